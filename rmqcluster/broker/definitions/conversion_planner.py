@@ -28,7 +28,11 @@ from rmqcluster.commands import STATUS, Command
 from rmqcluster.core.queues import on_purpose
 from rmqcluster.core.queues.room import MOVER_MARGIN_BYTES, RESERVE, UNKNOWN_DISK_REMEDY
 from rmqcluster.core.upkeep import listed
-from rmqcluster.core.versions import NEWEST, is_older, series
+from rmqcluster.core.versions import Series, is_older, series
+
+# Not `versions.NEWEST`: a conversion calls RabbitMQ's internal functions, and its fence depends on how each protocol
+# logs in. Raise it when tests/conversion passes on the new series. In 4.4, STOMP is to have no channels.
+NEWEST_FENCED: Series = (4, 3)
 
 # For the estimate of the pause. Every message is moved twice.
 _FENCE_SECONDS, _QUEUE_SECONDS = 1.5, 0.5
@@ -52,11 +56,8 @@ def decide(
     if facts.is_too_old:
         words = f"RabbitMQ {version} would refuse the declarations of a converted queue's clients"
         return ConversionPlan(refusals=(Concern(ConcernKind.VERSION, words, "upgrade to RabbitMQ 3.13 first"),))
-    # A conversion calls RabbitMQ's internal functions, which may have changed.
-    releases = {member.version: series(member.version) for member in facts.members if member.version}
-    if unknown := [release for release, numbers in releases.items() if numbers is None or numbers > NEWEST]:
-        words = f"RabbitMQ {unknown[0]} is none of the releases that this rmqcluster can convert queues on"
-        return ConversionPlan(refusals=(Concern(ConcernKind.VERSION, words, "update rmqcluster first"),))
+    if refusal := unknown_series(member.version for member in facts.members):
+        return ConversionPlan(refusals=(refusal,))
     asked: dict[str, dict[str, Row | None]] = {vhost: {} for vhost in (*all_in, *make_default)}
     for queue in wanted:
         asked.setdefault(queue.vhost, {})[queue.name] = queue.arguments
@@ -78,6 +79,16 @@ def decide(
     else:
         refusals += tuple(_unknown_disks(facts, plan, UNKNOWN_DISK_REMEDY))
     return replace(plan, caveats=caveats, refusals=refusals + plan.refusals)
+
+
+def unknown_series(versions: Iterable[str | None]) -> Concern | None:
+    """The refusal if the fence may not hold on one of these releases. None stands for a member that does not say."""
+    for version in filter(None, versions):
+        numbers = series(version)
+        if numbers is None or numbers > NEWEST_FENCED:
+            words = f"RabbitMQ {version} is none of the releases that this rmqcluster can convert queues on"
+            return Concern(ConcernKind.VERSION, words, "update rmqcluster first")
+    return None
 
 
 def with_file_edits(plan: ConversionPlan, rows: Iterable[Row]) -> ConversionPlan:

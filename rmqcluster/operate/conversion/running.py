@@ -6,10 +6,12 @@ from dataclasses import dataclass
 from functools import partial
 
 from rmqcluster.broker.definitions.conversion import ConversionPlan
+from rmqcluster.broker.definitions.conversion_planner import unknown_series
 from rmqcluster.broker.node.conversion_steps import ConversionSteps
 from rmqcluster.commands import CONVERT, STATUS
 from rmqcluster.control import guards
 from rmqcluster.control.request import refuse
+from rmqcluster.core.model import StoreView
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.queues.helpers import JOURNAL
 from rmqcluster.core.upkeep import listed
@@ -63,6 +65,7 @@ def carry_out(session: Session, plan: ConversionPlan, say: Callable[[str], None]
     Raises Busy or OperationRefused before a queue is touched. After any other error, running it again continues.
     """
     view = session.store.snapshot()
+    refuse(_series_refusal(view))
     refuse(str(plan.refusals[0]) if plan.refusals else guards.by_command(view, OperationKind.CONVERT))
     if is_taken_over(view):
         say("the lease holder is finishing the conversion; waiting for it")
@@ -91,17 +94,25 @@ def carry_out(session: Session, plan: ConversionPlan, say: Callable[[str], None]
 def finish_abandoned(session: Session, say: Callable[[str], None]) -> None:
     """On a member: finishes what a dead command has started, if anything. Raises Busy if that command lives."""
     record = CommandRecord(session.store, OperationKind.CONVERT, session.settings.node, "its command has died")
-    steps = steps_on(session, session.store.snapshot(), record.id)
+    view = session.store.snapshot()
+    steps = steps_on(session, view, record.id)
     if not _PATIENTLY.call(steps.is_mandated):
         return
     with _running(record, steps):
         vhosts, takeovers = _PATIENTLY.call(steps.take_over)
-        if takeovers > TAKEOVERS:
+        obstacle = f"it was cut short {takeovers} times" if takeovers > TAKEOVERS else _series_refusal(view)
+        if obstacle:
             for vhost in vhosts:
                 _PATIENTLY.call(partial(steps.give_up, vhost))
-            raise CommandFailed(f"it was cut short {takeovers} times, so clients are let in. Finish it: {CONVERT}")
+            raise CommandFailed(f"clients are let in, since {obstacle}. Finish it: {CONVERT}")
         results = _convert(steps, vhosts, 0.0, say)
     _end(record, results)
+
+
+def _series_refusal(view: StoreView) -> str | None:
+    """A conversion that is continued has no plan, and RabbitMQ may have been upgraded since it began."""
+    refusal = unknown_series(said.version for said in view.announcements.values())
+    return str(refusal) if refusal else None
 
 
 @contextmanager
