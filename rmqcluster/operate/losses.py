@@ -48,10 +48,12 @@ class Losses:
 def losses(session: Session, view: StoreView, gone: frozenset[str]) -> Losses:
     """Ask the master's broker, else another one. Never raises: a failure to read becomes a sentence, too."""
     known = tuple(f"Last known: {shown(text)}" for text in _notes(view, gone))
-    tables = (_announced_plugin_data(view) or PluginData()).only_on(gone)
+    data = _announced_plugin_data(view)
+    tables = [table for table in (data or PluginData()).only_on(gone) if table.in_mnesia]
     if tables:
         known += (in_full(f"Data of plugins that is LOST, its only copy is there: {plugin_data.in_words(tables)}."),)
-    of_plugins = tuple(table.label for table in tables if table.in_mnesia)
+    known += tuple(map(in_full, plugin_data.retained_loss(data, gone)))
+    of_plugins = tuple(table.label for table in tables)
     if inspected := _inspected(view, gone):
         return Losses((*inspected.labels, *of_plugins), (*known, _in_words(inspected)))
     try:
@@ -62,7 +64,7 @@ def losses(session: Session, view: StoreView, gone: frozenset[str]) -> Losses:
         return Losses(of_plugins, (*known, f"Which queues are lost could NOT be read: {shown(str(error))}."))
     names = listed(tuple(shown(name, 200) for name in dying), NAMED_MAX)
     found = f"Queues that are LOST, their only copy is there ({len(dying)}): {names}." if dying else NONE_SEEN
-    unread = () if _announced_plugin_data(view) else (PLUGINS_UNSEEN,)
+    unread = () if data else (PLUGINS_UNSEEN,)
     return Losses((*dying, *of_plugins), (*known, found, UNSEEN, *unread))
 
 

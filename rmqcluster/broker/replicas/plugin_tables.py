@@ -7,6 +7,8 @@
   counts only if it is on disk, and such a plugin runs.
 - Reading modules is slow, so a broker keeps the result until its plugins or tables change.
 - With Khepri, a plugin starts a Mnesia of its own on each member, and the others know nothing of its tables.
+- A new vhost gets its store of retained messages on a member when an MQTT client connects there. It is listed without
+  one too, since a member that does not answer may have it.
 """
 
 from collections.abc import Iterator, Mapping
@@ -52,9 +54,9 @@ Describe = fun(Name) ->
     #{name => Name, holders => OnDisk ++ Info(ram_copies), on_disk => OnDisk, is_local => Info(local_content),
       rows => case Info(where_to_read) =:= node() of true -> Info(size); false -> null end,
       is_blocked => is_tuple(Info(where_to_commit))} end,
-Size = fun(Store) -> [N || N <- [dets:info(Store, size), ets:info(Store, size)], is_integer(N)] end,
-Retained = [[VHost, Rows] || lists:member(rabbitmq_mqtt, Apps), VHost <- rabbit_vhost:list_names(),
-    Store <- [catch rabbit_mqtt_util:vhost_name_to_table_name(VHost)], is_atom(Store), Rows <- Size(Store)],
+Size = fun(Store) -> lists:sum([N || N <- [dets:info(Store, size), ets:info(Store, size)], is_integer(N)]) end,
+Retained = [[VHost, Size(Store)] || lists:member(rabbitmq_mqtt, Apps), VHost <- rabbit_vhost:list_names(),
+    Store <- [catch rabbit_mqtt_util:vhost_name_to_table_name(VHost)], is_atom(Store)],
 Counts = fun(#{on_disk := Disks}) -> erlang:module_loaded(rabbit_khepri) orelse Plugins =/= [] andalso Disks =/= [] end,
 #{tables => lists:filter(Counts, lists:map(Describe, Unmigrated)), retained => Retained, mnesia_runs => Runs,
   mnesia_nodes => case Runs of true -> mnesia:system_info(db_nodes); false -> [] end,

@@ -81,6 +81,23 @@ def in_words(tables: Iterable[PluginTable]) -> str:
     return ", ".join(labels[:NAMED_MAX]) + (f" and {len(labels) - NAMED_MAX} more" if len(labels) > NAMED_MAX else "")
 
 
+def retained_loss(data: PluginData | None, gone: frozenset[str]) -> tuple[str, ...]:
+    """A plan's sentences about the retained messages on these disks; none if MQTT is known to be off.
+
+    A count is never called complete: it is older than the member's end, and not every vhost's is announced.
+    """
+    loss = "retained MQTT messages that were published through " + ", ".join(sorted(gone))
+    stores = [table for table in data.tables if not table.in_mnesia] if data else []
+    if not stores:
+        is_off = data is not None and data.unread <= gone and len(data.tables) < ANNOUNCED_MAX
+        return () if is_off else (f"If MQTT is in use, the {loss} are LOST.",)
+    counted = in_words(store for store in stores if store.rows and store.node in gone)
+    return (
+        f"The {loss} are LOST, in every virtual host: publish them again.",
+        f"Last counted: {counted}." if counted else "How many there are is not known.",
+    )
+
+
 def why_not_migrate(data: PluginData) -> str:
     """Why the metadata may not move to Khepri now; "" if it may."""
     if filled := [table for table in data.unmigrated if table.rows]:
