@@ -5,7 +5,7 @@ import json
 import re
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from threading import Event
 
@@ -13,6 +13,7 @@ import other_protocols
 import pika
 import pytest
 from fence_rig import USER, Member, Shop
+from other_protocols import AMQP_OPEN, MQTT_ACCEPTED, MQTT_BAD_LOGIN, MQTT_PUBLISH
 from support import PATIENCE_SECONDS, wait_until
 
 sys.path.append(str(Path(__file__).parents[1] / "integration"))
@@ -20,6 +21,7 @@ sys.path.append(str(Path(__file__).parents[1] / "integration"))
 from cluster import Cluster
 
 from rmqcluster.broker.http import api_path
+from rmqcluster.broker.replicas import plugin_tables
 from rmqcluster.core.queues.helpers import JOURNAL, helper_name
 from rmqcluster.core.versions import is_older
 
@@ -342,6 +344,78 @@ def test_every_protocol_is_closed_in_order(member, shop):
         assert re.search(other_protocols.NORMAL_CLOSURE, peer.last_words(), re.DOTALL)
     assert mqtt.last_words().endswith(b"\0\1\1")  # MQTT 3.1.1 has no word for it, so that is the subscription's answer
     assert not [line for line in member.cluster.log(1, 10**6)[before:] if "crasher" in line or "Generic server" in line]
+
+
+@contextmanager
+def fenced(shop):
+    """Afterwards the broker's settings have to be as they were."""
+    member = shop.member
+    hooks = "{application:get_env(rabbit, auth_backends), logger:get_primary_config(), logger:get_module_level()}"
+    before = member.evaluate(hooks)
+    member.steps("").is_mandated()  # loads the modules
+    member.evaluate(f'rmqcluster_fence:raise_gate(#{{vhost => <<"{shop.vhost}">>, wave => []}})')
+    try:
+        yield
+    finally:
+        member.evaluate("rmqcluster_fence:lift()")
+    wait_until(lambda: member.evaluate(hooks) == before, PATIENCE_SECONDS, "the hooks are removed")
+
+
+def await_waiting_logins(member, count):
+    waiting = """length([Pid || Pid <- processes(),
+        {current_function, {rmqcluster_logins, wait_at, _}} <- [process_info(Pid, current_function)]])"""
+    wait_until(lambda: member.evaluate(waiting) == str(count), PATIENCE_SECONDS, "the logins wait at the gate")
+
+
+@pytest.mark.release
+def test_mqtt_logins_wait_for_the_fence_of_their_vhost(member, shop):
+    def login(vhost, client, password=USER):
+        return other_protocols.mqtt_login(member.ports["mqtt"], vhost, USER, password, client=client)
+
+    def web_login():
+        return other_protocols.mqtt_login(member.ports["web_mqtt"], shop.vhost, USER, USER, "mqtt")
+
+    elsewhere = Shop(member)
+    with fenced(shop):
+        browser = web_login()
+        patient = login(shop.vhost, "patient")
+        hasty = login(shop.vhost, "hasty")
+        mistaken = login(shop.vhost, "mistaken", "wrong")
+        await_waiting_logins(member, 4)
+        hasty.send(MQTT_PUBLISH)
+        assert MQTT_ACCEPTED in login(elsewhere.vhost, "bystander").last_words(MQTT_ACCEPTED)
+
+    assert MQTT_ACCEPTED in patient.last_words(MQTT_ACCEPTED)
+    assert MQTT_BAD_LOGIN in mistaken.last_words(MQTT_BAD_LOGIN)
+    assert hasty.last_words(MQTT_ACCEPTED) == b""
+    assert browser.last_words(MQTT_ACCEPTED) == b""
+    assert MQTT_ACCEPTED in web_login().last_words(MQTT_ACCEPTED)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("log_level", ["warning", "info"])
+def test_amqp10_logins_wait_for_the_fence_of_their_vhost(member, shop, log_level):
+    if is_older(member.version, "4.1"):
+        pytest.skip("its reader does not tell the vhost")
+    member.evaluate(f"logger:set_primary_config(level, {log_level})")
+    elsewhere = Shop(member)
+    with fenced(shop):
+        patient = other_protocols.amqp10_login(member.node.amqp_port, shop.vhost, USER, USER)
+        await_waiting_logins(member, 1)
+        bystander = other_protocols.amqp10_login(member.node.amqp_port, elsewhere.vhost, USER, USER)
+        assert AMQP_OPEN in bystander.last_words(AMQP_OPEN)
+
+    assert AMQP_OPEN in patient.last_words(AMQP_OPEN)
+
+
+@pytest.mark.release
+def test_a_vhost_without_mqtt_clients_here_is_listed_for_retained_messages(member, shop):
+    """Only that tells a plan that a dead member may have some."""
+    rows = member.evaluate(f"""{plugin_tables.DEFINITION}
+        [Rows || #{{retained := Stores}} <- maps:values(ReadPlugins([node()])),
+            [<<"{shop.vhost}">>, Rows] <- Stores]""")
+
+    assert rows == "[0]"
 
 
 def test_a_step_waits_for_the_local_copy_of_khepri(member):

@@ -1,8 +1,9 @@
 %% The fence: a gate on each member. Clients may connect, but their channels open only when it is gone. A limit of
 %% connections would answer them with 530, which libraries take for final. Nothing of it is stored.
+%% `rmqcluster_logins` makes the clients of protocols without channels wait.
 -module(rmqcluster_fence).
 -behaviour(rabbit_channel_interceptor).
--export([raise_gate/1, lift/0, fenced/0, gate/1, feeders/1, hold_feeders/2, hold/1, parked/2]).
+-export([raise_gate/1, lift/0, fenced/0, gates_of/1, gate/1, feeders/1, hold_feeders/2, hold/1, parked/2]).
 -export([description/0, applies_to/0, init/1, intercept/3]).
 -import(rmqcluster_queues, [entries/1, helper/1, repair/1, lookup/1, exists/1, setting/2]).
 -import(rmqcluster_tools, [install/1, everywhere/2, exclusively/1, has_majority/0, await/3, aside/1, now_ms/0]).
@@ -19,12 +20,14 @@ lift() ->
     await(fun() -> gates() =:= [] end, "the fence on ~ts does not end", [node()]).
 
 fenced() -> [VHost || {_, #{vhost := VHost}} <- gates()].
+gates_of(VHost) -> [Gate || {Gate, #{vhost := Fenced}} <- gates(), Fenced =:= VHost].
 gates() -> try [{Gate, Fence} || {_, Gate, Fence} <- ets:lookup(rmqcluster_gate, fence)] catch error:badarg -> [] end.
 
 gate(#{vhost := VHost} = Fence) ->
     group_leader(whereis(init), self()),
     (catch register(rmqcluster_gate, self())) =:= true orelse exit(normal),
     ets:insert(ets:new(rmqcluster_gate, [named_table, public]), {fence, self(), Fence}),
+    spawn(rmqcluster_logins, unhook_after, [self()]),
     ok = net_kernel:monitor_nodes(true),
     timer:send_interval(100, sweep),
     timer:send_interval(1000, check),
@@ -71,7 +74,7 @@ pass_on(Fence, Node) ->
     install(Node),
     proc_lib:spawn(Node, rmqcluster_fence, gate, [Fence]).
 
-%% Closes all connections once, and again and again those of protocols without channels.
+%% Closes all connections once, and again and again those without channels, whose login may have passed the hooks.
 sweep(#{vhost := VHost}) ->
     case rabbit_registry:lookup_module(channel_interceptor, rmqcluster) of
         {ok, _} -> ok;
@@ -79,6 +82,7 @@ sweep(#{vhost := VHost}) ->
             true = lists:member({added_to_rabbit_registry, 2}, rabbit_channel_interceptor:module_info(exports)),
             ok = rabbit_registry:register(channel_interceptor, <<"rmqcluster">>, rmqcluster_fence)
     end,
+    rmqcluster_logins:hook(),
     IsFirst = not ets:member(rmqcluster_gate, closing),
     Clients = [{Pid, Infos} || {Pid, Infos} <- ets:tab2list(connection_created),
         proplists:get_value(vhost, Infos) =:= VHost, IsFirst orelse kind(Infos) =:= other,
@@ -135,7 +139,7 @@ applies_to() -> ['channel.open'].
 init(Channel) -> {rabbit_channel:get_vhost(Channel), lists:filter(fun is_pid/1, tuple_to_list(element(2, Channel)))}.
 
 intercept(Method, Content, {VHost, Pids}) ->
-    [wait_at(Gate, Infos) || {Gate, #{vhost := Fenced}} <- gates(), Fenced =:= VHost,
+    [wait_at(Gate, Infos) || Gate <- gates_of(VHost),
         Infos <- [lists:append([Row || Pid <- Pids, {_, Row} <- ets:lookup(connection_created, Pid)])]],
     {Method, Content}.
 
