@@ -113,7 +113,7 @@ def _advice(refusal: Refusal) -> str:
         case RefusalCause.RESOURCE_LOCKED, _ if "exclusive access" in refusal.reason:
             return (
                 "An exclusive queue belongs to one connection. Give each instance its own queue name, "
-                "or make all declare the queue without exclusive"
+                "or have all declare the queue without exclusive"
             )
         case RefusalCause.PRECONDITION_FAILED, "queue.declare" | "exchange.declare" if "inequivalent" in refusal.reason:
             return (

@@ -51,6 +51,7 @@ def test_231_neither_monitor_nor_operator_forgets_it():
     def seen(version):
         up = {"view": View(ALL, frozenset({A, B})), **ON_41}
         store = committed(member(A, **up), member(B, **up), says(C, version=version))
+        store = replace(store, heartbeats={A: 9.0, B: 9.0})
         return serving(disk=replace(DATA, marker=replace(DATA.marker, hosts=((C, C),))), store=store, view=up["view"])
 
     assert u.replacement_blocker(seen("4.2.5"), C) is None
