@@ -4,7 +4,7 @@ from contextlib import suppress
 
 import pytest
 from other_clients import fleet
-from pika.exceptions import AMQPError
+from pika.exceptions import AMQPError, ConnectionClosedByBroker
 from support import PATIENCE_SECONDS, never, series_with_khepri, wait_until
 
 from rmqcluster.broker.version import find_scripts
@@ -105,3 +105,23 @@ def test_the_queues_of_a_broker_without_a_janitor_are_left_alone(members):
     never(lambda: "transient" not in names(members), 10, "its queue was removed")
     members.heal()
     through_any(members.servers(), delete, "not deleted")
+
+
+@pytest.mark.release
+@pytest.mark.proves("C3")
+@pytest.mark.parametrize("auto_delete", [True, False])
+def test_the_cancelled_consumer_of_a_durable_queue_is_disconnected_when_it_can_start_over(members, auto_delete):
+    await_janitors(members, "true")
+    with members.channel(1) as channel:
+        channel.queue_declare("lost.durable", durable=True, auto_delete=auto_delete, arguments=HERE)
+    with members.channel(2) as consumer, members.channel(2) as bystander:
+        consumer.basic_consume("lost.durable", print)
+        members.kill(1)
+        if not auto_delete:
+            consumer.connection.sleep(5)
+            members.start(1)
+        with pytest.raises(ConnectionClosedByBroker, match="declare again"):
+            consumer.connection.sleep(60)
+        members.heal()
+        bystander.queue_declare("lost.durable", passive=True)
+        delete(bystander)

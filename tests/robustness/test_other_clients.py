@@ -16,6 +16,7 @@ from support import series_with_khepri, wait_until
 
 from rmqcluster.client.topology import through_any
 from rmqcluster.demo import layout, setups
+from rmqcluster.retry import Retry
 
 from .on_hosts import HostsDriver
 from .scene import SOON_SECONDS, Scene
@@ -35,6 +36,7 @@ PLUGINS = "[rabbitmq_management,rabbitmq_shovel,rabbitmq_mqtt,rabbitmq_stomp,rab
 # On all addresses; the demo would choose ports on loopback.
 LISTENERS = "mqtt.listeners.tcp.1 = 1883\nstomp.listeners.tcp.1 = 61613\nstream.listeners.tcp.1 = 5552\n"
 AWAY_SECONDS = 120.0
+CLOSING_SECONDS = 45.0  # RabbitMQ gives an idle client 30 s to confirm the close
 # It picks its members itself, so it may use a silent one from either side.
 STREAMS = ("rstream",)
 
@@ -152,7 +154,10 @@ def test_a_member_is_drained(strike):
             assert "no client, no leader" in said
             assert scene.driver.api(scene.any_but(node), f"queues/{VHOST}/rstream?disable_stats=true")["node"] != node
             connections = '[C || C <- rabbit_connection_tracking:list_on_node(node()), element(4, C) =:= <<"app1">>].'
-            wait_until(lambda: scene.driver.rabbitmqctl(node, "eval", connections).strip() == "[]", 10, "no client")
+            left = Retry(CLOSING_SECONDS, 2.0).until_gone(
+                lambda: scene.driver.rabbitmqctl(node, "eval", connections).strip("[]\n")
+            )
+            assert not left
             clients.assert_served("while it is drained")
         finally:
             scene.ask("revive", node)

@@ -7,7 +7,7 @@
 -export([init/1, handle_event/2, handle_call/2, handle_info/2]).
 
 cancellations_max() -> 50000.
-cancellation_seconds() -> 600.
+cancellation_seconds() -> 600.  % of a queue that no longer exists
 
 new() -> [ets:new(Table, [named_table, public]) || Table <- [rmqcluster_cancelled, rmqcluster_rejected]].
 
@@ -18,7 +18,8 @@ keep_listening() ->
         orelse gen_event:add_sup_handler(rabbit_event, Handler, []),
     trace_rejections(),
     Oldest = now_seconds() - cancellation_seconds(),
-    ets:select_delete(rmqcluster_cancelled, [{{'_', '$1'}, [{'<', '$1', Oldest}], [true]}]),
+    [ets:delete(rmqcluster_cancelled, Key) || {{Channel, Name} = Key, At} <- ets:tab2list(rmqcluster_cancelled),
+        not is_process_alive(Channel) orelse (At < Oldest andalso not rabbit_amqqueue:exists(Name))],
     [ets:delete(rmqcluster_rejected, Pid) || {Pid} <- ets:tab2list(rmqcluster_rejected), not is_process_alive(Pid)].
 
 %% RabbitMQ has no event or counter for an acknowledgement that it withholds. This trace slows no other function.

@@ -11,17 +11,20 @@ removed_at_once() -> 50.
 watch(Node) ->
     Monitor = monitor(process, {rabbit_sup, Node}),
     Reason = receive {'DOWN', Monitor, _, _, Why} -> Why end,
-    Queues = attempt(fun() -> temporary_queues(Node) end, []),
+    Queues = attempt(fun() -> classic_queues(Node) end, []),
     Dead = case Reason of noconnection -> []; _ -> pids(Queues) end,
-    follow(noting(Queues, #{node => Node, dead => Dead, names => #{}, frees_until => now_ms()}), 100).
+    %% STOMP's subscriptions can be durable and auto-delete. They stay, but their consumers go on under a new name.
+    IsReplaceable = fun(Queue) -> rmqcluster_janitor:is_temporary(Queue) orelse amqqueue:is_auto_delete(Queue) end,
+    Absence = #{node => Node, dead => Dead, classic => names(Queues), replaceable => #{}, frees_until => now_ms()},
+    follow(noting(lists:filter(IsReplaceable, Queues), Absence), 100).
 
 %% The first pause lets the other members note the queues before they are gone.
-follow(#{node := Node} = Absence, PauseMs) ->
+follow(#{node := Node, classic := Classic, replaceable := Replaceable} = Absence, PauseMs) ->
     timer:sleep(PauseMs),
     case attempt(fun() -> presence(Node) end, away) of
         away -> follow(attempt(fun() -> clean_up(Absence) end, Absence), min(2 * PauseMs, 1000));
-        back -> free_clients(Absence), watch(Node);
-        forgotten -> free_clients(Absence)
+        back -> free_clients(maps:merge(Classic, Replaceable)), watch(Node);
+        forgotten -> free_clients(maps:merge(Classic, Replaceable))
     end.
 
 presence(Node) ->
@@ -33,22 +36,21 @@ presence(Node) ->
         false -> forgotten
     end.
 
-clean_up(#{node := Node, frees_until := FreesUntil} = Absence) ->
-    case temporary_queues(Node) of
-        [] -> now_ms() < FreesUntil andalso free_clients(Absence), Absence;
+clean_up(#{node := Node, replaceable := Replaceable, frees_until := FreesUntil} = Absence) ->
+    case lists:filter(fun rmqcluster_janitor:is_temporary/1, classic_queues(Node)) of
+        [] -> now_ms() < FreesUntil andalso free_clients(Replaceable), Absence;
         Queues -> remove(removable(Queues, Absence), Node), noting(Queues, Absence)
     end.
 
 noting([], Absence) -> Absence;
-noting(Queues, #{names := Names} = Absence) ->
-    Listed = maps:from_keys([amqqueue:get_name(Queue) || Queue <- Queues], true),
-    Absence#{names := maps:merge(Names, Listed), frees_until := now_ms() + late_rejections_ms()}.
+noting(Queues, #{replaceable := Names} = Absence) ->
+    Absence#{replaceable := maps:merge(Names, names(Queues)), frees_until := now_ms() + late_rejections_ms()}.
 
-free_clients(#{names := Names}) -> attempt(fun() -> rmqcluster_janitor_clients:free(Names) end, ok).
+free_clients(Names) -> attempt(fun() -> rmqcluster_janitor_clients:free(Names) end, ok).
 
-temporary_queues(Node) ->
-    [Queue || Queue <- rabbit_db_queue:get_all(),
-        rmqcluster_janitor:is_temporary(Queue), amqqueue:qnode(Queue) =:= Node].
+classic_queues(Node) ->
+    [Queue || Queue <- rabbit_db_queue:get_all(), amqqueue:get_type(Queue) =:= rabbit_classic_queue,
+        Pid <- [amqqueue:get_pid(Queue)], is_pid(Pid), node(Pid) =:= Node].
 
 %% The queues were listed before the member is judged, so none of them is of a later boot.
 removable(Queues, #{node := Node, dead := Dead}) ->
@@ -119,5 +121,6 @@ within(Function) ->
     end.
 
 pids(Queues) -> [amqqueue:get_pid(Queue) || Queue <- Queues].
+names(Queues) -> maps:from_keys([amqqueue:get_name(Queue) || Queue <- Queues], true).
 
 now_ms() -> erlang:monotonic_time(millisecond).
