@@ -60,6 +60,7 @@ def accept(view: StoreView, node: str, lost: tuple[str, ...]) -> Plan:
         follows = (
             f"{name(node)} boots with DAMAGED FILES: {shown(said.damage)}. It votes as if it had lost nothing.",
             "Confirmed messages may then be lost on ALL members, unless all others are running and have caught up.",
+            "Its replicas may never catch up: save what only it has, and then rebuild it as docs/disks.md says.",
         )
         return Plan(request, refusal or ("--lost is only for old copies of disks" if named else None), follows)
     if back is None:

@@ -100,7 +100,9 @@ def _held(o: Observation, obstacle: str) -> Outcome:
     if _is_only_member(o) or o.disk.adopting:
         do = accept
     elif _others_serve(o):
-        do = Advice(f"delete no file; read {MANUAL}, or rebuild it from the others now: ", Command(f"replace {o.me}"))
+        do = Advice(
+            f"delete no file. To save what only it has, see {MANUAL}; to rebuild it: ", Command(f"replace {o.me}")
+        )
     else:
         do = Advice("start the other members. Only if too few have good disks, ", accept)
     return holding(f"DAMAGED FILES: {_damage(o).evidence}. Not rebuilt: {obstacle}.", do, HoldKind.DAMAGED)

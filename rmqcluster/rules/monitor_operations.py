@@ -110,6 +110,8 @@ def executor_lost_its_disk(o: Observation) -> bool:
     found = e.operation(o)
     if found is None or found.ready or (KINDS[found.kind].joins and KINDS[found.kind].by_subject):
         return False
+    if found.kind is OperationKind.ACCEPT:  # it is meant for a disk that counts as lost
+        return False
     said = e.others(o).get(found.executor)
     return said is not None and said.broker is BrokerPhase.DOWN and said.disk in WITHOUT_DATA
 

@@ -157,7 +157,11 @@ def test_744_ends_what_a_member_without_its_disk_had_begun() -> None:
 
     for kind in (OperationKind.REVIVE, OperationKind.STOP, OperationKind.GROW):
         fires(744, with_record(kind, C), act.EndOperation)
-    for other in (with_record(OperationKind.JOIN, C), with_record(OperationKind.GROW, B)):
+    for other in (
+        with_record(OperationKind.JOIN, C),
+        with_record(OperationKind.ACCEPT, C),
+        with_record(OperationKind.GROW, B),
+    ):
         assert decide(MONITOR_RULES, other).rule != 744
 
 

@@ -51,6 +51,7 @@ FAULTS = (
     Fault(damage.b19_a_shortened_log_meets_a_member_that_is_behind, (Processes,), proves=("R3", "S8")),
     Fault(disks.b21_all_disks_stall, (Processes, Links), proves=("R6",)),
     Fault(damage.b19_the_logs_are_deleted, proves=("R2", "R3")),
+    Fault(damage.b19_the_only_copy_of_a_queue_is_saved, (Processes,), proves=("R2",)),
     Fault(disks.b21_all_lose_unsynced_writes_again_and_again, (Processes, Links), proves=("R6", "S8")),
     Fault(disks.b21_the_processors_are_starved, (Processes, Links)),
     Fault(network.d7_a_link_flaps, (Links,)),

@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 
+import pika
 from support import PATIENCE_SECONDS, never, wait_until
 
 from rmqcluster.client.topology import through_any
@@ -88,6 +89,37 @@ def b19_a_shortened_log_meets_a_member_that_is_behind(scene: Scene) -> None:
     print(scene.driver.run("status").stdout)
     scene.driver.start(current)
     wait_until(lambda: _has_been_rebuilt(scene), 2 * PATIENCE_SECONDS, "it is rebuilt")  # Mnesia waits for a minute
+
+
+def b19_the_only_copy_of_a_queue_is_saved(scene: Scene) -> None:
+    """The steps of "Save what can be saved" in the manual."""
+    node = scene.any_without_classic_queues()
+    servers = scene.driver.servers()
+    own = servers.but([servers.listed[scene.nodes.index(node)]])
+
+    def publish(channel) -> None:
+        arguments = {"x-queue-type": "classic", "x-queue-leader-locator": "client-local"}
+        channel.queue_declare("only.copy", durable=True, arguments=arguments)
+        channel.confirm_delivery()
+        channel.basic_publish("", "only.copy", BODY, pika.BasicProperties(delivery_mode=2))
+
+    def start_until_held() -> None:
+        scene.driver.start(node)
+        wait_until(lambda: scene.seen.row(node).get("held_kind"), PATIENCE_SECONDS, "it is held")
+
+    through_any(own, publish, "the message was not published")
+    _kill_unsuspected(scene, node)
+    for log in scene.driver.data_directory(node).glob(f"{node}/quorum/*/*.wal"):
+        log.unlink()
+    start_until_held()
+    scene.ask("accept", node, "--yes")
+    scene.await_members(node)
+    assert through_any(own, lambda channel: channel.basic_get("only.copy")[2], "it was not read") == BODY
+
+    scene.kill(node)
+    scene.driver.wipe(node)
+    start_until_held()
+    scene.ask("replace", node, "--yes")
 
 
 def _recorded_bytes(scene: Scene, node: str) -> int:
