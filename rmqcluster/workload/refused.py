@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from rmqcluster.core.workload.report import FollowUp, RemedyStep, Subject, SubjectType, WarningKind, WorkloadWarning
-from rmqcluster.core.workload.sample import Refusal, RefusalCause, Sample
+from rmqcluster.core.workload.sample import ClientRefusal, RefusalCause, Sample
 from rmqcluster.text import printable
 from rmqcluster.workload import words
 from rmqcluster.workload.check import MINUTE, Check, Findings, is_ours
@@ -48,7 +48,7 @@ def excuses(sample: Sample) -> list[str]:
     return sorted({_excuse(sample, refusal.cause) for refusal in _refusals(sample)} - {""})
 
 
-def _refusals(sample: Sample) -> Iterator[Refusal]:
+def _refusals(sample: Sample) -> Iterator[ClientRefusal]:
     return (refusal for member in sample.members for refusal in member.refusals or () if not is_ours(refusal.client))
 
 
@@ -60,13 +60,13 @@ def _excuse(sample: Sample, cause: RefusalCause) -> str:
     return ""
 
 
-def _subject(refusal: Refusal) -> Subject:
+def _subject(refusal: ClientRefusal) -> Subject:
     if refusal.cause is RefusalCause.UNKNOWN_LOGIN:
         return _UNKNOWN_LOGINS
     return Subject(SubjectType.ACCOUNT, "", refusal.client.account)
 
 
-def _warning(refusal: Refusal, total: float, pause_seconds: float) -> WorkloadWarning:
+def _warning(refusal: ClientRefusal, total: float, pause_seconds: float) -> WorkloadWarning:
     culprit = f"The latest was {words.client(refusal.client)}."
     if refusal.cause is RefusalCause.UNKNOWN_LOGIN:
         fault = "keeps logging in with a name that is no account"
@@ -93,7 +93,7 @@ def _warning(refusal: Refusal, total: float, pause_seconds: float) -> WorkloadWa
     )
 
 
-def _advice(refusal: Refusal) -> str:
+def _advice(refusal: ClientRefusal) -> str:
     """Different mistakes share a code and an operation, and only RabbitMQ's words tell those apart."""
     match refusal.cause, refusal.operation:
         case RefusalCause.LOGIN, _:

@@ -49,6 +49,8 @@ def declare(channel):
 def delete(channel):
     for name in ("lost.transient", "lost.durable", "celery"):
         channel.queue_delete(name)
+    for name in ("celery", "pika", "aio_pika"):
+        channel.exchange_delete(name)
 
 
 @pytest.mark.ci

@@ -12,7 +12,14 @@ from rmqcluster.agent.workload_watch import WorkloadWatch
 from rmqcluster.core.model import ChangeNote, Lease
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.core.workload.report import Client, WarningKind
-from rmqcluster.core.workload.sample import ClientShare, DroppingExchange, MemberSample, Refusal, RefusalCause, Sample
+from rmqcluster.core.workload.sample import (
+    ClientRefusal,
+    ClientShare,
+    DroppingExchange,
+    MemberSample,
+    RefusalCause,
+    Sample,
+)
 from rmqcluster.errors import CommandFailed
 from rmqcluster.workload.judge import Moment
 
@@ -139,7 +146,7 @@ def test_links_are_unchecked_while_the_operation_is_a_conversion(members):
     ],
 )
 def test_refusals_count_only_after_what_we_do_ourselves(members, doing):
-    refusals = (Refusal(RefusalCause.LOGIN, Client("worker"), 5),)
+    refusals = (ClientRefusal(RefusalCause.LOGIN, Client("worker"), 5),)
     members.samplers[A].return_value = Sample((MemberSample(A, 15, refusals=refusals),))
     with patch.multiple(members, **doing):
         members.run(240)

@@ -31,6 +31,7 @@ from rmqcluster.core.queues.helpers import helper_name
 from rmqcluster.core.workload import intended
 from rmqcluster.core.workload.report import LimitUsage, SubjectType, WarningKind
 from rmqcluster.core.workload.sample import (
+    ClientRefusal,
     ClientSample,
     ClientShare,
     DownLink,
@@ -40,7 +41,6 @@ from rmqcluster.core.workload.sample import (
     LimitScope,
     MessageHolder,
     PolicySample,
-    Refusal,
     RefusalCause,
 )
 from rmqcluster.status.format import clock
@@ -136,7 +136,7 @@ MISTAKES = {
         K.REFUSED,
         CLIENT.account,
         3 * MINUTE,
-        lambda t: sample({"refusals": (Refusal(RefusalCause.LOGIN, CLIENT, 3, reason=CLIENT.account),)}),
+        lambda t: sample({"refusals": (ClientRefusal(RefusalCause.LOGIN, CLIENT, 3, reason=CLIENT.account),)}),
     ),
     "descriptors": (
         K.RESOURCES,

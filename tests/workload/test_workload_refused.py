@@ -9,7 +9,7 @@ from simulated_workload import CLIENT, HOUR, MINUTE, Watched, idle, sample
 from rmqcluster.config.settings import Secret
 from rmqcluster.core.queues.helpers import MOVER_ACCOUNT
 from rmqcluster.core.workload.report import Client, WarningKind
-from rmqcluster.core.workload.sample import Refusal, RefusalCause
+from rmqcluster.core.workload.sample import ClientRefusal, RefusalCause
 from rmqcluster.status.warnings import covers_queues, needs_attention
 from rmqcluster.store import codec, workload
 
@@ -19,7 +19,7 @@ AWAY = frozenset({"rabbit@b"})
 
 
 def refusing(cause=C.LOGIN, count=5, client=CLIENT, operation="", reason="", **parts):
-    return sample({"refusals": (Refusal(cause, client, count, "shop", operation, reason),)}, **parts)
+    return sample({"refusals": (ClientRefusal(cause, client, count, "shop", operation, reason),)}, **parts)
 
 
 def watching(taken):

@@ -58,5 +58,5 @@ _members = _records(
     footprints=_records(s.Footprint),
     most_connections=_shares,
     most_channels=_shares,
-    refusals=_records(s.Refusal, cause=s.RefusalCause, client=lambda names: Client(*names)),
+    refusals=_records(s.ClientRefusal, cause=s.RefusalCause, client=lambda names: Client(*names)),
 )

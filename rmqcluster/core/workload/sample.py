@@ -97,7 +97,7 @@ class RefusalCause(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Refusal:
+class ClientRefusal:
     """The latest of `count` that an account got for one cause, since the previous sample."""
 
     cause: RefusalCause
@@ -132,7 +132,7 @@ class MemberSample:
     most_channels: tuple[ClientShare, ...] = ()
     dropped_at_limit: int = 0  # by a delivery limit without a dead-letter exchange, since the previous sample
     footprints: tuple[Footprint, ...] | None = None  # the largest, from the second sample that weighs the queues
-    refusals: tuple[Refusal, ...] | None = ()  # the commonest
+    refusals: tuple[ClientRefusal, ...] | None = ()  # the commonest
 
 
 @dataclass(frozen=True, slots=True)

@@ -108,7 +108,8 @@ def b19_the_only_copy_of_a_queue_is_saved(scene: Scene) -> None:
         wait_until(lambda: scene.seen.row(node).get("held_kind"), PATIENCE_SECONDS, "it is held")
 
     through_any(own, publish, "the message was not published")
-    _kill_unsuspected(scene, node)
+    scene.may_restart(node)
+    scene.driver.stop(node)  # a kill could lose a classic queue's newest messages
     for log in scene.driver.data_directory(node).glob(f"{node}/quorum/*/*.wal"):
         log.unlink()
     start_until_held()
