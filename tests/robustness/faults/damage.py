@@ -103,19 +103,21 @@ def b19_the_only_copy_of_a_queue_is_saved(scene: Scene) -> None:
         channel.confirm_delivery()
         channel.basic_publish("", "only.copy", BODY, pika.BasicProperties(delivery_mode=2))
 
+    def consume(channel) -> None:
+        assert channel.basic_get("only.copy")[2] == BODY
+
     def start_until_held() -> None:
         scene.driver.start(node)
         wait_until(lambda: scene.seen.row(node).get("held_kind"), PATIENCE_SECONDS, "it is held")
 
     through_any(own, publish, "the message was not published")
-    scene.may_restart(node)
-    scene.driver.stop(node)  # a kill could lose a classic queue's newest messages
+    _kill_unsuspected(scene, node)
     for log in scene.driver.data_directory(node).glob(f"{node}/quorum/*/*.wal"):
         log.unlink()
     start_until_held()
     scene.ask("accept", node, "--yes")
     scene.await_members(node)
-    assert through_any(own, lambda channel: channel.basic_get("only.copy")[2], "it was not read") == BODY
+    through_any(own, consume, "the message was not read")
 
     scene.kill(node)
     scene.driver.wipe(node)
