@@ -149,6 +149,8 @@ def accept(view: StoreView, node: str) -> str | None:
     said = view.announcements.get(node)
     if said is None:
         return f"the supervisor of {node} is not heard: it could not carry this out"
+    if said.damage and said.held is None:
+        return f"the monitor is checking whether {node} can be rebuilt: try again if it is held. See: {STATUS}"
     if said.held is None or said.held.kind not in (HoldKind.OLD_COPY, HoldKind.ROLLBACK, HoldKind.DAMAGED):
         return f"{node} is not held for an old disk or for damaged files ({said.held or 'it is not held'})"
     return None
