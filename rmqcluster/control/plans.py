@@ -57,7 +57,7 @@ def accept(view: StoreView, node: str, lost: tuple[str, ...]) -> Plan:
     request = OperationRequest(OperationKind.ACCEPT, node, consent=True, lost=back.given_up if back else None)
     refusal = guards.accept(view, node)
     if (said := view.announcements.get(node)) is not None and said.damage:
-        follows = (
+        follows: tuple[str, ...] = (
             f"{name(node)} boots with DAMAGED FILES: {shown(said.damage)}. It votes as if it had lost nothing.",
             "Confirmed messages may then be lost on ALL members, unless all others are running and have caught up.",
             "Its replicas may never catch up: save what only it has, and then rebuild it as docs/disks.md says.",
