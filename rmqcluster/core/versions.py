@@ -77,8 +77,12 @@ def series(version: str | None) -> Series | None:
 
 
 def can_run_janitor(version: str | None) -> bool:
-    """4.2.3 is the first that can delete a queue on the condition that it is still the same one."""
-    return version is not None and series(version) is not None and not is_older(version, "4.2.3")
+    """Is this a version whose internal records the janitor knows?
+
+    4.2.3 is the first that can delete a queue on the condition that it is still the same one.
+    """
+    known = series(version)
+    return version is not None and known is not None and known <= NEWEST and not is_older(version, "4.2.3")
 
 
 def is_older(version: str, than: str) -> bool:

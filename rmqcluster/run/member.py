@@ -241,7 +241,13 @@ def _run(site: Site, python: Interpreter) -> int:
 
     workload = _workload_watch(site, agent, ctl, store)
     steppers.append(Stepper("workload", workload.step, site.journal))
-    janitor_watch = JanitorWatch(partial(janitor.ensure, ctl.read_json), settings.remove_temporary_queues, site.journal)
+    janitor_watch = JanitorWatch(
+        partial(janitor.ensure, ctl.read_json),
+        settings.remove_temporary_queues,
+        site.journal,
+        settings.node,
+        worker.submit,
+    )
     steppers.append(Stepper("janitor", janitor_watch.step, site.journal))
     janitor_watch.wake = steppers[-1].wake
 

@@ -34,6 +34,10 @@ def await_janitors(cluster, removes_unreachable):
     wait_until(lambda: evaluate(cluster, 2, settings) == expected, PATIENCE_SECONDS, "all janitors have the setting")
 
 
+def await_history(cluster, phrase):
+    wait_until(lambda: phrase in " ".join(cluster.cli(2, "history").stdout.split()), PATIENCE_SECONDS, phrase)
+
+
 def names(cluster):
     listing = '[N || Q <- rabbit_db_queue:get_all(), {_, _, _, <<"lost.", N/binary>>} <- [amqqueue:get_name(Q)]]'
     return set(evaluate(cluster, 2, listing).split('"')[1::2])
@@ -67,6 +71,7 @@ def test_default_clients_work_while_a_member_is_away(members, tmp_path):
         await_janitors(members, "true")
         members.kill(1)
         clients.assert_served("while it is away")
+    await_history(members, "of the temporary queues of")
     through_any(beside, delete, "not deleted")
 
 
@@ -78,11 +83,12 @@ def test_without_the_setting_only_the_temporary_queues_of_an_exited_broker_are_r
     await_janitors(members, "false")
     with members.channel(1) as channel:
         declare(channel)
+        channel.queue_bind("lost.exclusive", "amq.fanout")
         members.pause(1)
         wait_until(lambda: "BLOCKED" in members.cli(2, "status").stdout, PATIENCE_SECONDS, "status names them")
         status = " ".join(members.cli(2, "status").stdout.split())
         print(status)
-        assert "/fog lost.exclusive, lost.transient" in status
+        assert "/fog lost.exclusive, lost.transient, and publishers to /fog amq.fanout" in status
         assert "clients OK" not in status
         members.resume(1)
         members.await_members()
@@ -127,3 +133,84 @@ def test_the_cancelled_consumer_of_a_durable_queue_is_disconnected_when_it_can_s
         members.heal()
         bystander.queue_declare("lost.durable", passive=True)
         delete(bystander)
+
+
+@pytest.mark.release
+def test_a_durable_queue_survives_the_return_of_an_expired_queue_of_its_name(members):
+    kinds = {"classic", "quorum", "stream"}
+    await_janitors(members, "true")
+    with members.channel(1) as channel:
+        for kind in kinds:
+            channel.queue_declare(f"lost.{kind}", arguments=HERE | {"x-expires": 8000})
+    members.pause(1)
+    wait_until(lambda: not kinds & names(members), PATIENCE_SECONDS, "the temporary queues are removed")
+    with members.channel(2) as channel:
+        channel.confirm_delivery()
+        for kind in kinds:
+            channel.queue_declare(f"lost.{kind}", durable=True, arguments=HERE | {"x-queue-type": kind})
+            channel.queue_bind(f"lost.{kind}", "amq.fanout")
+        channel.basic_publish("amq.fanout", "", b"before")
+        channel.connection.sleep(1)
+    members.resume(1)
+    members.await_members()
+
+    for kind in kinds:
+        await_history(members, f"put back the durable queue 'lost.{kind}'")
+    with members.channel(1) as channel:
+        channel.basic_publish("amq.fanout", "", b"after")
+        channel.basic_qos(prefetch_count=2)
+        for kind in kinds:
+            offset = {"x-stream-offset": "first"} if kind == "stream" else {}
+            deliveries = channel.consume(f"lost.{kind}", arguments=offset, inactivity_timeout=PATIENCE_SECONDS)
+            assert [next(deliveries)[2], next(deliveries)[2]] == [b"before", b"after"]
+            channel.cancel()
+            channel.queue_delete(f"lost.{kind}")
+    never(lambda: kinds & names(members), 3, "a queue that a client had deleted came back")
+
+
+@pytest.mark.release
+def test_a_late_removal_spares_the_queue_that_was_declared_again(members):
+    await_janitors(members, "true")
+    record = 'element(2, rabbit_db_queue:get({resource, <<"/fog">>, queue, <<"lost.transient">>}))'
+    with members.channel(1) as channel:
+        declare(channel)
+        evaluate(members, 2, f"persistent_term:put(old_queue, {record})")
+        delete(channel)
+        declare(channel)
+        assert evaluate(members, 2, "rmqcluster_janitor_peer:remove_record(persistent_term:get(old_queue))") == "gone"
+        assert channel.basic_get("lost.transient")[2] == b"waiting"
+        delete(channel)
+
+
+@pytest.mark.release
+@pytest.mark.proves("C3")
+def test_the_consumer_of_a_removed_queue_that_answers_late_is_disconnected(members):
+    await_janitors(members, "true")
+    lookup = (
+        '{ok, Q} = rabbit_db_queue:get({resource, <<"/fog">>, queue, <<"lost.transient">>}), P = amqqueue:get_pid(Q)'
+    )
+    with members.channel(1) as channel:
+        channel.queue_declare("lost.transient", arguments=HERE)
+        channel.basic_consume("lost.transient", print)
+        late = "timer:apply_after(35000, sys, resume, [P])"  # after the next search, even in a settled cluster
+        evaluate(members, 1, f"{lookup}, sys:suspend(P), {late}, rmqcluster_janitor_peer:remove_record(Q)")
+        with pytest.raises(ConnectionClosedByBroker, match="declare again"):
+            channel.connection.sleep(90)
+
+
+@pytest.mark.release
+def test_a_consumer_that_has_subscribed_again_stays_connected(members):
+    await_janitors(members, "true")
+    with members.channel(1) as channel:
+        channel.queue_declare("lost.durable", durable=True, arguments=HERE)
+    with members.channel(2) as consumer:
+        consumer.basic_consume("lost.durable", print)
+        members.kill(1)
+        consumer.start_consuming()  # until it is cancelled
+        evaluate(members, 2, 'rabbit_db_queue:delete_if({resource, <<"/fog">>, queue, <<"lost.durable">>}, [], false)')
+        consumer.queue_declare("lost.durable", durable=True, arguments=HERE)
+        consumer.basic_consume("lost.durable", print)
+        members.heal()
+        consumer.connection.sleep(3)
+        assert consumer.queue_declare("lost.durable", passive=True).method.consumer_count == 1
+        delete(consumer)

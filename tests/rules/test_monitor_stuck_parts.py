@@ -93,11 +93,15 @@ def test_a_new_symptom_is_checked_again_soon():
 
 
 def test_temporary_queues_that_were_left_behind_are_named_and_checked_again_soon():
-    o = seeing(queues=[WHOLE], stranded=(StrandedQueues(C, 9, ("shop replies", f"shop {'x' * 150}")),))
+    o = seeing(
+        queues=[WHOLE],
+        stranded=(StrandedQueues(C, 9, ("shop replies", f"shop {'x' * 150}"), ("shop events", f"shop {'y' * 150}")),),
+    )
     [note] = notes_of(o)
 
     assert "9 temporary queues" in note.what
-    assert "shop replies" in note.what
+    assert "clients of shop replies" in note.what
+    assert "publishers to shop events" in note.what
     assert len(str(note)) <= REMARK_LIMIT
     fires(872, replace(o, queues_at=NOW - 3, members_changed_at=NOW - 4), act.Inspect)
 

@@ -265,7 +265,8 @@ def parse(answer: object, node: str) -> QueueReport:
             down_parts=broker_parts.parse_down(parts),
             repair_tries=broker_parts.parse_tries(parts),
             stranded=tuple(
-                StrandedQueues(home, count, tuple(labels)) for home, count, labels in answer.get("stranded", ())
+                StrandedQueues(home, count, tuple(labels), tuple(exchanges))
+                for home, count, labels, exchanges in answer.get("stranded", ())
             ),
         )
     except (AttributeError, KeyError, TypeError, ValueError) as error:

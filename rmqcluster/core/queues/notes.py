@@ -13,7 +13,7 @@ from rmqcluster.core.remarks import NoteKind, QueueNote
 
 LEFTOVERS_SHOWN = 8  # so many fit into a remark with the command
 LIST_CHARACTERS = 180  # a note is cut at 400, and its command comes last
-EXAMPLE_CHARACTERS = 130
+EXAMPLE_CHARACTERS = 75
 BIGGEST_SHOWN, ROWS_SHOWN = 2, 3
 UNLESS_SLOW = "rule out overload, then "  # it looks the same, so the monitor restarts no member
 PRUNE = Advice(Command("provision --prune"))
@@ -60,9 +60,11 @@ def _conversion(report: QueueReport) -> Iterator[QueueNote]:
 def _stranded(report: QueueReport) -> Iterator[QueueNote]:
     for queues in report.stranded:
         count = _many(queues.count, "temporary queue")
-        examples = _listed(queues.labels)[:EXAMPLE_CHARACTERS]
+        clients = f"clients of {_listed(queues.labels)[:EXAMPLE_CHARACTERS]}"
+        if queues.exchanges:
+            clients += f", and publishers to {_listed(queues.exchanges)[:EXAMPLE_CHARACTERS]}"
         yield QueueNote(
-            f"{count} of {queues.node} left behind; clients that declare or publish to one are BLOCKED: {examples}",
+            f"{count} of {queues.node} left behind; BLOCKED are {clients}",
             f"if this lasts, bring that member back, and see {temporary.SETTING} in docs/connect.md",
             NoteKind.REFUSING,
         )

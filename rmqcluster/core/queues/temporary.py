@@ -21,3 +21,13 @@ class StrandedQueues:
     node: str
     count: int
     labels: tuple[str, ...]  # of the first few
+    exchanges: tuple[str, ...] = ()  # the labels of the first few that route to any of the queues
+
+
+@dataclass(frozen=True, slots=True)
+class JanitorNote:
+    """Something that a broker's janitor did, or keeps failing to do."""
+
+    serial: int  # grows within one boot
+    kind: str  # of its event in the history
+    text: str

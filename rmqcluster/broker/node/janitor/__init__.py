@@ -2,8 +2,10 @@
 
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 from rmqcluster.broker.erlang import COMPILE, as_json
+from rmqcluster.core.queues.temporary import JanitorNote
 
 DEADLINE_SECONDS = 90.0
 # Read at once: after a supervisor has given up root, its own files may be unreadable.
@@ -13,10 +15,10 @@ CompileOn = %(compile)s,
 erlang:module_loaded(rmqcluster_janitor) orelse (ok = code:atomic_load(
     [{Name, "", Code} || Source <- %(sources)s, {Name, Code} <- [CompileOn(node(), Source, 20000)]])),
 ok = rmqcluster_janitor:ensure(%(removes_unreachable)s),
-base64:encode(<<"null">>)."""
+base64:encode(iolist_to_binary(rabbit_json:encode(rmqcluster_janitor:notes())))."""
 
 
-def ensure(read_json: Callable[..., object], removes_unreachable: bool) -> None:
-    """Start the janitor, or tell a running one its setting. Safe to repeat. Raises CommandFailed."""
+def ensure(read_json: Callable[..., Any], removes_unreachable: bool) -> list[JanitorNote]:
+    """Start the janitor, or tell a running one its setting. Returns its notes. Safe to repeat. Raises CommandFailed."""
     values = {"compile": COMPILE, "sources": as_json(_SOURCES), "removes_unreachable": as_json(removes_unreachable)}
-    read_json(_ENSURE % values, deadline_seconds=DEADLINE_SECONDS)
+    return [JanitorNote(*row) for row in read_json(_ENSURE % values, deadline_seconds=DEADLINE_SECONDS)]

@@ -1,11 +1,15 @@
 %% One process in each broker, which keeps a lost member's temporary queues from blocking clients.
 %%
-%% It runs a job for each other member, which removes that member's queues when it is lost, and one that ends this
-%% broker's own queues once others have removed them. None needs Redis, the lease holder or its own supervisor.
+%% It runs a job for each other member, which removes that member's queues when it is lost; one that ends this
+%% broker's own queues once others have removed them; and one that protects their durable namesakes.
+%% None needs Redis, the lease holder or its own supervisor.
 -module(rmqcluster_janitor).
--export([ensure/1, removes_unreachable/0, is_temporary/1, is_looked_after/1, attempt/2]).
+-export([ensure/1, removes_unreachable/0, is_temporary/1, is_looked_after/1, recorded_pid/1, attempt/2]).
+-export([note/3, notes/0]).
 
 tick_ms() -> 5000.
+notes_max() -> 20.
+lasting_failures() -> 5.  % in a row; single ones are normal while members come and go
 
 %% Starts the janitor unless it runs, and then tells the other members that this boot has one.
 ensure(RemovesUnreachable) ->
@@ -29,16 +33,38 @@ is_looked_after(Queue) ->
     Pid = amqqueue:get_pid(Queue),
     rabbit_khepri:get(mark(node(Pid))) =:= {ok, boot_of(Pid)}.
 
+%% The process that the metadata has under this queue's name. RabbitMQ's cache reads as empty while it is rebuilt.
+recorded_pid(Queue) ->
+    case rabbit_khepri:get(rabbit_db_queue:khepri_queue_path(amqqueue:get_name(Queue))) of
+        {ok, undefined} -> none;
+        {ok, Recorded} -> amqqueue:get_pid(Recorded);
+        {error, {khepri, node_not_found, _}} -> none
+    end.
+
 %% Calls the function if this broker serves. Returns `Otherwise` if it does not, or if the call fails.
 attempt(Function, Otherwise) ->
+    Key = {failures, erlang:fun_info(Function, name)},
     try
-        case serves() of true -> Function(); false -> Otherwise end
+        Result = case serves() of true -> Function(); false -> Otherwise end,
+        erase(Key),
+        Result
     catch _:Reason:Stack ->
-        IsNew = put(last_failure, Reason) =/= Reason,
-        IsNew andalso serves()
-            andalso logger:warning("rmqcluster's janitor tries again after ~0tP", [{Reason, Stack}, 30]),
+        Failures = case get(Key) of undefined -> 1; Count -> Count + 1 end,
+        put(Key, Failures),
+        Failures =:= lasting_failures() andalso serves()
+            andalso note(trouble, "cannot look after temporary queues, and keeps trying: ~0tP", [{Reason, Stack}, 14]),
         Otherwise
     end.
+
+%% Logs a line, and keeps it for the supervisor, which copies it to the history.
+note(Kind, Format, Arguments) ->
+    Text = unicode:characters_to_binary(io_lib:format(Format, Arguments)),
+    logger:warning("rmqcluster ~ts", [Text]),
+    ets:insert(rmqcluster_notes, {erlang:unique_integer([positive, monotonic]), Kind, Text}),
+    ets:info(rmqcluster_notes, size) > notes_max() andalso ets:delete(rmqcluster_notes, ets:first(rmqcluster_notes)).
+
+%% The latest notes of this boot, as [Serial, Kind, Text].
+notes() -> [tuple_to_list(Note) || ets:whereis(rmqcluster_notes) =/= undefined, Note <- ets:tab2list(rmqcluster_notes)].
 
 serves() -> rabbit_boot_state:get() =:= ready.
 
@@ -53,6 +79,7 @@ boot_of(Pid) ->
 start() ->
     group_leader(whereis(init), self()),  % the caller's ends with the call
     process_flag(trap_exit, true),
+    ets:new(rmqcluster_notes, [named_table, public, ordered_set]),
     rmqcluster_janitor_clients:new(),
     self() ! tick,
     loop(#{}).
@@ -63,7 +90,7 @@ loop(Jobs) ->
             erlang:send_after(tick_ms(), self(), tick),
             attempt(fun rmqcluster_janitor_clients:keep_listening/0, ok),
             Peers = attempt(fun() -> rabbit_nodes:list_members() -- [node()] end, []),
-            Missing = [orphans | [{peer, Node} || Node <- Peers]] -- maps:values(Jobs),
+            Missing = [orphans, namesakes | [{peer, Node} || Node <- Peers]] -- maps:values(Jobs),
             loop(maps:merge(Jobs, maps:from_list([{spawn_link(fun() -> run(Job) end), Job} || Job <- Missing])));
         {'EXIT', Pid, _} ->
             loop(maps:remove(Pid, Jobs));
@@ -75,4 +102,5 @@ loop(Jobs) ->
     end.
 
 run(orphans) -> rmqcluster_janitor_orphans:watch();
+run(namesakes) -> register(rmqcluster_janitor_namesakes, self()), rmqcluster_janitor_namesakes:watch(#{});
 run({peer, Node}) -> rmqcluster_janitor_peer:watch(Node).

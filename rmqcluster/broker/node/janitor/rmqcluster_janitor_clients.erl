@@ -3,11 +3,12 @@
 %% These are consumers that RabbitMQ has cancelled, which many libraries ignore, and publishers of MQTT 3, which has no
 %% negative acknowledgement. Both start over when they connect again.
 -module(rmqcluster_janitor_clients).
--export([new/0, keep_listening/0, note_rejection/1, free/1, disconnect/1]).
+-export([new/0, keep_listening/0, note_rejection/1, free/2, disconnect/1]).
 -export([init/1, handle_event/2, handle_call/2, handle_info/2]).
 
 cancellations_max() -> 50000.
 cancellation_seconds() -> 600.  % of a queue that no longer exists
+lookups_max() -> 120.  % of a connection, a second apart
 
 new() -> [ets:new(Table, [named_table, public]) || Table <- [rmqcluster_cancelled, rmqcluster_rejected]].
 
@@ -20,7 +21,7 @@ keep_listening() ->
     Oldest = now_seconds() - cancellation_seconds(),
     [ets:delete(rmqcluster_cancelled, Key) || {{Channel, Name} = Key, At} <- ets:tab2list(rmqcluster_cancelled),
         not is_process_alive(Channel) orelse (At < Oldest andalso not rabbit_amqqueue:exists(Name))],
-    [ets:delete(rmqcluster_rejected, Pid) || {Pid} <- ets:tab2list(rmqcluster_rejected), not is_process_alive(Pid)].
+    [ets:delete(rmqcluster_rejected, Pid) || {Pid, _} <- ets:tab2list(rmqcluster_rejected), not is_process_alive(Pid)].
 
 %% RabbitMQ has no event or counter for an acknowledgement that it withholds. This trace slows no other function.
 trace_rejections() ->
@@ -30,31 +31,51 @@ trace_rejections() ->
         andalso erlang:trace_info(Reject, meta) =/= {meta, self()}
         andalso erlang:trace_pattern(Reject, [{[['_' | '_'], '_'], [], []}], [{meta, self()}]).
 
-note_rejection(Connection) -> ets:insert(rmqcluster_rejected, {Connection}).
+note_rejection(Connection) -> ets:insert(rmqcluster_rejected, {Connection, now_seconds()}).
 
-%% Disconnects the consumers that have lost one of these queues, and the publishers that miss an acknowledgement.
-free(QueueNames) ->
-    Channels = [Channel || {{Channel, Name} = Key, _} <- ets:tab2list(rmqcluster_cancelled),
+%% Disconnects the consumers that have lost one of these queues, and the publishers that were refused since that time.
+free(QueueNames, SinceSeconds) ->
+    [spawn(fun() -> consumes_again(Channel, Name) orelse disconnect([Channel]) end)
+        || {{Channel, Name} = Key, _} <- ets:tab2list(rmqcluster_cancelled),
         is_map_key(Name, QueueNames), _ <- ets:take(rmqcluster_cancelled, Key)],
-    disconnect(Channels),
     [close(Connection) || ets:info(rmqcluster_rejected, size) > 0,
         Connection <- rabbit_connection_tracking:list_on_node(node()),
-        _ <- ets:take(rmqcluster_rejected, pid_of(Connection)), {_, Version} <- [protocol_of(Connection)],
-        element(1, Version) < 5].
+        {_, At} <- ets:take(rmqcluster_rejected, pid_of(Connection)), At >= SinceSeconds,
+        {_, Version} <- [protocol_of(Connection)], element(1, Version) < 5].
+
+%% In doubt it does not, since a needless disconnection is the smaller harm.
+consumes_again(Channel, Name) ->
+    try
+        {ok, Queue} = rabbit_db_queue:get(Name),
+        lists:keymember(Channel, 1, erpc:call(node(), rabbit_amqqueue, consumers, [Queue], 1000))
+    catch _:_ -> false
+    end.
 
 %% Takes channels or connections, of any member.
-disconnect(Processes) -> [spawn(fun() -> close_connection_of(Process) end) || Process <- lists:usort(Processes)].
+disconnect(Processes) ->
+    [spawn(fun() -> close_connection_of(Process, lookups_max()) end) || Process <- lists:usort(Processes)].
 
-close_connection_of(Process) ->
-    Rows = fun(Function, Arguments) ->
-        try erpc:call(node(Process), ets, Function, Arguments, 10000) catch error:_ -> [] end
-    end,
-    Pid = case Rows(lookup, [channel_created, Process]) of
+close_connection_of(Process, 0) ->
+    rmqcluster_janitor:note(trouble, "could not disconnect a client of a removed queue from ~ts", [node(Process)]);
+close_connection_of(Process, LookupsLeft) ->
+    case try connection_of(Process) catch _:_ -> [] end of
+        [Connection] -> close(Connection);
+        gone -> ok;
+        [] -> timer:sleep(1000), close_connection_of(Process, LookupsLeft - 1)
+    end.
+
+%% RabbitMQ lists a connection only a moment after it has opened.
+connection_of(Process) ->
+    Call = fun(Module, Function, Arguments) -> erpc:call(node(Process), Module, Function, Arguments, 10000) end,
+    Pid = case Call(ets, lookup, [channel_created, Process]) of
         [{_, Properties}] -> proplists:get_value(connection, Properties);
         [] -> Process
     end,
     IsIts = [{'$1', [{'=:=', {element, pid_position(), '$1'}, Pid}], ['$1']}],
-    lists:foreach(fun close/1, Rows(select, [tracked_connection, IsIts])).
+    case Call(erlang, is_process_alive, [Process]) of
+        true -> Call(ets, select, [tracked_connection, IsIts]);
+        false -> gone
+    end.
 
 %% In a process of its own, since a client that hangs holds up the call.
 close(Connection) ->

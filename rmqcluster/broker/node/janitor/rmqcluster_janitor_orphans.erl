@@ -4,6 +4,7 @@
 %% matter who removed it, or when.
 -module(rmqcluster_janitor_orphans).
 -export([watch/0]).
+-import(rmqcluster_janitor, [recorded_pid/1]).
 
 unsettled_ms() -> 120000.  % after a member came or went; RabbitMQ repeats a deletion that has timed out
 call_ms() -> 1000.
@@ -29,9 +30,18 @@ end_orphans() ->
     Running = queue_processes(),
     Unlisted = Running -- [amqqueue:get_pid(Queue) || Queue <- rabbit_db_queue:get_all()],
     Suspects = [Suspect || Pid <- Unlisted, Suspect <- if_temporary(Pid)],
-    case Suspects =/= [] andalso rabbit_khepri:fence(5000) of
-        ok -> [end_orphan(Queue) || Queue <- Suspects, recorded_pid(Queue) =/= amqqueue:get_pid(Queue)];
-        _ -> []
+    IsCurrent = Suspects =/= [] andalso rabbit_khepri:fence(5000) =:= ok,
+    Outcomes = [end_orphan(Queue, Channels) || IsCurrent, Queue <- Suspects,
+        recorded_pid(Queue) =/= amqqueue:get_pid(Queue), {ok, Channels} <- [consuming_channels(Queue)]],
+    Count = length([Outcome || Outcome <- Outcomes, Outcome =:= ended]),
+    Text = "ended ~b of its temporary queues, which the cluster had removed, and disconnected their clients",
+    Count > 0 andalso rmqcluster_janitor:note(cleanup, Text, [Count]).
+
+%% A queue that does not say who consumes from it is left for the next search.
+consuming_channels(Queue) ->
+    try gen_server:call(amqqueue:get_pid(Queue), consumers, call_ms()) of
+        Consumers -> {ok, [element(1, Consumer) || Consumer <- Consumers]}
+    catch exit:_ -> unknown
     end.
 
 queue_processes() ->
@@ -54,18 +64,9 @@ if_temporary(Pid) ->
     catch exit:_ -> []
     end.
 
-%% Not from RabbitMQ's cache, which reads as empty while it is rebuilt.
-recorded_pid(Queue) ->
-    case rabbit_khepri:get(rabbit_db_queue:khepri_queue_path(amqqueue:get_name(Queue))) of
-        {ok, undefined} -> none;
-        {ok, Recorded} -> amqqueue:get_pid(Recorded);
-        {error, {khepri, node_not_found, _}} -> none
-    end.
-
 %% It is shut down first. Left without consumers, it would delete whichever queue has its name by now.
-end_orphan(Queue) ->
+end_orphan(Queue, Channels) ->
     Pid = amqqueue:get_pid(Queue),
-    Channels = [element(1, Consumer) || Consumer <- ask(Pid, consumers)],
     ask(Pid, purge),
     Monitor = monitor(process, Pid),
     exit(Pid, {shutdown, orphaned}),
@@ -87,10 +88,9 @@ erase_files(Queue) ->
     end, ok).
 
 disconnect(Queue, Channels) ->
-    Name = rabbit_misc:rs(amqqueue:get_name(Queue)),
     Owners = [Owner || Owner <- [amqqueue:get_exclusive_owner(Queue)], is_pid(Owner)],
     rmqcluster_janitor_clients:disconnect(Owners ++ Channels),
-    logger:warning("rmqcluster has ended ~ts, which the cluster had removed", [Name]).
+    ended.
 
 ask(Process, Request) ->
     try gen_server:call(Process, Request, call_ms()) catch exit:_ -> [] end.

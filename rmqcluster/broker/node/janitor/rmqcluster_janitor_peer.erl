@@ -1,6 +1,7 @@
 %% Watches one other member. While it is away, removes its temporary queues, and frees this broker's clients of them.
 -module(rmqcluster_janitor_peer).
 -export([watch/1]).
+-export([remove_record/1]).  % for a test
 -import(rmqcluster_janitor, [attempt/2]).
 
 answer_ms() -> 500.  % Celery gives up two seconds after it has lost its member
@@ -11,11 +12,13 @@ removed_at_once() -> 50.
 watch(Node) ->
     Monitor = monitor(process, {rabbit_sup, Node}),
     Reason = receive {'DOWN', Monitor, _, _, Why} -> Why end,
+    Since = erlang:monotonic_time(second) - 5,  % publishers may have learnt of the loss first
     Queues = attempt(fun() -> classic_queues(Node) end, []),
     Dead = case Reason of noconnection -> []; _ -> pids(Queues) end,
     %% STOMP's subscriptions can be durable and auto-delete. They stay, but their consumers go on under a new name.
     IsReplaceable = fun(Queue) -> rmqcluster_janitor:is_temporary(Queue) orelse amqqueue:is_auto_delete(Queue) end,
-    Absence = #{node => Node, dead => Dead, classic => names(Queues), replaceable => #{}, frees_until => now_ms()},
+    Absence = #{node => Node, since => Since, dead => Dead, classic => names(Queues), replaceable => #{},
+        frees_until => now_ms()},
     follow(noting(lists:filter(IsReplaceable, Queues), Absence), 100).
 
 %% The first pause lets the other members note the queues before they are gone.
@@ -23,8 +26,8 @@ follow(#{node := Node, classic := Classic, replaceable := Replaceable} = Absence
     timer:sleep(PauseMs),
     case attempt(fun() -> presence(Node) end, away) of
         away -> follow(attempt(fun() -> clean_up(Absence) end, Absence), min(2 * PauseMs, 1000));
-        back -> free_clients(maps:merge(Classic, Replaceable)), watch(Node);
-        forgotten -> free_clients(maps:merge(Classic, Replaceable))
+        back -> free_clients(maps:merge(Classic, Replaceable), Absence), watch(Node);
+        forgotten -> free_clients(maps:merge(Classic, Replaceable), Absence)
     end.
 
 presence(Node) ->
@@ -38,15 +41,16 @@ presence(Node) ->
 
 clean_up(#{node := Node, replaceable := Replaceable, frees_until := FreesUntil} = Absence) ->
     case lists:filter(fun rmqcluster_janitor:is_temporary/1, classic_queues(Node)) of
-        [] -> now_ms() < FreesUntil andalso free_clients(Replaceable), Absence;
+        [] -> now_ms() < FreesUntil andalso free_clients(Replaceable, Absence), Absence;
         Queues -> remove(removable(Queues, Absence), Node), noting(Queues, Absence)
     end.
 
 noting([], Absence) -> Absence;
 noting(Queues, #{replaceable := Names} = Absence) ->
+    rmqcluster_janitor_namesakes:guard(Queues),
     Absence#{replaceable := maps:merge(Names, names(Queues)), frees_until := now_ms() + late_rejections_ms()}.
 
-free_clients(Names) -> attempt(fun() -> rmqcluster_janitor_clients:free(Names) end, ok).
+free_clients(Names, #{since := Since}) -> attempt(fun() -> rmqcluster_janitor_clients:free(Names, Since) end, ok).
 
 classic_queues(Node) ->
     [Queue || Queue <- rabbit_db_queue:get_all(), amqqueue:get_type(Queue) =:= rabbit_classic_queue,
@@ -63,27 +67,30 @@ removable(Queues, #{node := Node, dead := Dead}) ->
 %% Each needs a janitor: if the member returns, its old queue may delete a new one of the same name anywhere.
 is_unreachable(Node) ->
     within(fun() -> net_kernel:connect_node(Node) end),
-    Members = rabbit_nodes:list_members(),
-    Present = [Member || Member <- Members, lists:member(Member, [node() | nodes()])],
-    AllSay = fun(Function, Arguments, IsRight) ->
-        Replies = erpc:multicall(Present, erlang, Function, Arguments, answer_ms()),
-        lists:all(fun({ok, Value}) -> IsRight(Value); (_) -> false end, Replies)
-    end,
-    2 * length(Present) > length(Members)
-        andalso AllSay(nodes, [], fun(Seen) -> not lists:member(Node, Seen) end)
-        andalso AllSay(whereis, [rmqcluster_janitor], fun erlang:is_pid/1).
+    is_missed_by_majority(Node) andalso all_present_say(whereis, [rmqcluster_janitor], fun erlang:is_pid/1).
 
-%% The port mapper of its host answers, and no longer has its name.
+is_missed_by_majority(Node) ->
+    Members = rabbit_nodes:list_members(),
+    Members =/= [] andalso 2 * length(present()) > length(Members)
+        andalso all_present_say(nodes, [], fun(Seen) -> not lists:member(Node, Seen) end).
+
+present() -> [Member || Member <- rabbit_nodes:list_members(), lists:member(Member, [node() | nodes()])].
+
+all_present_say(Function, Arguments, IsRight) ->
+    Replies = erpc:multicall(present(), erlang, Function, Arguments, answer_ms()),
+    Replies =/= [] andalso lists:all(fun({ok, Value}) -> IsRight(Value); (_) -> false end, Replies).
+
+%% The port mapper of its host answers, and no longer has its name. A restarted one lacks it too, for a minute.
 has_exited(Node) ->
     [Name, Host] = string:split(atom_to_list(Node), "@"),
-    case not lists:member(Node, nodes()) andalso within(fun() -> net_adm:names(Host) end) of
+    case is_missed_by_majority(Node) andalso within(fun() -> net_adm:names(Host) end) of
         {ok, Names} -> not lists:keymember(Name, 1, Names);
         _ -> false
     end.
 
 remove(Queues, Node) ->
     Count = remove_in_batches(Queues),
-    Count > 0 andalso logger:warning("rmqcluster removed ~b temporary queues of the lost member ~ts", [Count, Node]).
+    Count > 0 andalso rmqcluster_janitor:note(cleanup, "removed ~b of the temporary queues of ~ts", [Count, Node]).
 
 remove_in_batches([]) -> 0;
 remove_in_batches(Queues) ->
