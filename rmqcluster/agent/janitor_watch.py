@@ -39,7 +39,7 @@ class JanitorWatch:
         self.wake: Callable[[], None] = lambda: None
 
     def follow(self, o: Observation) -> None:
-        """Make a step due if the broker has booted, a pause has begun or ended, or a member came or went. Never blocks."""
+        """Make a step due after a boot, when a pause begins or ends, and when a member comes or goes. Never blocks."""
         if o.store is not None:
             self._may_be_paused = o.store.paused is not None
         is_same_boot = self._wanted is not None and self._wanted[0] == o.broker.since
@@ -58,7 +58,7 @@ class JanitorWatch:
             self.wake()
 
     def step(self) -> float:
-        """Start or renew the janitor, and copy its new notes to the history. Returns the seconds until the next step."""
+        """Start or renew the janitor, and record its new notes. Returns the seconds until the next step."""
         wanted = self._wanted
         if wanted is None:
             return RENEW_SECONDS

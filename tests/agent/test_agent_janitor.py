@@ -58,7 +58,8 @@ def test_a_pause_spares_unreachable_members_even_while_redis_is_away():
     paused = serving(paused="by the operator")
     assert told(Removal.UNREACHABLE, serving(), paused, replace(paused, store=None)) == [True, False]
     assert told(Removal.UNREACHABLE, paused, serving()) == [False, True]
-    assert told(Removal.UNREACHABLE, replace(serving(), store=None), serving()) == [False, True]
+    without_redis = replace(serving(), store=None, peer_views=dict.fromkeys(TOGETHER.members, TOGETHER))
+    assert told(Removal.UNREACHABLE, without_redis, serving()) == [False, True]
 
 
 def test_a_failure_is_reported_once_and_retried():
