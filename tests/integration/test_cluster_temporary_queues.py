@@ -145,7 +145,6 @@ def test_a_durable_queue_survives_the_return_of_an_expired_queue_of_its_name(mem
     members.pause(1)
     wait_until(lambda: not kinds & names(members), PATIENCE_SECONDS, "the temporary queues are removed")
     with members.channel(2) as channel:
-        channel.confirm_delivery()
         for kind in kinds:
             channel.queue_declare(f"lost.{kind}", durable=True, arguments=HERE | {"x-queue-type": kind})
             channel.queue_bind(f"lost.{kind}", "amq.fanout")
@@ -156,7 +155,7 @@ def test_a_durable_queue_survives_the_return_of_an_expired_queue_of_its_name(mem
 
     for kind in kinds:
         await_history(members, f"put back the durable queue 'lost.{kind}'")
-    with members.channel(1) as channel:
+    with members.channel(2) as channel:
         channel.basic_publish("amq.fanout", "", b"after")
         channel.basic_qos(prefetch_count=2)
         for kind in kinds:
