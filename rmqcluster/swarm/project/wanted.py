@@ -42,6 +42,7 @@ SINGLE_HOST_PLACEMENTS = dict.fromkeys(
     ON_ANY_MANAGER,
 )
 SECRET_MIN = 6  # characters; what is shorter, as in USE_TOKEN=1, is part of too much other text
+STREAM_PLUGINS = {"rabbitmq_stream", "rabbitmq_stream_management"}  # unused here, but a release offered it
 
 
 @dataclass(frozen=True, slots=True)
