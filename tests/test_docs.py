@@ -11,6 +11,7 @@ import pytest
 
 from rmqcluster.cli.jobs import HIDDEN
 from rmqcluster.cli.main import cli
+from rmqcluster.demo import passed_on
 from rmqcluster.errors import ExitCode
 from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 
@@ -137,3 +138,10 @@ def test_the_manual_uses_no_released_spelling() -> None:
 
     assert released.search("`make demo-down`")
     assert {page: spellings for page, text in pages.items() if (spellings := released.findall(text))} == {}
+
+
+@pytest.mark.parametrize("file", ["docs/hosts.md", ".env.example"])
+def test_every_new_cluster_has_the_settings_of_a_new_demo(file: str) -> None:
+    written = dict(re.findall(r"^(\w+)=(.*)$", (TOP / file).read_text(), re.MULTILINE))
+
+    assert passed_on.requested(written).items() >= passed_on.OF_NEW_DEMO.items()
