@@ -13,6 +13,7 @@ from rmqcluster.config import table
 from rmqcluster.config.sources import Reader
 from rmqcluster.demo.layout import Owner
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.rollout.files import setting_notes
 
 ROWS: tuple[table.Setting[Any], ...] = (
     table.NOTIFY_URL,
@@ -75,4 +76,5 @@ def differences(before: Values, wanted: Values) -> list[str]:
         if old != new:
             masked = "changed" if old and new else "set" if new else "removed"
             lines.append(f"{row.name}: {masked}" if row.secret else f"{row.name}: {old} -> {new}")
+            lines += setting_notes(row.name, new or "")
     return lines

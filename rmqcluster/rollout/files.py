@@ -12,6 +12,8 @@ from rmqcluster.errors import ConfigurationError
 from rmqcluster.rollout.model import PluginChange
 
 _PERMIT = "deprecated_features.permit."
+# A denial is a feature flag, which a starting broker takes from its peers. From 4.3.2 on, it lifts theirs instead.
+_STAYS_DENIED = "before RabbitMQ 4.3.2, a denied feature stays denied until all members are stopped together"
 
 
 def file_differences(name: str, before: bytes | None, after: bytes) -> list[str]:
@@ -25,6 +27,14 @@ def file_differences(name: str, before: bytes | None, after: bytes) -> list[str]
         elif name == "enabled_plugins":
             found = _changed_plugins(_plugins(name, before), _plugins(name, after))
     return [f"{name}: {line}" for line in found or ["changed"]]
+
+
+def setting_notes(name: str, wanted: str) -> list[str]:
+    """What a plan adds to the line of a variable that changes to this value."""
+    if name != table.TRANSIENT_QUEUES.name:
+        return []
+    is_permitted = Reader({name: wanted}, None, lenient=False).optional(table.TRANSIENT_QUEUES)
+    return [f"{name}: {_STAYS_DENIED}"] if is_permitted else []
 
 
 def plugin_change(before: bytes | None, after: bytes) -> PluginChange:
@@ -64,7 +74,7 @@ def _changed_settings(old: dict[str, ConfSetting], new: dict[str, ConfSetting]) 
         if was != now:
             found.append(f"{key} changed" if any(one.is_secret for one in both if one) else f"{key} {was} -> {now}")
             if key.startswith(_PERMIT) and now != "false" and was != "true":
-                found.append("a feature that the running members deny stays denied until all are stopped together")
+                found.append(_STAYS_DENIED)
     return found
 
 

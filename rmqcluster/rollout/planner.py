@@ -181,6 +181,7 @@ def _differences(o: Observed) -> Iterator[str]:
 
 def _effects(found: Sequence[Step], single_copies: str) -> Iterator[str]:
     kinds = {step.kind for step in found}
+    drains = any(step.kind is StepKind.RESTART and step.consent is not Consent.OUTAGE for step in found)
     if StepKind.FULL_STOP in kinds:
         yield "No client is served until the members are back. Confirmed messages stay."
     elif any(step.consent is Consent.OUTAGE for step in found):
@@ -193,3 +194,5 @@ def _effects(found: Sequence[Step], single_copies: str) -> Iterator[str]:
         yield "Clients of the members that leave reconnect to the others: take those members out of their server lists."
     if kinds & {StepKind.RETIRE, StepKind.SPREAD}:
         yield "Publishers pause for a moment when the leader of their queue moves."
+    if drains or kinds & {StepKind.RETIRE, StepKind.SPREAD}:
+        yield "Any stream restarts when its leader is moved, which interrupts its clients on all members."

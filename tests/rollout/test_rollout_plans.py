@@ -98,7 +98,7 @@ def test_a_restart_names_the_queues_with_one_copy():
 
     plan = planner.plan(replace(observed, survey=replace(observed.survey, single_copies="shop mail")))
 
-    assert plan.effects[-1].endswith("while their member restarts: shop mail")
+    assert plan.effects[1].endswith("while their member restarts: shop mail")
 
 
 def test_an_upgrade_in_words():
@@ -114,6 +114,7 @@ def test_an_upgrade_in_words():
         "  3. drain, restart and catch up m3",
         "  4. drain, restart and catch up m1 (the master)",
         "Clients of each restarted member reconnect. One member is away at a time, and so are its classic queues.",
+        "Any stream restarts when its leader is moved, which interrupts its clients on all members.",
         "A member that has run RabbitMQ 4.2.5 cannot go back.",
         "Afterwards: `rmqcluster finalize` enables the new feature flags and migrates to Khepri, which 4.3 requires.",
     ]

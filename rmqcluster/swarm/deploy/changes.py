@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from rmqcluster.config.table import ENABLED_PLUGINS, QUORUM_VHOSTS
-from rmqcluster.rollout.files import file_differences, plugin_change
+from rmqcluster.rollout.files import file_differences, plugin_change, setting_notes
 from rmqcluster.rollout.model import PluginChange
 from rmqcluster.rollout.rotation import AUTHORITY, CERTIFICATES
 from rmqcluster.rollout.tls import TlsStage
@@ -134,6 +134,7 @@ def _words(
                 key.removeprefix("environment."), *(NOT_SET if side == "" else side for side in (before, after))
             )
         )
+        yield from setting_notes(key.removeprefix("environment."), shown(after))
     else:
         yield str(change)
 

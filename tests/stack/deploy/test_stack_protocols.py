@@ -106,3 +106,10 @@ def test_a_port_in_the_files_is_published_while_something_listens_there(operator
 
     Path("rabbitmq.conf").write_text("mqtt.listeners.ssl.default = 1883\n")
     assert of_mqtt() == {1883: 2000}
+
+
+@pytest.mark.ci
+def test_a_plan_says_when_transient_queues_stay_denied(operator):  # noqa: F811
+    assert "stays denied" not in operator.up(RMQCLUSTER_TRANSIENT_QUEUES="false")
+    assert "stays denied" in operator.up(RMQCLUSTER_TRANSIENT_QUEUES="true")
+    assert "stays denied" not in operator.up(RMQCLUSTER_TRANSIENT_QUEUES="")
