@@ -272,6 +272,17 @@ def test_a_member_that_queues_need_is_not_drained() -> None:
     assert "/fog tasks" in r.ends[0][1]
 
 
+@pytest.mark.parametrize("streams", [(), ("shop events",)])
+def test_a_drain_names_a_stream_that_it_could_not_move(streams: tuple[str, ...]) -> None:
+    """C4: the member is in maintenance all the same, so that a rollout goes on."""
+    r = rig(OperationKind.DRAIN)
+    r.broker.drain = lambda: streams
+    r.run()
+    assert (r.ends[0][0], r.memory.drained) == ("done", True)
+    assert ("the leaders of shop events did not move" in r.ends[0][1]) is bool(streams)
+    assert ("no leader" in r.ends[0][1]) is not bool(streams)
+
+
 def test_a_stop_waits_while_queues_need_it() -> None:
     """S6: it has given its leaders away; the record stays, and it is looked at again as long as the budget lasts."""
     r = rig(OperationKind.STOP, report=QueueReport((queue(there=frozenset({A, B})),), ALL, ALL))

@@ -368,6 +368,7 @@ def await_waiting_logins(member, count):
 
 
 @pytest.mark.release
+@pytest.mark.proves("C4")
 def test_mqtt_logins_wait_for_the_fence_of_their_vhost(member, shop):
     def login(vhost, client, password=USER):
         return other_protocols.mqtt_login(member.ports["mqtt"], vhost, USER, password, client=client)
@@ -394,6 +395,7 @@ def test_mqtt_logins_wait_for_the_fence_of_their_vhost(member, shop):
 
 @pytest.mark.release
 @pytest.mark.parametrize("log_level", ["warning", "info"])
+@pytest.mark.proves("C4")
 def test_amqp10_logins_wait_for_the_fence_of_their_vhost(member, shop, log_level):
     if is_older(member.version, "4.1"):
         pytest.skip("its reader does not tell the vhost")
@@ -406,6 +408,31 @@ def test_amqp10_logins_wait_for_the_fence_of_their_vhost(member, shop, log_level
         assert AMQP_OPEN in bystander.last_words(AMQP_OPEN)
 
     assert AMQP_OPEN in patient.last_words(AMQP_OPEN)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize(
+    ("version", "reader", "metadata", "waits"),
+    [
+        ("3.13.7", "rabbit_mqtt_reader", "#{}", True),
+        ("3.13.7", "cowboy_tls", "#{}", True),
+        ("3.13.7", "rabbit_reader", "#{}", False),
+        ("4.0.9", "rabbit_reader", "#{connection => amqp10}", True),
+        ("4.0.9", "rabbit_reader", "#{}", False),
+        ("4.1.0", "rabbit_reader", "#{connection => any}", False),
+    ],
+)
+def test_logins_that_tell_no_vhost_wait_for_any_fence(shop, version, reader, metadata, waits):
+    """A process stands in for the reader of that release."""
+    login = f"""{{_, Monitor}} = spawn_monitor(fun() ->
+            put('$initial_call', {{{reader}, init, 1}}),
+            logger:set_process_metadata({metadata}),
+            rmqcluster_logins:hold_login("{version}", #{{}})
+        end),
+        receive {{'DOWN', Monitor, _, _, Reason}} -> Reason after 1000 -> waits end"""
+    with fenced(shop):
+        assert shop.member.evaluate(login) == ("waits" if waits else "normal")
+    await_waiting_logins(shop.member, 0)
 
 
 @pytest.mark.release

@@ -90,6 +90,7 @@ def test_the_record_of_an_earlier_release_has_none(tmp_path):
 @pytest.mark.release
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.proves("C4")
 def test_every_member_serves_at_the_printed_ports(size):
     with typed_demo(size, mode=TlsMode.BOTH) as demo:
         with demo.connection(1) as connection:

@@ -147,6 +147,7 @@ def test_a_member_is_cut_off_and_its_clients_stay(strike):
         clients.assert_served("without Redis")
 
 
+@pytest.mark.proves("C4")
 def test_a_member_is_drained(strike):
     with strike() as (scene, node, clients):
         said = scene.ask("drain", node, "--yes").stdout

@@ -195,6 +195,7 @@ def test_a_public_certificate_is_renewed_under_load(undeployed: Operator, public
 
 
 @pytest.mark.release
+@pytest.mark.proves("C4")
 def test_one_setting_publishes_every_protocol(single: Swarm, tmp_path: Path) -> None:
     operator = Operator(Stack(single, tmp_path, PUBLISH_PROTOCOLS="1"), tmp_path)
     operator("init", ".")

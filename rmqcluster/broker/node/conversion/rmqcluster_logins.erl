@@ -1,7 +1,8 @@
 %% The gate for protocols without channels: their clients wait as they log in. Only two hooks run in a client's process
 %% at that time and know its vhost: an authentication backend for MQTT, and a filter of the log for AMQP 1.0.
+%% Where an older RabbitMQ tells neither of them the vhost, the login waits at the gate of any vhost.
 -module(rmqcluster_logins).
--export([hook/0, unhook_after/1, user_login_authentication/2, filter/2]).
+-export([hook/0, unhook_after/1, user_login_authentication/2, hold_login/2, filter/2]).
 
 %% May be repeated, and has to be: a broker that boots drops the backends that no plugin provides.
 hook() ->
@@ -31,12 +32,20 @@ set_backends(Backends) -> application:set_env(rabbit, auth_backends, Backends).
 
 %% It accepts nobody, so the configured backends decide as always. An exception would refuse a valid login.
 user_login_authentication(_, Properties) ->
-    catch wait_if_mqtt(maps:from_list(Properties)),
+    catch hold_login(rabbit_misc:version(), maps:from_list(Properties)),
     {refused, "left to the next backend", []}.
 
-wait_if_mqtt(#{vhost := VHost, client_id := _}) ->
-    [begin wait_at(Gate), hang_up_unless_silent() end || Gate <- rmqcluster_fence:gates_of(VHost)];
-wait_if_mqtt(_) -> [].
+hold_login(_, #{vhost := VHost, client_id := _}) ->
+    hold_mqtt(rmqcluster_fence:gates_of(VHost));
+hold_login("3." ++ _, Properties) when map_size(Properties) =:= 0 ->  % a certificate alone
+    {Module, _, _} = proc_lib:translate_initial_call(self()),
+    lists:member(Module, [rabbit_mqtt_reader, cowboy_tls]) andalso hold_mqtt(all_gates());
+hold_login("4.0." ++ _, _) ->  % there only a reader of AMQP 1.0 names its connection for the log
+    [wait_at(Gate) || #{connection := _} <- [logger:get_process_metadata()], Gate <- all_gates()];
+hold_login(_, _) -> [].
+
+hold_mqtt(Gates) -> [begin wait_at(Gate), hang_up_unless_silent() end || Gate <- Gates].
+all_gates() -> lists:flatmap(fun rmqcluster_fence:gates_of/1, rmqcluster_fence:fenced()).
 
 %% What a client has published without waiting for our answer would overtake what it repeats after that answer.
 %% And the login of one that has given up would end its newer connection. A WebSocket is not read during the login, so
