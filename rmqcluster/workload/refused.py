@@ -131,7 +131,7 @@ def _advice(refusal: ClientRefusal) -> str:
         case RefusalCause.INTERNAL_ERROR, _ if "transient_nonexcl_queues" in refusal.reason:
             return (
                 "Make the application declare its queue as durable or exclusive. Or set "
-                "RMQCLUSTER_TRANSIENT_QUEUES=true, which takes effect once all members have been stopped together"
+                "RMQCLUSTER_TRANSIENT_QUEUES=true and restart the members; before RabbitMQ 4.3.2, all together"
             )
         case RefusalCause.INTERNAL_ERROR, _:
             return "The fault may be a broker's. Check that the queue or plugin in RabbitMQ's reason works"
