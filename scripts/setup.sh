@@ -8,7 +8,7 @@
 #   setup.sh lint       as docs, and the linter of the status page's JavaScript and CSS
 #   setup.sh page       as without a word, and a browser with what the status page is tested with
 #   setup.sh packages   the Debian packages only
-#   setup.sh matrix     as without a word, and what reads and serves the cluster in the failure matrix: Prometheus, HAProxy, PgBouncer
+#   setup.sh matrix     as without a word, and what reads and serves the cluster in the failure matrix: Prometheus, PgBouncer
 #   setup.sh swarm      as without a word, and what real Swarm hosts on this machine take: an engine, debootstrap, …
 #   setup.sh packages swarm   the Debian packages of both
 # Services of the packages are never started, and services that run are never stopped.
@@ -50,6 +50,8 @@ needs_debians_broker() {
 }
 has_postgres() { compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || command -v initdb >/dev/null; }
 has_redis() { command -v redis-server >/dev/null || [[ -x /usr/bin/redis-server ]]; }
+has_proxy() { PATH=$PATH:/usr/sbin command -v haproxy >/dev/null; }
+can_install() { ((EUID == 0)) && command -v apt-get >/dev/null; }
 
 is_python() { "$1" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; }
 makes_venv() { "$1" -c 'import ensurepip, venv' 2>/dev/null; }
@@ -79,7 +81,7 @@ swarm_packages() {
 
 matrix_packages() {
   command -v prometheus >/dev/null && command -v promtool >/dev/null || echo prometheus
-  command -v haproxy >/dev/null || echo haproxy
+  has_proxy || echo haproxy
   PATH=$PATH:/usr/sbin command -v pgbouncer >/dev/null || echo pgbouncer
 }
 
@@ -89,6 +91,7 @@ wanted_packages() {
   ! needs_servers || ! needs_debians_broker || echo rabbitmq-server
   ! needs_servers || has_redis || echo redis-server
   ! needs_servers || has_postgres || echo postgresql
+  ! needs_servers || ! can_install || has_proxy || echo haproxy # the demo also runs without it
   [[ $what != page ]] || command -v chromium >/dev/null || echo chromium
   venv_works || find_python print_python_with_venv >/dev/null || echo python3-venv
   [[ -z $swarm ]] || swarm_packages

@@ -1,6 +1,7 @@
 """Is this member alive, may clients connect to it, and why does it do what it does?"""
 
 from rmqcluster.api.answers import TEXT, Answer, Context, starting
+from rmqcluster.core.admission import ProxyAdmission, admission
 from rmqcluster.core.hosts import host_name
 from rmqcluster.core.model import BrokerPhase, Decision
 from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
@@ -26,6 +27,13 @@ def readyz(context: Context) -> Answer:
     """200 when clients may connect and stay: broker up, its membership confirmed, registered unless Redis is lost."""
     trouble = _not_ready(context)
     return Answer(503, TEXT, f"not ready: {trouble}\n") if trouble else Answer(200, TEXT, "ready\n")
+
+
+def for_proxy(context: Context) -> ProxyAdmission:
+    """Answer HAProxy's agent check. A supervisor that knows nothing current leaves it to the check of the broker."""
+    if context.snapshot is None or context.tick_age_seconds > LIVE_SECONDS:
+        return ProxyAdmission.OPEN
+    return admission(context.snapshot.observation, is_ready=not _not_ready(context))
 
 
 def explain(context: Context) -> Answer:

@@ -17,6 +17,7 @@ from typing import Any
 from rmqcluster.api.answers import TEXT, Answer, Request, not_now
 from rmqcluster.config.parse import is_ip_address
 from rmqcluster.config.tls_context import ReloadingContext
+from rmqcluster.core.admission import AGENT_REQUEST
 from rmqcluster.process.reserve import VITAL_PORTIONS, Reserve
 
 REQUEST_SECONDS = 5.0
@@ -97,12 +98,14 @@ class HttpServer(ThreadingHTTPServer):
         respond: Callable[[Request], Answer],
         names: tuple[str, ...] | None,
         tls: ReloadingContext | None = None,
+        for_proxy: Callable[[], str] | None = None,
     ) -> None:
         """`names` are the host names by which it may be called; None for any, where each request takes a password."""
         if ":" in address[0]:
             self.address_family = socket.AF_INET6
         self.respond, self._names = respond, None if names is None else {name.lower() for name in names}
         self.connections, self._tls = Connections(), tls
+        self.for_proxy = for_proxy
         self._reserve = Reserve(RESERVED_DESCRIPTORS, VITAL_PORTIONS)
         super().__init__(address, Handler)
 
@@ -154,6 +157,7 @@ class HttpServer(ThreadingHTTPServer):
 
 class Handler(BaseHTTPRequestHandler):
     server: HttpServer
+    raw_requestline: bytes
     timeout = REQUEST_SECONDS
     protocol_version = "HTTP/1.0"
     default_request_version = "HTTP/1.0"  # invalid requests get a status line, too
@@ -163,7 +167,9 @@ class Handler(BaseHTTPRequestHandler):
 
     def parse_request(self) -> bool:
         """Send every method to `_serve`: the routes decide, not the names of this class's methods."""
-        if super().parse_request():
+        if self.server.for_proxy and self.raw_requestline.strip() == AGENT_REQUEST.encode():
+            self.wfile.write(f"{self.server.for_proxy()}\n".encode())  # HAProxy's agent check does not speak HTTP
+        elif super().parse_request():
             self._serve()
         return False
 

@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import partial
 from threading import Thread
 
+from rmqcluster.api import health
 from rmqcluster.api.answers import Answer, Context, Reach, Request
 from rmqcluster.api.feed import Feed
 from rmqcluster.api.http_server import HttpServer
@@ -78,7 +79,7 @@ class ApiServer:
         self.starting(self._sign[1])
         mine = self._settings
         try:
-            self._listen(mine.http_port, self.respond, (mine.host, *mine.http_hosts))
+            self._listen(mine.http_port, self.respond, (mine.host, *mine.http_hosts), for_proxy=self._for_proxy)
             if mine.http_login_port is not None and mine.http_token:
                 build = partial(choosing_context, own_host=mine.host)
                 tls = ReloadingContext(build, mine.tls) if mine.tls.is_on else None
@@ -93,10 +94,11 @@ class ApiServer:
         respond: Callable[[Request], Answer],
         names: tuple[str, ...] | None,
         tls: ReloadingContext | None = None,
+        for_proxy: Callable[[], str] | None = None,
     ) -> None:
         address = (self._settings.http_bind.strip("[]"), port)
         try:
-            server = HttpServer(address, respond, names, tls)
+            server = HttpServer(address, respond, names, tls, for_proxy)
         except OSError as error:
             raise ConfigurationError(
                 f"RMQCLUSTER_HTTP_BIND/_PORT {address[0]}:{address[1]} cannot be used: {error.strerror or error}. "
@@ -126,6 +128,9 @@ class ApiServer:
 
     def _respond_after_login(self, request: Request) -> Answer:
         return answer_after_login(request, self._context())
+
+    def _for_proxy(self) -> str:
+        return health.for_proxy(self._context())
 
     def _context(self) -> Context:
         return Context(self._settings, self._snapshot(), self._monotonic(), *self._sign, self._reach)

@@ -7,7 +7,7 @@ from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.queues.single_copies import SingleCopies
 from rmqcluster.core.records import Event
 from rmqcluster.core.workload.report import Client, Subject, Unchecked, WarningKind
-from rmqcluster.status.model import MemberStatus, OperationStatus, Verdict
+from rmqcluster.status.model import MemberStatus, OperationStatus, ProxyCount, Verdict
 from rmqcluster.status.queue_problems import Problem
 
 
@@ -61,6 +61,7 @@ STATUS = {
     "warnings": tuple[_Warning, ...] | None,
     "warnings_omitted": int,
     "unchecked": [Unchecked],
+    "proxies": ProxyCount | None,
 }
 HISTORY = [Event]
 DISK = {"cluster_id": str | None, "generation": int | None, "generations": dict[str, int]}

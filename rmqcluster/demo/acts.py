@@ -14,7 +14,7 @@ from rmqcluster.broker.version import Scripts, find_scripts
 from rmqcluster.commands import DEMO, DemoCommand
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.config.table import SCHEDULER_ADDRESS, WORKER_DRAIN
-from rmqcluster.demo import layout, node, passed_on, proc, rabbitmq, services, setups, state, tasks, tls, watch
+from rmqcluster.demo import layout, node, passed_on, proc, proxy, rabbitmq, services, setups, state, tasks, tls, watch
 from rmqcluster.demo.layout import Owner
 from rmqcluster.demo.state import DemoState, NodeState, ServiceState
 from rmqcluster.demo.tcp_ports import free_ports
@@ -79,6 +79,8 @@ def up(
     say(f"a new demo of {demo.size} nodes in {demo.directory}, with {scripts}")
     demo = start_missing(demo, owner, say)
     watch.await_members(demo, [one.number for one in demo.nodes], say, READY_SECONDS)
+    if proxy.is_installed():
+        demo = proxy.start(demo, owner)
     return tasks.start(demo, owner, say) if with_tasks else demo
 
 
@@ -236,6 +238,7 @@ def stop_everything(demo: DemoState, say: Say) -> None:
         say(f"{len(late)} supervisors did not stop in time and are killed")
     proc.end(late, term_seconds=0)
     proc.end(proc.marked(demo.marker() + "node"), term_seconds=1)
+    proxy.stop(demo)
     proc.end(services.processes(demo), term_seconds=3)
     left = proc.marked(demo.marker()) + services.processes(demo)
     if left:

@@ -20,6 +20,7 @@ from rmqcluster.demo import (
     passed_on,
     platform,
     plugin_ports,
+    proxy,
     rabbitmq,
     rotation,
     setups,
@@ -65,7 +66,9 @@ def first_plan(request: DemoRequest) -> RolloutPlan:
     """For a demo that does not exist yet. Downloads nothing."""
     size, choice = request.size or acts.DEFAULT_SIZE, request.rabbitmq or rabbitmq.SYSTEM
     rabbitmq.check_choice(choice)
-    parts = [(*SERVICES, *list(NUMBERS)[:size]), *([(TASKS,)] if request.tasks else [])]
+    parts = [(*SERVICES, *list(NUMBERS)[:size])]
+    parts += [(proxy.NAME,)] if proxy.is_installed() else []
+    parts += [(TASKS,)] if request.tasks else []
     steps = tuple(Step(StepKind.DEPLOY, names, f"deploy {', '.join(names)}") for names in parts)
     with_tls = "" if request.tls in (None, TlsMode.OFF) else f" and TLS {request.tls}"
     return RolloutPlan((f"a new demo of {size} nodes, with --rabbitmq {choice}{with_tls}",), steps)

@@ -10,6 +10,7 @@ from functools import cache
 from pathlib import Path
 
 import rmqcluster
+from rmqcluster.broker.conf import haproxy
 from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.broker.version import Scripts
 from rmqcluster.config.load import load
@@ -23,6 +24,7 @@ from rmqcluster.demo import (
     node,
     passed_on,
     proc,
+    proxy,
     rabbitmq,
     rotation,
     services,
@@ -128,7 +130,7 @@ class DemoPlatform:
             credentials=self._credentials(seats),
             size=wanted.size if wanted else None,
             version=wanted.scripts.version if wanted else None,
-            companions=self._companions(wanted) if wanted else (),
+            companions=(*self._companions(wanted), *self._proxy(wanted, seats)) if wanted else (),
             intent=Intent.from_text(self.demo.intent),
             permitted=permitted_features(conf, wanted.settings if wanted else None),
             can_define=wanted is not None,
@@ -176,6 +178,8 @@ class DemoPlatform:
             if name in NUMBERS:
                 one = self._node(name) or self._add(NUMBERS[name])
                 self._restart(one.number, self._next_setup(one))
+        if proxy.NAME in names:
+            self.demo = proxy.start(self.demo, self._owner)
         if TASKS in names:
             self._deploy_tasks()
 
@@ -333,6 +337,21 @@ class DemoPlatform:
             POSTGRES_PASS: "scheduler" in self._secrets and "postgres" in self.demo.tasks,
         }
         return tuple(one for name, one in CREDENTIALS.items() if due[name] and name not in self._installed)
+
+    def _proxy(self, wanted: WantedDemo, seats: Sequence[Seat]) -> list[Companion]:
+        carried = proxy.protocols(self.demo)
+        members_change = (
+            wanted.size != len(self.demo.nodes)
+            or any(member.tls.mode is not wanted.tls for member in self.demo.nodes)
+            or any(
+                plugin.runs(seat.plugins.enabled) != (plugin.name in carried)
+                for seat in seats
+                if seat.differences and seat.plugins.enabled
+                for plugin in haproxy.PLUGINS
+            )
+        )
+        lines = proxy.differences(self.demo, members_change=members_change)
+        return [Companion(proxy.NAME, lines)] if lines else []
 
     def _companions(self, wanted: WantedDemo) -> tuple[Companion, ...]:
         demo = self.demo

@@ -39,7 +39,7 @@ def assigned(demo: DemoState, node: NodeState) -> NodeState:
 
 def configuration(demo: DemoState, node: NodeState) -> str:
     lines = []
-    for listener, port in _with_ports(demo, node):
+    for listener, port in with_ports(demo, node):
         if not listener.plugin.is_http:
             lines.append(f"{listener.stem}.default = {HOST}:{port}\n")
             continue
@@ -53,13 +53,13 @@ def address_lines(demo: DemoState) -> list[str]:
     """One for each kind of listener, with its address on each member."""
     addresses: dict[tuple[ListeningPlugin, bool], list[str]] = {}
     for node in demo.nodes:
-        for listener, port in _with_ports(demo, node):
+        for listener, port in with_ports(demo, node):
             address = f"{listener.own_address or HOST}:{port}"
             addresses.setdefault((listener.plugin, listener.is_tls), []).append(address)
     return [address_line(plugin, places, is_tls=is_tls) for (plugin, is_tls), places in addresses.items()]
 
 
-def _with_ports(demo: DemoState, node: NodeState) -> list[tuple[_Listener, int]]:
+def with_ports(demo: DemoState, node: NodeState) -> list[tuple[_Listener, int]]:
     """A member that an earlier release started has none."""
     ports = node.plugin_ports
     return [(listener, ports[listener.stem]) for listener in _listeners(demo, node) if listener.stem in ports]

@@ -144,6 +144,8 @@ class DemoState:
     quorum_vhosts: str = ""  # the wanted RMQCLUSTER_QUORUM_VHOSTS
     applied: str = ""  # a hash of the definitions.json that was last applied without a restart
     development_worker: ProcessId | None = None  # while it runs, the workers do not
+    proxy: ProcessId | None = None  # the HAProxy that was started last
+    proxy_ports: Mapping[str, int] = field(default_factory=dict)  # by the name of its listener
 
     @property
     def tls_in_use(self) -> TlsMode:
@@ -169,7 +171,12 @@ class DemoState:
 
     def ports(self) -> set[int]:
         """All that belong to the demo, whether or not anything listens there."""
-        found = {self.redis.port, self.epmd.port, *(one.port for one in self.tasks.values())}
+        found = {
+            self.redis.port,
+            self.epmd.port,
+            *(one.port for one in self.tasks.values()),
+            *self.proxy_ports.values(),
+        }
         for one in (*self.nodes, *self.removed):
             found |= {one.amqp_port, one.management_port, one.dist_port, one.http_port, *one.plugin_ports.values()}
             found |= {one.amqps_port, one.management_tls_port, self.redis_tls_port} - {0}
@@ -307,8 +314,8 @@ def _parse(record: Any) -> DemoState:
         places = app["revision"], app["source"], app["secrets"], app["packages"], app.get("env_file", "")
         later["app"] = DemoApp(tuple(app["modules"]), *places)
     later |= {name: _tls_use(record.get(name)) for name in ("redis_tls", "tasks_tls")}
-    if process := record.get("development_worker"):
-        later["development_worker"] = ProcessId(**process)
+    later |= {name: ProcessId(**record[name]) for name in ("development_worker", "proxy") if record.get(name)}
+    later["proxy_ports"] = record.get("proxy_ports", {})
     later["tls"] = TlsMode(record.get("tls", TlsMode.OFF))
     later["removed"] = tuple(map(_node, record.get("removed", ())))
     return DemoState(record["id"], directory, record["size"], nodes, redis, epmd, settings, tasks, *rabbitmq, **later)

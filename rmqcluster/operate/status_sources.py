@@ -32,7 +32,7 @@ from rmqcluster.errors import BrokerUnavailable, RmqclusterError, StoreUnavailab
 from rmqcluster.operate.postgres import WELL, postgres_word
 from rmqcluster.operate.session import Session
 from rmqcluster.status.history import EVENTS_READ, read_past
-from rmqcluster.status.model import Sources, Status
+from rmqcluster.status.model import ProxyCount, Sources, Status
 from rmqcluster.status.summary import summarise
 from rmqcluster.strict_json import parse_json
 from rmqcluster.timed_http import TimedConnection, ask
@@ -55,6 +55,7 @@ def read_status(
     stopped_services: tuple[str, ...] = (),
     has_unloaded_project: bool = False,
     swarm_error: str = "",
+    proxies: ProxyCount | None = None,
 ) -> Status:
     """One reading of all that can be reached; with `stack` also PostgreSQL. Raises ConfigurationError only."""
     sources = read_sources(session)
@@ -64,7 +65,7 @@ def read_status(
     if session.demo and not state.load(default_directory()).redis.is_up:
         sources = replace(sources, store_fix=f"start it: {DEMO}")
     sources = replace(sources, stopped_services=stopped_services, has_unloaded_project=has_unloaded_project)
-    return summarise(replace(sources, swarm_error=swarm_error, start_commands=session.start_commands))
+    return summarise(replace(sources, swarm_error=swarm_error, proxies=proxies, start_commands=session.start_commands))
 
 
 def read_sources(session: Session) -> Sources:

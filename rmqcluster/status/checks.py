@@ -58,6 +58,21 @@ def postgres(picture: Picture) -> Iterator[Note]:
         )
 
 
+def proxies(picture: Picture) -> Iterator[Note]:
+    count = picture.sources.proxies
+    if count is not None and count.running < count.wanted:
+        is_service = picture.cluster_kind is ClusterKind.SWARM
+        missing = "the proxy" if count.wanted == 1 else f"{count.wanted - count.running} of {count.wanted} proxies"
+        yield Note(
+            f"not running: {missing}",
+            "clients that use only such a proxy cannot connect",
+            Advice("see why: ", Command("logs rabbitmq-proxy"))
+            if is_service
+            else Advice("start what is missing: ", UP),
+            restarts_fix=True,
+        )
+
+
 def task_services(picture: Picture) -> Iterator[Note]:
     if stopped := picture.sources.stopped_services:
         is_service = picture.cluster_kind is ClusterKind.SWARM

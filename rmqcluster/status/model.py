@@ -39,6 +39,14 @@ class Verdict(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
+class ProxyCount:
+    """The proxies of a stack or a demo, which the members do not know."""
+
+    running: int
+    wanted: int
+
+
+@dataclass(frozen=True, slots=True)
 class Sources:
     """Everything that could be read. All ages are seconds; None is unknown."""
 
@@ -64,6 +72,7 @@ class Sources:
     stopped_services: tuple[str, ...] = ()  # workers and other services for tasks that should run, and do not
     has_unloaded_project: bool = False  # the development worker waits for a correction
     swarm_error: str = ""  # why it is unknown which services have stopped
+    proxies: ProxyCount | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,6 +177,7 @@ class Status:
     operator_shell: Shell = PLAIN  # for which its commands are written
     workload: WorkloadReport | None = None  # its warnings change neither the verdict nor the exit code
     warning_notes: tuple[tuple[str, str], ...] = ()  # those of `notes` that need action, each with its remedy
+    proxies: ProxyCount | None = None
 
     @property
     def exit_code(self) -> ExitCode:
@@ -210,4 +220,5 @@ class Status:
             "lacking": self.lacking,
             "single_copies": single and asdict(single) | {"largest": list(single.largest)},
             **warnings_json(self.workload, self.operator_shell),
+            "proxies": self.proxies and asdict(self.proxies),
         }

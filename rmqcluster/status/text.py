@@ -110,6 +110,7 @@ def _identity_line(status: Status, unix_seconds: float | None) -> str:
     silent += f", certificates valid {min(days)} d" if days else ""
     public_days = [row.public_certificate_days for row in status.members if row.public_certificate_days is not None]
     silent += f", public certificate valid {min(public_days)} d" if public_days else ""
+    silent += f", proxies {status.proxies.running} of {status.proxies.wanted}" if status.proxies else ""
     when = "" if unix_seconds is None else f", {utc(unix_seconds)}"
     return f"master {master}{_move(status, unix_seconds)}, cluster {cluster}, epoch {epoch}{silent}{when}"
 

@@ -17,7 +17,7 @@ def test_a_message_outlasts_down_but_not_clean():
             channel.queue_declare("kept", durable=True, arguments={"x-queue-type": "quorum"})
             channel.basic_publish("", "kept", b"still here", pika.BasicProperties(delivery_mode=2))
         assert demo.json("--demo", "check")["problems"] == []
-        assert f"server rmq1 127.0.0.1:{demo.state.node(1).amqp_port} check" in demo.run("--demo", "haproxy")
+        assert f"server rmq1 127.0.0.1:{demo.state.node(1).amqp_port} track" in demo.run("--demo", "haproxy")
 
         demo.run("--demo", "down", code=1)
         assert demo.state.node(1).is_up

@@ -20,7 +20,7 @@ from rmqcluster.commands import DEMO, DemoCommand
 from rmqcluster.config import parse
 from rmqcluster.config.settings import TlsMode
 from rmqcluster.config.table import QUORUM_VHOSTS
-from rmqcluster.demo import acts, layout, passed_on, plugin_ports, state, tasks, tls, upgrade, watch
+from rmqcluster.demo import acts, layout, passed_on, plugin_ports, proxy, state, tasks, tls, upgrade, watch
 from rmqcluster.demo.change import DemoRequest
 from rmqcluster.demo.state import ADMIN_USER, HOST, DemoState, NodeState
 from rmqcluster.errors import WrongArgument
@@ -272,12 +272,21 @@ def _addresses(found: DemoState) -> list[str]:
     page, token = f"http://{HOST}:{found.nodes[0].http_port}", secrets / "http"
     mode, ca = found.tls_in_use, found.tls_file("ca")
     addresses = [one.amqp_address(mode) for one in found.nodes]
-    urls = [one.replace("://", f"://app1:$(cat {secrets / 'application'})@") for one in addresses]
+    proxied = {name: f"{name}://{address}" for name, address in proxy.addresses(found).items()}
+    scheme = "amqp" if mode is TlsMode.OFF else "amqps"
+    entrances = [proxied[scheme]] if scheme in proxied else addresses
+    urls = [one.replace("://", f"://app1:$(cat {secrets / 'application'})@") for one in entrances]
     own = [found.settings[name] for name in state.OWN_VHOST if name in found.settings]
     vhost = own[0] if own else "%2Ffog"
     account = f"RMQCLUSTER_USER=app1 RMQCLUSTER_PASSWORD_FILE={secrets / 'application'}"
     servers, members, trust = ",".join(addresses), [_member_line(one, mode, vhost) for one in found.nodes], ""
     members += plugin_ports.address_lines(found)
+    if proxied:
+        members.append(f"proxy, to any member:  {'  '.join(proxied.values())}")
+    elif not proxy.is_installed():
+        members.append(
+            f"the URL below reaches only the first member. For one that fails over, install haproxy, then {DEMO}"
+        )
     if mode is not TlsMode.OFF:
         members.append(f"browsers and clients have to trust {ca}")
         account, trust = f"{account} RMQCLUSTER_TLS_CA={ca}", f" SSL_CERT_FILE={ca}"

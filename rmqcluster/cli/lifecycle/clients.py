@@ -1,49 +1,64 @@
 """How clients reach the members: an application's settings, and HAProxy's configuration."""
 
-from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, cast
 
+from rmqcluster.broker.conf import haproxy, operator_conf, plugins
+from rmqcluster.broker.conf.endpoints import management_endpoint
+from rmqcluster.broker.conf.haproxy import ProxyMember, ProxySetup
 from rmqcluster.cli.app_environment import AppEnvironment, ReadByShell, say_left_out
 from rmqcluster.cli.lifecycle.refusals import refuse_inside_stack
 from rmqcluster.cli.terminal import say
 from rmqcluster.config import table
-from rmqcluster.config.settings import Rights, TlsMode
+from rmqcluster.config.settings import Rights
 from rmqcluster.demo import state
-from rmqcluster.errors import ConfigurationError
-from rmqcluster.rollout.tls import TlsStage
+from rmqcluster.errors import ConfigurationError, WrongArgument
 from rmqcluster.targets.base import ClusterTarget
 from rmqcluster.targets.local import DemoTarget, HostsTarget
 
 if TYPE_CHECKING:
     from rmqcluster.targets.stack import StackTarget
 
+PORT_MAX = 65535
 
-def haproxy_configuration(target: ClusterTarget) -> str:
+
+def haproxy_configuration(target: ClusterTarget, port_offset: int = 0) -> str:
+    """The proxy listens on the members' ports plus `port_offset`."""
+    setup = _proxy_setup(target)
+    listeners = [replace(listener, port=listener.port + port_offset) for listener in setup.listeners]
+    if too_high := [listener.name for listener in listeners if listener.port > PORT_MAX]:
+        raise WrongArgument(f"--port-offset moves the port of {too_high[0]} beyond {PORT_MAX}. Give a smaller one")
+    return haproxy.configuration(replace(setup, listeners=listeners))
+
+
+def _proxy_setup(target: ClusterTarget) -> ProxySetup:
     if isinstance(target, HostsTarget):
-        hosts, settings = _member_hosts(target), target.session.settings
-        port = settings.tls.amqp_port if settings.tls.is_on else settings.amqp_port
-        servers = {host: f"{host}:{port} check port {settings.http_port}" for host in hosts}
-        return _outside_swarm(servers, settings.tls.mode)
+        return _proxy_of_hosts(target)
     if isinstance(target, DemoTarget):
-        demo = state.load(target.directory)
-        mode = demo.tls_in_use
-        servers = {
-            f"rmq{node.number}": f"{node.amqp_address(mode).partition('://')[2]} check port {node.http_port}"
-            for node in demo.nodes
-        }
-        return _outside_swarm(servers, mode, bind=state.HOST)
+        from rmqcluster.demo import proxy
+
+        return proxy.setup(state.load(target.directory))
     from rmqcluster.swarm.project import directory
 
     stack = cast("StackTarget", target)
     project = replace(stack.project, directory=stack.directory)  # without its files, the size would be a guess
-    return directory.haproxy(project.size, project.wanted_tls)
+    return directory.usual_proxy(project.size, project.wanted_tls)
 
 
-def _outside_swarm(servers: Mapping[str, str], mode: TlsMode, bind: str = "") -> str:
-    from rmqcluster.swarm.project import directory
-
-    return directory.haproxy_outside_swarm(servers, TlsStage(mode.value), bind)
+def _proxy_of_hosts(target: HostsTarget) -> ProxySetup:
+    hosts = _member_hosts(target)
+    settings = target.session.settings
+    management = management_endpoint(settings)
+    members = [ProxyMember(host, host, management.port, settings.http_port) for host in hosts]
+    enabled = plugins.listed(settings.paths.enabled_plugins)
+    given = operator_conf.read(settings.paths)
+    ports = haproxy.client_ports(settings.tls.mode, enabled, given, settings.amqp_port, settings.tls.amqp_port)
+    return ProxySetup(
+        members,
+        haproxy.same_ports(members, ports),
+        is_management_tls=management.tls is not None,
+        peer_timeout_seconds=settings.peer_timeout_seconds,
+    )
 
 
 def _member_hosts(target: HostsTarget) -> list[str]:

@@ -128,11 +128,18 @@ def render(target: ClusterTarget) -> None:
 
 
 @click.command()
+@click.option(
+    "--port-offset",
+    type=click.IntRange(0),
+    default=0,
+    metavar="N",
+    help="Listen on ports that are higher by N, for a host that runs a member.",
+)
 @target_options()
-def haproxy(target: ClusterTarget) -> None:
+def haproxy(target: ClusterTarget, port_offset: int) -> None:
     """Print a configuration for HAProxy in front of the members."""
     note_overriding(target)
-    click.echo(clients.haproxy_configuration(target), nl=False)
+    click.echo(clients.haproxy_configuration(target, port_offset), nl=False)
 
 
 @click.command()

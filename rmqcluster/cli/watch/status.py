@@ -20,7 +20,7 @@ from rmqcluster.operate.management import ask_a_broker
 from rmqcluster.operate.postgres import WELL, postgres_word
 from rmqcluster.operate.status_sources import read_status
 from rmqcluster.operate.waiting import wait_for_members
-from rmqcluster.status.model import Status
+from rmqcluster.status.model import ProxyCount, Status
 from rmqcluster.status.text import health_text, member_table, member_word, redis_word, status_text
 from rmqcluster.status.warnings import needs_attention, total, warnings_text
 
@@ -85,6 +85,7 @@ def _status_of_stack(target: "StackTarget", watch: bool, fail_on_warning: bool, 
 )
 @click.option("--stopped", multiple=True, hidden=True, help="From a manager: what Swarm should run, and does not.")
 @click.option("--swarm-error", default="", hidden=True, help="From a manager: why Swarm could not tell that.")
+@click.option("--proxies", type=(int, int), hidden=True, help="From a manager: how many run, and how many should.")
 @command_options(on_stack=_status_of_stack)
 @click.option(
     "--stack",
@@ -100,6 +101,7 @@ def status(
     fail_on_warning: bool,
     stopped: tuple[str, ...],
     swarm_error: str,
+    proxies: tuple[int, int] | None,
     stack: bool,
     as_json: bool,
 ) -> int:
@@ -110,11 +112,11 @@ def status(
         return int(max(reading.exit_code, ExitCode.DEGRADED if fails else ExitCode.OK))
 
     def document() -> tuple[int, object]:
-        found = _read_with_workers(session, stack, stopped, swarm_error)
+        found = _read_with_workers(session, stack, stopped, swarm_error, proxies)
         return exit_code(found), found.as_json()
 
     def text() -> tuple[int, list["Part"]]:
-        found = _read_with_workers(session, stack, stopped, swarm_error)
+        found = _read_with_workers(session, stack, stopped, swarm_error, proxies)
         table = ["", member_table(found)] if found.members else []
         warnings = warnings_text(found.workload, found.operator_shell)
         return exit_code(found), [
@@ -127,13 +129,18 @@ def status(
     return _show_json(document, watch) if as_json else _show(text, watch)
 
 
-def _read_with_workers(session: Session, stack: bool, stopped: tuple[str, ...], swarm_error: str) -> Status:
+def _read_with_workers(
+    session: Session, stack: bool, stopped: tuple[str, ...], swarm_error: str, proxies: tuple[int, int] | None
+) -> Status:
     if not session.demo:
-        return read_status(session, stack, stopped, swarm_error=swarm_error)
-    from rmqcluster.demo import layout, state, tasks
+        return read_status(
+            session, stack, stopped, swarm_error=swarm_error, proxies=ProxyCount(*proxies) if proxies else None
+        )
+    from rmqcluster.demo import layout, proxy, state, tasks
 
     demo = state.load(layout.default_directory())
-    return read_status(session, stack, stopped or tasks.stopped(demo), tasks.has_unloaded_project(demo))
+    count = ProxyCount(int(proxy.is_up(demo)), 1) if demo.proxy and proxy.is_installed() else None
+    return read_status(session, stack, stopped or tasks.stopped(demo), tasks.has_unloaded_project(demo), proxies=count)
 
 
 def _peers(session: Session, found: Status) -> list["Part"]:

@@ -1,19 +1,22 @@
 """What a checkout gives to those who deploy, without one: the stack's files, and the image."""
 
 import os
-import re
 import shutil
 import sys
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from rmqcluster import assets
+from rmqcluster.broker.conf.haproxy import ProxyMember, ProxySetup, client_ports, configuration, same_ports
+from rmqcluster.config import table
+from rmqcluster.config.settings import TlsMode
 from rmqcluster.process import programs
 from rmqcluster.rollout.tls import TlsStage
 from rmqcluster.swarm.compose import stack_file
 from rmqcluster.swarm.facts import MEMBERS
-from rmqcluster.swarm.project.ports import AMQP_PORTS
+from rmqcluster.swarm.project.ports import AMQP_PORTS, CONSOLE_PORTS
 from rmqcluster.swarm.project.wanted import COMPOSE, EXAMPLE, PUBLISH, TASKS
 
 BUILD, MONITORING = "scripts/build.sh", "compose.monitoring.yml"
@@ -45,22 +48,33 @@ def copy(names: Iterable[str], directory: Path) -> None:
         shutil.copyfile(assets.ROOT / name, path)
 
 
+def usual_proxy(size: int, tls: TlsStage) -> ProxySetup:
+    """Describe a proxy for AMQP, in front of members with the usual names and ports."""
+    mode = {TlsStage.ONLY: TlsMode.ONLY, TlsStage.BOTH: TlsMode.BOTH}.get(tls, TlsMode.OFF)
+    is_only = mode is TlsMode.ONLY
+    console = CONSOLE_PORTS.tls if is_only else CONSOLE_PORTS.plain
+    members = [ProxyMember(name, name, console, int(str(table.HTTP_PORT.default))) for name in MEMBERS[:size]]
+    listeners = same_ports(members, client_ports(mode, (), (), *AMQP_PORTS))
+    return ProxySetup(members, listeners, is_management_tls=is_only, uses_docker_dns=True)
+
+
 def haproxy(size: int, tls: TlsStage = TlsStage.OFF) -> str:
     """The example for HAProxy, with a server for each member. It passes TLS through, and so needs no key."""
-    example = (assets.ROOT / "haproxy.cfg").read_text()
-    servers = re.findall(r"^ +server rabbitmq\d .*\n", example, re.MULTILINE)
-    text = example.replace("".join(servers), "".join(servers[0].replace(MEMBERS[0], name) for name in MEMBERS[:size]))
-    plain = text[text.index("listen amqp") :]
-    encrypted = plain.replace("listen amqp", "listen amqps").replace(f":{AMQP_PORTS.plain}", f":{AMQP_PORTS.tls}")
-    return text.replace(plain, {TlsStage.ONLY: encrypted, TlsStage.BOTH: f"{plain}\n{encrypted}"}.get(tls, plain))
+    return configuration(usual_proxy(size, tls))
 
 
 def haproxy_outside_swarm(servers: Mapping[str, str], tls: TlsStage, bind: str = "") -> str:
-    """`servers` has each member's `HOST:PORT check port PORT` by its name. There is no Docker DNS to ask."""
-    text = haproxy(1, TlsStage.OFF if tls is TlsStage.OFF else TlsStage.ONLY)
-    text = re.sub(r"^resolvers .*\n( .*\n)*\n", "", text, flags=re.MULTILINE)
-    text = re.sub(r" resolvers engine.*", "", text).replace("bind :", f"bind {bind}:")
-    return text[: text.index("    server ")] + "".join(f"    server {name} {at}\n" for name, at in servers.items())
+    """For programs of earlier releases. `servers` has each member's `HOST:PORT check port PORT` by its name."""
+    usual = usual_proxy(1, tls)
+    members = []
+    ports = {}
+    for name, words in servers.items():
+        address, *_, http_port = words.split()
+        host, _, port = address.rpartition(":")
+        members.append(replace(usual.members[0], name=name, host=host, http_port=int(http_port)))
+        ports[name] = int(port)
+    listener = replace(usual.listeners[-1], member_ports=ports)
+    return configuration(replace(usual, members=members, listeners=[listener], uses_docker_dns=False, bind=bind))
 
 
 def build(directory: Path, dotenv: Path) -> int:
