@@ -90,7 +90,13 @@ class FileChecker:
         with suppress(FileNotFoundError):
             sync_file(flags)  # RabbitMQ never does, so a power cut could leave it empty on all members
         progress = {name: asdict(log_progress.advance(systems[name], known.get(name, Progress()))) for name in systems}
-        record = {"generation": self._volume.read_generation() or 0, "systems": progress}
+        # Beside the systems, in which an earlier release accepts no further field.
+        last_segments = {name: fields.pop("last_segments") for name, fields in progress.items()}
+        record = {
+            "generation": self._volume.read_generation() or 0,
+            "systems": progress,
+            "last_segments": last_segments,
+        }
         content = {"format": FORMAT, "checksum": _checksum(record), "record": record}
         write_file(self._volume.progress_path, json.dumps(content).encode())
         logs = (wal for system in systems.values() for wal in raft_files.numbered(system, ".wal").values())
@@ -127,7 +133,10 @@ class FileChecker:
 def _progress(record: Mapping[str, Any], system: str) -> Progress:
     fields = record["systems"][system]
     replicas = {name: (snapshot, last) for name, (snapshot, last) in fields["replicas"].items()}
-    return Progress(**fields | {"tables": tuple(fields["tables"]), "replicas": replicas})
+    last_segments = record.get("last_segments", {}).get(system, {})
+    return Progress(
+        **fields | {"tables": tuple(fields["tables"]), "replicas": replicas, "last_segments": last_segments}
+    )
 
 
 def _checksum(record: object) -> int:

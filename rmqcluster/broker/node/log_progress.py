@@ -29,6 +29,7 @@ class Progress:
     tables: tuple[str, ...] = ()
     replicas: Mapping[str, tuple[int, int]] = field(default_factory=dict)  # directory: snapshot index, last index
     flushed_before: int = 0  # the write-ahead log that was the only one when the replicas were read
+    last_segments: Mapping[str, int] = field(default_factory=dict)  # directory: the segment with its last index
 
 
 def advance(system: Path, known: Progress) -> Progress:
@@ -64,27 +65,31 @@ def _with_replicas(system: Path, known: Progress) -> Progress:
     present = {name for name in raft_files.names_in(system) if "." not in name} & _registered(system)
     is_current = known.flushed_before == known.wal
     replicas = {name: indexes for name, indexes in known.replicas.items() if is_current and name in present}
+    last_segments = {name: number for name, number in known.last_segments.items() if name in present}
     for name in sorted(present - replicas.keys()):
         with suppress(FileNotFoundError):  # its queue is being deleted, or its segments are
-            if name in known.replicas and any(_replica_losses(system / name, *known.replicas[name])):
+            if name in known.replicas and any(_replica_losses(system / name, known)):
                 replicas[name] = known.replicas[name]  # the evidence has to last until the next boot
             elif raft_files.has_config(system / name):
-                replicas[name] = _synced_indexes(system / name)
+                snapshot = _synced_snapshot(system / name)
+                extent = raft_files.reach(system / name, snapshot)
+                replicas[name] = (snapshot, extent.last)
+                last_segments[name] = extent.segment
     tables = tuple(name for name in TABLES if name in known.tables or raft_files.is_table(system / name))
-    progress = replace(known, tables=tables, replicas=replicas, flushed_before=known.wal)
+    progress = replace(known, tables=tables, replicas=replicas, flushed_before=known.wal, last_segments=last_segments)
     if progress != known:
         for name in tables:
             sync_file(system / name)
     return progress
 
 
-def _synced_indexes(replica: Path) -> tuple[int, int]:
+def _synced_snapshot(replica: Path) -> int:
     complete = {index: path for index, path in raft_files.snapshots(replica).items() if raft_files.is_snapshot(path)}
     snapshot = max(complete, default=0)
     if complete:
         sync_file(complete[snapshot])
     sync_directory(replica)
-    return snapshot, raft_files.reach(replica, snapshot).last
+    return snapshot
 
 
 def first_loss(known: Mapping[Path, Progress]) -> tuple[Path, str] | None:
@@ -108,7 +113,7 @@ def _checks(system: Path, known: Progress) -> Iterator[Iterator[tuple[Path, str]
     yield _wal_losses(system, known)
     yield from (_table_losses(system / name) for name in known.tables)
     yield _name_losses(system, known)
-    yield from (_replica_losses(system / name, *indexes) for name, indexes in sorted(known.replicas.items()))
+    yield from (_replica_losses(system / name, known) for name in sorted(known.replicas))
 
 
 def _table_losses(table: Path) -> Iterator[tuple[Path, str]]:
@@ -139,7 +144,8 @@ def _wal_losses(system: Path, known: Progress) -> Iterator[tuple[Path, str]]:
             yield system, "has lost its write-ahead log"
 
 
-def _replica_losses(replica: Path, snapshot: int, last: int) -> Iterator[tuple[Path, str]]:
+def _replica_losses(replica: Path, known: Progress) -> Iterator[tuple[Path, str]]:
+    snapshot, last = known.replicas[replica.name]
     if not replica.is_dir():
         return  # its queue was deleted
     if not raft_files.has_config(replica):
@@ -151,8 +157,13 @@ def _replica_losses(replica: Path, snapshot: int, last: int) -> Iterator[tuple[P
         return  # Ra may have dropped any of the recorded segments since
     if snapshot and not (snapshot in snapshots and raft_files.is_snapshot(snapshots[snapshot])):
         yield replica / "snapshots", f"has lost the snapshot at entry {snapshot}"
-    elif (highest := raft_files.reach(replica, snapshot).highest) < last:
-        yield replica, f"has segments up to entry {highest}, but {last} were synced"
+        return
+    extent = raft_files.reach(replica, snapshot)
+    # Ra 3 deletes segments whose uncommitted entries a new leader has overwritten, so a sound log can get shorter.
+    # It then goes on in a later segment without a gap, whereas a loss leaves one.
+    is_continued = extent.segment > known.last_segments.get(replica.name, extent.segment)
+    if extent.highest < last and not is_continued:
+        yield replica, f"has segments up to entry {extent.highest}, but {last} were synced"
 
 
 def _registered(system: Path) -> set[str]:

@@ -26,6 +26,7 @@ class Extent:
 
     last: int
     highest: int  # above `last` if a new leader has overwritten uncommitted entries
+    segment: int  # the number of the one that holds `last`; 0 if there is none
 
 
 def numbered(directory: Path, suffix: str) -> dict[int, Path]:
@@ -92,12 +93,14 @@ def reach(replica: Path, snapshot_index: int) -> Extent:
     """Follows the segments from the snapshot up to the first gap."""
     last = snapshot_index
     highest = snapshot_index
-    for _, segment in sorted(numbered(replica, ".segment").items()):
+    last_segment = 0
+    for number, segment in sorted(numbered(replica, ".segment").items()):
         indexes = _indexes(segment)
         if indexes and min(indexes) <= highest + 1:
             last = max(snapshot_index, indexes[-1])
             highest = max(highest, *indexes)
-    return Extent(last, highest)
+            last_segment = number
+    return Extent(last, highest, last_segment)
 
 
 def _indexes(segment: Path) -> list[int]:

@@ -155,6 +155,20 @@ def test_segments_count_only_once_their_flush_has_ended(member):
     assert "up to entry 15, but 16 were synced" in member.loss()
 
 
+@pytest.mark.parametrize("is_recorded", [False, True])
+@pytest.mark.parametrize(
+    ("deleted", "next_index", "is_loss"),
+    [("4", 13, False), ("4", 12, False), ("34", 11, False), ("4", 14, True), ("4", 16, True), ("3", 16, True)],
+)
+def test_only_segments_that_were_overwritten_may_be_deleted(member, deleted, next_index, is_loss, is_recorded):
+    member.change({WAL: None, "00000008.wal": b"RAWA\1", "ORDERS/00000005.segment": segment(next_index)})
+    member.change({f"ORDERS/0000000{number}.segment": None for number in deleted})
+    if is_recorded:
+        member.checker.record()
+
+    assert bool(member.loss()) == is_loss
+
+
 def test_a_log_that_is_deleted_under_a_running_broker_is_still_missed(member):
     member.change({WAL: None})
     member.checker.record()
