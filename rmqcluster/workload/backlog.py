@@ -26,10 +26,20 @@ def findings(check: Check) -> Findings:
         trend = check.trend((KIND, subject, ""), queue.messages, WINDOWS)
         if subject in raised:
             peak = raised[subject].follow_up.peak
-            if peak is None or queue.messages > peak:
+            is_peak_old = check.before.quiet_seconds.get(raised[subject].id, 0.0) > raised[subject].pause_seconds
+            if peak is None or queue.messages > peak or (is_peak_old and _growing(trend)):
                 yield _followed(check, queue, trend, raised[subject])
         elif not _is_expected(check, queue) and (window := _growing(trend)):
             yield _warning(check, queue, window.rate, PAUSE_SLICES * window.slice_seconds)
+
+
+def regrows(check: Check, warning: WorkloadWarning) -> bool:
+    """Is it about a backlog that is on its way up again, as after a purge?"""
+    trend = check.trends.get((KIND, warning.subject, ""))
+    if trend is None or warning.kind is not KIND:
+        return False
+    rose_lately = check.now - trend.rose_at <= warning.pause_seconds / PAUSE_SLICES
+    return rose_lately and (trend.rose_at > trend.fell_at or trend.recent_rate() > 0)
 
 
 def _is_backlog(check: Check, queue: QueueSample, is_raised: bool) -> bool:

@@ -111,15 +111,17 @@ def _follow_up(
         if intended.is_intended(check.sample.intended, warning):
             continue
         if fresh := shown.get(_topic(warning)):
-            backlog = warning.backlog if fresh.queues[:1] == warning.queues[:1] else ()
+            points = warning.backlog if fresh.queues[:1] == warning.queues[:1] else ()
             warnings.append(
-                replace(fresh, id=warning.id, since=warning.since, backlog=backlog, confirmed=True, ends_at=None)
+                replace(fresh, id=warning.id, since=warning.since, backlog=points, confirmed=True, ends_at=None)
             )
         elif not gaps.is_observed(check, warning):
             warnings.append(replace(warning, confirmed=False, ends_at=None))
             quiet_seconds[warning.id] = quiet
         # One sample is never enough: a queue that restarts may count no message for a moment.
-        elif not quiet or (warning.id not in over and quiet + elapsed <= warning.pause_seconds):
+        elif not quiet or (
+            warning.id not in over and (quiet + elapsed <= warning.pause_seconds or backlog.regrows(check, warning))
+        ):
             has_stopped = quiet > 0 and _has_stopped(check, warning, quiet + elapsed)
             ends_at = now.unix + max(0.0, warning.pause_seconds - quiet) if has_stopped else None
             warnings.append(replace(warning, confirmed=True, ends_at=ends_at))

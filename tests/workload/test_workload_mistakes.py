@@ -332,6 +332,15 @@ def test_below_its_peak_it_is_shown_as_stopped_unless_it_grows_again(mistake, gr
     assert is_ever_shown_as_stopped(watched, later, 5 * MINUTE) != grows
 
 
+@pytest.mark.parametrize("dip", [0, 100])
+def test_a_backlog_that_grows_again_below_its_peak_stays_one_warning(dip):
+    watched = Watched().run(growing, HOUR)
+    watched.run(lambda t: growing(t - HOUR + (dip if t % 60 else 0)), 30 * MINUTE)
+    assert (len(watched.began), watched.ended) == (1, [])
+
+    assert watched.run(lambda t: growing(600 + t % 60), 6 * MINUTE).ended
+
+
 def test_a_misspelt_kind_is_named():
     [problem] = mistakes({"global_parameters": [{"name": intended.PARAMETER, "value": {"redelivry": {}}}]})
     assert "redelivry" in problem
