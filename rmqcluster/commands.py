@@ -112,6 +112,8 @@ STATUS, ADOPT, FINALIZE = Command("status"), Command("adopt"), Command("finalize
 CONVERT, CONVERT_ALL = Command("convert"), Command("convert --all")
 MIGRATE = Command("migrate")
 PROVISION, REMOVE_LEFTOVERS = Command("provision"), Command("provision --remove-leftovers")
+# Its supervisor boots it again. `restart` would wait for a cluster that is whole.
+HOW_TO_RESTART = "(run there: rabbitmqctl stop)"
 
 
 def with_names(words: str, *names: str, **options: str) -> str:

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from rmqcluster.agent.act import Executor, Parts
 from rmqcluster.agent.conversion_watch import ConversionWatch
+from rmqcluster.agent.disk_news import DiskNews
 from rmqcluster.agent.file_watch import FileWatch
 from rmqcluster.agent.memory import Memory, observe
 from rmqcluster.core import evidence as e
@@ -55,6 +56,8 @@ class Agent:
         self._found: tuple[QueueNote, ...] = ()  # by the last queue inspection
         self._diagnoses: tuple[repairs.Diagnosis, ...] = ()
         self._single_copies: single_copies.SingleCopies | None = None
+        self._stuck_queues: tuple[str, ...] = ()
+        self._disk_news = DiskNews()
         self._conversions = ConversionWatch()
         self._plugin_data: plugin_data.PluginData | None = None
         self._found_in: tuple[float, tuple[str, ...]] = (0.0, ())  # time of that inspection, and the alarms since
@@ -122,6 +125,8 @@ class Agent:
         monitors = o.store is not None and e.stage(o) is Stage.MEMBER
         monitor = decide(self.monitor_rules, o) if monitors else None
         self._say_change("member", decision)
+        for event in self._disk_news.events(o, decision):
+            self._parts.worker.submit(event)
         if ending := self.memory.end_again(o.store):
             self._parts.worker.submit(ending)
         said = self._announce(o, decision)
@@ -189,7 +194,11 @@ class Agent:
         troubles = say.troubles(o, decision, [self.trouble, self.name_trouble(), *memory.failing_acts(o.now)])
         said = replace(say.announcement(o, decision, self._identity, self._notes(o), troubles), tls=self.tls_state())
         if said.inspected_seconds is not None:
-            said = replace(said, single_copies=self._single_copies, plugin_data=self._plugin_data)
+            said = replace(
+                said, single_copies=self._single_copies, plugin_data=self._plugin_data, stuck_queues=self._stuck_queues
+            )
+        if self.snapshot is not None:
+            said = say.with_standing_blockers(o, said, self.snapshot.said)
         held = say.held_operation(o, memory.held, memory.left_open)
         if held != memory.held:
             memory.held = held
@@ -207,6 +216,7 @@ class Agent:
             self._full = queue_notes.full(o.queues, self._full)
             self._found = queue_notes.in_words(o.queues, o.policy.replicas, self._full, alarms)
             self._diagnoses = repairs.diagnose(o.queues)
+            self._stuck_queues = queue_notes.stuck_labels(o.queues)
             self._single_copies = single_copies.count(o.queues)
             self._plugin_data = plugin_data.announced(o.queues.plugin_data)
         return self._conversions.notes(o, (*repairs.notes(o, self._diagnoses), *self._found))

@@ -156,6 +156,14 @@ def accept(view: StoreView, node: str) -> str | None:
     return None
 
 
+def accept_must_wait(view: StoreView, node: str) -> bool:
+    """Is the monitor still deciding about this damaged member, or is an operation about something else under way?"""
+    said = view.announcements.get(node)
+    if said is None or not said.damage:
+        return False
+    return said.held is None if view.operation is None else view.operation.subject != node
+
+
 def recover(view: StoreView, verdict: Verdict, node: str) -> str | None:
     """Only while no majority is seen serving and too few disks are present to recover by themselves.
 

@@ -140,6 +140,7 @@ class Announcement:
     only_copies: tuple[OnlyCopies, ...] = ()  # of the lease holder, for each member that `replace` accepts
     damage: str = ""  # the evidence that its files are damaged
     disk_health: DiskHealth | None = None
+    stuck_queues: tuple[str, ...] = ()  # of the lease holder: the labels of the first few
 
     @property
     def has_identity(self) -> bool:

@@ -80,6 +80,7 @@ class Code(StrEnum):
     INTERRUPTED = auto()  # the command of an operation ended early; another one or the lease holder continues
     FIXABLE = auto()  # a wait that the operator can end, so it is announced as a trouble at once
     REPAIR = auto()  # a repair was tried; the kind of the event is its outcome
+    SLOW_DISK = auto()
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 
-from rmqcluster.commands import Advice, Command, with_names
+from rmqcluster.commands import HOW_TO_RESTART, Advice, Command, with_names
 from rmqcluster.core import evidence as e
 from rmqcluster.core import upkeep as u
 from rmqcluster.core.model import Observation
@@ -56,7 +56,7 @@ REPAIRS = (
         OperationKind.RESTART_LISTENERS,
         partial(part_faults.to_restart, PartKind.LISTENER),
         "a listener has died",
-        lambda node, _, port: f"make sure that no other process uses port {port}, and restart {node}",
+        lambda node, _, port: f"make sure that no other process uses port {port}, and restart {node} {HOW_TO_RESTART}",
     ),
     Repair(
         OperationKind.RESTART_REPLICAS,

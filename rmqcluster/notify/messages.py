@@ -121,6 +121,15 @@ def repair(end: Event, origin: Origin) -> Notification:
     return Notification("repaired" if end.kind == "done" else "REPAIR FAILED", origin, details, fields)
 
 
+def slow_disk(event: Event, origin: Origin) -> Notification:
+    details = (
+        f"{_prose(event.text)}. Seen at {utc(event.at)}.",
+        "DO    check the load on that disk: it delays confirms whenever another member is away",
+    )
+    fields = {"event": "slow_disk", "slow_disk": {"id": event.operation, "member": event.actor}}
+    return Notification("WARNING slow disk", origin, details, fields)
+
+
 def trial(origin: Origin) -> Notification:
     details = ("This is a test. You are notified here when the verdict changes, and when a warning begins or ends.",)
     return Notification("test notification", origin, details, {"event": "test"})

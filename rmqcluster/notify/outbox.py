@@ -27,6 +27,7 @@ HANDOVER_SECONDS = 10.0  # after the line has changed, a receipt may be on its w
 OVERDUE_SECONDS = 1200.0  # a line that never comes to rest must not silence all
 RETRY_SECONDS = (5.0, 15.0, 30.0, 60.0, 120.0, 300.0)
 KEPT_SECONDS, NOTICES_MAX, RECEIPTS_MAX = 3600.0, 200, 1000
+_EVENT_MESSAGES = {Code.REPAIR.value: messages.repair, Code.SLOW_DISK.value: messages.slow_disk}
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,12 +100,12 @@ class Outbox:
                 self._notices.append(Notice(topic, ENDED, messages.warning_ended(warning, origin), now))
 
     def see_repairs(self, now: float, events: Sequence[Event], unix_seconds: float, origin: Origin) -> None:
-        """Note each recent repair that has no receipt. Call `see_history` first."""
-        ends = {event.operation: event for event in events if event.code == Code.REPAIR}
+        """Note each recent repair or slow disk that has no receipt. Call `see_history` first."""
+        ends = {event.operation: event for event in events if event.code in _EVENT_MESSAGES}
         for topic, end in ends.items():
             is_known = topic in self._repair_ids or (topic, ENDED) in self._receipts
             if not is_known and unix_seconds - end.at < KEPT_SECONDS:
-                self._notices.append(Notice(topic, ENDED, messages.repair(end, origin), now))
+                self._notices.append(Notice(topic, ENDED, _EVENT_MESSAGES[end.code](end, origin), now))
         self._repair_ids = set(ends)
 
     def give_up(self, now: float) -> int:

@@ -89,6 +89,16 @@ def announcement(
     )
 
 
+def with_standing_blockers(o: Observation, said: Announcement, before: Announcement) -> Announcement:
+    """A blocker stands until an inspection lifts it. Otherwise its member's hold would lapse after each operation."""
+    if not said.findings or u.is_current(o):
+        return said
+    standing = {blocker.node: blocker for blocker in before.findings if blocker.kind is BlockerKind.OPERATOR}
+    if operation := e.operation(o):
+        standing.pop(operation.subject, None)
+    return replace(said, findings=tuple(standing.get(blocker.node, blocker) for blocker in said.findings))
+
+
 def _only_copies(o: Observation, wiped: Iterable[str]) -> tuple[OnlyCopies, ...]:
     if o.queues is None or not u.is_current(o):
         return ()

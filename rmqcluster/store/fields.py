@@ -170,7 +170,7 @@ _ANNOUNCEMENT = record(
         number: "size inspected_seconds generation restart_seconds",
         each(counted): "generations",
         _remarks: "notes findings later_notes",
-        _short: "hosts covers notes_kinds findings_kinds later_notes_kinds",
+        _short: "hosts covers notes_kinds findings_kinds later_notes_kinds stuck_queues",
         _commands: "held_commands",
         each(_commands, REMARKS_LIMIT): "notes_commands later_notes_commands",
         record(TlsState, {word: "mode", maybe(number): "certificate_days ca_days public_certificate_days"}): "tls",

@@ -98,7 +98,8 @@ def test_a_plugin_without_its_mnesia_and_blocked_writers_are_faults():
     data = parse({A: stalled, B: optional, C: answer(table("kept", 0, C, is_blocked=True))}, ALL)
     blocked, down = plugin_data.notes(data)
 
-    assert (blocked.what.endswith(C), down.what.endswith(": keeper"), down.do.endswith(A)) == (True, True, True)
+    assert (blocked.what.endswith(C), down.what.endswith(": keeper")) == (True, True)
+    assert down.do.endswith(f"{A} (run there: rabbitmqctl stop)")
     assert (blocked.kind.harmless, down.kind.harmless) == (False, False)
     assert list(plugin_data.notes(on_khepri().plugin_data)) == []
 

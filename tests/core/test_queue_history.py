@@ -7,6 +7,7 @@ from remark_builder import notes_as_sent
 from status_builder import ALL, A, B, C
 
 from rmqcluster.core.queues.facts import QueueFacts, QueueHistory, QueueKind, QueueReport, critical_without
+from rmqcluster.core.queues.notes import stuck_labels
 from rmqcluster.store.fields import REMARK_LIMIT
 
 WELL = QueueFacts("/", "q", QueueKind.QUORUM, True, A, ALL, ALL, ALL)
@@ -68,7 +69,9 @@ def test_long_names_do_not_cut_off_the_command():
     """An announced note has a limited length."""
     queues = tuple(replace(WELL, name=str(n) * 150, stuck=frozenset({C})) for n in range(5))
     [note] = notes_as_sent(QueueReport(queues, ALL, ALL))
-    assert note[:REMARK_LIMIT].endswith(f"and 4 more DO: rule out overload, then restart {C}")
+    assert note[:REMARK_LIMIT].endswith(
+        f"and 4 more DO: rule out overload, then restart {C} (run there: rabbitmqctl stop)"
+    )
 
 
 def test_the_restart_of_another_member_hides_no_stuck_replica():
@@ -77,3 +80,23 @@ def test_the_restart_of_another_member_hides_no_stuck_replica():
     history.judge(QueueReport(queues, ALL, ALL - {B}), 0.0)
     stuck, electing = history.judge(QueueReport(queues, ALL, ALL), 60.0).queues
     assert (stuck.stuck, electing.stays_leaderless) == ({C}, False)
+
+
+def test_a_replica_that_is_back_is_reported_until_it_advances():
+    down = replace(WELL, online=ALL - {C}, caught_up=ALL - {C})
+    loading = replace(WELL, caught_up=ALL - {C})
+    back = replace(behind(C), caught_up=ALL - {C})
+    advanced = replace(behind(C, index=8), caught_up=ALL - {C})
+    for inspections in ((loading,), (loading, back), (back, back)):
+        assert notes_as_sent(judged(down, *inspections, every=2)) == (
+            "replicas are back, but not yet seen to catch up: / q DO: wait for the next inspection",
+        )
+    for inspections in ((WELL,), (WELL, back), (back, advanced), (back, advanced, advanced)):
+        assert notes_as_sent(judged(down, *inspections, every=2)) == ()
+    [note] = notes_as_sent(judged(down, back, back))
+    assert note.startswith("STUCK")
+
+
+def test_only_stuck_queues_are_announced():
+    assert stuck_labels(judged(behind(C))) == ()
+    assert stuck_labels(judged(behind(C), behind(C))) == ("/ q",)

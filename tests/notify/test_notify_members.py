@@ -81,7 +81,7 @@ class World:
 
     def _receive(self, _url, message):
         fields, self.attempts = message.fields, self.attempts + 1
-        news = fields.get("condition") or fields.get("repair")
+        news = fields.get("condition") or fields.get("repair") or fields.get("slow_disk")
         news = news or f"{fields['warning']['id']} {fields['event'].removeprefix('warning_')}"
         if self.refuses(message.origin.node, news):
             return "refused"
@@ -250,3 +250,8 @@ def test_a_recent_repair_is_told_once(world, outcome):
     assert world.run(200) == [(B, {"id": "recent", "outcome": outcome})]
     world.start(*NODES)
     assert world.run(200) == []
+
+
+def test_a_slow_disk_is_told_once(world):
+    world.unwritten.append(Event(A, "disk", "it is slow", operation="slow", at=time.time(), code=Code.SLOW_DISK))
+    assert world.run(200) == [(B, {"id": "slow", "member": A})]

@@ -6,6 +6,7 @@ import pytest
 from rule_builder import DATA, NOW, POLICY, READY, TOGETHER, A, B, C, broker, committed, member, observe
 from rule_checks import fires
 
+from rmqcluster.agent.disk_news import CALM_SECONDS, DiskNews
 from rmqcluster.core.actions import AbortBroker, KillBroker, Leave
 from rmqcluster.core.disk import Damage, DiskHealth, DiskState, FileCheck
 from rmqcluster.core.model import BrokerPhase, Purpose
@@ -90,3 +91,15 @@ def test_a_member_offers_itself_for_a_rebuild_only_on_known_facts(has_room, was_
 
     assert obstacle(has_room, was_rebuilt)
     assert not obstacle(True, False)
+
+
+def test_a_slow_disk_is_recorded_again_only_after_a_calm_hour():
+    news = DiskNews()
+    slow = DiskHealth(DiskState.SLOW, "/data")
+
+    def codes(seconds, health):
+        o = replace(hanging(), now=NOW + seconds, disk_health=health)
+        return [event.code for event in news.events(o, decide(MEMBER_RULES, o))]
+
+    assert [codes(0, SOUND), codes(5, slow), codes(10, SOUND), codes(15, slow)] == [[], ["slow_disk"], [], []]
+    assert codes(16 + CALM_SECONDS, slow) == ["slow_disk"]

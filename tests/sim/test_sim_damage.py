@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from rmqcluster.control import guards
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.operate.losses import losses
 
@@ -134,6 +135,28 @@ def test_the_only_copy_of_a_queue_is_not_given_up():
     view = holder(world).agent.snapshot.observation.store
     assert losses(None, view, frozenset({node})).dying == ("/ plain",)
     assert not world.checker.acts.aside
+
+
+def test_a_hold_outlasts_other_operations_and_is_in_the_history_once():
+    world = running_cluster(classic_queue=True)
+    node = world.clusters[0].queues["plain"].leader
+    restart_damaged(world, node)
+    run(world, 90.0)
+
+    assert world.operator.ask(OperationKind.REBALANCE)
+    waits = []
+    for _ in range(200):
+        run(world, 0.1)
+        view = holder(world).agent.snapshot.observation.store
+        assert guards.accept(view, node) is None
+        waits.append(guards.accept_must_wait(view, node))
+
+    assert (any(waits), waits[-1]) == (True, False)
+    [event] = [event for event in world.state.events if event.kind == "held"]
+    assert "only its disk holds / plain" in event.text
+
+    del world.clusters[0].queues["plain"]
+    run_until(world, lambda: world.checker.acts.aside)
 
 
 def test_a_damaged_majority_is_held():

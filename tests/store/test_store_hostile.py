@@ -32,7 +32,7 @@ LATER_FIELDS = (
     *("origin", "covers"),
     "adopting",
     "crash_loop",
-    *("cannot_boot", "damage", "only_copies"),
+    *("cannot_boot", "damage", "only_copies", "stuck_queues"),
     "operations",
     "drained",
     "notes",

@@ -33,6 +33,7 @@ from rmqcluster.errors import Busy, ExitCode, OperationRefused, RmqclusterError
 from rmqcluster.operate.losses import losses
 from rmqcluster.operate.operation_progress import OperationOutcome, ask, escaping
 from rmqcluster.operate.waiting import TIMEOUT_SECONDS, drain_when_safe, spread_replicas
+from rmqcluster.retry import Retry
 from rmqcluster.status.format import name, shown
 from rmqcluster.text import Say
 
@@ -40,6 +41,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 Guard = Callable[[StoreView, str], str | None]
 LOSSES = "what only its old disk has"
 DRAIN_SECONDS = 600.0
+ACCEPT_SECONDS = 60.0
 member_argument = click.argument("node", metavar="N", shell_complete=member_names)
 
 
@@ -167,7 +169,19 @@ def accept(session: Session, mode: Mode, node: str, lost: tuple[str, ...]) -> in
     replaced, and its data is kept aside. One that is present has to be named with --lost.
     """
     view = session.store.snapshot()
+    subject = plans.accept(view, node, lost).request.subject
+    if not mode.only_plan and guards.accept_must_wait(view, subject):
+        view = await_monitor(session, subject)
     return request_operation(session, mode, view, plans.accept(view, node, lost))
+
+
+def await_monitor(session: Session, damaged: str) -> StoreView:
+    """Returns a fresh reading, also after the deadline: the guards then say what is in the way."""
+    words = f"waiting up to {ACCEPT_SECONDS:g} s for the monitor"
+    click.echo(words, err=True)
+    retry = Retry(ACCEPT_SECONDS, 0.2)
+    retry.until_gone(lambda: words if guards.accept_must_wait(session.store.snapshot(), damaged) else "")
+    return session.store.snapshot()
 
 
 def request_operation(

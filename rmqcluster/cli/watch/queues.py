@@ -7,12 +7,13 @@ import click
 from rmqcluster.cli.maintain.operation_commands import Mode, request_operation
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import echo
-from rmqcluster.commands import Here, from_member
+from rmqcluster.commands import STATUS, Here, from_member
 from rmqcluster.control import guards
 from rmqcluster.control.plans import Plan
 from rmqcluster.control.request import OperationRequest, refuse
 from rmqcluster.core.adoption import NOT_ADOPTED, is_pending
 from rmqcluster.core.operations import OperationKind
+from rmqcluster.core.queues.notes import STUCK_LABELS_MAX, announced_label
 from rmqcluster.core.workload.report import WarningKind
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.operate.queue_listing import list_queues
@@ -45,18 +46,26 @@ def queues(session: Session, problems: bool, repair: bool, as_json: bool) -> int
         refuse(from_member(NOT_ADOPTED))
     listing = list_queues(session, view)
     report = read_workload(session) if view else None
-    rows = [(queue, kinds_of_queue(report, queue.vhost, queue.name)) for queue in listing.queues]
-    chosen = [(queue, kinds) for queue, kinds in rows if queue.problem or kinds or not problems]
+    holder = view.announcements.get(view.lease.node) if view and view.lease else None
+    stuck = holder.stuck_queues if holder else ()
+    rows = [
+        (queue, _problem(queue, stuck), kinds_of_queue(report, queue.vhost, queue.name)) for queue in listing.queues
+    ]
+    chosen = [(queue, problem, kinds) for queue, problem, kinds in rows if problem or kinds or not problems]
     if as_json:
         coverage = {"warnings_complete": covers_queues(report)}
-        echo_json([asdict(queue) | {"problem": queue.problem, "warnings": kinds} | coverage for queue, kinds in chosen])
+        echo_json(
+            [asdict(queue) | {"problem": problem, "warnings": kinds} | coverage for queue, problem, kinds in chosen]
+        )
     elif chosen:
-        echo([COLUMNS, *(_cells(queue, kinds) for queue, kinds in chosen)])
+        echo([COLUMNS, *(_cells(*row) for row in chosen)])
     else:
         click.echo(f"none of {len(rows)} queues has a problem" if problems else "there are no queues to show")
     if problems:  # a warning may be about no queue, or about one that is not listed
         for line in filter(None, (summary_line(report, Here.shell), *map(gap_line, gaps(report)))):
             click.echo(line, err=True)
+    if len(stuck) >= STUCK_LABELS_MAX:
+        click.echo(f"only the first {len(stuck)} stuck queues are marked. See: {STATUS}", err=True)
     if listing.unseen:
         words = "in virtual hosts that the definitions file does not name, or were declared just now"
         fix = "To see all, set MQ_ADMIN_USER and MQ_ADMIN_PASS_FILE to an account that the brokers accept"
@@ -69,7 +78,14 @@ def _repair(session: Session, mode: Mode) -> int:
     return request_operation(session, mode, view, Plan(OperationRequest(OperationKind.GROW), guards.grow(view)))
 
 
-def _cells(queue: Queue, kinds: list[WarningKind]) -> tuple[str, ...]:
+def _problem(queue: Queue, stuck: tuple[str, ...]) -> str:
+    """The management API takes a stuck replica for a running one, so that comes from the monitor."""
+    if announced_label(queue.vhost, queue.name) not in stuck:
+        return queue.problem
+    return "; ".join(filter(None, (queue.problem, "STUCK: a replica makes no progress")))
+
+
+def _cells(queue: Queue, problem: str, kinds: list[WarningKind]) -> tuple[str, ...]:
     warning = f"warning: {', '.join(kinds)}" if kinds else ""
     counts = (queue.ready, queue.unacknowledged, queue.consumers)
     return (
@@ -78,5 +94,5 @@ def _cells(queue: Queue, kinds: list[WarningKind]) -> tuple[str, ...]:
         shown(short_name(queue.leader), NAME_CHARACTERS) if queue.leader else "-",
         f"{len(queue.online)}/{len(queue.replicas)}",
         *("?" if count is None else str(count) for count in counts),
-        "; ".join(filter(None, (shown(queue.problem), warning))) or "-",
+        "; ".join(filter(None, (shown(problem), warning))) or "-",
     )

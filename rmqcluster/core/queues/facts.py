@@ -80,6 +80,7 @@ class QueueFacts:
     # Node and Raft index of each action that the stream coordinator awaits and nobody works on. None: not known.
     lost_actions: frozenset[tuple[str, int]] | None = None
     untracked: bool = False  # the same lost action was in several inspections
+    unproven: frozenset[str] = frozenset()  # replicas that are back, and have not yet caught up or advanced
 
     @property
     def label(self) -> str:
@@ -287,10 +288,11 @@ class QueueHistory:
     def __init__(self) -> None:
         self._since: dict[tuple[object, ...], float] = {}
         self._starts: dict[str, frozenset[str]] = {}  # the processes of each replica that has not finished loading
+        self._unproven: dict[tuple[str, str, str], int | None] = {}  # each with its first position since it was down
         self._last_at = 0.0
 
     def judge(self, report: QueueReport, now: float) -> QueueReport:
-        """The report with `stuck`, `untracked`, `stays_leaderless` and `lasting` filled in."""
+        """The report with `stuck`, `unproven`, `untracked`, `stays_leaderless` and `lasting` filled in."""
         nodes = (report.members, report.running, report.drained)  # after a change, elections and starts take time
         before = self._since if now - self._last_at <= GAP_SECONDS else {}
         since: dict[tuple[object, ...], float] = {}
@@ -327,7 +329,26 @@ class QueueHistory:
                 lasting = lasting and len(starts[part.label]) >= CRASH_LOOP_STARTS
             return replace(part, lasting=lasting)
 
-        queues = tuple(map(judged, report.queues))
+        queues = self._with_unproven(tuple(map(judged, report.queues)))
         parts = tuple(judged_part(part) for part in report.down_parts if part.node in usable)
         self._since, self._starts, self._last_at = since, starts, now
         return replace(report, queues=queues, down_parts=parts)
+
+    def _with_unproven(self, queues: tuple[QueueFacts, ...]) -> tuple[QueueFacts, ...]:
+        """Under load some replicas always lag. One that was down has to show that it works."""
+        before = self._unproven
+        self._unproven = {}
+
+        def judged(queue: QueueFacts) -> QueueFacts:
+            positions = dict(queue.behind)
+            unproven = set()
+            for node in queue.members - queue.caught_up:
+                replica = (queue.vhost, queue.name, node)
+                if node not in queue.online or node in queue.stuck:
+                    self._unproven[replica] = None
+                elif replica in before and before[replica] in (None, positions.get(node)):
+                    self._unproven[replica] = positions.get(node)
+                    unproven.add(node)
+            return replace(queue, unproven=frozenset(unproven)) if unproven else queue
+
+        return tuple(judged(queue) if queue.is_replicated else queue for queue in queues)

@@ -3,17 +3,20 @@
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
-from rmqcluster.commands import CONVERT, PROVISION, REMOVE_LEFTOVERS, Advice, Command
+from rmqcluster.commands import CONVERT, HOW_TO_RESTART, PROVISION, REMOVE_LEFTOVERS, Advice, Command
 from rmqcluster.core.queues import facts as q
 from rmqcluster.core.queues import growth, migration, part_faults, plugin_data, temporary
 from rmqcluster.core.queues.facts import QueueFacts, QueueReport
 from rmqcluster.core.queues.helpers import helpers, served_by
 from rmqcluster.core.queues.room import Withheld, reason, remedy, size_in_words
 from rmqcluster.core.remarks import NoteKind, QueueNote
+from rmqcluster.text import printable
 
 LEFTOVERS_SHOWN = 8  # so many fit into a remark with the command
 LIST_CHARACTERS = 180  # a note is cut at 400, and its command comes last
 EXAMPLE_CHARACTERS = 75
+STUCK_LABELS_MAX = 50  # they are in every announcement
+LABEL_CHARACTERS = 150
 BIGGEST_SHOWN, ROWS_SHOWN = 2, 3
 UNLESS_SLOW = "rule out overload, then "  # it looks the same, so the monitor restarts no member
 PRUNE = Advice(Command("provision --prune"))
@@ -41,6 +44,7 @@ def in_words(
         *_stuck(report),
         *plugin_data.notes(report.plugin_data),
         *_replicas(report, default),
+        *_unproven(report),
         *_withheld(report, default),
         *_messages(report, refusing),
         *migration.notes(report.migration),
@@ -84,7 +88,29 @@ def _stuck(report: QueueReport) -> Iterator[QueueNote]:
         if queues:
             nodes = sorted({node for one in queues for node in _suspects(one)})
             fix = f"restart {', then '.join(nodes)}" + (", one at a time, until it clears" if len(nodes) > 1 else "")
-            yield QueueNote(f"{words}: {_listed(one.label for one in queues)}", f"{UNLESS_SLOW}{fix}", NoteKind.STUCK)
+            yield QueueNote(
+                f"{words}: {_listed(one.label for one in queues)}",
+                f"{UNLESS_SLOW}{fix} {HOW_TO_RESTART}",
+                NoteKind.STUCK,
+            )
+
+
+def stuck_labels(report: QueueReport) -> tuple[str, ...]:
+    """Names the queues that a note calls STUCK, whether or not the monitor repairs them."""
+    names = {(queue.vhost, queue.name) for queue in report.queues if queue.stuck or queue.untracked}
+    names |= {(vhost, name) for vhost, name, _ in part_faults.replicas_to_repair(report)}
+    return tuple(announced_label(vhost, name) for vhost, name in sorted(names)[:STUCK_LABELS_MAX])
+
+
+def announced_label(vhost: str, name: str) -> str:
+    return printable(f"{vhost} {name}")[:LABEL_CHARACTERS]
+
+
+def _unproven(report: QueueReport) -> Iterator[QueueNote]:
+    if labels := sorted(queue.label for queue in report.queues if queue.unproven and queue.leader is not None):
+        yield QueueNote(
+            f"replicas are back, but not yet seen to catch up: {_listed(labels)}", "wait for the next inspection"
+        )
 
 
 def _suspects(queue: QueueFacts) -> frozenset[str]:
@@ -104,7 +130,7 @@ def _replicas(report: QueueReport, default: int) -> Iterator[QueueNote]:
     if lasting := [queue.label for queue in lost if queue.stays_leaderless and not queue.untracked]:
         yield QueueNote(
             f"no leader for over a minute though a majority of their members runs: {_listed(lasting)}",
-            f"{UNLESS_SLOW}restart the members one after another. "
+            f"{UNLESS_SLOW}restart the members in turn {HOW_TO_RESTART}. "
             "Last resort, which loses their messages: delete and declare these queues again",
             NoteKind.LEADERLESS,
         )

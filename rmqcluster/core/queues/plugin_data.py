@@ -7,6 +7,7 @@ member that wrote it, and so have MQTT's retained messages.
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
+from rmqcluster.commands import HOW_TO_RESTART
 from rmqcluster.core.remarks import QueueNote
 
 NAMED_MAX = 4
@@ -130,5 +131,6 @@ def notes(data: PluginData) -> Iterator[QueueNote]:
         names, nodes = sorted({plugin.name for plugin in stalled}), sorted({plugin.node for plugin in stalled})
         yield QueueNote(
             f"plugin NOT WORKING, as the move to Khepri has stopped Mnesia: {', '.join(names)}",
-            f"when clients may be disconnected, and while all members serve, restart {', then '.join(nodes)}",
+            f"when clients may be disconnected, and while all members serve, restart {', then '.join(nodes)} "
+            f"{HOW_TO_RESTART}",
         )

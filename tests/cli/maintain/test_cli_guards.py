@@ -3,15 +3,18 @@
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from cli_bench import CLUSTER_ID
 from remark_builder import as_read
 
+from rmqcluster.cli.maintain import operation_commands
 from rmqcluster.control import guards
 from rmqcluster.control.names import resolve
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
 from rmqcluster.core.operations import Operation, OperationKind
+from rmqcluster.core.remarks import Hold, HoldKind
 from rmqcluster.errors import BrokerUnavailable, WrongArgument
 from rmqcluster.operate.losses import queues_only_on
 from rmqcluster.status.model import Verdict
@@ -289,3 +292,27 @@ def test_nonsense_is_no_list_of_queues(nonsense: object) -> None:
     """Another shape is unknown, never "nothing is lost"."""
     with pytest.raises(BrokerUnavailable):
         queues_only_on(nonsense, frozenset({C}))
+
+
+DAMAGED = {"damage": "a log is too short", "broker": BrokerPhase.DOWN}
+
+
+def test_recover_neither_keeps_a_damaged_disk_nor_counts_it_towards_a_majority() -> None:
+    held = without(cluster(b=DAMAGED), C)
+    to_be_rebuilt = without(cluster(b=DAMAGED | {"disk": DiskKind.AMNESIC}), C)
+
+    for view in (held, to_be_rebuilt):
+        assert f"the files of {B} are damaged" in guards.recover(view, Verdict.UNAVAILABLE, B)
+    assert guards.recover(held, Verdict.UNAVAILABLE, A).startswith(f"{B} is not lost, its disk is present: stop it")
+    assert guards.recover(to_be_rebuilt, Verdict.UNAVAILABLE, A) is None
+    assert guards.recover(cluster(b=DAMAGED), Verdict.UNAVAILABLE, A).startswith(f"{A}, {C} are present with")
+
+
+def test_accept_waits_until_the_monitor_has_decided() -> None:
+    undecided = cluster(c=DAMAGED)
+    holding = replace(undecided.announcements[C], held=Hold("DAMAGED FILES", kind=HoldKind.DAMAGED))
+    held = replace(undecided, announcements=undecided.announcements | {C: holding})
+    session = Mock(**{"store.snapshot.side_effect": [undecided, held, held]})
+
+    assert guards.accept(operation_commands.await_monitor(session, C), C) is None
+    assert session.store.snapshot.call_count == 3

@@ -95,6 +95,20 @@ def test_a_queue_with_a_warning_is_among_the_problems(bench: Bench, run: Run, mo
     assert remarks.startswith(SUMMARY)
 
 
+def test_a_stuck_queue_is_among_the_problems(bench: Bench, run: Run, monkeypatch) -> None:
+    replicas = {"type": "quorum", "leader": NODES[0], "members": list(NODES), "online": list(NODES)}
+    rows = [{"vhost": vhost, "name": "invoices", **replicas} for vhost in ("/fog", "other")]
+    monkeypatch.setattr(queues, "list_queues", lambda *_: QueueListing(queues_of(rows), 0))
+    bench.form()
+    store = bench.store(NODES[0])
+    view = store.snapshot()
+    announcements = {node: replace(said, stuck_queues=("other invoices",)) for node, said in view.announcements.items()}
+    monkeypatch.setattr(type(store), "snapshot", lambda _: replace(view, announcements=announcements))
+    [row] = json.loads(run("queues", "--problems", "--json")[1])
+
+    assert (row["vhost"], row["problem"]) == ("other", "STUCK: a replica makes no progress")
+
+
 def test_top_prints_once_without_a_terminal(bench: Bench, run: Run) -> None:
     publish(bench, troubled(), 61)
     code, text, _ = run("top")

@@ -7,7 +7,6 @@ import pika
 from support import PATIENCE_SECONDS, never, wait_until
 
 from rmqcluster.client.topology import through_any
-from rmqcluster.errors import ExitCode
 from robustness.scene import Scene
 
 BODY = b"a bit of this body is flipped on one disk"
@@ -107,12 +106,6 @@ def b19_the_only_copy_of_a_queue_is_saved(scene: Scene) -> None:
     def consume(channel) -> None:
         assert channel.basic_get("only.copy")[2] == BODY
 
-    def accept() -> bool:
-        """After each operation, such as a rebalance, the hold lapses until the queues have been inspected."""
-        finished = scene.driver.run("accept", node, "--yes")
-        assert finished.returncode in (0, ExitCode.TRY_AGAIN) or "is checking" in finished.stderr, finished
-        return finished.returncode == 0
-
     def start_until_held() -> None:
         scene.driver.start(node)
         wait_until(lambda: scene.seen.row(node).get("held_kind"), PATIENCE_SECONDS, "it is held")
@@ -122,7 +115,7 @@ def b19_the_only_copy_of_a_queue_is_saved(scene: Scene) -> None:
     for log in scene.driver.data_directory(node).glob(f"{node}/quorum/*/*.wal"):
         log.unlink()
     start_until_held()
-    wait_until(accept, PATIENCE_SECONDS, "it is accepted")
+    scene.ask("accept", node, "--yes")
     scene.await_members(node)
     through_any(own, consume, "the message was not read")
 
