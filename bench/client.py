@@ -64,6 +64,12 @@ def measure(rounds: int, say: Say) -> list[Row]:
     return _rows(speeds)
 
 
+def rate(publish: Callable[[Server], int], server: Server) -> float:
+    """Measure the messages a second that it publishes to an empty queue."""
+    _prepare(server, 0)
+    return _speed(publish, server).per_second
+
+
 def _speed(act: Callable[[Server], int], server: Server) -> Speed:
     began, used = time.monotonic(), time.process_time()
     count = act(server)
@@ -215,3 +221,9 @@ def _rows(speeds: dict[str, list[Speed]]) -> list[Row]:
         found.append(Row(f"CPU time per 1,000 {what}", f"{middle(a):.0f} ms",
                          f"aio-pika: {middle(b):.0f} ms", f"{ratio:.2f}", "≤ 1", ratio <= 1))  # fmt: skip
     return found
+
+
+OTHER_PUBLISHERS: dict[str, Callable[[Server], int]] = {
+    "pika, one at a time": _publish_with_pika,
+    f"aio-pika, {IN_FLIGHT} in flight": lambda server: asyncio.run(_publish_with_aio_pika(server)),
+}

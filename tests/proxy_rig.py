@@ -38,6 +38,15 @@ class RunningProxy:
 
         wait_until(are_open, PATIENCE_SECONDS, f"the proxy uses the members {numbers}")
 
+    @contextmanager
+    def only(self, number):
+        """Connections that open within the block go to this member."""
+        others = [f"{name}/rmq{other}" for name in self.ports for other in self.members() if other != number]
+        self.await_open(*self.members())
+        self.ask("; ".join(f"set server {server} state drain" for server in others))
+        yield
+        self.ask("; ".join(f"set server {server} state ready" for server in others))
+
     def ask(self, command):
         with socket.socket(socket.AF_UNIX) as control:
             control.connect(str(self.directory / "sock"))

@@ -53,6 +53,10 @@ def status_of(answer: bytes) -> bytes:
     return answer.split(b" ", 2)[1]
 
 
+def test_answers_the_agent_check_of_haproxy(server):
+    assert talk(server.port, b"haproxy-agent\n") == b"up ready\n"
+
+
 def test_serves_and_hides_its_versions(server: ApiServer) -> None:
     """A plain GET is answered; the headers tell no version, allow no other origin, and end the connection."""
     answer = talk(server.port, b"GET /readyz?x=1 HTTP/1.1\r\nHost: a:15680\r\n\r\n")

@@ -1,11 +1,9 @@
 """Rows E and F as others see them: Prometheus with the repository's alerts, and HAProxy with its example, on a real
 cluster under a load that counts every message (H1)."""
 
-import csv
 import json
 import re
 import signal
-import socket
 import subprocess
 import sys
 import urllib.request
@@ -16,6 +14,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 from cluster import HOST, PROJECT, Cluster
+from proxy_rig import proxy_of
 from ruamel.yaml import YAML
 from scene import RECOVERY_SECONDS, SERVE_SECONDS, under_load
 from support import PATIENCE_SECONDS, wait_until
@@ -72,35 +71,6 @@ class Prometheus:
             return json.load(answer)["data"]
 
 
-class HAProxy:
-    """Debian's, with the repository's example."""
-
-    def __init__(self, cluster: Cluster, directory: Path) -> None:
-        self.port, self._socket = free_ports(1)[0], directory / "haproxy.sock"
-        text = (PROJECT / "haproxy.cfg").read_text()
-        places = {"bind :5672": f"bind {HOST}:{self.port}", "/run/haproxy.sock": str(self._socket)}
-        for number in cluster.numbers:
-            one = cluster.demo.node(number)
-            places[f"rabbitmq{number}:5672 check port 15680"] = f"{HOST}:{one.amqp_port} check port {one.http_port}"
-        for example, here in places.items():
-            assert text.count(example) == 1, example
-            text = text.replace(example, here)
-        (directory / "haproxy.cfg").write_text(text)
-        self.argv = ["haproxy", "-f", str(directory / "haproxy.cfg")]
-
-    def members(self) -> dict[int, tuple[bool, int]]:
-        """Of each: does it get new connections, and how many does it have?"""
-        rows = csv.DictReader(self.ask("show stat").removeprefix("# ").splitlines())
-        found = {row["svname"]: (row["status"].startswith("UP"), int(row["scur"])) for row in rows}
-        return {int(name.removeprefix("rabbitmq")): one for name, one in found.items() if name.startswith("rabbitmq")}
-
-    def ask(self, command: str) -> str:
-        with socket.socket(socket.AF_UNIX) as control:
-            control.connect(str(self._socket))
-            control.sendall(f"{command}\n".encode())
-            return b"".join(iter(lambda: control.recv(65536), b"")).decode()
-
-
 @contextmanager
 def running(argv: list[str], **options: Any) -> Iterator["subprocess.Popen[str]"]:
     """What it writes is shown with a test that fails."""
@@ -129,12 +99,11 @@ def test_e6_a_lost_member_is_an_alert_until_it_is_back(formed: Cluster, tmp_path
         wait_until(lambda: found.value(recovered) == 1, PATIENCE_SECONDS, "the recovery was timed")
 
 
-def test_f5_haproxy_sends_clients_to_members_that_take_them(formed: Cluster, tmp_path: Path) -> None:
+def test_f5_haproxy_sends_clients_to_members_that_take_them(formed: Cluster) -> None:
     """A member is drained and revived, another one killed: connections are elsewhere within two seconds, come back
     with the member, and no message of a drill through HAProxy is lost."""
-    proxy = HAProxy(formed, tmp_path)
-    told = formed.told() | {"RMQCLUSTER_SERVERS": f"amqp://{HOST}:{proxy.port}"}
-    with running(proxy.argv), under_load(formed):
+    with proxy_of(formed) as proxy, under_load(formed):
+        told = formed.told() | {"RMQCLUSTER_SERVERS": f"amqp://{HOST}:{proxy.ports['amqp']}"}
         wait_until(lambda: all(up for up, _ in proxy.members().values()), SERVE_SECONDS, "all members take clients")
         with running(DRILL, env=told, stdout=subprocess.PIPE) as drill:
             wait_until(lambda: all(count for _, count in proxy.members().values()), SERVE_SECONDS, "all have some")
@@ -142,7 +111,7 @@ def test_f5_haproxy_sends_clients_to_members_that_take_them(formed: Cluster, tmp
             wait_until(lambda: proxy.members()[2] == (False, 0), MOVED_SECONDS, "nobody is sent to what is drained")
             formed.ask(1, "revive", formed.name(2), "--yes")
             wait_until(lambda: proxy.members()[2][0], SERVE_SECONDS, "it takes clients again")
-            proxy.ask("shutdown sessions server amqp/rabbitmq1")
+            proxy.ask("shutdown sessions server amqp/rmq1")
             wait_until(lambda: proxy.members()[2][1], SERVE_SECONDS, "it has clients again")
             formed.kill(3)
             wait_until(lambda: proxy.members()[3] == (False, 0), MOVED_SECONDS, "nobody is sent to what is lost")

@@ -18,17 +18,9 @@ class Address:
         self._clients = []
         threading.Thread(target=self._accept, daemon=True).start()
 
-    def give_up_first(self):
-        """Ends all connections and goes on without the first target, as clients do that have missed its heartbeats."""
-        self.targets = self.targets[1:]
-        self._disconnect()
-
     def close(self):
         self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
-        self._disconnect()
-
-    def _disconnect(self):
         for client in list(self._clients):
             with suppress(OSError):
                 client.shutdown(socket.SHUT_RDWR)

@@ -16,6 +16,7 @@ from .address import Address
 PROGRAMS = Path(__file__).parent / "programs"
 LIBRARIES = tuple(sorted(path.stem.removeprefix("with_") for path in PROGRAMS.glob("with_*")))
 PORTS = {"paho": 1883, "stomp": 61613, "rstream": 5552}
+LISTENERS = {"paho": "mqtt", "stomp": "stomp"}
 NODE_PACKAGES = ("amqplib@2.4.4", "rhea@3.0.5")
 STRUCK = "struck"
 BESIDE = "beside"
@@ -23,26 +24,26 @@ SIDES = (STRUCK, BESIDE)
 SERVED_SECONDS = 60.0
 
 
-def install(directory):
+def install_python(directory):
     """Installs the libraries that the other tests do not need. Returns the variables with which programs find them."""
     requirements = Path(__file__).parents[2] / "requirements/clients.txt"
     pip = [sys.executable, "-m", "pip", "install", "-q", "--no-deps", "--require-hashes", "-r", requirements]
     subprocess.run([*pip, "--target", directory], check=True, timeout=600)
+    return {"PYTHONPATH": str(directory)}
+
+
+def install(directory):
+    """The same, with the libraries for Node.js."""
     npm = ["npm", "install", "--silent", "--ignore-scripts", "--no-audit", "--prefix", directory, *NODE_PACKAGES]
     subprocess.run(npm, check=True, timeout=600)
-    return {"PYTHONPATH": str(directory), "NODE_PATH": str(directory / "node_modules")}
+    return install_python(directory) | {"NODE_PATH": str(directory / "node_modules")}
 
 
 class Fleet:
     def __init__(self, directory, libraries):
         self.libraries = libraries
-        self.addresses = {}
         self.processes = {}
         self._directory = directory
-
-    def notice_the_loss(self):
-        for library in self.libraries:
-            self.addresses[library, STRUCK].give_up_first()
 
     def assert_served(self, when, sides=SIDES, but=()):
         """Each consumer of these sides gets a message that each of their publishers sends from now on."""
@@ -72,15 +73,19 @@ class Fleet:
 
 
 @contextmanager
-def running(directory, members, libraries, variables=None):
-    """Yields the fleet once all are served. `members` are an application's servers, first the one to be struck."""
+def running(directory, members, libraries, variables=None, proxy=None):
+    """Yields the fleet once all are served. `members` are an application's servers, first the one to be struck.
+
+    With a `proxy`, the clients of the struck side go through that.
+    """
     fleet = Fleet(directory, libraries)
     login = {"ACCOUNT": members[0].user, "PASSWORD": members[0].password, "VHOST": members[0].vhost}
     with ExitStack() as ends:
         for library, side in product(libraries, SIDES):
             targets = [(member.host, PORTS.get(library, member.port)) for member in members]
+            if proxy and side == STRUCK and library != "rstream":
+                targets = [("127.0.0.1", proxy.ports[LISTENERS.get(library, "amqp")])]
             address = ends.enter_context(closing(Address(targets if side == STRUCK else targets[1:])))
-            fleet.addresses[library, side] = address
             received = directory / f"{library}.{side}.received"
             received.touch()
             told = {**login, **(variables or {}), "PORT": str(address.port), "NAME": side, "RECEIVED": str(received)}

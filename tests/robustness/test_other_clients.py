@@ -3,7 +3,7 @@
 import shutil
 import signal
 import time
-from contextlib import closing, contextmanager, nullcontext
+from contextlib import ExitStack, closing, contextmanager, nullcontext
 from dataclasses import replace
 from random import Random
 
@@ -12,6 +12,7 @@ from netcluster import NetCluster
 from network import why_impossible
 from other_clients import fleet
 from other_clients.fleet import BESIDE, SIDES
+from proxy_rig import proxy_of
 from support import series_with_khepri, wait_until
 
 from rmqcluster.client.topology import through_any
@@ -86,7 +87,7 @@ def strike(cluster, site, variables, tmp_path):
     """The block strikes the lease holder. Afterwards the cluster is whole, and every client is served."""
 
     @contextmanager
-    def block():
+    def block(*, is_proxied=False):
         with validated(site.driver, site.traffic) as allowance:
             scene = Scene(site.driver, allowance, Random(0))
             node = scene.lease_holder()
@@ -94,7 +95,10 @@ def strike(cluster, site, variables, tmp_path):
             by_node = dict(zip(scene.nodes, servers.listed, strict=True))
             members = [replace(by_node[name], vhost=VHOST) for name in (node, *scene.others(node))]
             through_any(servers.but(members[:1]), declare_here, "the queues were not declared")
-            with fleet.running(tmp_path, members, fleet.LIBRARIES, variables) as clients:
+            with ExitStack() as ends:
+                proxy = ends.enter_context(proxy_of(cluster, {"mqtt": 1883, "stomp": 61613})) if is_proxied else None
+                with proxy.only(scene.nodes.index(node) + 1) if proxy else nullcontext():
+                    clients = ends.enter_context(fleet.running(tmp_path, members, fleet.LIBRARIES, variables, proxy))
                 yield scene, node, clients
                 site.driver.heal()
                 await_whole(site.driver)
@@ -126,14 +130,18 @@ def test_a_broker_crashes_and_is_started_again(strike):
         clients.assert_served("after the crash")
 
 
-def test_a_member_is_frozen_and_its_clients_move(strike):
+def test_a_member_is_frozen_and_the_proxy_moves_its_clients(strike):
     """When it wakes up, its old queues have the names of the new ones."""
-    with strike() as (scene, node, clients):
+    with strike(is_proxied=True) as (scene, node, clients):
         scene.driver.freeze(node)
-        await_removal(scene, node)
-        clients.assert_served("beside it", [BESIDE], but=STREAMS)
-        clients.notice_the_loss()
-        clients.assert_served("once they have noticed", but=STREAMS)
+        clients.assert_served("while it is frozen", but=STREAMS)
+
+
+def test_a_member_loses_its_peers_and_the_proxy_moves_its_clients(strike, cluster):
+    """The proxy still reaches it, and so does Redis."""
+    with strike(is_proxied=True) as (scene, node, clients):
+        cluster.isolate(scene.nodes.index(node) + 1, redis=False)
+        clients.assert_served("while it is cut off", but=STREAMS)
 
 
 def test_a_member_is_cut_off_and_its_clients_stay(strike):

@@ -1,0 +1,192 @@
+"""Other libraries directly and through the proxy: their pause when a member is lost, and what the proxy costs. As root.
+
+All publish side by side to one quorum queue, through the member that leads it and is then struck.
+"""
+
+import math
+import os
+import resource
+import subprocess
+import sys
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import replace
+from itertools import pairwise, product
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import netcluster
+import pika
+from netcluster import NetCluster
+from other_clients import fleet
+from proxy_rig import RunningProxy, proxy_of
+
+from bench import client, hostloss
+from bench.publishers import LIBRARIES, OURS, PAHO, QUEUE
+from bench.rivals import Say, until
+from bench.table import Row, middle, spread
+from rmqcluster.client import Server
+from rmqcluster.demo import layout, setups
+from rmqcluster.demo.state import HOST
+
+MQTT_PORT = 1883
+AWAY_SECONDS = 20.0
+ON_DISK_SECONDS = 4.0  # RabbitMQ writes a new queue to its disks up to three seconds late
+CONNECTIONS = 2000
+FIXED_DELAY_SECONDS = {"aio-pika": 5.0, PAHO: 1.0}  # before the library connects again
+PAUSE_RATIO_MAX = 2.0
+THROUGHPUT_RATIO_MIN = 0.85
+MEMORY_MIB_MAX = 100
+FAULTS: dict[str, Callable[[NetCluster, int], None]] = {
+    "a kill": NetCluster.kill,
+    "a frozen broker": lambda cluster, victim: cluster.pause_process(cluster.broker_pid(victim)),
+    "a frozen member": NetCluster.pause,
+    "a host without power": NetCluster.lose,
+}
+Way = tuple[str, bool]  # the library, and whether it goes through the proxy
+WAYS = [way for way in product(LIBRARIES, (False, True)) if way != (OURS, True)]
+
+
+def measure(rounds: int, say: Say) -> list[Row]:
+    """The rows of the report."""
+    rows = []
+    with TemporaryDirectory() as libraries, _formed() as cluster, proxy_of(cluster, {"mqtt": MQTT_PORT}) as proxy:
+        variables = fleet.install_python(Path(libraries))
+        costs = [*_throughput(cluster, proxy, 2 * rounds + 1), _memory(cluster, proxy)]
+        for title, fault in FAULTS.items():
+            pauses: dict[Way, list[float]] = defaultdict(list)
+            for turn in range(rounds):
+                victim = cluster.numbers[turn % len(cluster.numbers)]
+                for way, seconds in _strike(cluster, proxy, victim, fault, variables).items():
+                    pauses[way].append(seconds)
+                say(f"{title}: " + ", ".join(f"{way} {values[-1]:.2f}" for way, values in pauses.items()))
+            rows += _pause_rows(title, pauses)
+    return rows + costs
+
+
+@contextmanager
+def _formed() -> Iterator[NetCluster]:
+    _, open_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (open_files, open_files))
+    netcluster.CONFIGURATION = f"{hostloss.REMOTE}mqtt.listeners.tcp.1 = {MQTT_PORT}\n"
+    with closing(NetCluster(3, hostloss.OURS | {"RMQCLUSTER_CONNECTIONS_MAX": str(2 * CONNECTIONS)})) as cluster:
+        layout.write(cluster.demo.directory / setups.PLUGINS, "[rabbitmq_management,rabbitmq_mqtt].\n", cluster.owner)
+        cluster.form()
+        yield cluster
+
+
+def _member(cluster: NetCluster, number: int) -> Server:
+    return Server(
+        cluster.address(number), cluster.demo.node(number).amqp_port, "app1", cluster.secret("application"), "app1"
+    )
+
+
+def _connect(server: Server) -> pika.BlockingConnection:
+    return pika.BlockingConnection(pika.URLParameters(client.url(server)))
+
+
+def _strike(
+    cluster: NetCluster,
+    proxy: RunningProxy,
+    victim: int,
+    fault: Callable[[NetCluster, int], None],
+    variables: Mapping[str, str],
+) -> dict[Way, float]:
+    """Returns each publisher's longest pause, which is infinite if it lasted as long as the fault."""
+    members = [_member(cluster, number) for number in sorted(cluster.numbers, key=lambda number: number != victim)]
+    with _connect(members[0]) as connection:
+        channel = connection.channel()
+        channel.queue_delete(QUEUE)
+        here = {"x-queue-type": "quorum", "x-queue-leader-locator": "client-local"}
+        channel.queue_declare(QUEUE, durable=True, arguments=here)
+        channel.queue_bind(QUEUE, "amq.topic")
+    with TemporaryDirectory() as place, ExitStack() as publishers:
+        files = {way: Path(place, str(index)) for index, way in enumerate(WAYS)}
+        with proxy.only(victim):
+            for way, file in files.items():
+                publishers.enter_context(_publishing(way[0], _servers(way, members, proxy), file, variables))
+            until(lambda: all(map(_times, files.values())), "all publish")
+        time.sleep(ON_DISK_SECONDS)
+        began = time.monotonic()
+        fault(cluster, victim)
+        time.sleep(AWAY_SECONDS)
+        pauses = {way: _longest_pause(_times(file), began) for way, file in files.items()}
+    cluster.heal()
+    return pauses
+
+
+def _servers(way: Way, members: list[Server], proxy: RunningProxy) -> list[Server]:
+    library, is_proxied = way
+    if is_proxied:
+        return [replace(members[0], host=HOST, port=proxy.ports["mqtt" if library == PAHO else "amqp"])]
+    return [replace(member, port=MQTT_PORT) for member in members] if library == PAHO else members
+
+
+@contextmanager
+def _publishing(library: str, servers: list[Server], file: Path, variables: Mapping[str, str]) -> Iterator[None]:
+    environment = {**os.environ, **variables, "URLS": " ".join(map(client.url, servers))}
+    argv = [sys.executable, "-m", "bench.publishers", library]
+    with (
+        file.open("w") as out,
+        subprocess.Popen(argv, env=environment, stdout=out, stderr=subprocess.DEVNULL) as process,
+    ):
+        try:
+            yield
+            assert process.poll() is None, f"the publisher of {library} has exited"
+        finally:
+            process.kill()
+
+
+def _times(file: Path) -> list[float]:
+    return [float(line) for line in file.read_text().split("\n")[:-1]]
+
+
+def _longest_pause(times: list[float], began: float) -> float:
+    if times[-1] < began + 1:
+        return math.inf
+    return max(later - earlier for earlier, later in pairwise([*times, time.monotonic()]) if later > began)
+
+
+def _shown(pauses: list[float]) -> str:
+    if math.inf not in pauses:
+        return spread(pauses)
+    return f"over {AWAY_SECONDS:g} s" + (
+        f" in {pauses.count(math.inf)} of {len(pauses)}" if min(pauses) < math.inf else ""
+    )
+
+
+def _pause_rows(title: str, pauses: Mapping[Way, list[float]]) -> Iterator[Row]:
+    yield Row(f"**pause after {title}:** {OURS}, directly", _shown(pauses[OURS, False]))
+    for library in (library for library, is_proxied in WAYS if is_proxied):
+        ratio = (middle(pauses[library, True]) - FIXED_DELAY_SECONDS.get(library, 0)) / middle(pauses[OURS, False])
+        direct = f"directly: {_shown(pauses[library, False])}"
+        target = f"≤ {PAUSE_RATIO_MAX:g}"
+        yield Row(library, _shown(pauses[library, True]), direct, f"{ratio:.2f}", target, ratio <= PAUSE_RATIO_MAX)
+
+
+def _throughput(cluster: NetCluster, proxy: RunningProxy, rounds: int) -> Iterator[Row]:
+    direct = _member(cluster, 1)
+    proxied = replace(direct, host=HOST, port=proxy.ports["amqp"])
+    with proxy.only(1):
+        for title, publish in client.OTHER_PUBLISHERS.items():
+            rates = [[client.rate(publish, server) for server in (proxied, direct)] for _ in range(rounds)]
+            through, beside = map(middle, zip(*rates, strict=True))
+            ratio = through / beside
+            figures = (f"{through:,.0f}", f"directly: {beside:,.0f}", f"{ratio:.2f}", f"≥ {THROUGHPUT_RATIO_MIN}")
+            yield Row(f"**confirms a second:** {title}", *figures, ratio >= THROUGHPUT_RATIO_MIN)
+    with _connect(direct) as connection:
+        connection.channel().queue_delete(client.QUEUE)
+
+
+def _memory(cluster: NetCluster, proxy: RunningProxy) -> Row:
+    proxied = replace(_member(cluster, 1), host=HOST, port=proxy.ports["amqp"])
+    with ExitStack() as connections:
+        channels = [connections.enter_context(_connect(proxied)).channel() for _ in range(CONNECTIONS)]
+        for channel in channels:
+            channel.basic_publish("", "nowhere", client.BODY)
+        assert sum(count for _, count in proxy.members().values()) == CONNECTIONS
+        mebibytes = int(Path(f"/proc/{proxy.pid}/status").read_text().partition("VmHWM:")[2].split()[0]) / 1024
+    what = f"**the proxy's peak memory** with {CONNECTIONS:,} connections"
+    return Row(what, f"{mebibytes:.0f} MiB", target=f"< {MEMORY_MIB_MAX}", met=mebibytes < MEMORY_MIB_MAX)
