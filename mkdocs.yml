@@ -58,6 +58,7 @@ nav:
       - security.md
   - Use:
       - connect.md
+      - proxy.md
       - applications.md
       - functions.md
       - values.md

@@ -51,7 +51,7 @@ WAYS = [way for way in product(LIBRARIES, (False, True)) if way != (OURS, True)]
 
 def measure(rounds: int, say: Say) -> list[Row]:
     """The rows of the report."""
-    rows = []
+    rows: list[Row] = []
     with TemporaryDirectory() as libraries, _formed() as cluster, proxy_of(cluster, {"mqtt": MQTT_PORT}) as proxy:
         variables = fleet.install_python(Path(libraries))
         costs = [*_throughput(cluster, proxy, 2 * rounds + 1), _memory(cluster, proxy)]

@@ -13,6 +13,7 @@ from support import PATIENCE_SECONDS, wait_until
 from rmqcluster.broker.conf import haproxy
 from rmqcluster.demo import proxy, services
 from rmqcluster.demo.tcp_ports import free_ports
+from rmqcluster.retry import Retry
 
 
 @dataclass
@@ -49,7 +50,7 @@ class RunningProxy:
 
     def ask(self, command):
         with socket.socket(socket.AF_UNIX) as control:
-            control.connect(str(self.directory / "sock"))
+            Retry(5, 0.05, (ConnectionRefusedError,)).call(lambda: control.connect(str(self.directory / "sock")))
             control.sendall(f"{command}\n".encode())
             return b"".join(iter(lambda: control.recv(65536), b"")).decode()
 
@@ -77,6 +78,7 @@ def proxy_of(cluster, more_ports=None, **of_members):
         with (directory / "log").open("w") as log, subprocess.Popen(argv, stdout=log, stderr=log) as process:
             running = RunningProxy(ports, process.pid, directory)
             try:
+                wait_until((directory / "sock").exists, PATIENCE_SECONDS, "HAProxy starts")
                 wait_until(running.members, PATIENCE_SECONDS, "HAProxy answers")
                 yield running
             except BaseException:
