@@ -35,7 +35,7 @@ MQTT_PORT = 1883
 AWAY_SECONDS = 20.0
 ON_DISK_SECONDS = 4.0  # RabbitMQ writes a new queue to its disks up to three seconds late
 CONNECTIONS = 2000
-FIXED_DELAY_SECONDS = {"aio-pika": 5.0, PAHO: 1.0}  # before the library connects again
+FIXED_DELAY_SECONDS = {PAHO: 1.0}  # before the library connects again
 PAUSE_RATIO_MAX = 2.0
 THROUGHPUT_RATIO_MIN = 0.85
 MEMORY_MIB_MAX = 100
@@ -160,7 +160,8 @@ def _shown(pauses: list[float]) -> str:
 def _pause_rows(title: str, pauses: Mapping[Way, list[float]]) -> Iterator[Row]:
     yield Row(f"**pause after {title}:** {OURS}, directly", _shown(pauses[OURS, False]))
     for library in (library for library, is_proxied in WAYS if is_proxied):
-        ratio = (middle(pauses[library, True]) - FIXED_DELAY_SECONDS.get(library, 0)) / middle(pauses[OURS, False])
+        own_seconds = middle(pauses[library, True]) - FIXED_DELAY_SECONDS.get(library, 0)
+        ratio = own_seconds / middle(pauses[OURS, False])
         direct = f"directly: {_shown(pauses[library, False])}"
         target = f"≤ {PAUSE_RATIO_MAX:g}"
         yield Row(library, _shown(pauses[library, True]), direct, f"{ratio:.2f}", target, ratio <= PAUSE_RATIO_MAX)

@@ -241,8 +241,9 @@ def _run(site: Site, python: Interpreter) -> int:
 
     workload = _workload_watch(site, agent, ctl, store)
     steppers.append(Stepper("workload", workload.step, site.journal))
+    ensure_janitor = partial(janitor.ensure, ctl.read_json, peer_timeout_seconds=settings.peer_timeout_seconds)
     janitor_watch = JanitorWatch(
-        partial(janitor.ensure, ctl.read_json),
+        ensure_janitor,
         settings.remove_temporary_queues,
         site.journal,
         settings.node,

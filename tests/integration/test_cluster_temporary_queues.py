@@ -213,3 +213,19 @@ def test_a_consumer_that_has_subscribed_again_stays_connected(members):
         consumer.connection.sleep(3)
         assert consumer.queue_declare("lost.durable", passive=True).method.consumer_count == 1
         delete(consumer)
+
+
+@pytest.mark.release
+def test_the_link_to_a_frozen_broker_is_dropped_only_by_a_majority(members):
+    def drops():
+        return sum("rmqcluster dropped the link" in line for line in members.log(2, 100_000))
+
+    await_janitors(members, "true")
+    before = drops()
+    for frozen, seconds in (([1], 1), ([1, 3], 5)):
+        list(map(members.pause, frozen))
+        never(lambda: drops() > before, seconds, f"a link was dropped while {frozen} stalled")
+        list(map(members.resume, frozen))
+        members.await_members()
+    members.pause(1)
+    wait_until(lambda: drops() > before, PATIENCE_SECONDS, "the link is dropped before Erlang does that")

@@ -1,18 +1,19 @@
 %% One process in each broker, which keeps a lost member's temporary queues from blocking clients.
 %%
-%% It runs a job for each other member, which removes that member's queues when it is lost; one that ends this
-%% broker's own queues once others have removed them; and one that protects their durable namesakes.
+%% For each other member, one job drops the link when it is frozen, and one removes its queues when it is lost.
+%% Another ends this broker's own queues once others have removed them, and one protects their durable namesakes.
 %% None needs Redis, the lease holder or its own supervisor.
 -module(rmqcluster_janitor).
--export([ensure/1, removes_unreachable/0, is_temporary/1, is_looked_after/1, recorded_pid/1, attempt/2]).
--export([note/3, notes/0]).
+-export([ensure/2, removes_unreachable/0, is_temporary/1, is_looked_after/1, recorded_pid/1, attempt/2]).
+-export([silence_limit_ms/0, note/3, notes/0]).
 
 tick_ms() -> 5000.
 notes_max() -> 20.
 lasting_failures() -> 5.  % in a row; single ones are normal while members come and go
 
 %% Starts the janitor unless it runs, and then tells the other members that this boot has one.
-ensure(RemovesUnreachable) ->
+ensure(RemovesUnreachable, SilenceLimitMs) ->
+    application:set_env(rmqcluster, silence_limit_ms, SilenceLimitMs),
     application:set_env(rmqcluster, removes_unreachable, RemovesUnreachable),
     whereis(rmqcluster_janitor) =:= undefined andalso register(rmqcluster_janitor, spawn(fun start/0)),
     Boot = boot_of(self()),
@@ -22,6 +23,7 @@ ensure(RemovesUnreachable) ->
     end.
 
 removes_unreachable() -> application:get_env(rmqcluster, removes_unreachable, false).
+silence_limit_ms() -> application:get_env(rmqcluster, silence_limit_ms, 0).
 
 %% Would a restart of its broker remove it? MQTT's exclusive queues call themselves durable.
 is_temporary(Queue) ->
@@ -90,7 +92,7 @@ loop(Jobs) ->
             erlang:send_after(tick_ms(), self(), tick),
             attempt(fun rmqcluster_janitor_clients:keep_listening/0, ok),
             Peers = attempt(fun() -> rabbit_nodes:list_members() -- [node()] end, []),
-            Missing = [orphans, namesakes | [{peer, Node} || Node <- Peers]] -- maps:values(Jobs),
+            Missing = [orphans, namesakes | [{Job, Node} || Job <- [peer, link], Node <- Peers]] -- maps:values(Jobs),
             loop(maps:merge(Jobs, maps:from_list([{spawn_link(fun() -> run(Job) end), Job} || Job <- Missing])));
         {'EXIT', Pid, _} ->
             loop(maps:remove(Pid, Jobs));
@@ -103,4 +105,5 @@ loop(Jobs) ->
 
 run(orphans) -> rmqcluster_janitor_orphans:watch();
 run(namesakes) -> register(rmqcluster_janitor_namesakes, self()), rmqcluster_janitor_namesakes:watch(#{});
+run({link, Node}) -> rmqcluster_janitor_link:watch(Node);
 run({peer, Node}) -> rmqcluster_janitor_peer:watch(Node).
