@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the image of the members on the base that is there (RABBITMQ_BASE, else the official image of RABBITMQ_SERIES
-# and RABBITMQ_VARIANT, else a stand-in from Debian packages) and sees that those of Redis and PostgreSQL are there too.
+# and RABBITMQ_VARIANT, else a stand-in from Debian packages) and sees that those of the other services are there too.
 # These come from the environment or from .env (ENV_FILE), which BUILD_PYTHON reads, by default that of .venv:
 #   IMAGE=name:tag     what the image is called; rmqcluster:latest
 #   TASKS=1            builds the schedulers' image too: SCHEDULER_IMAGE, rmqcluster-scheduler:latest
@@ -69,7 +69,7 @@ if [[ -z ${REGISTRY:-} ]]; then
   exit 0
 fi
 # What another registry has is pulled from there. The containerd store shows a digest for a stand-in too.
-for one in "${ours[@]}" $(sed -n 's/^\(REDIS\|POSTGRES\)_IMAGE=//p' <<<"$found"); do
+for one in "${ours[@]}" $(sed -n 's/^\(REDIS\|POSTGRES\|PROXY\)_IMAGE=//p' <<<"$found"); do
   if [[ " ${ours[*]} " != *" $one "* && $one != rmqcluster/standin-* ]]; then
     [[ $(docker image inspect --format '{{len .RepoDigests}}' "$one") == 0 ]] || continue
   fi

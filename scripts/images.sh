@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Finds the images that the stack is made from, and says on stdout which: RABBITMQ_BASE=…, REDIS_IMAGE=…,
-# POSTGRES_IMAGE=…, one line each. An official image is used when it is here or can be pulled; otherwise a stand-in is
+# and so on, one line each. An official image is used when it is here or can be pulled; otherwise a stand-in is
 # built from Debian packages, which takes root, debootstrap and a Debian mirror. An image that such a variable names is
 # the only one: another version in its place would be a surprise to the data.
-#   images.sh                     all three
+#   images.sh                     all four
 #   images.sh broker redis        some of them
 #   STANDIN=trixie images.sh      a stand-in from that suite (sid, trixie, bookworm), whatever can be pulled
 #   BUILD_NETWORK=host images.sh  build in that network, for an engine whose bridge has no way out
@@ -20,7 +20,7 @@ readonly MADE_FROM=rmqcluster.made-from # label: hash of what a stand-in was mad
 readonly PULL_SECONDS=300
 export BUILDX_NO_DEFAULT_ATTESTATIONS=1
 
-declare -Ar VARIABLE=([broker]=RABBITMQ_BASE [redis]=REDIS_IMAGE [postgres]=POSTGRES_IMAGE)
+declare -Ar VARIABLE=([broker]=RABBITMQ_BASE [redis]=REDIS_IMAGE [postgres]=POSTGRES_IMAGE [proxy]=PROXY_IMAGE)
 case ${RABBITMQ_VARIANT:-alpine} in
   ubuntu) readonly TAG_END= ;;
   alpine) readonly TAG_END=-alpine ;;
@@ -28,8 +28,9 @@ case ${RABBITMQ_VARIANT:-alpine} in
 esac
 declare -Ar OFFICIAL=(
   [broker]=rabbitmq:${RABBITMQ_SERIES:-4.1}-management$TAG_END [redis]=redis:8-alpine [postgres]=postgres:18-alpine
+  [proxy]=haproxy:3.2-alpine
 )
-declare -Ar STANDIN_NAME=([broker]=rabbitmq [redis]=redis [postgres]=postgres)
+declare -Ar STANDIN_NAME=([broker]=rabbitmq [redis]=redis [postgres]=postgres [proxy]=haproxy)
 
 work='' image='' pull_trouble=''
 trap '[[ -z $work ]] || rm -rf "$work"' EXIT
@@ -144,9 +145,9 @@ choose() {
 
 docker version >/dev/null 2>&1 || die "no Docker engine answers. Start it, or set DOCKER_HOST"
 parts=("$@")
-((${#parts[@]})) || parts=(broker redis postgres)
+((${#parts[@]})) || parts=(broker redis postgres proxy)
 for part in "${parts[@]}"; do
-  [[ -n ${VARIABLE[$part]:-} ]] || die "usage: images.sh [broker] [redis] [postgres]" 64
+  [[ -n ${VARIABLE[$part]:-} ]] || die "usage: images.sh [broker] [redis] [postgres] [proxy]" 64
   choose "$part" || die "no image for ${VARIABLE[$part]}; load one, or set it to one that is there"
   printf '%s=%s\n' "${VARIABLE[$part]}" "$image"
 done

@@ -167,7 +167,7 @@ def _shake_hands(host: str, server: ssl.SSLContext, client: ssl.SSLContext) -> N
 
 def _is_valid_for(host: str, server: ssl.SSLContext, client: ssl.SSLContext) -> bool:
     try:
-        _shake_hands(host, server, client)
+        _shake_hands(host.replace("*", "any"), server, client)
     except ssl.SSLError as error:
         if getattr(error, "verify_code", None) in _WRONG_HOST:
             return False

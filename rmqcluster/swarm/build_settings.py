@@ -11,7 +11,7 @@ from rmqcluster.swarm.images.names import BASE, SERIES, VARIANT, variant
 from rmqcluster.swarm.project.wanted import Project, variables_here
 from rmqcluster.swarm.project.worker_wiring import APP
 
-NAMES = ("IMAGE", "SCHEDULER_IMAGE", "REGISTRY", BASE, SERIES, VARIANT, "REDIS_IMAGE", "POSTGRES_IMAGE")
+NAMES = ("IMAGE", "SCHEDULER_IMAGE", "REGISTRY", BASE, SERIES, VARIANT, "REDIS_IMAGE", "POSTGRES_IMAGE", "PROXY_IMAGE")
 
 
 def settings(project: Project) -> dict[str, str]:
@@ -22,7 +22,7 @@ def settings(project: Project) -> dict[str, str]:
             f"{SERIES}: {found[SERIES][:40]!r} is not a series; give one like 4.3, or name an exact image in {BASE}"
         )
     variant(found)
-    parts = {"broker": True, "redis": project.has_redis, "postgres": project.has_postgres}
+    parts = {"broker": True, "redis": project.has_redis, "postgres": project.has_postgres, "proxy": project.has_proxy}
     switches = {"TASKS": project.has_tasks, "HAS_APP": project.has_tasks and project.variables.get(APP)}
     found |= {name: "yes" if is_on else "" for name, is_on in switches.items()}
     return found | {"PARTS": " ".join(filter(parts.get, parts))}

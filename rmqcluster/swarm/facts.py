@@ -12,6 +12,8 @@ ROLE_LABEL = "rmqcluster.role"  # in compose.yml
 ONE_SHOT_LABEL = "rmqcluster.one-shot"
 BROKER_ROLE, REDIS_ROLE, POSTGRES_ROLE = "broker", "redis", "postgres"
 SCHEDULER_ROLE, WORKER_ROLE = "scheduler", "worker"
+PROXY_ROLE = "proxy"
+PROXY = "rabbitmq-proxy"  # its service
 STREAM_PORT = 5552
 DEFAULT_SIZE = 3
 MEMBERS = tuple(f"rabbitmq{number}" for number in range(1, max(SIZES) + 1))  # every name that a broker can have
@@ -74,6 +76,10 @@ class Service:
     ports: Mapping[int, int] = field(default_factory=dict)  # in the container -> on its host
     replicas: int = 1
     previous_labels: Mapping[str, str] = field(default_factory=dict)  # before its last update
+
+    @property
+    def is_proxy(self) -> bool:
+        return self.labels.get(ROLE_LABEL) == PROXY_ROLE
 
 
 @dataclass(frozen=True, slots=True)

@@ -313,6 +313,17 @@ def test_a_member_learns_which_workers_are_missing(typed: Run, deployed: EngineS
     assert deployed.bodies[0]["Cmd"] == ["rmqcluster", "status", "--stopped=worker (2 of 2)", "--stack"]
 
 
+def test_a_member_of_any_release_learns_of_a_missing_proxy(typed: Run, deployed: EngineServer) -> None:
+    proxy = {"Name": "fog_rabbitmq-proxy", "TaskTemplate": TEMPLATE, "Labels": {ROLE_LABEL: "proxy"}}
+    deployed.answers["GET /services"][1].append({"ID": "id-proxy", "Version": {"Index": 1}, "Spec": proxy})
+    exits_with(deployed, 64, 1)
+    deployed.commands += [frame("{}"), frame("{}")]
+
+    assert typed("status")[0] == 1
+    options = [body["Cmd"][2:-1] for body in deployed.bodies if "Cmd" in body]
+    assert options == [["--proxies", "0", "1"], ["--stopped=rabbitmq-proxy (1 of 1)"]]
+
+
 @pytest.mark.parametrize("info_status", [200, 500])
 @pytest.mark.parametrize(("codes", "option"), [((1,), "--swarm-error="), ((64, 1), "--stopped=")])
 def test_a_member_learns_that_swarm_did_not_answer(typed: Run, deployed, monkeypatch, info_status, codes, option):

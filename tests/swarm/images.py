@@ -30,6 +30,7 @@ OFFICIAL_IMAGES = {
     "RABBITMQ_BASE": "rabbitmq:4.3-management",
     "REDIS_IMAGE": "redis:8-alpine",
     "POSTGRES_IMAGE": "postgres:18-alpine",
+    "PROXY_IMAGE": "haproxy:3.2-alpine",
 }
 OLDER_SERIES = ("4.1", "4.2")  # from conda-forge's builds
 IMAGE = "rmqcluster:latest"
@@ -47,7 +48,7 @@ BUILDER = {
 
 @dataclass(frozen=True, slots=True)
 class Images:
-    """`names` are the stack's variables: RABBITMQ_BASE, REDIS_IMAGE, POSTGRES_IMAGE and IMAGE."""
+    """`names` are the stack's variables: RABBITMQ_BASE, REDIS_IMAGE, POSTGRES_IMAGE, PROXY_IMAGE and IMAGE."""
 
     suite: str
     names: dict[str, str]

@@ -38,11 +38,9 @@ def _proxy_setup(target: ClusterTarget) -> ProxySetup:
         from rmqcluster.demo import proxy
 
         return proxy.setup(state.load(target.directory))
-    from rmqcluster.swarm.project import directory
-
     stack = cast("StackTarget", target)
     project = replace(stack.project, directory=stack.directory)  # without its files, the size would be a guess
-    return directory.usual_proxy(project.size, project.wanted_tls)
+    return project.proxy_setup()
 
 
 def _proxy_of_hosts(target: HostsTarget) -> ProxySetup:

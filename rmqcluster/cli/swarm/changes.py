@@ -3,10 +3,12 @@
 import os
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import click
 
+from rmqcluster.broker.conf.haproxy import AMQP, listener_name
 from rmqcluster.cli import rollout
 from rmqcluster.cli.forwarding import forward
 from rmqcluster.cli.named_cluster import DEMO_OPTION, STACK_OPTION, resolved
@@ -36,10 +38,12 @@ from rmqcluster.swarm.deploy import (
 )
 from rmqcluster.swarm.deploy.deployment import deployed_members, stack_platform
 from rmqcluster.swarm.deploy.inside import Inside
+from rmqcluster.swarm.facts import PROXY
 from rmqcluster.swarm.images import app_context, image_changes
 from rmqcluster.swarm.project import app_settings, environment, tls_stages
 from rmqcluster.swarm.project import wanted as project
 from rmqcluster.swarm.project.ports import AMQP_PORTS
+from rmqcluster.swarm.project.proxy_wiring import OWN_HOST
 from rmqcluster.targets.stack import StackTarget
 
 RESTART = Command("restart")
@@ -289,9 +293,25 @@ def _say_addresses(here: Inside, found: project.Project, is_adopting: bool) -> N
         say(line)
 
 
+def _say_proxies(here: Inside, wanted: project.Project, port: int) -> None:
+    url = partial(project.amqp_url, wanted, project.dotenv(wanted.directory, os.environ))
+    published = report.published_by_proxy(here.engine, here.stack)
+    for listener, addresses in published.items():
+        say(f"{listener.upper()} through the proxies:  {'  '.join(addresses)}")
+    if direct := dict(report.published(here.engine, here.stack, port)):
+        say(f"the members without a proxy:  {'  '.join(direct.values())}")
+    say(f'connect a service to the proxy of its own host:  --env AMQP_URL="{url(f"{OWN_HOST}:{port}")}"')
+    say(f'connect to any proxy inside {wanted.network}:  export AMQP_URL="{url(f"{PROXY}:{port}")}"')
+    for address in published.get(listener_name(AMQP, is_tls=wanted.uses_tls), [])[:1]:
+        say(f'connect to one proxy from outside:  export AMQP_URL="{url(address)}"')
+
+
 def _say_logins(here: Inside, found: project.Project) -> None:
     say("\n".join([credentials(), *pages(here), *report.protocols(here.engine, here.stack)]))
     port = AMQP_PORTS.tls if found.uses_tls else AMQP_PORTS.plain
+    if found.has_proxy:
+        _say_proxies(here, found, port)
+        return
     places = [(f"any broker inside {found.network}", f"rabbitmq:{port}")]
     for name, where in [*places, *report.published(here.engine, here.stack, port)]:
         url = project.amqp_url(found, project.dotenv(found.directory, os.environ), where)

@@ -5,9 +5,11 @@ from pathlib import Path
 
 import click
 
+from rmqcluster.broker.conf.haproxy import configuration
 from rmqcluster.cli.swarm.group import project_here, stack_target, swarm, write_env
 from rmqcluster.errors import OperationRefused
 from rmqcluster.swarm.project import directory, gitignore
+from rmqcluster.swarm.project.wanted import COMPOSE
 
 
 @swarm.command("init")
@@ -46,4 +48,6 @@ def build() -> int:
 def haproxy() -> None:
     """Print a configuration for HAProxy in front of the members, as many as RMQCLUSTER_SIZE says."""
     here = project_here()
-    click.echo(directory.haproxy(here.size, here.wanted_tls), nl=False)
+    has_files = (here.directory / COMPOSE).exists()
+    setup = here.proxy_setup() if has_files else directory.usual_proxy(here.size, here.wanted_tls)
+    click.echo(configuration(setup), nl=False)

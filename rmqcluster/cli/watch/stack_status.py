@@ -20,7 +20,7 @@ from rmqcluster.status.warnings import gap_json, gap_line, warnings_json
 from rmqcluster.strict_json import parse_json
 from rmqcluster.swarm.deploy import report
 from rmqcluster.swarm.deploy.health import health_report, unreachable_report
-from rmqcluster.swarm.facts import ROLE_LABEL, SCHEDULER_ROLE, WORKER_ROLE, EngineUnavailable, Missing
+from rmqcluster.swarm.facts import PROXY, ROLE_LABEL, SCHEDULER_ROLE, WORKER_ROLE, EngineUnavailable, Missing
 from rmqcluster.targets.stack import StackTarget
 from rmqcluster.text import printable
 
@@ -128,15 +128,21 @@ def _ask_for_status(
 
 
 def _service_options(target: StackTarget) -> list[list[str]]:
-    """The ways to tell a member of trouble with schedulers and workers, that of the newest release first."""
+    """The ways to tell a member of proxies, schedulers and workers, that of the newest release first."""
     try:
         stopped = _stopped_services(target)
+        proxies = report.proxy_count(target.inside.engine, target.stack)
     except EngineUnavailable as error:
         if not _covers_workers(target):
             return []
         why = printable(str(error), 200)
         return [[f"--swarm-error={why}"], [f"--stopped=possibly the workers, as Swarm did not answer: {why}"]]
-    return [[f"--stopped={words}" for words in stopped]] if stopped else []
+    options = [f"--stopped={words}" for words in stopped]
+    if proxies is None:
+        return [options] if options else []
+    running, wanted = proxies
+    earlier = [*options, f"--stopped={PROXY} ({wanted - running} of {wanted})"] if running < wanted else options
+    return [[*options, "--proxies", str(running), str(wanted)], *([earlier] if earlier else [])]
 
 
 def _covers_workers(target: StackTarget) -> bool:

@@ -15,6 +15,7 @@ from rmqcluster.swarm.compose import stack_file
 from rmqcluster.swarm.compose.stack_label import NOT_SET, ServiceChange, shown
 from rmqcluster.swarm.deploy.up import Prepared
 from rmqcluster.swarm.facts import MEMBERS, Service
+from rmqcluster.swarm.project.proxy_wiring import CONFIGURATION, LISTENER_LABEL
 from rmqcluster.swarm.project.tls_stages import PUBLIC, PUBLIC_SECRETS, STAGE_LABEL
 from rmqcluster.swarm.project.worker_wiring import KEY_PREFIX
 
@@ -29,6 +30,8 @@ _TLS_KEYS = re.compile(
 )
 _TLS_LISTS, _TLS_ITEMS = ("command", "entrypoint", "secrets", "healthcheck.test"), re.compile("tls|_file=|--port")
 _OF_TLS = {"tls_ca": AUTHORITY, "tls_broker_cert": CERTIFICATES, "tls_broker_key": CERTIFICATES}
+PROXY_RESTARTS = "its clients are disconnected, on one host after the other, and have to reconnect"
+PROXY_REMOVED = "its clients are disconnected, and cannot reconnect until they are given the members' addresses"
 UNKNOWN = "was deployed by other means, so what differs is unknown"
 
 
@@ -49,6 +52,8 @@ def differences(
     if of_definitions:
         return tuple(lines)
     found = [UNKNOWN] if changed is None else lines
+    if service.is_proxy:
+        return (*dict.fromkeys(found), PROXY_RESTARTS) if changed != [] else ()
     is_stopped = service.replicas == 0 and stack_file.expected_tasks(stack["services"][service.name])
     return tuple(dict.fromkeys([*(["was scaled to zero"] if is_stopped else []), *found]))
 
@@ -108,12 +113,15 @@ def _words(
 ) -> Iterator[str]:
     key, before, after = change
     named = key.removeprefix("names.")
-    if key == SIZE or (key == "secrets" and _only_of_tasks(before) and _only_of_tasks(after)):
+    is_said_elsewhere = key == SIZE or key.startswith(f"deploy.labels.{LISTENER_LABEL}")
+    if is_said_elsewhere or (key == "secrets" and _only_of_tasks(before) and _only_of_tasks(after)):
         return
     if key == TLS_STAGE:
         yield str(ServiceChange("TLS", *(TlsStage.OFF if side is NOT_SET else side for side in (before, after))))
     elif key == _PUBLIC:
         yield f"public certificate: {'added' if before is NOT_SET else 'removed' if after is NOT_SET else 'replaced'}"
+    elif key == f"environment.{CONFIGURATION}":
+        yield "its configuration follows the members"
     elif key == "image":
         yield str(ServiceChange(key, _short(before), _short(after)))
     elif key == "ports" and (ports := _ports(before, after)):

@@ -18,7 +18,7 @@ from rmqcluster.swarm.engine.client import Engine
 from rmqcluster.swarm.engine.stack_lock import alone
 from rmqcluster.swarm.facts import MEMBERS, ROLE_LABEL, Service
 from rmqcluster.swarm.images import image_changes
-from rmqcluster.swarm.project import preflight, tls_stages
+from rmqcluster.swarm.project import preflight, proxy_wiring, tls_stages
 from rmqcluster.text import Say
 
 
@@ -85,7 +85,8 @@ def about_images(prepared: Prepared, engine: Engine) -> list[str]:
         if one.is_standin
     ]
     loaded = [one.name for one in new if one.is_local]
-    return [*lines, *filter(None, [preflight.to_load(loaded, engine.nodes(), engine.my_node())])]
+    everywhere = any(image.is_local and image.variable == proxy_wiring.IMAGE for image in new)
+    return [*lines, *filter(None, [preflight.to_load(loaded, engine.nodes(), engine.my_node(), everywhere=everywhere)])]
 
 
 def finish(prepared: Prepared, platform: SwarmPlatform, inside: Inside, previous: Path | None = None) -> None:

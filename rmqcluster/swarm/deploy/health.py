@@ -4,7 +4,7 @@ from rmqcluster.errors import ExitCode
 from rmqcluster.retry import Retry
 from rmqcluster.swarm.deploy import report
 from rmqcluster.swarm.deploy.inside import POSTGRES, REDIS, Inside
-from rmqcluster.swarm.facts import BROKERS, EngineUnavailable
+from rmqcluster.swarm.facts import BROKERS, PROXY, EngineUnavailable
 
 POLL_SECONDS = 2.0
 
@@ -16,7 +16,15 @@ def health_report(here: Inside, has_tasks: bool) -> tuple[int, str]:
     except EngineUnavailable as error:
         return unreachable_report(error)
     of_tasks = report.schedulers_and_workers(here.engine, here.stack) if has_tasks else []
-    return said.code, "\n".join([(said.out or said.err).rstrip(), *of_tasks])
+    return said.code, "\n".join([(said.out or said.err).rstrip(), *_of_proxy(here), *of_tasks])
+
+
+def _of_proxy(here: Inside) -> list[str]:
+    try:
+        count = report.proxy_count(here.engine, here.stack)
+    except EngineUnavailable:  # as on a worker node; it is not even known whether there is one
+        return []
+    return [f"{PROXY}: {count[0]} of {count[1]} running"] if count else []
 
 
 def unreachable_report(error: EngineUnavailable) -> tuple[int, str]:

@@ -32,11 +32,13 @@ from rmqcluster.swarm.deploy.inside import POSTGRES, REDIS
 from rmqcluster.swarm.deploy.up import Prepared
 from rmqcluster.swarm.engine import containers, specs
 from rmqcluster.swarm.engine.client import Engine, docker_errors
-from rmqcluster.swarm.engine.service_progress import FAILURES_MAX, await_running, explain, in_words
+from rmqcluster.swarm.engine.service_progress import FAILURES_MAX, await_running, explain, in_words, on_ready_hosts
 from rmqcluster.swarm.facts import (
     BROKER_ROLE,
     DEFAULT_SIZE,
     MEMBERS,
+    PROXY,
+    PROXY_ROLE,
     ROLE_LABEL,
     STACK_LABEL,
     Missing,
@@ -174,6 +176,7 @@ class SwarmPlatform:
     def await_companions(self, names: Sequence[str]) -> None:
         """Until they run, as far as they are meant to keep running. Raises NotRunning."""
         lasting = [name for name in names if name not in MEMBERS and stack_file.expected_tasks(self._wanted[name])]
+        lasting += [name for name in names if stack_file.role(self._wanted[name]) == PROXY_ROLE]
         await_running(self._engine, self._stack, lasting, RUN_SECONDS, self._say, self._old_tasks)
 
     def _source(self, arguments: Sequence[str]) -> tuple[str, str]:
@@ -276,17 +279,28 @@ class SwarmPlatform:
             return explain(self._engine, self._stack, service, failed[0], hosts)
         return ""
 
+    def _can_resume(self, service: Service) -> bool:
+        """Is this the proxy, updated on only some hosts? While one fails, going on would stop the next one too."""
+        if not service.is_proxy or service.update != "paused" or service.name in self.deployed:
+            return False
+        return all(task.runs for task in on_ready_hosts(self._engine.tasks(service.id), self._engine.nodes()))
+
     def _companions(self, services: Mapping[str, Service], due: Mapping[str, str]) -> tuple[Companion, ...]:
         assert self._prepared is not None
         # A restart with the new password would lock out the clients that still have the old one.
         early = [name for name, secret in ((REDIS, REDIS_PASS), (POSTGRES, POSTGRES_PASS)) if secret not in due]
+        if PROXY in services and services[PROXY].is_proxy and set(brokers(self._prepared.stack)) - services.keys():
+            early.append(PROXY)  # it has to know the new members before the old ones restart
         found = []
         for name in self._wanted.keys() - brokers(self._prepared.stack):
             if lines := self._differences(services[name]) if name in services else ("new",):
                 found.append(Companion(name, lines, early=name in early))
+            elif self._can_resume(services[name]):
+                found.append(Companion(name, ("its last update is paused", changes.PROXY_RESTARTS)))
         for name, service in services.items():
             if name not in self._wanted and service.labels.get(ROLE_LABEL) not in (None, BROKER_ROLE):
-                found.append(Companion(name, ("no longer wanted",), wanted=False))
+                effects = (changes.PROXY_REMOVED,) if service.is_proxy else ()
+                found.append(Companion(name, ("no longer wanted", *effects), wanted=False))
         return tuple(sorted(found, key=lambda one: one.name))
 
 

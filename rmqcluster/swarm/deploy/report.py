@@ -7,9 +7,11 @@ from rmqcluster.broker.conf.plugin_listeners import address_line
 from rmqcluster.commands import BUILD_UP, UP
 from rmqcluster.swarm.compose.stack_label import RENDERED_LABEL
 from rmqcluster.swarm.engine.client import Engine
-from rmqcluster.swarm.facts import BROKER_ROLE, ROLE_LABEL, EngineUnavailable, Node, Service, SwarmTask
+from rmqcluster.swarm.engine.service_progress import on_ready_hosts
+from rmqcluster.swarm.facts import BROKER_ROLE, PROXY, ROLE_LABEL, EngineUnavailable, Node, Service, SwarmTask
 from rmqcluster.swarm.project.ports import CONSOLE_PORTS
 from rmqcluster.swarm.project.protocol_wiring import HOST_PORTS
+from rmqcluster.swarm.project.proxy_wiring import LISTENER_LABEL
 from rmqcluster.swarm.project.tls_stages import STAGE_LABEL
 
 TASKS_SHOWN = 5
@@ -26,7 +28,10 @@ def services_text(engine: Engine, stack: str) -> str:
     for name, service in sorted(services.items()):
         tasks = engine.tasks(service.id)
         words = task_words(tasks[0], nodes) if tasks else "no task: Swarm has not placed it yet"
-        lines.append(f"{name:<10} {words if service.replicas else 'scaled to 0 replicas'}")
+        everywhere = on_ready_hosts(tasks, nodes) if service.is_proxy else []
+        lines += [f"{name:<10} {task_words(task, nodes)}" for task in everywhere]
+        if not everywhere:
+            lines.append(f"{name:<10} {words if service.replicas else 'scaled to 0 replicas'}")
         if service.update == "paused":
             lines.append(f"{'':<10} its update is paused: {service.update_words}")
     lines += [
@@ -50,6 +55,29 @@ def schedulers_and_workers(engine: Engine, stack: str) -> list[str]:
         ]
     except EngineUnavailable:
         return ["schedulers and workers: unknown, as Swarm does not answer"]
+
+
+def proxy_count(engine: Engine, stack: str) -> tuple[int, int] | None:
+    """Count the proxies that run, and those that should; None if the stack has none. Raises EngineUnavailable."""
+    service = engine.services(stack).get(PROXY)
+    if service is None or not service.is_proxy:
+        return None
+    tasks = on_ready_hosts(engine.tasks(service.id), engine.nodes())
+    return sum(task.runs for task in tasks), max(len(tasks), 1)
+
+
+def published_by_proxy(engine: Engine, stack: str) -> dict[str, list[str]]:
+    """List `host:port` of each proxy that runs, by the name of the listener."""
+    service = engine.services(stack).get(PROXY)
+    if service is None:
+        return {}
+    running = {task.node_id for task in engine.tasks(service.id) if task.runs}
+    hosts = [node.reached_at for node in engine.nodes() if node.is_up and node.id in running]
+    return {
+        label.removeprefix(LISTENER_LABEL): [f"{host}:{port}" for host in hosts]
+        for label, port in sorted(service.labels.items())
+        if label.startswith(LISTENER_LABEL)
+    }
 
 
 def services_or_why(engine: Engine, stack: str) -> str:

@@ -17,7 +17,7 @@ from rmqcluster.swarm.deploy import public_certificate
 from rmqcluster.swarm.deploy.public_certificate import pem_file
 from rmqcluster.swarm.engine.client import Engine
 from rmqcluster.swarm.facts import BROKER_ROLE, MEMBERS, POSTGRES_ROLE, REDIS_ROLE, Node, Service
-from rmqcluster.swarm.project import tls_stages
+from rmqcluster.swarm.project import proxy_wiring, tls_stages
 from rmqcluster.swarm.project.tls_stages import GENERATED, GIVEN, ORIGIN, TlsSetup
 from rmqcluster.swarm.project.wanted import Project
 from rmqcluster.swarm.project.wiring import given
@@ -48,6 +48,7 @@ def settled(project: Project, engine: Engine) -> Project:
         leaves = _asked_of_given(project, services)
         origin, files = GIVEN, dict.fromkeys(tls_stages.SERVERS, _given_files(project))
         trust = dict.fromkeys(files, check(files[BROKER_ROLE], leaves))
+        _check_proxy_names(project, files[BROKER_ROLE], leaves)
     else:
         origin, files = GENERATED, _generated_files(project, engine, services)
         trust = {one.name: check(files[one.name], one) for one in _leaves(project, ())}
@@ -108,7 +109,7 @@ def _leaves(project: Project, nodes: Sequence[Node]) -> list[Leaf]:
     usable = [one for one in known if parse.HOST.fullmatch(one) or parse.is_ip_address(one)]
     outside = (*given(project.variables, NAMES, _hosts, ()), *usable, "localhost", "127.0.0.1")
     return [
-        Leaf(BROKER_ROLE, (*MEMBERS, ANY_MEMBER, *outside), is_client=True),
+        Leaf(BROKER_ROLE, (*MEMBERS, ANY_MEMBER, *_proxy_names(project), *outside), is_client=True),
         *(Leaf(name, (name, *outside)) for name in (REDIS_ROLE, POSTGRES_ROLE)),
     ]
 
@@ -119,6 +120,20 @@ def _asked_of_given(project: Project, services: Mapping[str, Service]) -> Leaf:
     others = [name for name, runs in ((REDIS_ROLE, project.has_redis), (POSTGRES_ROLE, project.has_postgres)) if runs]
     hosts = (*members, ANY_MEMBER, *others, *given(project.variables, NAMES, _hosts, ()))
     return Leaf(BROKER_ROLE, hosts, is_client=True)
+
+
+def _proxy_names(project: Project) -> tuple[str, ...]:
+    return proxy_wiring.CERTIFIED_NAMES if project.has_proxy else ()
+
+
+def _check_proxy_names(project: Project, files: PemFiles, leaf: Leaf) -> None:
+    from rmqcluster.pki.checks import check
+
+    try:
+        if names := _proxy_names(project):
+            check(files, replace(leaf, hosts=(*leaf.hosts, *names)))
+    except ConfigurationError as error:
+        raise ConfigurationError(f"the proxy passes TLS through, and {error}. Or set PROXY=0 in .env") from None
 
 
 def _given_files(project: Project) -> PemFiles:

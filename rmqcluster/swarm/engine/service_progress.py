@@ -1,12 +1,12 @@
 """Waits for services to run, and reports progress; if they do not, the task's error and the last lines of its log."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 
 from rmqcluster.commands import UP
 from rmqcluster.errors import NotRunning
 from rmqcluster.retry import Retry
 from rmqcluster.swarm.engine.client import Engine
-from rmqcluster.swarm.facts import ROLE_LABEL, SCHEDULER_ROLE, EngineUnavailable, Service, SwarmTask
+from rmqcluster.swarm.facts import ROLE_LABEL, SCHEDULER_ROLE, EngineUnavailable, Node, Service, SwarmTask
 from rmqcluster.text import Say
 
 POLL_SECONDS = 1.0
@@ -65,11 +65,15 @@ class _Watch:
         if service is None:
             return f"{name} is not deployed. Type:  {UP}"
         tasks = self._engine.tasks(service.id)
+        if service.is_proxy:
+            tasks = tuple(task for task in on_ready_hosts(tasks, self._engine.nodes()) if not task.runs) or tasks
         words = explain(self._engine, self._stack, service, tasks[0] if tasks else None, self._hosts)
         return f"not within {seconds:g} s: {words}"
 
     def _runs(self, name: str, service: Service | None) -> bool:
         tasks = self._engine.tasks(service.id) if service is not None else ()
+        if service is not None and service.is_proxy:
+            return self._runs_everywhere(service, tasks)
         newest = tasks[0] if tasks else None
         self._tell(name, in_words(newest, self._hosts))
         before = self._failed_before.setdefault(name, {task.id for task in tasks if task.has_failed})
@@ -81,10 +85,29 @@ class _Watch:
             raise NotRunning(explain(self._engine, self._stack, service, task, self._hosts))
         return False
 
+    def _runs_everywhere(self, service: Service, tasks: Sequence[SwarmTask]) -> bool:
+        current = on_ready_hosts(tasks, self._engine.nodes())
+        lacking = [task for task in current if not task.runs]
+        self._tell(service.name, f"running on {len(current) - len(lacking)} of {len(current)} hosts")
+        before = self._failed_before.setdefault(service.name, {task.id for task in tasks if task.has_failed})
+        failed = [task for task in tasks if task.has_failed and task.id not in before]
+        if len(failed) >= FAILURES_MAX or service.update == "paused":
+            task = next(iter([*failed, *lacking, *tasks]), None)
+            raise NotRunning(explain(self._engine, self._stack, service, task, self._hosts))
+        is_outdated = service.update == "updating" or any(task.id == self._old.get(service.name) for task in current)
+        return bool(current) and not lacking and not is_outdated
+
     def _tell(self, name: str, words: str) -> None:
         if self._reported.get(name) != words:
             self._say(f"  {name:<10} {words}")
             self._reported[name] = words
+
+
+def on_ready_hosts(tasks: Sequence[SwarmTask], nodes: Sequence[Node]) -> list[SwarmTask]:
+    """Pick a global service's task on each ready host where Swarm wants one: one that runs, else the newest."""
+    wanted = sorted((task for task in tasks if not task.is_unwanted), key=lambda task: not task.runs)
+    by_host = {task.node_id: task for task in reversed(wanted)}
+    return [by_host[node.id] for node in nodes if node.is_ready and node.id in by_host]
 
 
 def _may_have_old_leader(service: Service) -> bool:

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.swarm.facts import Image
+from rmqcluster.swarm.project import proxy_wiring
 from rmqcluster.swarm.project.wanted import Project
 from rmqcluster.swarm.project.worker_wiring import APP, app_image
 
@@ -20,6 +21,13 @@ CANDIDATES = {
     "IMAGE": ("rmqcluster:latest",),
     "REDIS_IMAGE": ("redis:8-alpine", "rmqcluster/standin-redis:sid", "rmqcluster/standin-redis:trixie"),
     "POSTGRES_IMAGE": ("postgres:18-alpine", "rmqcluster/standin-postgres:sid", "rmqcluster/standin-postgres:trixie"),
+}
+OF_PROXY = {
+    proxy_wiring.IMAGE: (
+        proxy_wiring.OFFICIAL_IMAGE,
+        "rmqcluster/standin-haproxy:sid",
+        "rmqcluster/standin-haproxy:trixie",
+    )
 }
 OF_TASKS = {"SCHEDULER_IMAGE": ("rmqcluster-scheduler:latest",), "WORKER_IMAGE": ("rmqcluster:latest",)}
 
@@ -67,7 +75,9 @@ def of_project(project: Project, find_image: Callable[[str], Image | None]) -> t
     """As `choose`, for the services that the stack has."""
     needed = {"REDIS_IMAGE": project.has_redis, "POSTGRES_IMAGE": project.has_postgres}
     without = [variable for variable, is_needed in needed.items() if not is_needed]
-    return choose(project.variables, find_image, has_tasks=project.has_tasks, without=without)
+    return choose(
+        project.variables, find_image, has_tasks=project.has_tasks, has_proxy=project.has_proxy, without=without
+    )
 
 
 def choose(
@@ -75,11 +85,14 @@ def choose(
     find_image: Callable[[str], Image | None],
     *,
     has_tasks: bool = False,
+    has_proxy: bool = False,
     without: Collection[str] = (),
 ) -> tuple[list[Chosen], list[str]]:
     """An image for each variable except those in `without`, and what is missing: `NAME (VARIABLE)`."""
     chosen, missing = [], dict[str, list[str]]()
-    for variable, candidates in (CANDIDATES | (OF_TASKS if has_tasks else {})).items():
+    for variable, candidates in (
+        CANDIDATES | (OF_TASKS if has_tasks else {}) | (OF_PROXY if has_proxy else {})
+    ).items():
         if variable in without:
             continue
         wanted = variables.get(variable) or (variables.get("IMAGE") if variable == "WORKER_IMAGE" else None)

@@ -16,6 +16,7 @@ from rmqcluster.config.sources import Reader
 from rmqcluster.errors import ConfigurationError, OperationRefused
 
 ALIASES = {"PG_USER": "POSTGRES_USER", "PG_PASS": "POSTGRES_PASS"}
+PROXY_SWITCH = "PROXY"
 SECRET_BYTES = 24  # 192 bits; written as 32 characters that never need quoting
 EMPTY_SECRET = re.compile(r"^(?P<name>[A-Z][A-Z0-9_]*_(?:PASS|PASSWORD|COOKIE|TOKEN))=\s*$")
 
@@ -106,8 +107,16 @@ def read_with_warnings(path: Path, environment: Mapping[str, str]) -> tuple[dict
     if reader.problems:
         raise ConfigurationError("; ".join(reader.problems))
     values = reader.values
+    if is_web_proxy(environment.get(PROXY_SWITCH, "")):  # it must not remove the stack's proxy
+        written = read(path, {}).get(PROXY_SWITCH, "")
+        values = {**values, PROXY_SWITCH: written} if written and not is_web_proxy(written) else values
     values = {ours: values[other] for other, ours in ALIASES.items() if other in values} | values
     return values, [*reader.warnings, *misspelt(values, ACCOUNTS_PREFIX)]
+
+
+def is_web_proxy(text: str) -> bool:
+    """Is this value of PROXY an address? Other programs use that name too."""
+    return ":" in text or "." in text
 
 
 def _read(example: Path) -> str:

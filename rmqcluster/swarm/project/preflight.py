@@ -8,8 +8,8 @@ from typing import Any
 
 from rmqcluster.commands import BUILD, INIT, UP, Command
 from rmqcluster.config import parse, table
-from rmqcluster.swarm.compose.stack_file import Stack, sources
-from rmqcluster.swarm.facts import Node
+from rmqcluster.swarm.compose.stack_file import Stack, role, sources
+from rmqcluster.swarm.facts import PROXY_ROLE, Node
 
 _CONSTRAINT = re.compile(r"^\s*(?P<key>[\w.-]+)\s*(?P<how>==|!=)\s*(?P<value>.*?)\s*$")
 _PLACE = re.compile(r"(?:[\w+]+://(?:[^/]*@)?)?(?P<host>[^:/?,]+)(?::(?P<port>[0-9]+))?")
@@ -54,7 +54,9 @@ def _constraints(service: Mapping[str, Any]) -> list[str]:
 
 
 def _needs_a_host(service: Mapping[str, Any]) -> bool:
-    """A global service runs wherever it can, which may be nowhere."""
+    """A global service runs wherever it can, which may be nowhere; but applications count on the proxy."""
+    if role(service) == PROXY_ROLE:
+        return True
     deploy = service.get("deploy", {})
     return deploy.get("replicas") != 0 and not deploy.get("mode", "").startswith("global")
 
@@ -204,9 +206,9 @@ def images(missing: Sequence[str]) -> list[Prerequisite]:
     return [Prerequisite(f"this host has no image {one}", f"{BUILD}  (or docker load, docker pull)") for one in missing]
 
 
-def to_load(names: Sequence[str], nodes: Sequence[Node], me: str) -> str:
+def to_load(names: Sequence[str], nodes: Sequence[Node], me: str, *, everywhere: bool = False) -> str:
     """The commands for hosts that cannot pull these images; "" on a single host."""
-    others = [node.name for node in nodes if node.id != me and (node.is_manager or node.labels)]
+    others = [node.name for node in nodes if node.id != me and (everywhere or node.is_manager or node.labels)]
     if not others or not names:
         return ""
     commands = [f"  docker save {' '.join(names)} | ssh {host} docker load" for host in others]

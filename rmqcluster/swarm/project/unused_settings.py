@@ -8,6 +8,7 @@ from rmqcluster import assets
 from rmqcluster.config import table, variables
 from rmqcluster.config.load import ACCOUNTS_PREFIX, OWN_PREFIX
 from rmqcluster.swarm.compose.stack_file import Stack, brokers, role
+from rmqcluster.swarm.facts import PROXY_ROLE
 from rmqcluster.swarm.project.environment import ALIASES
 from rmqcluster.swarm.project.ports import AMQP_PORTS, CONSOLE_PORTS, REDIS_PORTS
 from rmqcluster.swarm.project.wiring import APP_PASS, vhost_owner
@@ -16,7 +17,7 @@ from rmqcluster.text import printable
 # The commands read these themselves.
 OF_COMMANDS = (
     *("STACK", "NETWORK", "FOG_NETWORK", "SINGLE_HOST", "PUBLISH", "TASKS", "POSTGRES", "RMQCLUSTER_SIZE"),
-    *("REGISTRY", "RABBITMQ_BASE", "RABBITMQ_SERIES", "RABBITMQ_VARIANT", "PUBLISH_PROTOCOLS"),
+    *("REGISTRY", "RABBITMQ_BASE", "RABBITMQ_SERIES", "RABBITMQ_VARIANT", "PUBLISH_PROTOCOLS", "PROXY"),
     *("TLS", "TLS_CA", "TLS_CERT", "TLS_KEY", "TLS_NAMES", "TLS_PUBLIC_CA", "TLS_PUBLIC_CERT", "TLS_PUBLIC_KEY"),
 )
 # Every .env has them, whatever its stack has.
@@ -90,6 +91,8 @@ def _why(name: str, stack: Stack, *, is_there: bool, is_published: bool) -> str:
         (name.endswith("_FILE") and table.is_known(name[:-5]), f"the stack takes the value itself, from {name[:-5]}"),
         (name == table.POSTGRES_APP_PASSWORD.name, f"the stack takes it from {APP_PASS}"),
         (name == table.POSTGRES_APP_USER.name, f"it needs TASKS=1 and {APP_PASS}"),
+        (name.startswith("PROXY_") and PROXY_ROLE not in roles, "PROXY is off"),
+        (name.startswith("PROXY_"), "that port is not published; see PUBLISH, PUBLISH_PROTOCOLS, TLS and the plugins"),
         (name == "WORKER_APP_FROM" and "worker" in roles, "WORKER_APP names no module"),
         (member and not 1 <= int(member["number"][:9]) <= size, f"the stack has no such member (its size is {size})"),
         ("ADVERTISED_STREAM" in name, "each member has its own; set RABBITMQ1_STREAM_PORT and so on"),

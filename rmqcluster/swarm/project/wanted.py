@@ -10,6 +10,7 @@ from typing import Any
 from urllib.parse import quote
 
 from rmqcluster.broker.conf import plugins
+from rmqcluster.broker.conf.haproxy import ProxySetup
 from rmqcluster.broker.conf.operator_conf import ConfSetting, written_in
 from rmqcluster.broker.conf.plugin_listeners import STREAM
 from rmqcluster.broker.definitions import task_topology
@@ -27,7 +28,14 @@ from rmqcluster.swarm.compose.stack_file import Stack
 from rmqcluster.swarm.compose.stack_file import brokers as brokers
 from rmqcluster.swarm.compose.stack_label import slow_hash
 from rmqcluster.swarm.facts import BROKER_ROLE, DEFAULT_SIZE, MEMBERS, POSTGRES_ROLE, REDIS_ROLE, ROLE_LABEL, SIZES
-from rmqcluster.swarm.project import environment, protocol_wiring, tls_wiring, unused_settings, worker_wiring
+from rmqcluster.swarm.project import (
+    environment,
+    protocol_wiring,
+    proxy_wiring,
+    tls_wiring,
+    unused_settings,
+    worker_wiring,
+)
 from rmqcluster.swarm.project.tls_stages import TlsSetup
 from rmqcluster.swarm.project.wiring import APP_PASS, Wiring, given, vhost_owner
 
@@ -97,6 +105,13 @@ class Project:
         return bool(given(self.variables, "TASKS", parse.boolean))
 
     @property
+    def has_proxy(self) -> bool:
+        """With HAProxy on every host?"""
+        if environment.is_web_proxy(self.variables.get(environment.PROXY_SWITCH, "")):
+            return False
+        return bool(given(self.variables, environment.PROXY_SWITCH, parse.boolean))
+
+    @property
     def wanted_tls(self) -> TlsStage:
         found: TlsStage = given(self.variables, "TLS", parse_stage, TlsStage.OFF)
         return found
@@ -164,6 +179,24 @@ class Project:
                 return self.directory / file if file else None
         return None
 
+    def proxy_setup(self) -> ProxySetup:
+        """Describe the proxy as it runs once TLS is as wanted."""
+        return self._proxy_setup(self._wired().stack, self.wanted_tls)
+
+    def _proxy_setup(self, stack: Stack, stage: TlsStage) -> ProxySetup:
+        first = MEMBERS[0]
+        file = self.members_file(stack, table.ENABLED_PLUGINS, first)
+        enabled = plugins.listed(file) if file else {}
+        conf = self._broker_settings(stack, first)
+        return proxy_wiring.setup(self.size, stage, stack["services"][first]["environment"], enabled, conf)
+
+    def _wire_proxy(self, wired: Wiring) -> None:
+        # Warnings about unused ports are made before the stage is known.
+        setup = self._proxy_setup(wired.stack, self.tls.stage if self.tls else self.wanted_tls)
+        has_protocols = bool(given(self.variables, protocol_wiring.SETTING, parse.boolean))
+        published = proxy_wiring.host_ports(wired, setup, has_amqp=self.is_published, has_protocols=has_protocols)
+        proxy_wiring.wire(wired, setup, published)
+
     def _rendered(self, count: int | None) -> Wiring:
         wired = self._wired(count)
         stack = wired.stack
@@ -188,6 +221,8 @@ class Project:
             if file and task_topology.is_missing(file, self.vhost):
                 stack["services"][name]["environment"][table.TASKS.name] = "true"
         self._wire_protocols(wired)
+        if self.has_proxy and brokers(stack):
+            self._wire_proxy(wired)
         return wired
 
     def _wire_protocols(self, wired: Wiring) -> None:

@@ -265,7 +265,7 @@ def test_printed_addresses_are_those_of_tls(operator):
 
     assert report.consoles(operator.swarm, "fog") == ["rabbitmq1  https://10.0.0.1:2/"]
     assert report.pages(operator.swarm, "fog") == ["page of rabbitmq1  https://10.0.0.1:3/"]
-    assert operator.run("haproxy")[1].count("check port") == 6
+    assert operator.run("haproxy")[1].count(" track members/") == 6
     assert "5672" not in operator.run("haproxy", TLS="1")[1]
 
 

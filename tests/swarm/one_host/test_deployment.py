@@ -44,9 +44,18 @@ def test_the_brokers_are_as_new_as_their_suite(
 @pytest.mark.smoke
 def test_stand_ins_run_only_where_they_were_asked_for(stack: Stack, images: Images) -> None:
     host = stack.swarm.manager
-    for service in SERVICES:
+    for service in (*SERVICES, "rabbitmq-proxy"):
         labels = json.loads(host.docker("inspect", "--format={{json .Config.Labels}}", stack.container(service, host)))
         assert ("rmqcluster.made-from" in labels) == (images.suite != OFFICIAL), service
+
+
+@pytest.mark.smoke
+def test_a_broker_answers_through_the_proxy_of_this_host(stack: Stack) -> None:
+    node = stack.swarm.manager.docker("info", "--format={{.Swarm.NodeID}}")
+    connect = f"import socket; link = socket.create_connection(('{node}.rabbitmq-proxy.internal', 5672), 20)"
+    greet = r"link.sendall(b'AMQP\0\0\x09\x01'); print(link.recv(4096))"
+    done = stack.exec("rabbitmq1", "python3", "-c", f"{connect}; {greet}")
+    assert "RabbitMQ" in done.stdout, done.stderr
 
 
 @pytest.mark.smoke
