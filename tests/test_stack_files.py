@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 
 from rmqcluster.config import table
-from rmqcluster.swarm.project import wiring, worker_wiring
+from rmqcluster.swarm.project import proxy_wiring, wiring, worker_wiring
 from rmqcluster.swarm.project.unused_settings import OF_COMMANDS
 
 TOP = Path(__file__).parent.parent
@@ -88,6 +88,8 @@ def test_the_example_has_every_variable_of_the_stack_and_invents_none() -> None:
     read |= {wiring.APP_PASS, worker_wiring.APP, worker_wiring.APP_FROM, worker_wiring.SECRETS, worker_wiring.ENV_FILE}
     read |= {"RABBITMQ1_AMQPS_PORT", "RABBITMQ1_TLS_CONSOLE_PORT", "REDIS_TLS_PUBLISHED_PORT"}
     read |= {"RABBITMQ1_MQTT_PORT", "RABBITMQ1_MQTT_TLS_PORT"}
+    read |= {proxy_wiring.IMAGE, proxy_wiring.PLACEMENT}
+    read |= {f"PROXY_{protocol.upper()}{tls}_PORT" for protocol in proxy_wiring.HOST_PORTS for tls in ("", "S")}
 
     assert read <= listed
     assert [name for name in listed - read if not table.is_known(name)] == []

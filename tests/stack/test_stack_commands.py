@@ -182,7 +182,7 @@ def test_up_says_all_that_is_missing_at_once(server: EngineServer, run: Run, mon
     lines = err.splitlines()
 
     assert code == 78
-    assert [advised(line) for line in lines[1:]] == [*("init", "build", "build", "build", "build", "SINGLE_HOST=1 up")]
+    assert [advised(line) for line in lines[1:]] == ["init", *["build"] * 5, "SINGLE_HOST=1 up"]
     assert server.changes == []
 
 
@@ -200,7 +200,7 @@ def test_before_a_build_images_are_no_lack(server: EngineServer, run: Run, monke
     environment.write(TOP / ".env.example", filled)
     variables = {"ENV_FILE": str(filled), "SINGLE_HOST": "1", **server.environment}
     code, out, _ = run("check", "--before-build", **variables)
-    assert (code, out) == (0, "ready: Swarm, labels, secrets are there (9 services)\n")
+    assert (code, out) == (0, "ready: Swarm, labels, secrets are there (10 services)\n")
     assert run("check", **variables)[0] == 78
     assert server.changes == []
 

@@ -92,8 +92,9 @@ class _Watch:
         before = self._failed_before.setdefault(service.name, {task.id for task in tasks if task.has_failed})
         failed = [task for task in tasks if task.has_failed and task.id not in before]
         if len(failed) >= FAILURES_MAX or service.update == "paused":
-            task = next(iter([*failed, *lacking, *tasks]), None)
-            raise NotRunning(explain(self._engine, self._stack, service, task, self._hosts))
+            # The one that paused the update may have failed before the first poll.
+            cause = next((task for task in tasks if task.has_failed), tasks[0] if tasks else None)
+            raise NotRunning(explain(self._engine, self._stack, service, cause, self._hosts))
         is_outdated = service.update == "updating" or any(task.id == self._old.get(service.name) for task in current)
         return bool(current) and not lacking and not is_outdated
 

@@ -85,6 +85,14 @@ def test_only_ready_hosts_are_counted_and_waited_for():
     assert report.services_text(engine, "fog").count(f"{PROXY} running on") == 2
 
 
+def test_a_paused_update_is_explained_by_the_task_that_failed():
+    engine = FakeEngine()
+    failed = task("b", wanted="shutdown", state="failed", words="unable to find user haproxy")
+    engine.start(PROXY, task("c", state="ready"), failed, task("a"), labels={ROLE_LABEL: PROXY_ROLE}, update="paused")
+    with pytest.raises(NotRunning, match="unable to find user haproxy"):
+        await_running(engine, "fog", [PROXY], 0, print)
+
+
 @pytest.mark.ci
 def test_it_restarts_only_when_the_plan_says_so(operator, with_addresses):  # noqa: F811
     assert "@{{.Node.ID}}.rabbitmq-proxy.internal:5672/" in operator.up(PROXY="1")

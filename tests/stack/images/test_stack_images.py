@@ -70,7 +70,7 @@ def test_a_stand_in_that_is_here_is_not_exchanged_for_a_newer_one(programs: Path
 
 def build(programs: Path, text: str, **variables: str) -> tuple[int, str, str]:
     """The exit code, what it said, and what `docker` was asked."""
-    (programs / "env").write_text(f"REDIS_IMAGE=here:2\nPOSTGRES_IMAGE=here:3\n{text}\n")
+    (programs / "env").write_text(f"REDIS_IMAGE=here:2\nPOSTGRES_IMAGE=here:3\nPROXY_IMAGE=here:4\n{text}\n")
     (programs / "docker.asked").touch()
     environment = {"PATH": f"{programs}:/usr/bin:/bin", "ENV_FILE": str(programs / "env"), "TMPDIR": str(programs)}
     environment |= {"BUILD_PYTHON": sys.executable, "HAS": "management", **variables}
