@@ -16,6 +16,7 @@ from dataclasses import replace
 from itertools import pairwise, product
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from unittest.mock import patch
 
 import netcluster
 import pika
@@ -54,7 +55,7 @@ def measure(rounds: int, say: Say) -> list[Row]:
     rows: list[Row] = []
     with TemporaryDirectory() as libraries, _formed() as cluster, proxy_of(cluster, {"mqtt": MQTT_PORT}) as proxy:
         variables = fleet.install_python(Path(libraries))
-        costs = [*_throughput(cluster, proxy, 2 * rounds + 1), _memory(cluster, proxy)]
+        costs = [*_throughput(cluster, proxy, 3 * rounds), _memory(cluster, proxy)]
         for title, fault in FAULTS.items():
             pauses: dict[Way, list[float]] = defaultdict(list)
             for turn in range(rounds):
@@ -168,12 +169,16 @@ def _pause_rows(title: str, pauses: Mapping[Way, list[float]]) -> Iterator[Row]:
 
 
 def _throughput(cluster: NetCluster, proxy: RunningProxy, rounds: int) -> Iterator[Row]:
+    """Measure in many short turns, since the rate drifts by more than the proxy costs."""
     direct = _member(cluster, 1)
     proxied = replace(direct, host=HOST, port=proxy.ports["amqp"])
-    with proxy.only(1):
+    with proxy.only(1), patch.object(client, "PUBLISH_SECONDS", 1.5):
         for title, publish in client.OTHER_PUBLISHERS.items():
-            rates = [[client.rate(publish, server) for server in (proxied, direct)] for _ in range(rounds)]
-            through, beside = map(middle, zip(*rates, strict=True))
+            rates: dict[Server, list[float]] = {proxied: [], direct: []}
+            for server in [proxied, direct, direct, proxied] * rounds:
+                rates[server].append(client.rate(publish, server))
+            through = middle(rates[proxied])
+            beside = middle(rates[direct])
             ratio = through / beside
             figures = (f"{through:,.0f}", f"directly: {beside:,.0f}", f"{ratio:.2f}", f"≥ {THROUGHPUT_RATIO_MIN}")
             yield Row(f"**confirms a second:** {title}", *figures, ratio >= THROUGHPUT_RATIO_MIN)
