@@ -34,7 +34,7 @@ from rmqcluster.demo.state import HOST
 
 MQTT_PORT = 1883
 AWAY_SECONDS = 20.0
-ON_DISK_SECONDS = 4.0  # RabbitMQ writes a new queue to its disks up to three seconds late
+WARM_UP_SECONDS = 5.5  # aio-pika does not connect again within five seconds of its last connection
 CONNECTIONS = 2000
 FIXED_DELAY_SECONDS = {PAHO: 1.0}  # before the library connects again
 PAUSE_RATIO_MAX = 2.0
@@ -109,7 +109,7 @@ def _strike(
             for way, file in files.items():
                 publishers.enter_context(_publishing(way[0], _servers(way, members, proxy), file, variables))
             until(lambda: all(map(_times, files.values())), "all publish")
-        time.sleep(ON_DISK_SECONDS)
+        time.sleep(WARM_UP_SECONDS)
         began = time.monotonic()
         fault(cluster, victim)
         time.sleep(AWAY_SECONDS)

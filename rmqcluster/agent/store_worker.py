@@ -196,7 +196,7 @@ class StoreWorker:
         self._next_heartbeat_at = started_at + self._policy.heartbeat_seconds
         if heartbeat.keep_claim:
             with self._lock:
-                safe = started_at + self._policy.ttl_seconds - 1.0
+                safe = started_at + self._policy.claim_seconds - 1.0
                 self._reading = replace(self._reading, claim_safe_until=safe)
         return view
 

@@ -70,7 +70,8 @@ TTL = _policy.shown("RMQCLUSTER_TTL_SECONDS", "3", parse.seconds(0.3, 86400), se
 REDIS_WAIT = _policy.shown("RMQCLUSTER_REDIS_WAIT_SECONDS", "120", parse.seconds(0, 86400), services=MEMBERS)
 """how long a blank node waits for Redis before it exits with the reason"""
 MASTER_WAIT = _policy.shown("RMQCLUSTER_MASTER_WAIT_SECONDS", "180", parse.seconds(0, 86400), services=MEMBERS)
-"""how long a blank node waits for a master to join before it exits with the reason"""
+"""how long a blank node waits for a master to join before it exits with the reason; a first boot that makes
+progress may take three times as long"""
 SETTLE = _policy.shown("RMQCLUSTER_SETTLE_SECONDS", "10", parse.seconds(0, 86400), services=MEMBERS)
 """quiet time before leaders are rebalanced, and before accounts are made while a member is missing"""
 STOP = _policy.shown("RMQCLUSTER_STOP_SECONDS", "8", parse.seconds(0.5, 600), services=MEMBERS)

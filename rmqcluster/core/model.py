@@ -69,6 +69,16 @@ class Policy:
         return self.heartbeat_seconds + 1.0
 
     @property
+    def claim_seconds(self) -> float:
+        """How long a founding's claim lasts without renewal. Booting brokers can stall a small host for many TTLs."""
+        return max(30.0, 2 * self.ttl_seconds)
+
+    @property
+    def slow_boot_seconds(self) -> float:
+        """How long a first boot may take while it makes progress."""
+        return 3 * self.master_wait_seconds
+
+    @property
     def majority(self) -> int:
         return self.size // 2 + 1
 
@@ -250,6 +260,7 @@ class BrokerState:
     was_ready: bool = False  # this boot was up before: what starts again now has stopped its application
     waits_for: str = ""  # what a starting broker says it waits for
     was_killed: bool = False  # a process that waits for its disk outlives SIGKILL
+    progressed_at: float = 0.0  # when it last wrote a new kind of line while it was starting
 
 
 @dataclass(frozen=True, slots=True)

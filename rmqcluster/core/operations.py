@@ -146,7 +146,7 @@ ON_A_SERVING_BROKER = frozenset(kind for kind, row in KINDS.items() if row.by is
 def deadline_seconds(kind: OperationKind, policy: "Policy") -> float:
     """How long an operation of this kind may take at most."""
     row = KINDS[kind]
-    joining = policy.master_wait_seconds + 20.0 if row.joins else 0.0
+    joining = policy.slow_boot_seconds + 20.0 if row.joins else 0.0
     return row.seconds + joining + (policy.stop_seconds if kind is OperationKind.STOP else 0.0)
 
 

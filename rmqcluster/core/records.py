@@ -177,6 +177,8 @@ class Past:
     moved: Moved | None = None
     failed: Mapping[str, tuple[float, str]] = field(default_factory=dict)  # age and cause of a supervisor's failure
     retrying: frozenset[str] = frozenset()  # those of `failed` that were started again since
+    foundings: int = 0  # begun since the last commit
+    founding_end: str = ""  # why the last one that was given up ended
 
 
 @dataclass(frozen=True, slots=True)

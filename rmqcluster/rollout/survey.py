@@ -9,6 +9,7 @@ from rmqcluster.core import older_releases
 from rmqcluster.core.adoption import is_pending
 from rmqcluster.core.operations import in_words
 from rmqcluster.core.remarks import HoldKind
+from rmqcluster.status.checks import founding_again
 from rmqcluster.status.format import in_full
 from rmqcluster.status.members import known_views
 from rmqcluster.status.model import MemberStatus, Sources, Status
@@ -63,7 +64,7 @@ def survey_of(sources: Sources) -> Survey:
         master=status.master,
         operation=in_words(picture.operation) if picture.operation else "",
         lacking=status.lacking,
-        unsettled=_unsettled(status),
+        unsettled=next((note.reason for note in founding_again(picture)), _unsettled(status)),
         provisioned=_is_provisioned(sources),
         adopting=is_pending(sources.store.announcements.values() if sources.store else ()),
         takes_definitions=_takes_definitions(sources),

@@ -14,8 +14,10 @@ from rmqcluster.rules.shared import (
     broker_ready,
     broker_starting,
     holding,
+    makes_progress,
     membership_confirmed,
     not_busy,
+    too_slow,
     unproven_for_long,
 )
 
@@ -52,6 +54,15 @@ def founder_paused(o: Observation) -> bool:
     """
     stands = o.store is not None and o.store.claim is not None and e.claim_is_mine(o)
     return stands and broker_starting(o) and o.broker.was_ready and o.waited(o.broker.since, STANDING_SECONDS)
+
+
+def founding_overdue(o: Observation) -> bool:
+    """A joiner that is still starting makes progress, or it would have exited."""
+    is_being_joined = broker_ready(o) and any(
+        said.cluster_id == o.disk.cluster_id and said.broker is not BrokerPhase.DOWN for said in e.others(o).values()
+    )
+    may_be_joined = is_being_joined or not e.store_is_steady(o)  # announcements expire while Redis stalls
+    return unproven_for_long(o) and (too_slow(o) or not (may_be_joined or makes_progress(o)))
 
 
 def others_have_identity(o: Observation) -> bool:
@@ -145,7 +156,7 @@ def give_up_founding(o: Observation) -> Outcome:
 
 
 def give_up_waiting(o: Observation) -> Outcome:
-    text = f"no majority has joined this founding within {o.policy.master_wait_seconds:g} s: it is abandoned"
+    text = f"no majority has joined this founding within {o.now - o.broker.since:.0f} s: it is abandoned"
     return Outcome((AbandonClaim(text), KillBroker(text)), text, "waiting")
 
 
@@ -199,7 +210,7 @@ RULES = (
              "unknown contents must not be committed"),
         Rule(550, (broker_ready, not_committed, membership_confirmed, announcements_agree, has_only_expected_contents),
              commit, "a majority of the expected members list each other"),
-        Rule(555, (not_committed, unproven_for_long), give_up_waiting,
+        Rule(555, (not_committed, founding_overdue), give_up_waiting,
              "a founder that no node can join leaves the founding to another"),
         Rule(560, (broker_ready,), wait_for_members, "a founding is committed by a majority"),
     ),

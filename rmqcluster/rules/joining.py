@@ -1,12 +1,21 @@
 """A joiner whose broker boots or runs, until it and the members list each other."""
 
+from rmqcluster.commands import HOW_TO_RESTART
 from rmqcluster.core import evidence as e
 from rmqcluster.core.actions import ExitProcess, JoinByCommand, KillBroker
 from rmqcluster.core.evidence import stands_alone, strayed
 from rmqcluster.core.model import JoinMode, Observation, Purpose, Stage
 from rmqcluster.errors import ExitCode
 from rmqcluster.rules.engine import Outcome, Rule, section
-from rmqcluster.rules.shared import broker_ready, broker_starting, holding, target_known, unproven_for_long
+from rmqcluster.rules.shared import (
+    broker_ready,
+    broker_starting,
+    holding,
+    makes_progress,
+    target_known,
+    too_slow,
+    unproven_for_long,
+)
 
 
 def joining_boot(o: Observation) -> bool:
@@ -29,7 +38,7 @@ def target_moved(o: Observation) -> bool:
 
 
 def join_overdue(o: Observation) -> bool:
-    return o.broker.purpose is Purpose.JOIN and o.waited(o.broker.since, o.policy.master_wait_seconds)
+    return o.broker.purpose is Purpose.JOIN and unproven_for_long(o) and (too_slow(o) or not makes_progress(o))
 
 
 def join_failed_lately(o: Observation) -> bool:
@@ -57,9 +66,13 @@ def kill_and_retarget(o: Observation) -> Outcome:
 
 
 def exit_join_overdue(o: Observation) -> Outcome:
+    if makes_progress(o):
+        advice = "it was still making progress: give it more processor time, or raise RMQCLUSTER_MASTER_WAIT_SECONDS"
+    else:
+        advice = "the members list it, so see its log" if e.listed_by(o) else "check names, network and cookie"
     text = (
-        f"the broker did not join {o.broker.target} within {o.policy.master_wait_seconds:g} s"
-        f"{'; it reports: ' + o.broker.waits_for if o.broker.waits_for else ''}; check names, network and cookie"
+        f"the broker did not join {o.broker.target} within {o.now - o.broker.since:.0f} s"
+        f"{'; it reports: ' + o.broker.waits_for if o.broker.waits_for else ''}; {advice}"
     )
     return Outcome((KillBroker(text), ExitProcess(ExitCode.UNREACHABLE, text)), text, "failed")
 
@@ -87,7 +100,7 @@ def hold_unproven(o: Observation) -> Outcome:
     return holding(
         f"JOINED WITHOUT PROOF: the broker of {o.me} has run for {o.policy.master_wait_seconds:g} s, and it and a "
         "majority of the members did not confirm that they list each other. It is left running, as it may be a member.",
-        f"start the members that are missing; if all run, restart {o.me}",
+        f"start the members that are missing; if all run, restart {o.me} {HOW_TO_RESTART}",
     )
 
 

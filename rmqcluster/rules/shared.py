@@ -83,6 +83,16 @@ def no_place_left(o: Observation) -> bool:
     return o.me not in taken and len(taken) >= o.policy.size
 
 
+def makes_progress(o: Observation) -> bool:
+    """Has my starting broker got further lately?"""
+    has_advanced = o.broker.progressed_at > o.broker.since
+    return has_advanced and not o.waited(o.broker.progressed_at, o.policy.master_wait_seconds)
+
+
+def too_slow(o: Observation) -> bool:
+    return o.waited(o.broker.since, o.policy.slow_boot_seconds)
+
+
 def unproven_for_long(o: Observation) -> bool:
     """Has my broker been in its phase for as long as a master may be waited for?"""
     return o.waited(o.broker.since, o.policy.master_wait_seconds)

@@ -148,6 +148,18 @@ def _for_unknown_cause(picture: Picture, said: Announcement) -> str:
     return Advice(f"{SEE_LOG}. If its files are damaged, delete none, but type: ", Command(f"replace {said.node}"))
 
 
+def founding_again(picture: Picture) -> Iterator[Note]:
+    store = picture.sources.store
+    past = picture.sources.past
+    if store is not None and store.record is None and past.foundings > 1:
+        why = shown(past.founding_end, 200) or "its founder went silent, or lost contact with Redis"
+        yield Note(
+            f"the founding has begun {past.foundings} times; an attempt ended because {why}",
+            do=Advice("check the load on its hosts and on Redis, and see: ", Command("history")),
+            essential=True,
+        )
+
+
 def forming(picture: Picture) -> Iterator[Note]:
     store, policy = picture.sources.store, picture.sources.policy
     if store is None or store.record is not None or picture.is_adopting:

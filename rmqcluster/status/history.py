@@ -40,7 +40,22 @@ def read_past(events: Iterable[Event], unix_seconds: float) -> Past:
             minority = age
         elif event.kind == "TakeLease":
             minority = None
-    return Past(lost, stopped, restored, minority, moved, *_failures(events, unix_seconds))
+    return Past(lost, stopped, restored, minority, moved, *_failures(events, unix_seconds), *_foundings(events))
+
+
+def _foundings(events: Sequence[Event]) -> tuple[int, str]:
+    """Count the foundings since the last commit, and find why a founder last gave up."""
+    founders: list[str] = []
+    reason = ""
+    for event in events:
+        if event.kind == "CommitFounding":
+            founders.clear()
+            reason = ""
+        elif event.kind == "ClaimFounding":
+            founders.append(event.actor)
+        elif event.kind in ("kill", "AbandonClaim") and event.actor in founders[-1:]:
+            reason = event.text
+    return len(founders), reason
 
 
 def lost_by(event: Event) -> str:

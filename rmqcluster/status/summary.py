@@ -28,6 +28,7 @@ CHECKS: tuple[Callable[[Picture], Iterator[Note]], ...] = (
     notices.pending,
     acts.paused,
     checks.redis,
+    checks.founding_again,
     checks.postgres,
     checks.went_back,
     checks.alarm,
@@ -69,6 +70,7 @@ def lacking(picture: Picture) -> str:
 def _obstacles(picture: Picture) -> Iterator[str]:
     if picture.sources.store is None:
         yield store_trouble(picture)
+    yield from (note.reason for note in checks.founding_again(picture))
     if not picture.listed:
         yield "no broker lists any member"
     for member in picture.members:

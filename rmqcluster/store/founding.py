@@ -17,7 +17,7 @@ def claim_founding(s: Contents, me: Actor, _: a.ClaimFounding) -> bool:
     if unclear(s) or any(said.has_identity for said in announced.values()) or len(announced) < me.policy.majority:
         return False
     claim = Claim(me.draw(32), me.node, me.instance, next_epoch(s, me, 0))
-    s.put(s.keys.founding, claim, me.policy.ttl_seconds)
+    s.put(s.keys.founding, claim, me.policy.claim_seconds)
     return True
 
 

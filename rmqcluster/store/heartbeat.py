@@ -25,7 +25,9 @@ def write_heartbeat(s: Contents, me: Actor, heartbeat: Heartbeat) -> bool:
         if (said.generation or 0) > (s.get(generation) or 0):
             s.put(generation, said.generation)
     if heartbeat.keep_claim and holds_claim(s, me):
-        s.put(s.keys.founding, s.claim, ttl_seconds)
+        s.put(s.keys.founding, s.claim, me.policy.claim_seconds)
+    elif s.claim is not None and s.claim.node == me.node and not holds_claim(s, me):
+        s.drop(s.keys.founding)  # of the instance whose name I have taken over
     _write_operation_again(s, me, heartbeat)
     return True
 

@@ -48,7 +48,7 @@ KEYS = (
     Key("node:{n}:written", "signed JSON", "-", "that member", "Unix time of its last write; it only rises"),
     Key("cluster:known", "SET", "-", "each supervisor", "names that have announced themselves"),
     Key("cluster:record", "signed JSON", "-", "founder, lease holder", "the committed cluster: id, epoch, founder"),
-    Key("cluster:founding", "signed JSON", "TTL", "one blank node", "the claim to found"),
+    Key("cluster:founding", "signed JSON", "30 s, or 2 TTLs if longer", "one blank node", "the claim to found"),
     Key("cluster:roll_call", "STRING", "-", "the first to announce", "Unix time at which the roll call began"),
     Key("cluster:epoch", "signed JSON", "-", "claims and leases", "the highest epoch given; it only rises"),
     Key("cluster:went_back", "signed JSON", f"{WENT_BACK_SECONDS} s", "the first member that notices it",

@@ -156,3 +156,14 @@ def test_555_leaves_the_founding_to_another(phase: BrokerPhase) -> None:
 def test_560_waits_for_a_majority() -> None:
     """560: a founder alone commits nothing."""
     fires(560, founder(READY))
+
+
+def test_555_waits_for_slow_boots_but_not_for_ever():
+    slow_joiner = says(B, disk=DiskKind.UNCOMMITTED, broker=STARTING, cluster_id=ID)
+    for o, progressed_at in (
+        (founder(STARTING), NOW - 1),
+        (founder(READY, store=stored(slow_joiner, claim=MY_CLAIM, master=A)), 0),
+    ):
+        slow = replace(o.broker, since=NOW - 500, progressed_at=progressed_at)
+        assert act.KillBroker not in map(type, decide(MEMBER_RULES, replace(o, broker=slow)).actions)
+        fires(555, replace(o, broker=replace(slow, since=NOW - 541)), act.AbandonClaim, act.KillBroker)

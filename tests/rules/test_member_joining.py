@@ -28,6 +28,8 @@ from rule_checks import fires
 
 from rmqcluster.core import actions as act
 from rmqcluster.core.model import JoinMode, Marker, Policy, Purpose, Stage, View
+from rmqcluster.rules.engine import decide
+from rmqcluster.rules.tables import MEMBER_RULES
 
 
 def test_570_kills_who_was_misled() -> None:
@@ -57,6 +59,16 @@ def test_583_ends_a_join_that_takes_too_long() -> None:
     state = broker(STARTING, Purpose.JOIN, target=B, cluster_id=ID, since=NOW - 181.0, waits_for="discovery")
 
     assert "discovery" in fires(583, joiner(STARTING, broker=state), act.KillBroker, act.ExitProcess).reason
+
+
+def test_583_spares_a_join_that_makes_progress_but_not_for_ever():
+    def booting(seconds, silent_seconds):
+        state = broker(STARTING, Purpose.JOIN, target=B, cluster_id=ID, since=NOW - seconds)
+        return joiner(STARTING, broker=replace(state, progressed_at=NOW - silent_seconds))
+
+    assert decide(MEMBER_RULES, booting(500, 100)).actions == ()
+    assert "the members list it" in fires(583, booting(500, 181), act.KillBroker, act.ExitProcess).reason
+    assert "still making progress" in fires(583, booting(541, 1), act.KillBroker, act.ExitProcess).reason
 
 
 def test_585_one_long_act_at_a_time() -> None:

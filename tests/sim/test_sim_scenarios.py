@@ -6,7 +6,7 @@ from unittest.mock import patch
 
 import pytest
 
-from rmqcluster.core.model import BrokerPhase, Stage
+from rmqcluster.core.model import BrokerPhase, Policy, Stage
 
 from .brokers import Cluster, Db, SimDisk
 from .faults import Options
@@ -18,6 +18,7 @@ from .world import World
 SEED = 5
 COLD_START_SECONDS = 30.0
 WHOLE_AFTER_HANG_SECONDS = 60.0
+PAST_THE_CLAIM_SECONDS = Policy().claim_seconds + 10.0
 LOCAL_READS = ("volume.read", "broker.state")
 SAMPLE = 7  # `make test` takes every seventh case, and the release suite all
 # Neighbouring steps often differ in nothing but a fraction of a second; `make test-slow` runs those too.
@@ -167,7 +168,11 @@ def test_founder_paused_at_each_port_call(broker_too: bool, stride: int) -> None
     node, calls = founder_of_a_quiet_start()
 
     def paused(call: int) -> None:
-        converge(strike_at_call(node, call, lambda world: world.processes[node].stop_here(25.0, broker_too)))
+        converge(
+            strike_at_call(
+                node, call, lambda world: world.processes[node].stop_here(PAST_THE_CLAIM_SECONDS, broker_too)
+            )
+        )
 
     each(range(1, calls + 20, stride), paused)
 
@@ -502,3 +507,22 @@ def test_a_pause_that_is_ended_early_holds_up_no_boot_and_no_long_act() -> None:
     world.kernel.run_until(world.kernel.now + 20.0)
     assert done
     assert process.broker.phase is BrokerPhase.READY
+
+
+@pytest.mark.parametrize(("seconds", "is_survived"), [(20.0, True), (PAST_THE_CLAIM_SECONDS, False)])
+def test_a_founding_outlasts_a_stall_of_redis_as_long_as_its_claim(seconds, is_survived):
+    world = new_world()
+
+    def founded():
+        return {broker.state().cluster_id for broker in world.brokers()} - {None}
+
+    while not founded():
+        world.kernel.run_until(world.kernel.now + 0.1)
+    first = founded()
+    world.state.available = False
+    world.kernel.run_until(world.kernel.now + seconds)
+    world.state.available = True
+    world.kernel.run_until(world.kernel.now + COLD_START_SECONDS)
+
+    assert (founded() == first) is is_survived
+    converge(world)

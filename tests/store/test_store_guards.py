@@ -43,7 +43,7 @@ def test_a_claim_is_kept_by_its_holder_who_asks_for_it(bench: Bench, a: Member, 
     b.write_heartbeat(keep_claim=True)
     assert (a.store.snapshot().next_expiry_seconds or 99) <= SHORTENED_SECONDS
     a.write_heartbeat(keep_claim=True)
-    assert a.store.snapshot().next_expiry_seconds == about(POLICY.ttl_seconds, bench)
+    assert a.store.snapshot().next_expiry_seconds == about(POLICY.claim_seconds, bench)
 
 
 def test_a_name_is_known_while_somebody_owns_it(bench: Bench, a: Member, b: Member):

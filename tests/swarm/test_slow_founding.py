@@ -7,7 +7,7 @@ import pytest
 from stack import BROKERS, NAME, REDIS, WHOLE_SECONDS, Stack
 from support import wait_until
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.timeout(900), pytest.mark.release]
 
 
 def test_a_founding_survives_the_stalls_of_redis(single, tmp_path):

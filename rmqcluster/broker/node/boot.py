@@ -16,6 +16,7 @@ from rmqcluster.broker.conf import distribution, sni
 from rmqcluster.broker.conf import generated as conf
 from rmqcluster.broker.conf.env import broker_environment
 from rmqcluster.broker.conf.operator_conf import ConfSetting, place_in_words
+from rmqcluster.broker.node.boot_progress import BootProgress
 from rmqcluster.broker.node.output import OutputPipe
 from rmqcluster.broker.node.reason import damaged_file, explain, progress, tells_of_membership
 from rmqcluster.broker.version import Scripts
@@ -72,6 +73,7 @@ class RabbitProcess:
         self._asked_to_end = False
         self._was_ready = False
         self._was_killed = False
+        self._progress = BootProgress()
         self._exits: tuple[Exit, ...] = ()
 
     @property
@@ -91,6 +93,7 @@ class RabbitProcess:
         if self._boot is not None and self._boot.purpose is Purpose.DATA and boot.purpose is Purpose.JOIN:
             self._exits = ()  # they say nothing about a boot without that data
         self._boot = boot
+        self._progress = BootProgress()
         self._asked_to_end = self._was_ready = False
         self._was_killed = False
         try:
@@ -163,6 +166,8 @@ class RabbitProcess:
 
     def _heard(self, line: str) -> None:
         self._forward(line)
+        if self._phase is BrokerPhase.STARTING:
+            self._progress.hear(line, self._monotonic())
         if tells_of_membership(line):
             self._on_membership_hint()
 
@@ -193,6 +198,7 @@ class RabbitProcess:
             was_ready=self._was_ready,
             waits_for=self.waits_for(),
             was_killed=self._was_killed,
+            progressed_at=self._progress.at,
         )
 
     def waits_for(self) -> str:
