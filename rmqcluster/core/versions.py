@@ -60,6 +60,7 @@ _UNDETECTABLE: dict[Series, str] = {
     (4, 3): "global QoS, x-queue-master-locator or AMQP 1.0 addresses of version 1",
 }
 KHEPRI = "khepri_db"
+RECOMMENDED = "4.3.3"  # the first with Ra 3.1.8 or later, and so with its pull request 637
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,6 +84,14 @@ def can_run_janitor(version: str | None) -> bool:
     """
     known = series(version)
     return version is not None and known is not None and known <= NEWEST and not is_older(version, "4.2.3")
+
+
+def may_confirm_early(version: str) -> bool:
+    """Can a follower whose log a new leader overwrites be counted as having stored the new entries?
+
+    Ra 2.2.0, 2.13.5 and 2.17.3 were read, and have the fault that Ra 3.1.8 fixes. An unreadable version is not named.
+    """
+    return is_older(version, RECOMMENDED)
 
 
 def is_older(version: str, than: str) -> bool:
