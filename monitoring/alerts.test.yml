@@ -240,6 +240,24 @@ tests:
         eval_time: 20m
         exp_samples: [{labels: '{alertname="RabbitMQPublicCertificateExpires"}', value: 1}]
 
+  - name: Certificates of six days are no alert until their member says so
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rmqcluster", instance="a"}', values: 1x20}
+      - {series: 'rmqcluster_member_certificate_days{instance="a", node="rabbit@a"}', values: 5x9 1x10}
+      - {series: 'rmqcluster_member_expiring{instance="a", node="rabbit@a", kind="certificate"}', values: 0x9 1x10}
+      - {series: 'rmqcluster_member_ca_days{instance="a", node="rabbit@a"}', values: 5x9 1x10}
+      - {series: 'rmqcluster_member_expiring{instance="a", node="rabbit@a", kind="ca"}', values: 0x9 1x10}
+      - {series: 'rmqcluster_member_public_certificate_days{instance="a", node="rabbit@a"}', values: 5x9 1x10}
+      - {series: 'rmqcluster_member_expiring{instance="a", node="rabbit@a", kind="public_certificate"}', values: 0x9 1x10}
+    promql_expr_test:
+      - expr: count(ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples: []
+      - expr: count(ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{labels: '{}', value: 3}]
+
   - name: A daily backup is missed, and PostgreSQL starts empty
     interval: 1m
     input_series:

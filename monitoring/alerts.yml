@@ -161,8 +161,9 @@ groups:
           description: "Its broker may run all the same. Compare with what its peers see: rmqcluster status"
           runbook: docs/failure-cases.md#a-supervisor-cannot-do-its-work
 
+      # A member knows the lifetimes of its certificates. For one of an earlier release, the days alone decide.
       - alert: RabbitMQCertificateExpires
-        expr: min by (node) (rmqcluster_member_certificate_days) < 30
+        expr: min by (node) (rmqcluster_member_certificate_days unless on (node) rmqcluster_member_expiring{kind="certificate"} == 0) < 30
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -171,7 +172,7 @@ groups:
           runbook: docs/failure-cases.md#a-certificate-expires
 
       - alert: RabbitMQPublicCertificateExpires
-        expr: min(rmqcluster_member_public_certificate_days) < 14
+        expr: min(rmqcluster_member_public_certificate_days unless on (node) rmqcluster_member_expiring{kind="public_certificate"} == 0) < 14
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -180,7 +181,7 @@ groups:
           runbook: docs/failure-cases.md#a-certificate-expires
 
       - alert: RabbitMQCAExpires
-        expr: min(rmqcluster_member_ca_days) < 30
+        expr: min(rmqcluster_member_ca_days unless on (node) rmqcluster_member_expiring{kind="ca"} == 0) < 30
         for: 5m
         labels: {severity: warning}
         annotations:

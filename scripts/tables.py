@@ -179,7 +179,8 @@ def measured() -> str:
         (*metrics.RECOVERIES, ""),
     ]
     found += [(name, text, "node") for name, text, _ in metrics.OF_MEMBERS]
-    found += [(name, text, ", ".join(labels)) for name, text, labels, *_ in (metrics.DISKS, *metrics.OF_WORKLOAD)]
+    with_labels = (metrics.EXPIRING, metrics.DISKS, *metrics.OF_WORKLOAD)
+    found += [(name, text, ", ".join(labels)) for name, text, labels, *_ in with_labels]
     return _metrics(found)
 
 

@@ -34,6 +34,7 @@ from rmqcluster.core.queues import notes as queue_notes
 from rmqcluster.core.queues import plugin_data, single_copies
 from rmqcluster.core.records import Identity, Snapshot
 from rmqcluster.core.remarks import QueueNote
+from rmqcluster.core.risks import LastBackup
 from rmqcluster.errors import RmqclusterError
 from rmqcluster.rules import announcement as say
 from rmqcluster.rules.engine import Rule, decide
@@ -57,6 +58,7 @@ class Agent:
         self._diagnoses: tuple[repairs.Diagnosis, ...] = ()
         self._single_copies: single_copies.SingleCopies | None = None
         self._stuck_queues: tuple[str, ...] = ()
+        self._last_backup: LastBackup | None = None
         self._disk_news = DiskNews()
         self._conversions = ConversionWatch()
         self._plugin_data: plugin_data.PluginData | None = None
@@ -195,7 +197,11 @@ class Agent:
         said = replace(say.announcement(o, decision, self._identity, self._notes(o), troubles), tls=self.tls_state())
         if said.inspected_seconds is not None:
             said = replace(
-                said, single_copies=self._single_copies, plugin_data=self._plugin_data, stuck_queues=self._stuck_queues
+                said,
+                single_copies=self._single_copies,
+                plugin_data=self._plugin_data,
+                stuck_queues=self._stuck_queues,
+                last_backup=self._last_backup,
             )
         if self.snapshot is not None:
             said = say.with_standing_blockers(o, said, self.snapshot.said)
@@ -217,6 +223,8 @@ class Agent:
             self._found = queue_notes.in_words(o.queues, o.policy.replicas, self._full, alarms)
             self._diagnoses = repairs.diagnose(o.queues)
             self._stuck_queues = queue_notes.stuck_labels(o.queues)
+            backup_at = o.queues.backup_at
+            self._last_backup = None if backup_at is None else LastBackup(backup_at, o.policy.backup_overdue_hours)
             self._single_copies = single_copies.count(o.queues)
             self._plugin_data = plugin_data.announced(o.queues.plugin_data)
         return self._conversions.notes(o, (*repairs.notes(o, self._diagnoses), *self._found))

@@ -3,13 +3,12 @@
 import time
 from collections.abc import Callable
 
-from rmqcluster.config import public_certificate
-from rmqcluster.config.certificates import expiry
+from rmqcluster.config.certificates import validities
 from rmqcluster.config.settings import TlsSettings
-from rmqcluster.core.certificates import TlsState
+from rmqcluster.core.certificates import TlsState, Validity
+from rmqcluster.core.risks import DAY_SECONDS, RiskKind
 
 CHECK_SECONDS = 60.0
-_DAY_SECONDS = 86400
 
 
 class CertificateWatch:
@@ -19,7 +18,17 @@ class CertificateWatch:
 
     def step(self) -> float:
         now = self._unix_seconds()
-        ends = *expiry(self._tls), public_certificate.expiry(self._tls)
-        own, ca, public = (None if end is None else max(0, int((end - now) // _DAY_SECONDS)) for end in ends)
-        self.state = TlsState(self._tls.mode.value, own, ca, public)
+        own = validities(self._tls)
+        public = validities(TlsSettings(cert=self._tls.public_cert))
+        chains = {RiskKind.CERTIFICATE: own[:1], RiskKind.CA: own[1:], RiskKind.PUBLIC_CERTIFICATE: public}
+        expiring = tuple(
+            kind.value for kind, chain in chains.items() if any(validity.is_near_end(kind, now) for validity in chain)
+        )
+        is_read = own and (public or self._tls.public_cert is None)
+        own_days, ca_days, public_days = (_days_left(chain, now) for chain in chains.values())
+        self.state = TlsState(self._tls.mode.value, own_days, ca_days, public_days, expiring if is_read else None)
         return CHECK_SECONDS
+
+
+def _days_left(chain: list[Validity], now: float) -> int | None:
+    return min((max(0, int((validity.not_after - now) // DAY_SECONDS)) for validity in chain), default=None)

@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 
 from rmqcluster import __version__
 from rmqcluster.api.exposition import Samples, Scrape, Value
+from rmqcluster.core.certificates import WARNING_DAYS
 from rmqcluster.core.disk import DiskState
 from rmqcluster.core.model import BrokerPhase, Observation
 from rmqcluster.core.queues.facts import leaderless, short, stalled
@@ -54,6 +55,11 @@ def _leaderless(seen: Observation) -> Value:
 
 def _stalled(seen: Observation) -> Value:
     return None if seen.queues is None else len(stalled(seen.queues))
+
+
+def _expiring(status: Status) -> Samples:
+    by_node = {row.node: row.expiring for row in status.members if row.expiring is not None}
+    return {(node, kind): kind in expiring for node, expiring in by_node.items() for kind in WARNING_DAYS}
 
 
 def _backup_age(seen: Observation) -> Value:
@@ -106,6 +112,11 @@ def _alarm_forecasts(report: WorkloadReport | None) -> Samples:
 TICK = ("rmqcluster_loop_tick_age_seconds", "Age of the loop's last tick.")
 VERDICT = ("rmqcluster_verdict", "1 for the current verdict on the cluster.")
 OPERATION = ("rmqcluster_operation_seconds_left", "Until the deadline of that operation.")
+EXPIRING = (
+    "rmqcluster_member_expiring",
+    "Is its certificate, ca or public_certificate near the end of its lifetime?",
+    ("node", "kind"),
+)
 DISKS = (
     "rmqcluster_member_disk_state",
     "1 for how its data volume takes synced writes: ok, slow, hanging, failed or unknown.",
@@ -203,6 +214,7 @@ def metrics_text(status: Status | None, snapshot: Snapshot | None, tick_age_seco
         for name, text, read in OF_MEMBERS:
             scrape.labelled(name, text, "node", {row.node: read(row) for row in status.members})
         scrape.with_labels(*DISKS, _disks(status))
+        scrape.with_labels(*EXPIRING, _expiring(status))
         for name, text, labels, of_workload in OF_WORKLOAD:
             scrape.with_labels(name, text, labels, of_workload(status.workload))
     if status is not None and snapshot is not None:

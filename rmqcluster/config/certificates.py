@@ -12,6 +12,7 @@ from pathlib import Path
 from rmqcluster.config import files, table
 from rmqcluster.config.settings import TlsSettings
 from rmqcluster.config.tls_context import client_context, server_context
+from rmqcluster.core.certificates import Validity
 from rmqcluster.errors import ConfigurationError
 
 _PEM = re.compile(rb"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]+)-----END CERTIFICATE-----")
@@ -27,7 +28,7 @@ _WRONG_PURPOSE = 26
 class _Certificate:
     subject: bytes
     issuer: bytes
-    not_after: int
+    validity: Validity
     dns_names: tuple[str, ...]
 
 
@@ -115,18 +116,18 @@ def _why_refused(error: ssl.SSLError, ca: Path, host: str | None) -> str:
     )
 
 
-def expiry(tls: TlsSettings) -> tuple[int | None, int | None]:
-    """When the certificate expires, and the first of the CAs above it, in Unix seconds. None is unknown."""
+def validities(tls: TlsSettings) -> list[Validity]:
+    """Of the certificate, and then of each CA above it; none if it cannot be read."""
     chain, trusted = _certificates(tls.cert), _certificates(tls.ca)
     if not chain:
-        return None, None
+        return []
     # A bundle may hold CAs that have nothing to do with this certificate, and a renewed one beside the old one.
-    by_name = {one.subject: one for one in sorted(chain[1:] + trusted, key=lambda one: one.not_after)}
+    by_name = {one.subject: one for one in sorted(chain[1:] + trusted, key=lambda one: one.validity.not_after)}
     above, name = [], chain[0].issuer
     while issuer := by_name.pop(name, None):
-        above.append(issuer.not_after)
+        above.append(issuer.validity)
         name = issuer.issuer
-    return chain[0].not_after, min(above, default=None)
+    return [chain[0].validity, *above]
 
 
 def dns_names(path: Path) -> tuple[str, ...]:
@@ -145,11 +146,14 @@ def _parsed(der: bytes) -> _Certificate:
     """RFC 5280, section 4.1. Raises ValueError or IndexError."""
     signed = _elements(_elements(der)[0][1])[0][1]
     _serial, _algorithm, issuer, validity, subject, *_ = (body for tag, body in _elements(signed) if tag != _VERSION)
-    tag, time = _elements(validity)[1]
+    not_before, not_after = (_unix_seconds(tag, time) for tag, time in _elements(validity))
+    return _Certificate(subject, issuer, Validity(not_before, not_after), _dns_names(signed))
+
+
+def _unix_seconds(tag: int, time: bytes) -> int:
     century = "" if tag != _UTC_TIME else "19" if time >= b"50" else "20"
     digits = century + time.decode()
-    not_after = datetime.fromisoformat(f"{digits[:8]}T{digits[8:]}")
-    return _Certificate(subject, issuer, max(0, int(not_after.timestamp())), _dns_names(signed))
+    return max(0, int(datetime.fromisoformat(f"{digits[:8]}T{digits[8:]}").timestamp()))
 
 
 def _dns_names(signed: bytes) -> tuple[str, ...]:

@@ -2,6 +2,7 @@
 
 import re
 from dataclasses import dataclass, replace
+from enum import StrEnum
 from urllib.parse import SplitResult, quote, unquote, urlsplit
 
 from rmqcluster.config import parse
@@ -11,6 +12,24 @@ _WEB = "a URL like https://HOST/PATH"
 _MAIL = "smtp://USER:PASSWORD@HOST:587?from=ADDRESS&to=ADDRESS,ADDRESS"
 _ENCODING = "percent-encode user and password, as %23 for # %2F for / %3F for ? %40 for @"
 _ADDRESS = re.compile(rf"[\w.+='-]+@{parse.HOST.pattern}", re.ASCII)
+
+
+class PostFormat(StrEnum):
+    """What a web server gets. A value before the scheme chooses it, as in ntfy+https://."""
+
+    JSON = "json"
+    TEAMS = "teams"
+    GOOGLE_CHAT = "googlechat"
+    DISCORD = "discord"
+    NTFY = "ntfy"
+
+
+_DOMAINS = {
+    PostFormat.TEAMS: (".logic.azure.com", ".api.powerplatform.com"),
+    PostFormat.GOOGLE_CHAT: (".chat.googleapis.com",),
+    PostFormat.DISCORD: (".discord.com", ".discordapp.com"),
+    PostFormat.NTFY: (".ntfy.sh",),
+}
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -24,6 +43,7 @@ class Receiver:
     sender: str = ""
     recipients: tuple[str, ...] = ()
     starttls: bool = False
+    post_format: PostFormat = PostFormat.JSON
 
     @property
     def is_mail(self) -> bool:
@@ -44,9 +64,30 @@ def heartbeat_url(text: str) -> str:
 def receiver_at(url: str) -> Receiver:
     """Raises ValueError with what is allowed."""
     url = url.strip()
+    if prefix := re.match(r"([\w-]+)\+(?=https?://)", url, re.IGNORECASE):
+        if prefix[1].lower() not in tuple(PostFormat):
+            raise ValueError(f"one of {', '.join(PostFormat)} before the +, as in ntfy+https://HOST/TOPIC")
+        server = _server_at(url[prefix.end() :])
+        post_format = PostFormat(prefix[1].lower())
+    else:
+        server = _server_at(url)
+        post_format = _format_by_host(server)
+    if post_format is PostFormat.DISCORD:  # its endpoint for Slack's form was the only way for earlier releases
+        server = replace(server, path=re.sub(r"/slack/?(?=\?|$)", "", server.path))
+    return replace(server, post_format=post_format)
+
+
+def _format_by_host(server: Receiver) -> PostFormat:
+    host = f".{server.host.rstrip('.')}"
+    post_format = next((name for name, domains in _DOMAINS.items() if host.endswith(domains)), PostFormat.JSON)
+    fills_template = post_format is PostFormat.NTFY and re.search(r"[?&](?:template|tpl)=", server.path)
+    return PostFormat.JSON if fills_template else post_format
+
+
+def _server_at(url: str) -> Receiver:
     if url.partition("://")[0].lower() not in _PORTS:
-        raise ValueError(f"{_WEB} or {_MAIL}, without quotes")
-    if not url.isprintable() or re.search(r"[ #]|[,;](?:https?|smtps?)://", url):
+        raise ValueError(f"{_WEB}, ntfy+https://HOST/TOPIC or {_MAIL}, without quotes")
+    if not url.isprintable() or re.search(r"[ #]|[,;](?:\w+\+)?(?:https?|smtps?)://", url):
         raise ValueError(f"one URL, without spaces, line ends or #; {_ENCODING}")
     try:
         parts = urlsplit(url)

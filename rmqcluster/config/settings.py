@@ -181,6 +181,7 @@ class Settings:
     warning_patience: float = 1.0
     notify_url: Secret | None = None
     heartbeat_url: Secret | None = None
+    notify_ca: Path | None = None
     connections_max: int = 256  # of one account in the whole cluster; each costs a broker 100 KB and a descriptor
     remove_temporary_queues: Removal | None = None  # None acts as `exited`, but is nobody's choice
     transient_queues: bool | None = None

@@ -99,6 +99,10 @@ NOTIFY_URL = _node.secret("RMQCLUSTER_NOTIFY_URL", None, receivers.notify_url, s
 """the webhook (https://…) or mail server (smtp://…) to notify of a new verdict, and when a warning begins or ends"""
 HEARTBEAT_URL = _node.secret("RMQCLUSTER_HEARTBEAT_URL", None, receivers.heartbeat_url, services=MEMBERS)
 """is called every minute while a majority serves, so that an outside service notices a total outage"""
+NOTIFY_CA = _general.shown("RMQCLUSTER_NOTIFY_CA", None, parse.absolute_path)
+"""PEM file of CAs that verify the receivers of notifications and heartbeats, beside the system's"""
+BACKUP_OVERDUE = _policy.shown("RMQCLUSTER_BACKUP_OVERDUE_HOURS", "26", parse.whole_number(0, 9000), services=MEMBERS)
+"""the age of the last backup from which status warns, and members notify; 0: never"""
 
 HTTP_BIND = _general.shown("RMQCLUSTER_HTTP_BIND", "0.0.0.0", parse.ip_address)  # noqa: S104 - it is never published
 """address that the supervisor's HTTP listens on"""

@@ -25,6 +25,7 @@ from rmqcluster.core.queues.facts import QueueReport
 from rmqcluster.core.queues.plugin_data import PluginData
 from rmqcluster.core.queues.single_copies import OnlyCopies, SingleCopies
 from rmqcluster.core.remarks import Blocker, Code, Hold, QueueNote
+from rmqcluster.core.risks import LastBackup
 
 T = TypeVar("T")
 
@@ -62,6 +63,7 @@ class Policy:
     settle_seconds: float = 10.0
     join: JoinMode = JoinMode.BOOT
     frozen_seconds: float = 60.0  # 0: a frozen broker is never restarted
+    backup_overdue_hours: int = 26  # a daily backup may be two hours late; 0: never
 
     @property
     def roll_call_seconds(self) -> float:
@@ -151,6 +153,7 @@ class Announcement:
     damage: str = ""  # the evidence that its files are damaged
     disk_health: DiskHealth | None = None
     stuck_queues: tuple[str, ...] = ()  # of the lease holder: the labels of the first few
+    last_backup: LastBackup | None = None  # of the lease holder; also None if there was none
 
     @property
     def has_identity(self) -> bool:

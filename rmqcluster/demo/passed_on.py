@@ -18,6 +18,8 @@ from rmqcluster.rollout.files import setting_notes
 ROWS: tuple[table.Setting[Any], ...] = (
     table.NOTIFY_URL,
     table.HEARTBEAT_URL,
+    table.NOTIFY_CA,
+    table.BACKUP_OVERDUE,
     table.CONNECTIONS_MAX,
     table.WARNING_PATIENCE,
     table.REMOVE_TEMPORARY_QUEUES,

@@ -5,22 +5,31 @@ written as an escape of the language that it stands in, and a pasted command or 
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from itertools import accumulate
 
 from rmqcluster.commands import STATUS, Advice, Shell
 from rmqcluster.core.records import Event
+from rmqcluster.core.risks import Risk, RiskKind
 from rmqcluster.core.workload.report import WorkloadWarning
 from rmqcluster.notify.conditions import condition_of
-from rmqcluster.status.format import utc
+from rmqcluster.status.format import advice_for, utc
 from rmqcluster.status.model import Status
 from rmqcluster.status.warnings import warning_json, warning_lines
 from rmqcluster.text import printable
 
 CHAT_CHARACTERS = 3700  # Slack splits a text at 4,000, and the second part would be outside of the code block
+_SHORTENED = "(status has the rest)"
+_RISK_TITLES = {
+    RiskKind.CERTIFICATE: "certificate expires",
+    RiskKind.CA: "CA expires",
+    RiskKind.PUBLIC_CERTIFICATE: "public certificate expires",
+    RiskKind.BACKUP: "backup overdue",
+}
 _ACTIVE = re.compile(
-    r"<|`(?=`)|&(?=(?:amp|lt|gt);)|(?<!\w)@(?=(?:all|channel|everyone|here)\b)|(?:(?<=http)|(?<=https)):(?=//)",
+    r"<|`(?=`)|&(?=(?:amp|lt|gt);)|(?<!\w)@(?=(?:all|channel|everyone|here)\b)|(?:(?<=http)|(?<=https)):(?=//)"
+    r"|\{(?=\{(?:DATE|TIME)\()",  # a card in Teams would show a date instead
     re.IGNORECASE,
 )
 _SHELL_PART = re.compile(r"""\$'[^']*'|'[^']*'|"'"|[\w@%+=:,./-]+""")  # as `shell_word` writes them
@@ -53,12 +62,19 @@ class Notification:
     def lines(self) -> tuple[str, ...]:
         return (*self.details, *self._footer())
 
+    def ever_shorter(self) -> Iterator[tuple[str, ...]]:
+        """`lines`, and then with one whole line of the details less each time."""
+        yield self.lines
+        footer = self._footer()
+        for count in reversed(range(len(self.details))):
+            yield (*self.details[:count], _SHORTENED, *footer)
+
     def as_json(self) -> dict[str, object]:
         origin, footer = self.origin, self._footer()
         room = CHAT_CHARACTERS - len("\n".join((self.title, *footer)))
         # Whole lines only: a command that was cut short could mean another queue.
         fitting = sum(length <= room for length in accumulate(len(line) + 1 for line in self.details))
-        details = self.details if fitting == len(self.details) else (*self.details[:fitting], "(status has the rest)")
+        details = self.details if fitting == len(self.details) else (*self.details[:fitting], _SHORTENED)
         return {
             "text": "\n".join((self.title, "```", *details, *footer, "```")),
             **self.fields,
@@ -128,6 +144,16 @@ def slow_disk(event: Event, origin: Origin) -> Notification:
     )
     fields = {"event": "slow_disk", "slow_disk": {"id": event.operation, "member": event.actor}}
     return Notification("WARNING slow disk", origin, details, fields)
+
+
+def risk_news(kind: RiskKind, risk: Risk | None, origin: Origin) -> Notification:
+    """Without a `risk`, it is the all-clear."""
+    title = _RISK_TITLES[kind]
+    fields = {"event": "risk" if risk else "risk_ended", "risk": {"kind": kind.value}}
+    if risk is None:
+        return Notification(f"warning ended: {title}", origin, ("Nothing more needs to be done about it.",), fields)
+    details = (f"WARN  {_prose(risk.text)}", f"DO    {_advice(advice_for(origin.shell, risk.do))}")
+    return Notification(f"WARNING {title}", origin, details, fields)
 
 
 def trial(origin: Origin) -> Notification:

@@ -17,6 +17,7 @@ from rmqcluster.core.workload.report import WorkloadReport, WorkloadWarning
 from rmqcluster.notify import messages
 from rmqcluster.notify.conditions import FLAPPING_CHANGES, Condition, Damper, condition_of
 from rmqcluster.notify.messages import Notification, Origin
+from rmqcluster.notify.reminders import RISK_TOPICS, Reminders
 from rmqcluster.status.model import Status
 
 DELIVERED, UNDELIVERED = "notified", "undelivered"  # kinds of events; the first is also the code of a receipt
@@ -45,7 +46,7 @@ def place_of(o: Observation, last_holder: str | None) -> Place:
 
 @dataclass(slots=True)
 class Notice:
-    topic: str  # VERDICT, or the id of a warning or a repair
+    topic: str  # VERDICT, one of RISK_TOPICS, or the id of a warning or a repair
     news: str  # the name of a condition, BEGAN or ENDED
     message: Notification
     noted_at: float
@@ -55,8 +56,9 @@ class Notice:
 class Outbox:
     """`told` is the condition that the receiver got last."""
 
-    def __init__(self, started_at: float, told: Condition = Condition.HEALTHY) -> None:
+    def __init__(self, started_at: float, told: Condition = Condition.HEALTHY, told_risks: str = "") -> None:
         self.told = told
+        self.reminders = Reminders(told_risks)
         self._told_at: deque[float] = deque(maxlen=FLAPPING_CHANGES)
         self._damper = Damper(started_at)
         self._notices: list[Notice] = []
@@ -66,6 +68,7 @@ class Outbox:
         self._repair_ids: set[str] = set()
         self._place, self._placed_at = Place(0), started_at
         self._receipt_at = self._retry_at = -math.inf
+        self._quiet_until = -math.inf  # as the receiver has asked
         self._failures = 0  # in a row
 
     def see_place(self, now: float, place: Place) -> None:
@@ -75,7 +78,7 @@ class Outbox:
     def see_history(self, now: float, events: Sequence[Event]) -> None:
         for event in events:
             if event.code == DELIVERED and event.id not in self._event_ids and len(event.values) > 1:
-                self._settle(now, ",".join(event.values[1:]), event.values[0])
+                self._settle(now, ",".join(event.values[1:]), event.values[0], event.at)
                 self._receipt_at = now  # whoever works off a long queue keeps its turn
         self._event_ids = {event.id for event in events}
 
@@ -108,28 +111,43 @@ class Outbox:
                 self._notices.append(Notice(topic, ENDED, _EVENT_MESSAGES[end.code](end, origin), now))
         self._repair_ids = set(ends)
 
+    def see_risks(self, now: float, status: Status, unix_seconds: float, origin: Origin) -> None:
+        """Call `see_history` first."""
+        for topic, kind in RISK_TOPICS.items():
+            if kind not in status.risks:
+                continue
+            risk = status.risks[kind]
+            if not self.reminders.is_news(now, unix_seconds, topic, risk):
+                self._drop(topic)
+            elif all(notice.topic != topic for notice in self._notices):
+                message = messages.risk_news(kind, risk, origin)
+                self._notices.append(Notice(topic, BEGAN if risk else ENDED, message, now))
+
     def give_up(self, now: float) -> int:
-        """Drop what is too old or too much; returns how many. A verdict that still holds is noted again."""
+        """Drop what is too old or too much; returns how many. A verdict or a risk that still holds is noted again."""
         count = len(self._notices)
         self._notices = [notice for notice in self._notices if now - notice.noted_at < KEPT_SECONDS][:NOTICES_MAX]
         return count - len(self._notices)
 
     def due(self, now: float) -> Notice | None:
         """What to send now. A message that the receiver refuses holds up only the end of its own warning."""
+        if now < self._quiet_until:
+            return None
         first_by_topic: dict[str, Notice] = {}
         for notice in self._notices:
             first_by_topic.setdefault(notice.topic, notice)
         ready = (notice for notice in first_by_topic.values() if now >= self._due_at(notice))
         return min(ready, key=lambda notice: notice.failures, default=None)
 
-    def delivered(self, now: float, notice: Notice) -> Event:
+    def delivered(self, now: float, notice: Notice, unix_seconds: float) -> Event:
         """Returns the receipt for the other members."""
-        self._settle(now, notice.topic, notice.news)
+        self._settle(now, notice.topic, notice.news, unix_seconds)
         self._failures, self._retry_at = 0, now
         node, text = notice.message.origin.node, f"sent the notification: {notice.message.summary}"
         return Event(node, DELIVERED, text, code=DELIVERED, values=(notice.news, notice.topic))
 
-    def failed(self, now: float, notice: Notice) -> None:
+    def failed(self, now: float, notice: Notice, wait_seconds: float) -> None:
+        self._quiet_until = now + wait_seconds
         self._retry_at = now + RETRY_SECONDS[min(self._failures, len(RETRY_SECONDS) - 1)]
         self._failures += 1
         notice.failures += 1
@@ -140,8 +158,11 @@ class Outbox:
         turn_at = min(turn_at, notice.noted_at + OVERDUE_SECONDS)
         return max(turn_at, self._retry_at) if notice.failures else turn_at
 
-    def _settle(self, now: float, topic: str, news: str) -> None:
-        if topic != VERDICT:
+    def _settle(self, now: float, topic: str, news: str, unix_seconds: float) -> None:
+        if topic in RISK_TOPICS:
+            self.reminders.note_told(topic, unix_seconds, is_open=news == BEGAN)
+            self._drop(topic)
+        elif topic != VERDICT:
             self._receipts.append((topic, news))
             self._drop(topic, keep=ENDED if news == BEGAN else "")
         elif (condition := Condition.__members__.get(news)) and condition is not self.told:

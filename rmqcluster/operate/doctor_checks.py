@@ -21,7 +21,7 @@ from rmqcluster.config.keyring import keyring
 from rmqcluster.config.settings import Settings
 from rmqcluster.core.model import StoreView
 from rmqcluster.core.queues import temporary
-from rmqcluster.core.versions import can_run_janitor
+from rmqcluster.core.versions import RECOMMENDED, can_run_janitor, may_confirm_early
 from rmqcluster.core.workload.report import WorkloadReport
 from rmqcluster.errors import ConfigurationError, StoreRefused, StoreUnavailable
 from rmqcluster.operate.status_sources import NoAnswer, fetch
@@ -186,6 +186,9 @@ def peers(view: StoreView | None, settings: Settings) -> Iterator[Finding]:
         level = Level.OK if len(versions) == 1 else Level.WARN
         fix = "" if level is Level.OK else "finish the upgrade: mixed versions are only supported during one"
         yield Finding("rabbitmq", level, f"members run {', '.join(map(shown, versions))}", fix)
+    if settings.policy.size > 1 and (affected := ", ".join(map(shown, filter(may_confirm_early, versions)))):
+        words = f"just after a change of leader, {affected} can confirm a message before a majority has stored it"
+        yield Finding("confirms", Level.WARN, words, f"upgrade to RabbitMQ {RECOMMENDED} or later: docs/versions.md")
 
 
 def temporary_queues(view: StoreView | None, settings: Settings) -> Iterator[Finding]:

@@ -50,7 +50,7 @@ def send_test(settings: Settings) -> dict[str, str]:
     """By the name of each URL that is set: why it failed, or "". Raises ConfigurationError if none is set."""
     failures = {}
     with closing(Interpreter()) as python:
-        courier = Courier(Children(), python, os.environ)
+        courier = Courier(Children(), python, os.environ, ca=settings.notify_ca)
         if settings.notify_url:
             failures[NOTIFY_URL.name] = courier.send(settings.notify_url, messages.trial(origin_of(settings)))
         if settings.heartbeat_url:

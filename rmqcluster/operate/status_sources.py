@@ -245,7 +245,8 @@ def _report(node: str, document: Mapping[str, Any]) -> Announcement | None:
     if row is None:
         return None
     mode = _part(row, "tls", str)
-    days = (_part(row, name, int) for name in ("certificate_days", "ca_days", "public_certificate_days"))
+    expiring = _part(row, "expiring", list)
+    own, ca, public = (_part(row, name, int) for name in ("certificate_days", "ca_days", "public_certificate_days"))
     runs, is_silent = _part(row, "running", bool), row.get("state") in (UNRESPONSIVE, FROZEN)
     held = _part(row, "held", str)
     disk_state = _part(row, "disk_state", str)
@@ -262,7 +263,7 @@ def _report(node: str, document: Mapping[str, Any]) -> Announcement | None:
         http=_part(row, "http", str),
         state=_part(row, "state", str) or "",
         held=older_releases.hold(held, _part(row, "held_kind", str)) if held else None,
-        tls=TlsState(mode, *days) if mode else None,
+        tls=TlsState(mode, own, ca, public, None if expiring is None else tuple(map(str, expiring))) if mode else None,
     )
 
 

@@ -256,7 +256,7 @@ def _run(site: Site, python: Interpreter) -> int:
         found = agent.snapshot
         return found and replace(found, past=watcher.past(), events=watcher.events, workload=workload.report)
 
-    courier = Courier(site.children, python, site.environment)
+    courier = Courier(site.children, python, site.environment, ca=site.settings.notify_ca)
     steppers += Notifier(settings, snapshot, courier, worker.submit, site.journal).steppers()
     site.http.attach(snapshot, store, lookups(api.ask_own, _scheduler(settings.scheduler)))
     jobs = (forwarder(), heir(settings), finisher())

@@ -7,7 +7,6 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
-from datetime import UTC, datetime
 from functools import partial
 
 from rmqcluster.agent.journal import Journal
@@ -21,7 +20,7 @@ from rmqcluster.config.table import HEARTBEAT_URL, NOTIFY_URL
 from rmqcluster.core.hosts import ClusterKind, cluster_kind_of, host_name
 from rmqcluster.core.records import Event, Snapshot
 from rmqcluster.notify.conditions import LOOK_SECONDS, Condition, condition_of
-from rmqcluster.notify.delivery import Courier
+from rmqcluster.notify.delivery import Courier, requested_wait_seconds
 from rmqcluster.notify.messages import Origin
 from rmqcluster.notify.outbox import DELIVERED, UNDELIVERED, Outbox, place_of
 
@@ -29,6 +28,7 @@ HEARTBEAT_SECONDS, HEARTBEAT_RETRY_SECONDS = 60.0, 20.0
 PACE_SECONDS = 1.0  # Slack takes one message a second
 REMINDER_SECONDS = 3600.0  # a lasting failure must neither flood the history nor drop out of it
 TOLD_FILE = "notified-verdict"  # so that the all-clear follows an outage of all members and Redis
+RISKS_FILE = "notified-risks"
 
 
 def origin_of(settings: Settings) -> Origin:
@@ -48,6 +48,7 @@ class Notifier:
         record: Callable[[Event], None],
         journal: Journal,
         monotonic: Callable[[], float] = time.monotonic,
+        unix_seconds: Callable[[], float] = time.time,
     ) -> None:
         self._settings, self._snapshot, self._courier = settings, snapshot, courier
         self._record, self._journal, self._monotonic = record, journal, monotonic
@@ -55,7 +56,13 @@ class Notifier:
         self._saved = Condition.HEALTHY
         with suppress(OSError, KeyError, ValueError):
             self._saved = Condition[self._told_file.read_text()]
-        self._outbox, self._lock = Outbox(monotonic(), self._saved), threading.Lock()
+        self._unix_seconds = unix_seconds
+        self._risks_file = self._told_file.with_name(RISKS_FILE)
+        self._saved_risks = "{}"
+        with suppress(OSError, ValueError):
+            self._saved_risks = self._risks_file.read_text()
+        self._outbox = Outbox(monotonic(), self._saved, self._saved_risks)
+        self._lock = threading.Lock()
         self._last_holder: str | None = None
         self._vouches_until = -math.inf  # for a serving cluster, as the first in line
         self._complained_at: dict[str, float] = {}  # by the setting that fails
@@ -84,13 +91,14 @@ class Notifier:
         if not self._settings.notify_url:
             return LOOK_SECONDS
         origin = replace(self._origin, cluster_id=status.cluster_id)
-        unix_seconds = datetime.now(UTC).timestamp()
+        unix_seconds = self._unix_seconds()
         with self._lock:
             self._outbox.see_place(now, place)
             self._outbox.see_history(now, snapshot.events)
             self._outbox.see_verdict(now, status, unix_seconds, origin)
             self._outbox.see_repairs(now, snapshot.events, unix_seconds, origin)
             self._outbox.see_warnings(now, snapshot.workload, origin)
+            self._outbox.see_risks(now, status, unix_seconds, origin)
             if dropped := self._outbox.give_up(now):
                 self._say(UNDELIVERED, f"{NOTIFY_URL.name}: gave up on {dropped} of the waiting notifications")
         self._wake_sender()
@@ -108,9 +116,9 @@ class Notifier:
         failure = self._courier.send(url, notice.message)
         with self._lock:
             if failure:
-                self._outbox.failed(self._monotonic(), notice)
+                self._outbox.failed(self._monotonic(), notice, requested_wait_seconds(failure))
             else:
-                self._publish(self._outbox.delivered(self._monotonic(), notice))
+                self._publish(self._outbox.delivered(self._monotonic(), notice, self._unix_seconds()))
         self._note_outcome(NOTIFY_URL.name, failure)
         return PACE_SECONDS
 
@@ -120,13 +128,20 @@ class Notifier:
             return LOOK_SECONDS
         failure = self._courier.call(url)
         self._note_outcome(HEARTBEAT_URL.name, failure)
-        return began_at + (HEARTBEAT_RETRY_SECONDS if failure else HEARTBEAT_SECONDS) - self._monotonic()
+        due_at = began_at + (HEARTBEAT_RETRY_SECONDS if failure else HEARTBEAT_SECONDS)
+        return max(due_at - self._monotonic(), requested_wait_seconds(failure))
 
     def _save(self) -> None:
         if (told := self._outbox.told) is not self._saved:
             with suppress(OSError):  # a full disk is reported elsewhere
                 write_file(self._told_file, told.name.encode())
                 self._saved = told
+        with self._lock:
+            told_risks = self._outbox.reminders.as_text()
+        if told_risks != self._saved_risks:
+            with suppress(OSError):
+                write_file(self._risks_file, told_risks.encode())
+                self._saved_risks = told_risks
 
     def _note_outcome(self, setting: str, failure: str) -> None:
         now = self._monotonic()

@@ -97,6 +97,7 @@ def _describe_member(node: str, sources: Sources, views: Mapping[str, View]) -> 
         certificate_days=tls.certificate_days if tls else None,
         ca_days=tls.ca_days if tls else None,
         public_certificate_days=tls.public_certificate_days if tls else None,
+        expiring=tls.expiring if tls else None,
         disk_state=_optional(disk.state if disk else None),
         disk_path=_optional(disk.path if disk else None),
         host=_optional(host_name(said.host) if said and said.host else None),

@@ -17,6 +17,7 @@ from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.queues.single_copies import SingleCopies
 from rmqcluster.core.records import STOPPING, Moved, Past
 from rmqcluster.core.remarks import QueueNote
+from rmqcluster.core.risks import Risk, RiskKind
 from rmqcluster.core.workload.report import WorkloadReport
 from rmqcluster.errors import ExitCode
 from rmqcluster.status.warnings import warnings_json
@@ -96,6 +97,7 @@ class MemberStatus:
     certificate_days: int | None = None  # whole days left
     ca_days: int | None = None
     public_certificate_days: int | None = None
+    expiring: tuple[str, ...] | None = None  # which of those three are near their end, each a `RiskKind`
     disk_state: str | None = None  # a `DiskState`
     disk_path: str | None = None
     host: str | None = None
@@ -176,6 +178,7 @@ class Status:
     single_copies: SingleCopies | None = None
     operator_shell: Shell = PLAIN  # for which its commands are written
     workload: WorkloadReport | None = None  # its warnings change neither the verdict nor the exit code
+    risks: Mapping[RiskKind, Risk | None] = field(default_factory=dict)  # as `risks.judged` returns them
     warning_notes: tuple[tuple[str, str], ...] = ()  # those of `notes` that need action, each with its remedy
     proxies: ProxyCount | None = None
 

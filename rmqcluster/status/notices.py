@@ -1,4 +1,4 @@
-"""What degrades nothing, but asks for attention: a planned change, an upgrade, an adoption, certificates."""
+"""What degrades nothing, but asks for attention: a planned change, an upgrade, an adoption."""
 
 from collections.abc import Iterator
 
@@ -6,11 +6,8 @@ from rmqcluster.commands import ADOPT, FINALIZE, Advice, Command
 from rmqcluster.core.differences import VERSIONS_DIFFER, by_node, differences
 from rmqcluster.core.queues.plugin_data import DRAIN, MANUAL, PluginData, why_not_migrate
 from rmqcluster.core.versions import KHEPRI
-from rmqcluster.status.format import in_full, names, short_name, shown
+from rmqcluster.status.format import in_full, names, shown
 from rmqcluster.status.picture import Note, Picture
-
-WARNING_DAYS = 30
-PUBLIC_WARNING_DAYS = 14  # ACME clients renew with a third of 90 or 45 days left, which is no reason to warn
 
 
 def change(picture: Picture) -> Iterator[Note]:
@@ -58,21 +55,3 @@ def pending(picture: Picture) -> Iterator[Note]:
         yield Note(f"not converted yet: {names(left)}", harmless=True, essential=True)
     reason = "ADOPTION PENDING: rmqcluster did not found this cluster, and changes no account, queue or replica"
     yield Note(reason, do=do, harmless=True, essential=True)
-
-
-def expiring(picture: Picture) -> Iterator[Note]:
-    own = {row.node: row.certificate_days for row in picture.members}
-    yield from _note("the certificate", own, "renew the certificates: see docs/tls.md")
-    yield from _note("the CA", {row.node: row.ca_days for row in picture.members}, "replace the CA: see docs/tls.md")
-    public = {row.node: row.public_certificate_days for row in picture.members}
-    renew = "renew the public certificate: see docs/tls.md"
-    yield from _note("the public certificate", public, renew, PUBLIC_WARNING_DAYS)
-
-
-def _note(what: str, days_left: dict[str, int | None], do: str, warning_days: int = WARNING_DAYS) -> Iterator[Note]:
-    short = {node: days for node, days in days_left.items() if days is not None and days < warning_days}
-    if short:
-        days = min(short.values())
-        when = f"expires in {days} day{'s' * (days > 1)}" if days else "has expired, or does within a day"
-        reason = f"WARN {what} of {' '.join(map(short_name, short))} {when}"
-        yield Note(reason, do=do, harmless=True, essential=True, is_warning=True)

@@ -13,7 +13,7 @@ from rmqcluster.core.records import Moved
 from rmqcluster.core.remarks import NoteKind
 from rmqcluster.status import absence as absence
 from rmqcluster.status import checks as checks
-from rmqcluster.status import disks, notices, single_copies, warnings
+from rmqcluster.status import disks, notices, risks, single_copies, warnings
 from rmqcluster.status import operations as acts
 from rmqcluster.status.checks import store_trouble
 from rmqcluster.status.format import advice_for, duration, in_full, name, names, short_name, shown
@@ -54,7 +54,7 @@ CHECKS: tuple[Callable[[Picture], Iterator[Note]], ...] = (
     checks.proxies,
     checks.task_services,
     notices.versions,
-    notices.expiring,
+    risks.notes,
 )
 NOT_CAUGHT_UP = "the monitor has not yet seen all replicas caught up"
 
@@ -147,6 +147,7 @@ def summarise(sources: Sources) -> Status:
         findings=tuple((in_full(note.reason), _advice(note, sources)) for note in bad if note.reason),
         inspected_seconds=picture.inspected_seconds,
         alarms=picture.alarms,
+        risks=risks.judged(picture),
         lacking=lacking(picture),
         not_whole=_not_whole(picture, verdict, bad),
         change=shown(picture.change.text) if picture.change else None,

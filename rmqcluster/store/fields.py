@@ -14,6 +14,7 @@ from rmqcluster.core.model import Announcement, BrokerPhase, ChangeNote, Claim, 
 from rmqcluster.core.operations import Operation, OperationKind
 from rmqcluster.core.queues.plugin_data import MnesiaPlugin, PluginData, PluginTable
 from rmqcluster.core.queues.single_copies import OnlyCopies, SingleCopies
+from rmqcluster.core.risks import LastBackup
 from rmqcluster.text import TEXT_LIMIT, is_node_name, printable
 
 NAMES_LIMIT = 256  # members of one cluster, with room for other nodes
@@ -146,6 +147,9 @@ _plugin_table = record(
 )
 _mnesia_plugin = record(MnesiaPlugin, {node: "node", text: "name", flag: "starts_mnesia is_stalled"})
 _plugin_data = record(PluginData, {each(_plugin_table): "tables", each(_mnesia_plugin): "plugins", nodes: "unread"})
+_tls = record(
+    TlsState, {word: "mode", maybe(number): "certificate_days ca_days public_certificate_days"}, {_short: "expiring"}
+)
 _ANNOUNCEMENT = record(
     _announced,
     {
@@ -173,7 +177,8 @@ _ANNOUNCEMENT = record(
         _short: "hosts covers notes_kinds findings_kinds later_notes_kinds stuck_queues",
         _commands: "held_commands",
         each(_commands, REMARKS_LIMIT): "notes_commands later_notes_commands",
-        record(TlsState, {word: "mode", maybe(number): "certificate_days ca_days public_certificate_days"}): "tls",
+        _tls: "tls",
+        record(LastBackup, {seconds: "at", number: "overdue_hours"}): "last_backup",
         _single_copies: "single_copies",
         each(record(OnlyCopies, {node: "node", number: "count", _short: "labels"})): "only_copies",
         _plugin_data: "plugin_data",

@@ -69,6 +69,7 @@ def test_urls_as_people_write_them(url, receiver):
         *("https://h/X\nhttps://h/X", "https://h/X,https://h/X", "https://u:X#@h", "https://u:1/X@h", "smtp://u:X@h"),
         *(f"smtp://u:X@h?{ADDRESSES}{more}" for more in ("&tls=no", "&tls=X", "&to=a@b", "&X=1", "%0ABcc:a@b")),
         f"smtp://X@h?{ADDRESSES}",
+        *("X+https://h/X", "ntfy://h/X", f"ntfy+smtp://X?{ADDRESSES}", "https://h/X,ntfy+https://h/X"),
     ],
 )
 def test_a_bad_url_is_refused_without_being_shown(url):
@@ -92,6 +93,17 @@ def test_a_webhook_gets_json_and_its_login_only_with_a_trusted_certificate(couri
     assert hook.posts == [MESSAGE.as_json()]
     assert hook.headers["Content-Type"] == "application/json"
     assert hook.headers["Authorization"] == f"Basic {b64encode(b'me:p@ss').decode()}"
+
+
+@pytest.mark.release
+def test_a_ca_of_ones_own_verifies_webhooks_and_mail_servers(courier, tls, tmp_path):
+    trusting = replace(courier, ca=Path(tls[1]["SSL_CERT_FILE"]))
+    with Webhook(tls=tls[0]) as hook, MailServer(starttls=tls[0]) as server:
+        for url in map(Secret, (hook.url, f"smtp://localhost:{server.port}?{ADDRESSES}")):
+            assert "RMQCLUSTER_NOTIFY_CA" in courier.send(url, MESSAGE)
+            assert "no readable file" in replace(courier, ca=tmp_path / "absent").send(url, MESSAGE)
+            assert trusting.send(url, MESSAGE) == ""
+    assert (len(hook.posts), len(server.mails)) == (1, 1)
 
 
 def test_a_failure_names_its_cause_and_no_part_of_the_url(courier):

@@ -12,8 +12,11 @@ from rmqcluster.config.settings import Paths, Secret, Settings
 from rmqcluster.core.model import Lease, StoreView, View
 from rmqcluster.core.records import Event
 from rmqcluster.core.remarks import Code
+from rmqcluster.core.risks import DAY_SECONDS, Risk, RiskKind
 from rmqcluster.core.workload.report import Subject, SubjectType, WarningKind, WorkloadReport, WorkloadWarning
+from rmqcluster.notify.delivery import HttpFailure
 from rmqcluster.notify.outbox import KEPT_SECONDS, NOTICES_MAX, OVERDUE_SECONDS
+from rmqcluster.notify.reminders import Reminders
 from rmqcluster.run import notifier
 from rmqcluster.status.model import Status, Verdict
 
@@ -23,6 +26,9 @@ HEALTHY = Status(Verdict.HEALTHY, "", (), (), (), "id-1", 3, 1, A, None, (), Tru
 DEGRADED, UNAVAILABLE = (replace(HEALTHY, verdict=verdict) for verdict in (Verdict.DEGRADED, Verdict.UNAVAILABLE))
 BLOCKED, WITHOUT_REDIS = replace(DEGRADED, alarms=("disk rabbit@a",)), replace(DEGRADED, redis_reachable=False)
 CHANGING = replace(DEGRADED, change="restart")
+EXPIRING = replace(HEALTHY, risks={RiskKind.CA: Risk("in 20 days", "replace it", 7)})
+EXPIRING_SOON = replace(HEALTHY, risks={RiskKind.CA: Risk("in 6 days", "replace it", 1)})
+RENEWED = replace(HEALTHY, risks={RiskKind.CA: None})
 
 
 class World:
@@ -33,6 +39,8 @@ class World:
         self.present, self.members, self.beat_at = set(), {}, {}
         self.history, self.unwritten, self.ids = [], [], count()
         self.heard, self.calls, self.attempts, self.refuses = [], [], 0, lambda node, news: False
+        self.unix_start = time.time()
+        self.refusal = "refused"
         self.warn()
         self.start(*NODES)
 
@@ -44,9 +52,10 @@ class World:
                 settings,
                 lambda node=node: self._snapshot(node),
                 SimpleNamespace(send=self._receive, call=lambda _, node=node: self.calls.append(node)),
-                self.unwritten.append,
+                lambda event: self.unwritten.append(replace(event, at=self.unix_start + self.now)),
                 SimpleNamespace(say=lambda *_, **__: None),
                 lambda: self.now,
+                lambda: self.unix_start + self.now,
             )
             self.present.add(node)
 
@@ -82,9 +91,11 @@ class World:
     def _receive(self, _url, message):
         fields, self.attempts = message.fields, self.attempts + 1
         news = fields.get("condition") or fields.get("repair") or fields.get("slow_disk")
+        if "risk" in fields:
+            news = f"{fields['event']} {fields['risk']['kind']}"
         news = news or f"{fields['warning']['id']} {fields['event'].removeprefix('warning_')}"
         if self.refuses(message.origin.node, news):
-            return "refused"
+            return self.refusal
         self.heard.append((message.origin.node, news))
         return ""
 
@@ -255,3 +266,52 @@ def test_a_recent_repair_is_told_once(world, outcome):
 def test_a_slow_disk_is_told_once(world):
     world.unwritten.append(Event(A, "disk", "it is slow", operation="slow", at=time.time(), code=Code.SLOW_DISK))
     assert world.run(200) == [(B, {"id": "slow", "member": A})]
+
+
+def test_a_risk_is_told_by_one_member_with_reminders_and_an_all_clear(world):
+    assert world.run(200, RENEWED) + world.run(60, EXPIRING) + world.run(100, RENEWED) == []
+    assert world.run(300, EXPIRING) == [(B, "risk ca")]
+    for days, status, times in ((6, EXPIRING, 0), (1, EXPIRING, 1), (0.9, EXPIRING_SOON, 0), (0.1, EXPIRING_SOON, 1)):
+        world.now += days * DAY_SECONDS
+        assert world.run(300, status) == [(B, "risk ca")] * times
+    assert world.run(300, HEALTHY) == [], "unknown is no all-clear"
+    assert world.run(300, RENEWED) == [(B, "risk_ended ca")]
+    assert world.run(300, EXPIRING) == [(B, "risk ca")]
+
+
+def test_a_risk_from_before_the_start_is_told_once_whatever_restarts(world):
+    world.start(*NODES)
+    assert world.run(300, EXPIRING) == [(B, "risk ca")]
+    world.start(*NODES)
+    assert world.run(300) == []
+    world.history.clear()
+    world.start(*NODES)
+    assert world.run(300) == []
+    del world.members[B]
+    assert world.run(300, RENEWED) == [(A, "risk_ended ca")]
+
+
+def test_a_risk_outlasts_a_long_outage_of_the_receiver(world):
+    world.refuses = lambda *_: True
+    world.run(KEPT_SECONDS + 200, EXPIRING)
+    world.refuses = lambda *_: False
+    assert [news for _, news in world.run(600)] == ["risk ca"]
+
+
+@pytest.mark.parametrize("saved", ["", "[]", '{"t": 1}', '{"t": [1e999, true]}', '{"t": [99999999999, true]}'])
+def test_neither_a_damaged_file_nor_a_clock_that_was_ahead_silences_a_risk(saved):
+    reminders = Reminders(saved)
+    assert any(reminders.is_news(now, now, "t", Risk("", "", 1)) for now in (0, DAY_SECONDS, DAY_SECONDS + 100))
+
+
+def test_retry_after_holds_back_all_that_a_member_would_send(world):
+    world.kill(A)
+    world.kill(C)
+    world.refusal = HttpFailure("too many")
+    world.refusal.wait_seconds = 200
+    world.refuses = lambda *_: world.attempts == 1
+    world.warn("w1", "w2")
+    assert world.run(195) == []
+    assert sorted(world.run(30)) == [(B, "w1 began"), (B, "w2 began")]
+    world.members[B]._courier.call = lambda _: world.refusal
+    assert world.members[B].beat(URL) == 200

@@ -8,7 +8,8 @@ from dataclasses import replace
 import pytest
 from support import PATIENCE_SECONDS
 
-from rmqcluster.commands import Shell, with_names
+from rmqcluster.commands import Advice, Command, Shell, with_names
+from rmqcluster.core.risks import Risk, RiskKind
 from rmqcluster.core.workload.report import RemedyStep, Subject, SubjectType, WarningKind, WorkloadWarning
 from rmqcluster.notify import messages
 from rmqcluster.status.warnings import warning_json
@@ -56,3 +57,8 @@ def test_a_long_text_loses_whole_lines_and_keeps_the_culprit_and_the_way_to_the_
     assert set(text.splitlines()) - set(message.lines) == {message.title, "```", "(status has the rest)"}
     for part in (warning.culprit, "shop", "manager1", "id-1", "rmqcluster --demo status", "Type these here."):
         assert part in text
+
+
+def test_the_remedy_of_a_risk_means_the_cluster_that_sends_it():
+    risk = Risk("old", Advice("try: ", Command("backup FILE")), 1)
+    assert "DO    try: rmqcluster --demo backup FILE" in messages.risk_news(RiskKind.BACKUP, risk, ORIGIN).lines

@@ -22,7 +22,7 @@ WARNING_KEYS = ["warnings", "warnings_omitted", "unchecked"]
 MEMBER_KEYS = [
     *("node", "role", "registered", "heartbeat_age_seconds", "running", "mutual", "state", "version", "http"),
     *("management", "held", "held_kind", "tls", "certificate_days", "ca_days", "public_certificate_days"),
-    *("disk_state", "disk_path", "host"),
+    *("expiring", "disk_state", "disk_path", "host"),
 ]
 
 
@@ -79,6 +79,7 @@ def test_healthy_document() -> None:
         "certificate_days": None,
         "ca_days": None,
         "public_certificate_days": None,
+        "expiring": None,
         "disk_state": None,
         "disk_path": None,
         "host": None,

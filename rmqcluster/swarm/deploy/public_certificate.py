@@ -33,10 +33,25 @@ def wanted(project: Project, services: Mapping[str, Service]) -> PublicCertifica
         return None
     if missing := [name for name in (CERT, KEY) if not project.variables.get(name)]:
         raise ConfigurationError(f"a public certificate needs {CERT} and {KEY}. Set {missing[0]} in .env")
+    for variable in (CERT, KEY):
+        _check_permission(variable, pem_file(project, variable))
     public = checks.read_public(pem_file(project, CERT), pem_file(project, KEY))
     if {member.labels.get(PUBLIC) for member in having_role(services, BROKER_ROLE)} != {public.fingerprint}:
         checks.verify_public(public, pem_file(project, CA) if project.variables.get(CA) else None)
     return public
+
+
+def _check_permission(variable: str, path: Path) -> None:
+    """The usual advice, to grant access, would open all of certbot's keys."""
+    try:
+        os.close(os.open(path, os.O_RDONLY | os.O_NONBLOCK))
+    except PermissionError:
+        raise ConfigurationError(
+            f"{variable}: this user may not read {path}. If only root may, as with certbot, "
+            "name a copy that a deploy hook makes: see docs/tls.md"
+        ) from None
+    except (OSError, ValueError):
+        return  # reading it names the cause
 
 
 def warnings(setup: TlsSetup, services: Mapping[str, Service]) -> Iterator[str]:

@@ -14,7 +14,7 @@ from rmqcluster.process import programs
 from rmqcluster.swarm.compose import stack_file
 from rmqcluster.swarm.compose.stack_file import Stack
 from rmqcluster.swarm.project.wanted import REDIS_ADMIN, Project, brokers
-from rmqcluster.swarm.project.wiring import APP_PASS
+from rmqcluster.swarm.project.wiring import APP_PASS, NOTIFY_CA_KEY
 from rmqcluster.text import printable
 
 SECRETS = PurePosixPath("/run/secrets")
@@ -50,6 +50,10 @@ def check(project: Project, stack: Stack) -> None:
                 "not ready: RMQCLUSTER_HTTP_TOKEN is the password of the published status page; "
                 f"give {TOKEN_CHARACTERS_MIN} characters or more"
             )
+    if ca_file := stack.get("secrets", {}).get(NOTIFY_CA_KEY, {}).get("file"):
+        from rmqcluster.pki import pem  # the members' image has no `cryptography`
+
+        pem.authorities(project.directory / ca_file)
     if refusal := objection(stack_file.text(stack), project.directory, project.secret_values()):
         raise ConfigurationError(f"not ready: docker stack deploy would refuse the stack: {refusal}")
 

@@ -49,6 +49,9 @@ def warnings(
             continue
         if not value or name in used or name in (*OF_COMMANDS, *_GENERATED):
             continue
+        if name == "SSL_CERT_FILE" and not any(name in environment for environment in environments):
+            yield f"{name}: not used, it reaches no member; for notifications, set {table.NOTIFY_CA.name}"
+            continue
         if not is_known:
             yield from _misspelt(name, [*example, *OF_COMMANDS])
             continue

@@ -271,6 +271,7 @@ class Project:
         wired = Wiring(stack, self.stack, self.variables, secrets, warnings)
         wired.accounts(needs_token=self.is_published)  # the status page asks for it
         wired.settings(size)
+        wired.notify_ca(self.directory)
         wired.redis()
         wired.postgres(is_wanted=given(self.variables, "POSTGRES", parse.boolean, True))
         wired.application_role()

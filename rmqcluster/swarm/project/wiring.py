@@ -1,8 +1,10 @@
 """What `.env` changes in a normalised stack beyond its variables, so that the files of any release follow it. Pure."""
 
+import os
 import re
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 from rmqcluster.config import parse, table
@@ -17,6 +19,7 @@ from rmqcluster.text import printable
 
 ADVERTISED_HOST, ADVERTISED_PORT = table.ADVERTISED_HOST.name, table.ADVERTISED_STREAM_PORT.name
 APP_PASS = "POSTGRES_APP_PASS"  # noqa: S105 - a variable
+NOTIFY_CA_KEY = "rmqcluster_notify_ca"
 _URL_HOST = re.compile(r"[\w+]+://(?:[^/]*@)?(\[[^]]*\]|[^:/?,]*)")
 
 
@@ -91,6 +94,20 @@ class Wiring:
             environment[setting.name] = text
         if str(environment.get(setting.name) or text) == text:
             self.used.add(setting.name)
+
+    def notify_ca(self, directory: Path) -> None:
+        """The variable names a file on this host, of which the members get a copy."""
+        name = table.NOTIFY_CA.name
+        if not (path := self.variables.get(name)):
+            return
+        if "-----" in path:
+            raise ConfigurationError(f"{name} takes the path of a PEM file, not its content. Correct it in .env")
+        file = directory / os.path.expanduser(path)  # noqa: PTH111 - pathlib's can raise
+        self.stack["secrets"][NOTIFY_CA_KEY] = {"file": str(file)}
+        self.used.add(name)
+        for service in self._of(BROKER_ROLE):
+            service["secrets"] = [*service.get("secrets", ()), NOTIFY_CA_KEY]
+            service["environment"][name] = f"/run/secrets/{NOTIFY_CA_KEY}"
 
     def redis(self) -> None:
         """With the address of another Redis the members use that, and the stack's own is left out."""

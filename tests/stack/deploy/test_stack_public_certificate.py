@@ -1,5 +1,6 @@
 """A public certificate through the command `up`, on the in-memory Swarm."""
 
+import os
 from datetime import datetime, timedelta
 from pathlib import Path
 
@@ -88,3 +89,26 @@ def test_its_expiry_holds_up_no_other_change(stack, public, monkeypatch):
     stack.up(**public.variables)
     monkeypatch.setattr(checks, "datetime", Later)
     assert "RMQCLUSTER_LOG" in stack.up(RMQCLUSTER_LOG="json")
+
+
+def test_a_key_that_only_root_may_read_leads_to_the_hook(stack, public, monkeypatch):
+    stack.up(**public.variables)
+    real_open = os.open
+
+    def open_as_another_user(path, *arguments, **options):
+        if str(path).endswith(public.key.name):
+            raise PermissionError
+        return real_open(path, *arguments, **options)
+
+    monkeypatch.setattr(os, "open", open_as_another_user)
+    code, _, errors = stack.run("up")
+    assert code != 0
+    assert "TLS_PUBLIC_KEY: this user may not read" in errors
+
+
+def test_a_ca_for_notifications_is_rolled_out_to_the_members_alone(stack, public):
+    before = stack.descriptions()
+    stack.up(RMQCLUSTER_NOTIFY_CA=str(public.root))
+    after = stack.descriptions()
+    assert {name for name in before if before[name] != after[name]} == set(BROKERS)
+    assert "up to date" in stack.up()

@@ -3,6 +3,7 @@
 import re
 
 import pytest
+from public_ca import PublicCa
 from stack_places import GIVEN, assert_docker_takes, edit, made
 
 from rmqcluster.errors import ConfigurationError
@@ -228,3 +229,26 @@ def test_only_members_get_the_urls_of_notifications_and_only_as_secrets(place):
         ("RMQCLUSTER_CONNECTIONS_MAX", "900"),
         *((f"{name}_FILE", f"/run/secrets/{name.lower()}") for name in urls),
     }
+
+
+@pytest.mark.ci
+def test_the_members_get_the_ca_for_notifications_and_follow_its_changes(place):
+    secret_names = set()
+    for _ in range(2):
+        ca = PublicCa(place / "ca")
+        _, stack, given = checked(place, RMQCLUSTER_NOTIFY_CA="ca/root.pem")
+        secret_names.add(stack["secrets"]["rmqcluster_notify_ca"]["name"])
+    assert len(secret_names) == 2
+    for name in brokers(stack):
+        assert given[name]["RMQCLUSTER_NOTIFY_CA"] == "/run/secrets/rmqcluster_notify_ca"
+        assert "rmqcluster_notify_ca" in stack_file.sources(stack["services"][name], "secrets")
+    ca.root.write_text("something else")
+    with pytest.raises(ConfigurationError, match="no certificate in PEM format"):
+        checked(place, RMQCLUSTER_NOTIFY_CA=str(ca.root))
+
+
+def test_ssl_cert_file_is_answered_with_the_setting_that_reaches_the_members(tmp_path):
+    (made(tmp_path) / ".env").touch(0o600)
+    (tmp_path / ".env").write_text("SSL_CERT_FILE=/ca.pem\n")
+    [warning] = project.find(tmp_path, {}).warnings
+    assert "set RMQCLUSTER_NOTIFY_CA" in warning
