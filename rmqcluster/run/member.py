@@ -241,14 +241,7 @@ def _run(site: Site, python: Interpreter) -> int:
 
     workload = _workload_watch(site, agent, ctl, store)
     steppers.append(Stepper("workload", workload.step, site.journal))
-    ensure_janitor = partial(janitor.ensure, ctl.read_json, peer_timeout_seconds=settings.peer_timeout_seconds)
-    janitor_watch = JanitorWatch(
-        ensure_janitor,
-        settings.remove_temporary_queues,
-        site.journal,
-        settings.node,
-        worker.submit,
-    )
+    janitor_watch = _janitor_watch(site, ctl, worker)
     steppers.append(Stepper("janitor", janitor_watch.step, site.journal))
     janitor_watch.wake = steppers[-1].wake
 
@@ -280,6 +273,12 @@ def _disk_steppers(site: Site, agent: Agent) -> list[Stepper]:
     agent.disk_health = probe.health
     agent.file_watch = files
     return [Stepper("disk", probe.step, site.journal), checking]
+
+
+def _janitor_watch(site: Site, ctl: Ctl, worker: StoreWorker) -> JanitorWatch:
+    settings = site.settings
+    ensure = partial(janitor.ensure, ctl.read_json, peer_timeout_seconds=settings.peer_timeout_seconds)
+    return JanitorWatch(ensure, settings.remove_temporary_queues, site.journal, settings.node, worker.submit)
 
 
 def _workload_watch(site: Site, agent: Agent, ctl: Ctl, store: RedisStore) -> WorkloadWatch:
