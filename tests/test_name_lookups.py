@@ -10,12 +10,13 @@ import pytest
 from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster import timed_http
+from rmqcluster.api import postgres
 from rmqcluster.broker.admin import life
 from rmqcluster.broker.http import ManagementClient
 from rmqcluster.client.server import Server, look_up
 from rmqcluster.config.settings import RedisSettings, Secret, Settings
 from rmqcluster.errors import BrokerUnavailable, StoreUnavailable
-from rmqcluster.operate import postgres, status_sources
+from rmqcluster.operate import status_sources
 from rmqcluster.store import client
 from rmqcluster.store.trouble import translated
 from rmqcluster.swarm.deploy import up

@@ -43,6 +43,7 @@ def status_of(snapshot: Snapshot, now: float, settings: Settings, *, names_clien
             management=dict(peers),
             past=snapshot.past if store else Past(lost_seconds=missed),
             cluster_id=seen.seen_cluster_id,
+            tasks=snapshot.tasks,
             operator_shell=shell_of(settings),
             workload=workload if names_clients or workload is None else workload.anonymous(),
         )

@@ -6,6 +6,7 @@ from rmqcluster.core.bus_peers import BusPeer
 from rmqcluster.core.operations import OperationKind
 from rmqcluster.core.queues.single_copies import SingleCopies
 from rmqcluster.core.records import Event
+from rmqcluster.core.task_health import TaskState
 from rmqcluster.core.workload.report import Client, Subject, Unchecked, WarningKind
 from rmqcluster.status.model import MemberStatus, OperationStatus, ProxyCount, Verdict
 from rmqcluster.status.queue_problems import Problem
@@ -62,6 +63,7 @@ STATUS = {
     "warnings_omitted": int,
     "unchecked": [Unchecked],
     "proxies": ProxyCount | None,
+    "tasks": TaskState | None,
 }
 HISTORY = [Event]
 DISK = {"cluster_id": str | None, "generation": int | None, "generations": dict[str, int]}

@@ -116,7 +116,7 @@ HTTP_HOSTS = _general.shown("RMQCLUSTER_HTTP_HOSTS", None, parse.hosts, services
 HTTP_TOKEN = _node.secret("RMQCLUSTER_HTTP_TOKEN", None, _visible, services=MEMBERS)
 """with this secret of 16 characters or more, the same on all members, operations can be requested over HTTP"""
 SCHEDULER_ADDRESS = _general.shown("RMQCLUSTER_SCHEDULER_ADDRESS", None, parse.address, field="scheduler")
-"""host:port of the schedulers' metrics, where the status page reads how many tasks and workers there are"""
+"""host:port of the schedulers' metrics, where members and commands read whether tasks can run"""
 
 MANAGEMENT_PORT = _general.shown("RMQCLUSTER_MANAGEMENT_PORT", "15672", parse.port)
 """port of the broker's management API"""

@@ -9,6 +9,7 @@ from rmqcluster.core import actions as a
 from rmqcluster.core.model import Announcement, Decision, Observation, Purpose, View
 from rmqcluster.core.operations import Operation, OperationKind, is_repair
 from rmqcluster.core.remarks import Code
+from rmqcluster.core.task_health import TaskHealth
 from rmqcluster.core.workload.report import WorkloadReport
 
 STOPPING = "stopping"  # state of a member whose stop was requested
@@ -198,3 +199,4 @@ class Snapshot:
     past: Past = field(default_factory=Past)
     events: tuple[Event, ...] = ()  # the newest, oldest first
     workload: WorkloadReport | None = None
+    tasks: TaskHealth = field(default_factory=TaskHealth)

@@ -15,8 +15,8 @@ from functools import partial
 from typing import Any, TypeVar
 
 from rmqcluster.api.document import FROM_MONITOR
+from rmqcluster.api.task_health import read_task_health
 from rmqcluster.broker.admin.management import ManagementApi
-from rmqcluster.broker.http import ManagementClient
 from rmqcluster.commands import DEMO
 from rmqcluster.config import parse
 from rmqcluster.config.settings import Settings
@@ -25,11 +25,11 @@ from rmqcluster.core.certificates import TlsState
 from rmqcluster.core.disk import DiskHealth
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
 from rmqcluster.core.records import FROZEN, UNRESPONSIVE, Past
+from rmqcluster.core.task_health import TaskHealth
 from rmqcluster.core.workload.report import WorkloadReport
 from rmqcluster.demo import state
 from rmqcluster.demo.layout import default_directory
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError, StoreUnavailable
-from rmqcluster.operate.postgres import WELL, postgres_word
 from rmqcluster.operate.session import Session
 from rmqcluster.status.history import EVENTS_READ, read_past
 from rmqcluster.status.model import ProxyCount, Sources, Status
@@ -42,7 +42,6 @@ ANSWER_BYTES_MAX = 1024 * 1024
 ADDRESSES_MAX = 16  # how many are asked directly
 T = TypeVar("T")
 Trouble = tuple[str, str]  # why Redis is not heard, and the fix
-SCHEDULER_SECONDS = 1.0
 
 
 class NoAnswer(RmqclusterError):
@@ -51,21 +50,22 @@ class NoAnswer(RmqclusterError):
 
 def read_status(
     session: Session,
-    stack: bool = False,
+    tasks: TaskHealth | None = None,
     stopped_services: tuple[str, ...] = (),
     has_unloaded_project: bool = False,
     swarm_error: str = "",
     proxies: ProxyCount | None = None,
 ) -> Status:
-    """One reading of all that can be reached; with `stack` also PostgreSQL. Raises ConfigurationError only."""
-    sources = read_sources(session)
-    word = postgres_word(os.environ) if stack else ""
-    lost_at = tasks_lost_at(session.settings.scheduler) if stack or session.demo else ""
-    sources = replace(sources, postgres="" if word in WELL else word, tasks_lost=lost_at)
+    """One reading of the cluster, judged together with what is given. Raises ConfigurationError only."""
+    sources = replace(read_sources(session), tasks=tasks or TaskHealth())
     if session.demo and not state.load(default_directory()).redis.is_up:
         sources = replace(sources, store_fix=f"start it: {DEMO}")
     sources = replace(sources, stopped_services=stopped_services, has_unloaded_project=has_unloaded_project)
     return summarise(replace(sources, swarm_error=swarm_error, proxies=proxies, start_commands=session.start_commands))
+
+
+def read_tasks(session: Session) -> TaskHealth:
+    return read_task_health(session.settings.scheduler, {} if session.demo else os.environ)
 
 
 def read_sources(session: Session) -> Sources:
@@ -84,7 +84,8 @@ def read_status_again(session: Session, seen: Mapping[str, str | None]) -> Statu
         sources = _directly(session, known, {}, store, trouble)
         return replace(sources, named=sources.named.union(seen))
 
-    return summarise(_read(session, directly))
+    tasks = read_tasks(session)
+    return summarise(replace(_read(session, directly), tasks=tasks))
 
 
 def _read(session: Session, directly: Callable[[StoreView | None, Trouble], Sources]) -> Sources:
@@ -275,17 +276,3 @@ def _part(document: object, name: str, kind: type[T]) -> T | None:
     """What an answer has there, if it is of that kind; else it is unknown."""
     found = document.get(name) if isinstance(document, dict) else None
     return found if isinstance(found, kind) else None
-
-
-def tasks_lost_at(scheduler: tuple[str, int] | None) -> str:
-    """When PostgreSQL started empty, by a scheduler: a member has no password. "" claims nothing."""
-    if scheduler is None:
-        return ""
-    host, port = scheduler
-    address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-    try:
-        answer = ManagementClient(address, seconds=SCHEDULER_SECONDS).get("/database")
-    except BrokerUnavailable:
-        return ""
-    at = answer.get("lost_at") if isinstance(answer, dict) else None
-    return at if isinstance(at, str) else ""

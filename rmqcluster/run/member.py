@@ -39,6 +39,7 @@ from rmqcluster.agent.watcher import LISTEN_SECONDS, ExpiryWatcher, Watcher
 from rmqcluster.agent.workload_watch import WorkloadWatch
 from rmqcluster.api.lookups import Ask, lookups
 from rmqcluster.api.server import ApiServer
+from rmqcluster.api.task_health import TaskWatch, read_task_health
 from rmqcluster.broker.admin.life import signs_of_life
 from rmqcluster.broker.admin.management import ManagementApi
 from rmqcluster.broker.admin.provision import Provisioner
@@ -59,6 +60,7 @@ from rmqcluster.config.load import load
 from rmqcluster.config.settings import Settings
 from rmqcluster.core.differences import MemberFiles, member_files
 from rmqcluster.core.records import Identity, Snapshot
+from rmqcluster.core.task_health import TaskHealth
 from rmqcluster.errors import ConfigurationError, ExitCode, IdentityRefused, RmqclusterError, Stopped
 from rmqcluster.notify.delivery import Courier
 from rmqcluster.process.children import Child, Children
@@ -244,14 +246,17 @@ def _run(site: Site, python: Interpreter) -> int:
     janitor_watch = _janitor_watch(site, ctl, worker)
     steppers.append(Stepper("janitor", janitor_watch.step, site.journal))
     janitor_watch.wake = steppers[-1].wake
+    task_watch = TaskWatch(lambda: read_task_health(settings.scheduler, os.environ))
+    steppers.append(Stepper("tasks", task_watch.step, site.journal))
 
-    def snapshot() -> Snapshot | None:
-        found = agent.snapshot
-        return found and replace(found, past=watcher.past(), events=watcher.events, workload=workload.report)
+    def snapshot(tasks: TaskHealth) -> Snapshot | None:
+        seen = agent.snapshot
+        return seen and replace(seen, past=watcher.past(), events=watcher.events, workload=workload.report, tasks=tasks)
 
-    courier = Courier(site.children, python, site.environment, ca=site.settings.notify_ca)
-    steppers += Notifier(settings, snapshot, courier, worker.submit, site.journal).steppers()
-    site.http.attach(snapshot, store, lookups(api.ask_own, _scheduler(settings.scheduler)))
+    courier = Courier(site.children, python, site.environment, ca=settings.notify_ca)
+    notifier = Notifier(settings, lambda: snapshot(task_watch.lasting_health), courier, worker.submit, site.journal)
+    steppers += notifier.steppers()
+    site.http.attach(lambda: snapshot(task_watch.health), store, lookups(api.ask_own, _scheduler(settings.scheduler)))
     jobs = (forwarder(), heir(settings), finisher())
     keepers = [Keeper(job, settings, site.environment, python, site.children, site.journal) for job in jobs]
     _report_turns(agent, site, [*keepers, janitor_watch])
@@ -261,6 +266,12 @@ def _run(site: Site, python: Interpreter) -> int:
         agent, broker, site.children, site.wakeup, site.notify, worker, steppers, site.journal, budget
     )
     return supervisor.run()
+
+
+def _janitor_watch(site: Site, ctl: Ctl, worker: StoreWorker) -> JanitorWatch:
+    settings = site.settings
+    ensure = partial(janitor.ensure, ctl.read_json, peer_timeout_seconds=settings.peer_timeout_seconds)
+    return JanitorWatch(ensure, settings.remove_temporary_queues, site.journal, settings.node, worker.submit)
 
 
 def _disk_steppers(site: Site, agent: Agent) -> list[Stepper]:

@@ -18,6 +18,7 @@ from rmqcluster.core.queues.single_copies import SingleCopies
 from rmqcluster.core.records import STOPPING, Moved, Past
 from rmqcluster.core.remarks import QueueNote
 from rmqcluster.core.risks import Risk, RiskKind
+from rmqcluster.core.task_health import TaskHealth
 from rmqcluster.core.workload.report import WorkloadReport
 from rmqcluster.errors import ExitCode
 from rmqcluster.status.warnings import warnings_json
@@ -65,8 +66,7 @@ class Sources:
     named: frozenset[str] = frozenset()  # further members known to a supervisor
     past: Past = field(default_factory=Past)
     cluster_id: str | None = None  # from another source than Redis
-    postgres: str = ""  # what is wrong with the database beside the cluster, if it was checked
-    tasks_lost: str = ""  # when PostgreSQL started empty in place of a task database, as a scheduler reports
+    tasks: TaskHealth = field(default_factory=TaskHealth)
     start_commands: Mapping[str, str | Command] = field(default_factory=dict)  # of members that are known not to run
     operator_shell: Shell = field(default_factory=lambda: Here.shell)  # for which the advice is written
     workload: WorkloadReport | None = None
@@ -181,6 +181,8 @@ class Status:
     risks: Mapping[RiskKind, Risk | None] = field(default_factory=dict)  # as `risks.judged` returns them
     warning_notes: tuple[tuple[str, str], ...] = ()  # those of `notes` that need action, each with its remedy
     proxies: ProxyCount | None = None
+    tasks: TaskHealth = field(default_factory=TaskHealth)
+    missing_services: tuple[str, ...] = ()
 
     @property
     def exit_code(self) -> ExitCode:
@@ -224,4 +226,5 @@ class Status:
             "single_copies": single and asdict(single) | {"largest": list(single.largest)},
             **warnings_json(self.workload, self.operator_shell),
             "proxies": self.proxies and asdict(self.proxies),
+            "tasks": self.tasks.report and self.tasks.report.state.value,
         }

@@ -13,7 +13,7 @@ from rmqcluster.core.records import Moved
 from rmqcluster.core.remarks import NoteKind
 from rmqcluster.status import absence as absence
 from rmqcluster.status import checks as checks
-from rmqcluster.status import disks, notices, risks, single_copies, warnings
+from rmqcluster.status import disks, notices, risks, single_copies, tasks, warnings
 from rmqcluster.status import operations as acts
 from rmqcluster.status.checks import store_trouble
 from rmqcluster.status.format import advice_for, duration, in_full, name, names, short_name, shown
@@ -53,6 +53,7 @@ CHECKS: tuple[Callable[[Picture], Iterator[Note]], ...] = (
     checks.count,
     checks.proxies,
     checks.task_services,
+    tasks.notes,
     notices.versions,
     risks.notes,
 )
@@ -139,6 +140,8 @@ def summarise(sources: Sources) -> Status:
         redis_fix="" if store else shown(sources.store_fix),
         queue_notes=picture.coordinator.notes if picture.coordinator else (),
         proxies=sources.proxies,
+        tasks=sources.tasks,
+        missing_services=(*sources.stopped_services, *(["a proxy"] if any(checks.proxies(picture)) else [])),
         single_copies=picture.single_copies,
         operation=_operation(picture),
         moved=_moved(sources),

@@ -2,8 +2,9 @@
 
 from collections.abc import Sequence
 
-from rmqcluster.status.format import clock, duration, short_name, utc
+from rmqcluster.status.format import clock, duration, short_name, shown, utc
 from rmqcluster.status.model import DONT, MemberStatus, Status
+from rmqcluster.status.tasks import tasks_word
 from rmqcluster.status.warnings import summary_line
 
 UP_STATES = ("running", "member", "drained")  # states that contradict a broker that is down
@@ -45,6 +46,10 @@ def health_text(status: Status, postgres: str) -> str:
     lines.append(f"Members: {_members_word(status, registered)}")
     lines.append(f"Master:  {_master_word(status)}")
     lines.append(f"postgres: {postgres}")
+    if tasks := tasks_word(status.tasks):
+        lines.append(f"tasks: {tasks}")
+    if status.missing_services:
+        lines.append(f"not running: {shown(', '.join(status.missing_services))}")
     if warnings := summary_line(status.workload, status.operator_shell):
         lines.append(warnings)
     return "\n".join(lines)

@@ -16,7 +16,9 @@ from redis_server import free_port
 from support import PATIENCE_SECONDS
 
 from rmqcluster.cli.main import cli
+from rmqcluster.cli.watch import reading
 from rmqcluster.core.model import BrokerPhase, DiskKind, View
+from rmqcluster.core.task_health import SchedulerReport, TaskHealth, TaskState
 
 pytestmark = pytest.mark.redis
 
@@ -121,6 +123,22 @@ def test_postgres_that_is_gone(bench: Bench, run: Run, monkeypatch: pytest.Monke
 
     assert code == 1
     assert "postgres: unreachable" in text
+
+
+def test_health_agrees_with_status_about_a_missing_proxy(bench: Bench, run: Run) -> None:
+    bench.form()
+    for command in ("status", "health"):
+        code, text, _ = run(command, "--proxies", "0", "1", "--json")
+        document = json.loads(text)
+        assert (code, document["verdict"], document["reasons"]) == (1, "degraded", ["not running: the proxy"])
+
+
+def test_up_does_not_take_a_young_fault_for_health(bench: Bench, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    bench.form()
+    young = TaskHealth(SchedulerReport(TaskState.NO_DATABASE, has_lasted=False))
+    monkeypatch.setattr(reading, "read_tasks", lambda _: young)
+
+    assert (run("health")[0], run("health", "--without-grace")[0]) == (0, 1)
 
 
 def test_wait_ends_when_the_members_are_there(bench: Bench, run: Run) -> None:

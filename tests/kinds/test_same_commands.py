@@ -22,14 +22,14 @@ only_a_stack = pytest.mark.parametrize("kind", ["swarm"], indirect=True, scope="
 
 QUEUE = "orders"  # classic, and empty between tests
 STATUS_KEYS = (
-    "change cluster_id do epoch lacking master members next operation paused reasons redis single_copies size "
-    "unchecked verdict warnings warnings_omitted"
+    "change cluster_id do epoch lacking master members next operation paused proxies reasons redis single_copies size "
+    "tasks unchecked verdict warnings warnings_omitted"
 )
 # The keys of the JSON object, or of each row of a list.
 READING = {
     "status": STATUS_KEYS,
     "wait --whole": STATUS_KEYS,
-    "health": "postgres rabbitmq redis verdict warnings",
+    "health": "postgres proxies rabbitmq reasons redis tasks verdict warnings",
     "queues": "auto_delete consumers durable growth_per_second leader mirrors name on_purpose online problem ready "
     "replicas ring_buffer type unacknowledged vhost warnings warnings_complete",
     "history": "actor at code epoch id kind operation rule text values",

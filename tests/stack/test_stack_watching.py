@@ -357,3 +357,15 @@ def test_a_worker_node_keeps_the_verdict_of_its_member(typed: Run, deployed) -> 
 
     assert (code, json.loads(out)["verdict"]) == (0, "healthy")
     assert deployed.bodies[0]["Cmd"] == ["rmqcluster", "status", "--stack", "--json"]
+
+
+@pytest.mark.parametrize("form", [[], ["--json"]])
+@pytest.mark.parametrize("codes", [(1,), (64, 0)], ids=["this release", "an earlier release"])
+def test_health_learns_of_a_missing_proxy(typed: Run, deployed: EngineServer, form, codes) -> None:
+    proxy = {"Name": "fog_rabbitmq-proxy", "TaskTemplate": TEMPLATE, "Labels": {ROLE_LABEL: "proxy"}}
+    deployed.answers["GET /services"][1].append({"ID": "id-proxy", "Version": {"Index": 1}, "Spec": proxy})
+    exits_with(deployed, *codes)
+    deployed.commands += [frame("{}") for _ in codes]
+
+    assert typed("health", *form)[0] == codes[-1]
+    assert deployed.bodies[0]["Cmd"] == ["rmqcluster", "health", "--proxies", "0", "1", *form]

@@ -31,7 +31,16 @@ def test_json_has_exactly_the_contract_keys(name: str) -> None:
     """Every status document has the contract's keys, in its order, and is valid JSON."""
     document = json.loads(json.dumps(SITUATIONS[name][0].as_json()))
 
-    assert list(document) == [*KEYS, "operation", "change", "lacking", "single_copies", *WARNING_KEYS, "proxies"]
+    assert list(document) == [
+        *KEYS,
+        "operation",
+        "change",
+        "lacking",
+        "single_copies",
+        *WARNING_KEYS,
+        "proxies",
+        "tasks",
+    ]
     assert list(document["redis"]) == ["reachable", "last_contact_seconds", "warnings", "trouble", "fix"]
     assert all(list(row) == MEMBER_KEYS for row in document["members"])
 
@@ -42,7 +51,6 @@ def test_healthy_document() -> None:
     rows = found.pop("members")
 
     assert found == {
-        "proxies": None,
         "verdict": "healthy",
         "reasons": [],
         "next": [],
@@ -60,6 +68,8 @@ def test_healthy_document() -> None:
         "warnings": None,
         "warnings_omitted": 0,
         "unchecked": [{"kinds": list(WarningKind), "reason": NO_REPORT.reason}],
+        "proxies": None,
+        "tasks": None,
     }
     assert isinstance(rows, list)
     assert rows[0] == {

@@ -24,6 +24,7 @@ from status_builder import (
 
 from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView
 from rmqcluster.core.records import NO_MAJORITY, Past
+from rmqcluster.core.task_health import TaskHealth
 from rmqcluster.status.model import Status, Verdict
 
 D, E = "rabbit@d", "rabbit@e"
@@ -194,7 +195,7 @@ STATES: dict[str, tuple[Status, Verdict, str, str, str]] = {
         "start rabbit@c when it is needed",
     ),
     "PostgreSQL starts": (
-        status(store(), postgres="starting"),
+        status(store(), tasks=TaskHealth(postgres="starting")),
         Verdict.DEGRADED,
         "postgres: starting",
         "the cluster serves without it",

@@ -10,6 +10,7 @@ import click
 from rmqcluster.cli.forwarding import command_line, forward
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import say
+from rmqcluster.cli.watch.reading import ManagerFacts, manager_options, read_everything
 from rmqcluster.commands import STATUS, from_member
 from rmqcluster.core.model import StoreView
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError, ExitCode, StoreUnavailable
@@ -18,7 +19,6 @@ from rmqcluster.operate.doctor_checks import Finding, Level
 from rmqcluster.operate.doctor_policies import queue_policies
 from rmqcluster.operate.doctor_queues import delivery_limits
 from rmqcluster.operate.management import ask_a_broker
-from rmqcluster.operate.status_sources import read_status
 
 if TYPE_CHECKING:
     from rmqcluster.targets.stack import StackTarget
@@ -26,12 +26,18 @@ if TYPE_CHECKING:
 READ_SECONDS = 10.0
 
 
-def _doctor_of_stack(target: "StackTarget", connect: bool, account: str | None, at: str | None, as_json: bool) -> int:
+def _doctor_of_stack(
+    target: "StackTarget", connect: bool, account: str | None, at: str | None, as_json: bool, **_: object
+) -> int:
+    from rmqcluster.cli.watch.stack_status import options_for_member
     from rmqcluster.swarm.facts import EngineUnavailable
 
     _check_usage(connect, account, at)
     try:
-        return forward(target, command_line(click.get_current_context()))
+        options = next(iter(options_for_member(target)), [])
+        if options and target.inside.rmqcluster("doctor", *options, "--help").code:  # an earlier release
+            options = []
+        return forward(target, [*command_line(click.get_current_context()), *options])
     except EngineUnavailable as error:
         _print([Finding("stack", Level.WRONG, str(error), f"see where its services run: {STATUS}")], as_json)
         return int(ExitCode.DEGRADED)
@@ -41,12 +47,15 @@ def _doctor_of_stack(target: "StackTarget", connect: bool, account: str | None, 
 @click.option("--connect", is_flag=True, help="Also send a message through a broker and back.")
 @click.option("--account", metavar="NAME", help="With --connect: one of the accounts configured here.")
 @click.option("--at", metavar="HOST:PORT", help="With --connect: which broker; default is this member's.")
+@manager_options
 @command_options(on_stack=_doctor_of_stack)
-def doctor(session: Session, connect: bool, account: str | None, at: str | None, as_json: bool) -> int:
+def doctor(
+    session: Session, manager: ManagerFacts, connect: bool, account: str | None, at: str | None, as_json: bool
+) -> int:
     """Configuration, Redis, DNS, cookie, ports, clock, versions. Exits 1 if something is wrong, 78 for settings."""
     _check_usage(connect, account, at)
     try:
-        found = _run_checks(session)
+        found = _run_checks(session, manager)
         found += doctor_checks.client(session.settings, account, at) if connect else []
         wrong = any(one.level is Level.WRONG for one in found)
         code = ExitCode.DEGRADED if wrong else ExitCode.OK
@@ -70,10 +79,10 @@ def _print(found: list[Finding], as_json: bool) -> None:
         say("\n".join(map(_line, found)))
 
 
-def _run_checks(session: Session) -> list[Finding]:
+def _run_checks(session: Session, manager: ManagerFacts) -> list[Finding]:
     settings = session.settings
     found = [*doctor_checks.configuration(settings), *doctor_checks.redis_server(session.store, settings)]
-    view, status = _view(session), read_status(session)
+    view, status = _view(session), read_everything(session, manager)
     found += [
         *doctor_checks.cluster(status),
         *doctor_checks.workload(status.workload),

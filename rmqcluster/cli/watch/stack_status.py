@@ -19,8 +19,8 @@ from rmqcluster.status.top import top_json
 from rmqcluster.status.warnings import gap_json, gap_line, warnings_json
 from rmqcluster.strict_json import parse_json
 from rmqcluster.swarm.deploy import report
-from rmqcluster.swarm.deploy.health import health_report, unreachable_report
-from rmqcluster.swarm.facts import PROXY, ROLE_LABEL, SCHEDULER_ROLE, WORKER_ROLE, EngineUnavailable, Missing
+from rmqcluster.swarm.deploy.health import health_report, service_options, unreachable_report
+from rmqcluster.swarm.facts import EngineUnavailable, Missing
 from rmqcluster.targets.stack import StackTarget
 from rmqcluster.text import printable
 
@@ -82,14 +82,20 @@ def health(target: StackTarget) -> Reading:
 
 def health_document(target: StackTarget) -> tuple[int, object]:
     try:
+        for options in options_for_member(target)[:1]:
+            with suppress(NotUnderstood):
+                return _ask_for_json(target, "health", *options)
         return _ask_for_json(target, "health")
-    except EngineUnavailable:
+    except EngineUnavailable as error:
         document: dict[str, object] = {
             "verdict": Verdict.UNKNOWN,
             "rabbitmq": {},
             "redis": "unknown",
             "postgres": "unknown",
             "warnings": None,
+            "tasks": None,
+            "proxies": None,
+            "reasons": [str(error)],
         }
         return int(Verdict.UNKNOWN.exit_code), document
 
@@ -115,7 +121,7 @@ def _ask_for_status(
     target: StackTarget,
     fail_on_warning: bool,
 ) -> tuple[int, T]:
-    for options in _service_options(target):
+    for options in options_for_member(target):
         with suppress(NotUnderstood):  # before 0.13, only the lines of the services show it
             return ask(target, "status", *options, *["--fail-on-warning"] * fail_on_warning, "--stack")
     if not fail_on_warning:
@@ -127,40 +133,8 @@ def _ask_for_status(
         return max(code, int(ExitCode.DEGRADED)), with_gap(answer, _gap(error))
 
 
-def _service_options(target: StackTarget) -> list[list[str]]:
-    """The ways to tell a member of proxies, schedulers and workers, that of the newest release first."""
-    try:
-        stopped = _stopped_services(target)
-        proxies = report.proxy_count(target.inside.engine, target.stack)
-    except EngineUnavailable as error:
-        if not _covers_workers(target):
-            return []
-        why = printable(str(error), 200)
-        return [[f"--swarm-error={why}"], [f"--stopped=possibly the workers, as Swarm did not answer: {why}"]]
-    options = [f"--stopped={words}" for words in stopped]
-    if proxies is None:
-        return [options] if options else []
-    running, wanted = proxies
-    earlier = [*options, f"--stopped={PROXY} ({wanted - running} of {wanted})"] if running < wanted else options
-    return [[*options, "--proxies", str(running), str(wanted)], *([earlier] if earlier else [])]
-
-
-def _covers_workers(target: StackTarget) -> bool:
-    """Swarm never answers on a worker node, so `status` covers only the members there."""
-    try:
-        return _may_have_tasks(target) and not target.inside.engine.is_on_worker_node()
-    except EngineUnavailable:
-        return True
-
-
-def _stopped_services(target: StackTarget) -> list[str]:
-    """Schedulers and workers, which the members do not know. Raises EngineUnavailable."""
-    stopped, engine = [], target.inside.engine
-    for name, service in sorted(engine.services(target.stack).items()):
-        if service.labels.get(ROLE_LABEL) in (SCHEDULER_ROLE, WORKER_ROLE):
-            missing = service.replicas - sum(task.runs for task in engine.tasks(service.id))
-            stopped += [f"{name} ({missing} of {service.replicas})"] if missing > 0 else []
-    return stopped
+def options_for_member(target: StackTarget) -> list[list[str]]:
+    return service_options(target.inside, _may_have_tasks(target))
 
 
 def _may_have_tasks(target: StackTarget) -> bool:

@@ -1,7 +1,6 @@
 """`status`, `health` and `wait`: the state of the cluster for people and scripts, and waiting for it."""
 
 import json
-import os
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from functools import partial
@@ -13,14 +12,14 @@ from rmqcluster.cli import terminal
 from rmqcluster.cli.named_cluster import current_target, name_stack, named
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result, warn
 from rmqcluster.cli.terminal import say
+from rmqcluster.cli.watch.reading import ManagerFacts, manager_options, read_everything
 from rmqcluster.commands import STATUS
 from rmqcluster.core import bus_peers
 from rmqcluster.errors import BrokerUnavailable, ExitCode
 from rmqcluster.operate.management import ask_a_broker
-from rmqcluster.operate.postgres import WELL, postgres_word
-from rmqcluster.operate.status_sources import read_status
 from rmqcluster.operate.waiting import wait_for_members
-from rmqcluster.status.model import ProxyCount, Status
+from rmqcluster.status.model import Status
+from rmqcluster.status.tasks import database_word
 from rmqcluster.status.text import health_text, member_table, member_word, redis_word, status_text
 from rmqcluster.status.warnings import needs_attention, total, warnings_text
 
@@ -36,11 +35,10 @@ watch_option = click.option(
 )
 
 
-def _stack_or_postgres(context: click.Context, _option: click.Parameter, stack: str | None) -> bool:
-    """Without a value, `--stack` has its released meaning."""
+def _name_stack(context: click.Context, _option: click.Parameter, stack: str | None) -> None:
+    """Without a value, `--stack` asks for PostgreSQL, which earlier releases left out otherwise."""
     if stack is not None and stack != WITH_POSTGRES:
         name_stack(context, stack)
-    return stack == WITH_POSTGRES
 
 
 def _show(read: Callable[[], tuple[int, Sequence["Part"]]], watch: bool) -> int:
@@ -67,7 +65,6 @@ def _show_json(read: Callable[[], tuple[int, object]], watch: bool) -> int:
 
 
 def _status_of_stack(target: "StackTarget", watch: bool, fail_on_warning: bool, as_json: bool, **_: object) -> int:
-    """A stack's status always includes its PostgreSQL."""
     from rmqcluster.cli.watch import stack_status
 
     with terminal.ended_in_order():
@@ -83,28 +80,18 @@ def _status_of_stack(target: "StackTarget", watch: bool, fail_on_warning: bool, 
 @click.option(
     "--fail-on-warning", is_flag=True, help="Exit 1 also if there is a warning, or if nothing could be checked."
 )
-@click.option("--stopped", multiple=True, hidden=True, help="From a manager: what Swarm should run, and does not.")
-@click.option("--swarm-error", default="", hidden=True, help="From a manager: why Swarm could not tell that.")
-@click.option("--proxies", type=(int, int), hidden=True, help="From a manager: how many run, and how many should.")
+@manager_options
 @command_options(on_stack=_status_of_stack)
 @click.option(
     "--stack",
     is_flag=False,
     flag_value=WITH_POSTGRES,
-    callback=_stack_or_postgres,
+    callback=_name_stack,
+    expose_value=False,
     metavar="[DIR|NAME]",
-    help="Use this stack on Swarm. Without a value, include PostgreSQL (POSTGRES_HOST).",
+    help="Use this stack on Swarm.",
 )
-def status(
-    session: Session,
-    watch: bool,
-    fail_on_warning: bool,
-    stopped: tuple[str, ...],
-    swarm_error: str,
-    proxies: tuple[int, int] | None,
-    stack: bool,
-    as_json: bool,
-) -> int:
+def status(session: Session, watch: bool, fail_on_warning: bool, manager: ManagerFacts, as_json: bool) -> int:
     """Verdict, members, facts, NEXT, DO, warnings. Exits 0 healthy, 1 degraded, 2 unavailable or unknown."""
 
     def exit_code(reading: Status) -> int:
@@ -112,11 +99,11 @@ def status(
         return int(max(reading.exit_code, ExitCode.DEGRADED if fails else ExitCode.OK))
 
     def document() -> tuple[int, object]:
-        found = _read_with_workers(session, stack, stopped, swarm_error, proxies)
+        found = read_everything(session, manager)
         return exit_code(found), found.as_json()
 
     def text() -> tuple[int, list["Part"]]:
-        found = _read_with_workers(session, stack, stopped, swarm_error, proxies)
+        found = read_everything(session, manager)
         table = ["", member_table(found)] if found.members else []
         warnings = warnings_text(found.workload, found.operator_shell)
         return exit_code(found), [
@@ -127,20 +114,6 @@ def status(
         ]
 
     return _show_json(document, watch) if as_json else _show(text, watch)
-
-
-def _read_with_workers(
-    session: Session, stack: bool, stopped: tuple[str, ...], swarm_error: str, proxies: tuple[int, int] | None
-) -> Status:
-    if not session.demo:
-        return read_status(
-            session, stack, stopped, swarm_error=swarm_error, proxies=ProxyCount(*proxies) if proxies else None
-        )
-    from rmqcluster.demo import layout, proxy, state, tasks
-
-    demo = state.load(layout.default_directory())
-    count = ProxyCount(int(proxy.is_up(demo)), 1) if demo.proxy and proxy.is_installed() else None
-    return read_status(session, stack, stopped or tasks.stopped(demo), tasks.has_unloaded_project(demo), proxies=count)
 
 
 def _peers(session: Session, found: Status) -> list["Part"]:
@@ -154,7 +127,7 @@ def _peers(session: Session, found: Status) -> list["Part"]:
     return ["", [("ON THE BUS", "HOST", "VERSION", "CONSOLE"), *rows]] if rows else []
 
 
-def _health_of_stack(target: "StackTarget", watch: bool, as_json: bool) -> int:
+def _health_of_stack(target: "StackTarget", watch: bool, as_json: bool, **_: object) -> int:
     from rmqcluster.cli.watch import stack_status
 
     with terminal.ended_in_order():
@@ -165,14 +138,15 @@ def _health_of_stack(target: "StackTarget", watch: bool, as_json: bool) -> int:
 
 @click.command()
 @watch_option
+@manager_options
+@click.option("--without-grace", is_flag=True, hidden=True, help="From `up`: tasks must work by now.")
 @command_options(on_stack=_health_of_stack)
-def health(session: Session, watch: bool, as_json: bool) -> int:
-    """The health report: one line per service. Exit codes as for status; an unhealthy postgres counts as degraded."""
+def health(session: Session, watch: bool, manager: ManagerFacts, without_grace: bool, as_json: bool) -> int:
+    """The health report: one line per service. Verdict and exit code are those of status."""
 
     def read() -> tuple[int, Status, str]:
-        found = read_status(session)
-        postgres = "not configured" if session.demo else postgres_word(os.environ)
-        return int(max(found.exit_code, ExitCode.OK if postgres in WELL else ExitCode.DEGRADED)), found, postgres
+        reading = read_everything(session, manager, without_grace=without_grace)
+        return int(reading.exit_code), reading, database_word(reading.tasks)
 
     def document() -> tuple[int, object]:
         code, found, postgres = read()
@@ -183,6 +157,7 @@ def health(session: Session, watch: bool, as_json: bool) -> int:
             "redis": redis_word(found),
             "postgres": postgres,
             "warnings": total(found.workload),
+            **{key: found.as_json()[key] for key in ("tasks", "proxies", "reasons")},
         }
 
     def text() -> tuple[int, list["Part"]]:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from dataclasses import asdict
 from threading import Thread
 
 from rmqcluster.api.answers import PROMETHEUS, TEXT, Answer, Request, as_json, not_now
@@ -9,6 +10,7 @@ from rmqcluster.api.exposition import Scrape
 from rmqcluster.api.http_server import HttpServer
 from rmqcluster.errors import ConfigurationError, StoreUnavailable
 from rmqcluster.protocol.queues import TIERS
+from rmqcluster.tasks.scheduling.health import HealthProbe
 from rmqcluster.tasks.storage.database import connect, translated
 from rmqcluster.tasks.storage.origin import lost_at
 
@@ -55,12 +57,16 @@ def _answer(path: str, database: str, me: str) -> Answer:
 
 
 @contextmanager
-def served(database: str, me: str, address: tuple[str, int] | None) -> Iterator[None]:
-    """Answer `GET /metrics`, `/tasks` and `/database` at this address, if there is one. Raises ConfigurationError."""
+def served(
+    database: str, me: str, address: tuple[str, int] | None, health: HealthProbe | None = None
+) -> Iterator[None]:
+    """Answer `GET /metrics`, `/tasks`, `/database` and `/health` at this address, if any. Raises ConfigurationError."""
 
     def respond(request: Request) -> Answer:
+        if request.path == "/health" and health is not None:
+            return as_json(asdict(health.report()))
         if request.path not in ("/metrics", "/tasks", "/database"):
-            return Answer(404, TEXT, "a scheduler has /metrics, /tasks and /database only\n")
+            return Answer(404, TEXT, "a scheduler has /metrics, /tasks, /database and /health only\n")
         try:
             return _answer(request.path, database, me)
         except StoreUnavailable as error:

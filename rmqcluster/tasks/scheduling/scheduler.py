@@ -21,12 +21,14 @@ from rmqcluster.client.errors import Full, Refused
 from rmqcluster.client.publisher import BasicProperties, Publisher, Receipt
 from rmqcluster.client.reply_watch import ReplyWatch
 from rmqcluster.client.servers import Servers
+from rmqcluster.core.task_health import TaskState
 from rmqcluster.errors import RmqclusterError, StoreUnavailable
 from rmqcluster.protocol.bundles import BUNDLE, packed
 from rmqcluster.protocol.messages import BarrierMarker, Offer, TaskMessage, encode
 from rmqcluster.protocol.queues import DEAD, INBOX, OFFERS, routing_key
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import Task
+from rmqcluster.tasks.scheduling.health import HealthProbe, read_facts
 from rmqcluster.tasks.scheduling.housekeeping import Upkeep
 from rmqcluster.tasks.scheduling.inbox import AT_ONCE, Inbox, acknowledge, share_of_round
 from rmqcluster.tasks.scheduling.leader import Leader
@@ -68,13 +70,16 @@ class Scheduler:
         self._me, self._account = uuid.uuid4().hex, servers.listed[0].user
         self._stopping, self._at_once = Event(), AT_ONCE
         self._arrived: queue.SimpleQueue[Arrival] = queue.SimpleQueue()
+        self._health = HealthProbe(lambda: read_facts(database), self._me)
 
     def stop(self) -> None:
         self._stopping.set()
 
     def run(self) -> None:
         """Raises ConfigurationError for a database of a newer version, and for a port that is taken."""
-        with served(self._database, self._me, self._metrics_at):
+        with served(self._database, self._me, self._metrics_at, self._health):
+            if self._metrics_at is not None:
+                Thread(target=self._health.run, args=(self._stopping,), name="health", daemon=True).start()
             self._work()
 
     def _work(self) -> None:
@@ -88,6 +93,10 @@ class Scheduler:
                 trouble = ""
             except (StoreUnavailable, Deposed, Full, Refused) as error:  # an account or its password may come later
                 is_ready = not isinstance(error, StoreUnavailable)  # what comes back may be another database
+                if isinstance(error, StoreUnavailable):
+                    self._health.note_failure(TaskState.NO_DATABASE, str(error))
+                elif not isinstance(error, Deposed):
+                    self._health.note_failure(TaskState.NO_BROKER, str(error))
                 if str(error) != trouble:
                     trouble = str(error)
                     log.warning("%s; tasks that run go on, new ones wait", trouble)
@@ -105,11 +114,14 @@ class Scheduler:
                 self._arrived = queue.SimpleQueue()
                 publisher = Publisher(self._servers, in_flight=10_000, name="scheduler")
                 ends.callback(publisher.close, CLOSE_SECONDS)
+                consumers: dict[str, Consumer] = {}
                 for name in (INBOX, DEAD):
                     servers = self._servers.with_heartbeat(HEARTBEAT_SECONDS)
                     consumer = Consumer(name, servers, prefetch=AT_ONCE, name=f"scheduler {name}")
+                    consumers[name] = consumer
                     ends.callback(consumer.close, CLOSE_SECONDS)
                     Thread(target=self._take, args=(consumer, self._arrived), name=name, daemon=True).start()
+                self._health.has_broker = lambda: consumers[INBOX].server is not None
                 listening = ends.enter_context(closing(connect(self._database, "rmqcluster scheduler listens")))
                 Thread(target=self._listen, args=(listening, self._arrived), name="listen", daemon=True).start()
                 ended = Event()

@@ -1,0 +1,55 @@
+"""The one reading behind `status`, `health` and `doctor`: the cluster, its tasks, and the services that are missing."""
+
+import functools
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from typing import Any
+
+import click
+
+from rmqcluster.cli.session import Session
+from rmqcluster.operate.status_sources import read_status, read_tasks
+from rmqcluster.status.model import ProxyCount, Status
+
+_OPTIONS = (
+    click.option("--stopped", multiple=True, hidden=True, help="From a manager: what Swarm should run, and does not."),
+    click.option("--swarm-error", default="", hidden=True, help="From a manager: why Swarm could not tell that."),
+    click.option("--proxies", type=(int, int), hidden=True, help="From a manager: how many run, and how many should."),
+)
+
+
+@dataclass(frozen=True, slots=True)
+class ManagerFacts:
+    stopped: tuple[str, ...]
+    swarm_error: str
+    proxies: ProxyCount | None
+
+
+def manager_options(function: Callable[..., int]) -> Callable[..., int]:
+    """Add the options for what only a Swarm manager knows; the command gets them as `manager`."""
+
+    @functools.wraps(function)
+    def with_facts(
+        *args: Any, stopped: tuple[str, ...], swarm_error: str, proxies: tuple[int, int] | None, **more: Any
+    ) -> int:
+        return function(*args, manager=ManagerFacts(stopped, swarm_error, proxies and ProxyCount(*proxies)), **more)
+
+    decorated: Callable[..., int] = with_facts
+    for option in _OPTIONS:
+        decorated = option(decorated)
+    return decorated
+
+
+def read_everything(session: Session, manager: ManagerFacts, *, without_grace: bool = False) -> Status:
+    """`without_grace` counts a fault of tasks from its first moment."""
+    health = read_tasks(session)
+    if without_grace and health.report is not None:
+        health = replace(health, report=replace(health.report, has_lasted=True))
+    if not session.demo:
+        return read_status(session, health, manager.stopped, swarm_error=manager.swarm_error, proxies=manager.proxies)
+    from rmqcluster.demo import layout, proxy, state, tasks
+
+    demo = state.load(layout.default_directory())
+    count = ProxyCount(int(proxy.is_up(demo)), 1) if demo.proxy and proxy.is_installed() else None
+    stopped = manager.stopped or tasks.stopped(demo)
+    return read_status(session, health, stopped, tasks.has_unloaded_project(demo), proxies=count)

@@ -1,0 +1,110 @@
+"""A scheduler finds out whether tasks can run. It probes on a thread, so it can answer while PostgreSQL hangs."""
+
+import math
+import time
+from collections.abc import Callable
+from contextlib import closing, suppress
+from dataclasses import dataclass, replace
+from threading import Event
+
+import psycopg
+
+from rmqcluster.core.task_health import SchedulerReport, TaskState
+from rmqcluster.errors import RmqclusterError
+from rmqcluster.tasks.storage.database import connect, translated
+
+PROBE_SECONDS = 5.0
+FAULT_PROBE_SECONDS = 0.5  # so that a cure shows at once
+GRACE_SECONDS = 20.0
+FAILURE_SECONDS = 4.0  # a failure that lasts has come again by then
+
+_FACTS = """
+    with reported as (select seen_at, slots, draining from worker left join worker_extension using (id, seen_at))
+    select current_setting('transaction_read_only')::bool as is_read_only,
+        (select leader from scheduler where until > clock_timestamp()) as leader,
+        exists (select from reported
+            where seen_at > now() - interval '15 seconds' and slots > 0 and draining is not true) as has_worker,
+        (select draining from reported order by seen_at desc limit 1) as was_last_worker_stopped,
+        case when not exists (select from reported where draining is not null) then exists (
+            select from task join definition on definition.name = task.definition
+            where state = 'waiting' and ready_at <= now() and enabled) end as is_task_due"""
+# An idle leader only rewrites pages, which works on a full disk. This needs a small temporary file, and leaves nothing.
+_NEEDS_ROOM = "set work_mem = '64kB'; select count(*) from generate_series(1, 10000)"
+
+
+@dataclass(frozen=True, slots=True)
+class HealthFacts:
+    is_read_only: bool
+    leader: str | None
+    has_worker: bool
+    was_last_worker_stopped: bool | None  # None if none has reported for a day
+    is_task_due: bool | None  # read only then
+
+
+def read_facts(database: str) -> HealthFacts:
+    """Log in anew, as whoever submits a task has to. Raises DatabaseUnavailable."""
+    with closing(connect(database, "rmqcluster health")) as connection, translated():
+        with suppress(psycopg.errors.ConfigurationLimitExceeded):  # temp_file_limit
+            connection.execute(_NEEDS_ROOM)
+        return HealthFacts(*connection.execute(_FACTS).fetchall()[0])
+
+
+def judge(facts: HealthFacts, me: str, failure: SchedulerReport | None, *, has_broker: bool) -> SchedulerReport:
+    """`failure` is what has just ended a term of this scheduler."""
+    leads = facts.leader == me
+    if facts.is_read_only:
+        return SchedulerReport(TaskState.NO_DATABASE, "PostgreSQL is read-only", leads)
+    if failure is not None:
+        return replace(failure, leads=leads)
+    if facts.leader is None:
+        state = TaskState.NO_LEADER
+    elif leads and not has_broker:
+        state = TaskState.NO_BROKER
+    elif facts.has_worker:
+        state = TaskState.WORKING
+    elif facts.was_last_worker_stopped is False or facts.is_task_due:
+        state = TaskState.NO_WORKER
+    else:
+        state = TaskState.WORKERS_STOPPED
+    return SchedulerReport(state, leads=leads)
+
+
+class HealthProbe:
+    def __init__(
+        self, read: Callable[[], HealthFacts], me: str, monotonic: Callable[[], float] = time.monotonic
+    ) -> None:
+        self._read = read
+        self._me = me
+        self._monotonic = monotonic
+        self._newest = SchedulerReport(TaskState.NO_LEADER)
+        self._probed_at = monotonic()
+        self._changed_at = monotonic()
+        self._failure: SchedulerReport | None = None
+        self._failed_at = -math.inf
+        self.has_broker: Callable[[], bool] = lambda: False
+
+    def note_failure(self, state: TaskState, detail: str) -> None:
+        self._failure = SchedulerReport(state, detail)
+        self._failed_at = self._monotonic()
+
+    def report(self) -> SchedulerReport:
+        now = self._monotonic()
+        if now - self._probed_at > PROBE_SECONDS + GRACE_SECONDS:
+            return SchedulerReport(TaskState.NO_DATABASE, "PostgreSQL does not answer")
+        return replace(self._newest, has_lasted=now - self._changed_at >= GRACE_SECONDS)
+
+    def run(self, stopping: Event) -> None:
+        while not stopping.wait(FAULT_PROBE_SECONDS if self._newest.state.is_fault else PROBE_SECONDS):
+            self.probe()
+
+    def probe(self) -> None:
+        failure = self._failure if self._monotonic() - self._failed_at < FAILURE_SECONDS else None
+        try:
+            report = judge(self._read(), self._me, failure, has_broker=self.has_broker())
+        except (RmqclusterError, psycopg.Error) as error:
+            report = SchedulerReport(TaskState.NO_DATABASE, str(error))
+        self._probed_at = self._monotonic()
+        is_same_outage = report.state.is_fault and self._newest.state.is_fault
+        if report.state is not self._newest.state and not is_same_outage:
+            self._changed_at = self._probed_at
+        self._newest = report
