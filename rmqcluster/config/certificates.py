@@ -116,6 +116,12 @@ def _why_refused(error: ssl.SSLError, ca: Path, host: str | None) -> str:
     )
 
 
+def expiry(tls: TlsSettings) -> tuple[int | None, int | None]:
+    """When the certificate expires, and the first of the CAs above it, in Unix seconds. None is unknown."""
+    ends = [validity.not_after for validity in validities(tls)]
+    return next(iter(ends), None), min(ends[1:], default=None)
+
+
 def validities(tls: TlsSettings) -> list[Validity]:
     """Of the certificate, and then of each CA above it; none if it cannot be read."""
     chain, trusted = _certificates(tls.cert), _certificates(tls.ca)

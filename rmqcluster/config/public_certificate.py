@@ -51,6 +51,12 @@ def served_names(tls: TlsSettings, own_host: str) -> tuple[str, ...]:
     return names
 
 
+def expiry(tls: TlsSettings) -> int | None:
+    """When the first certificate of its chain expires, in Unix seconds. None is unknown, or that there is none."""
+    ends = certificates.expiry(TlsSettings(cert=tls.public_cert))
+    return min((end for end in ends if end is not None), default=None)
+
+
 def choosing_context(tls: TlsSettings, own_host: str) -> ssl.SSLContext:
     """For a server of ours, which chooses its certificate as the broker does. Raises OSError."""
     context = server_context(tls)

@@ -15,11 +15,16 @@ class Condition(IntEnum):
     """The first word of `status`, best first. The names are stored."""
 
     HEALTHY = auto()
+    TASKS_DEGRADED = auto()  # shown as DEGRADED; kept apart so that the loss of a member is still news
     DEGRADED = auto()
     COORDINATION_LOST = auto()
     BLOCKED = auto()
     UNKNOWN = auto()
     UNAVAILABLE = auto()
+
+    @property
+    def shown(self) -> "Condition":
+        return Condition.DEGRADED if self is Condition.TASKS_DEGRADED else self
 
     @property
     def serves(self) -> bool:
@@ -32,6 +37,8 @@ def condition_of(status: Status) -> Condition:
         return condition
     if status.alarms:
         return Condition.BLOCKED
+    if status.affects_only_tasks:
+        return Condition.TASKS_DEGRADED
     return condition if status.redis_reachable else Condition.COORDINATION_LOST
 
 
@@ -62,7 +69,7 @@ class Damper:
     def _is_expected(self, now: float, seen: Condition, *, is_changing: bool) -> bool:
         if seen is Condition.HEALTHY:
             self._starting_until = now
-        is_planned = is_changing and seen is Condition.DEGRADED
+        is_planned = is_changing and seen.shown is Condition.DEGRADED
         if not is_planned:
             self._unplanned_at = now
         return now < self._starting_until or (is_planned and now - self._unplanned_at < CHANGE_SECONDS)

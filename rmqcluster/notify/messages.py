@@ -116,7 +116,7 @@ def warning_ended(warning: WorkloadWarning, origin: Origin) -> Notification:
 
 
 def verdict(status: Status, unix_seconds: float, origin: Origin) -> Notification:
-    condition, (do, dont) = condition_of(status), status.to_do
+    condition, (do, dont) = condition_of(status).shown, status.to_do
     details = (
         f"{_prose(status.headline)} Seen at {utc(unix_seconds)}.",
         *(f"  {_prose(reason)}" for reason in status.reasons),

@@ -139,14 +139,14 @@ class Outbox:
         ready = (notice for notice in first_by_topic.values() if now >= self._due_at(notice))
         return min(ready, key=lambda notice: notice.failures, default=None)
 
-    def delivered(self, now: float, notice: Notice, unix_seconds: float) -> Event:
+    def delivered(self, now: float, notice: Notice, unix_seconds: float = 0.0) -> Event:
         """Returns the receipt for the other members."""
         self._settle(now, notice.topic, notice.news, unix_seconds)
         self._failures, self._retry_at = 0, now
         node, text = notice.message.origin.node, f"sent the notification: {notice.message.summary}"
         return Event(node, DELIVERED, text, code=DELIVERED, values=(notice.news, notice.topic))
 
-    def failed(self, now: float, notice: Notice, wait_seconds: float) -> None:
+    def failed(self, now: float, notice: Notice, wait_seconds: float = 0.0) -> None:
         self._quiet_until = now + wait_seconds
         self._retry_at = now + RETRY_SECONDS[min(self._failures, len(RETRY_SECONDS) - 1)]
         self._failures += 1

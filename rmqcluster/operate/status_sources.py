@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from rmqcluster.api.document import FROM_MONITOR
-from rmqcluster.api.task_health import read_task_health
+from rmqcluster.api.task_health import ANSWER_SECONDS, read_task_health
 from rmqcluster.broker.admin.management import ManagementApi
 from rmqcluster.commands import DEMO
 from rmqcluster.config import parse
@@ -41,6 +41,7 @@ ANSWER_SECONDS = 2.0
 ANSWER_BYTES_MAX = 1024 * 1024
 ADDRESSES_MAX = 16  # how many are asked directly
 T = TypeVar("T")
+SCHEDULER_SECONDS = ANSWER_SECONDS  # its released name
 Trouble = tuple[str, str]  # why Redis is not heard, and the fix
 
 
@@ -50,18 +51,25 @@ class NoAnswer(RmqclusterError):
 
 def read_status(
     session: Session,
-    tasks: TaskHealth | None = None,
+    stack: bool = False,
     stopped_services: tuple[str, ...] = (),
     has_unloaded_project: bool = False,
     swarm_error: str = "",
+    *,
     proxies: ProxyCount | None = None,
+    tasks: TaskHealth | None = None,
 ) -> Status:
-    """One reading of the cluster, judged together with what is given. Raises ConfigurationError only."""
-    sources = replace(read_sources(session), tasks=tasks or TaskHealth())
+    """One reading of the cluster, and with `stack` of its tasks, unless given. Raises ConfigurationError only."""
+    sources = replace(read_sources(session), tasks=tasks or (read_tasks(session) if stack else TaskHealth()))
     if session.demo and not state.load(default_directory()).redis.is_up:
         sources = replace(sources, store_fix=f"start it: {DEMO}")
     sources = replace(sources, stopped_services=stopped_services, has_unloaded_project=has_unloaded_project)
     return summarise(replace(sources, swarm_error=swarm_error, proxies=proxies, start_commands=session.start_commands))
+
+
+def tasks_lost_at(scheduler: tuple[str, int] | None) -> str:
+    """When PostgreSQL started empty, by a scheduler: a member has no password. "" claims nothing."""
+    return read_task_health(scheduler, {}).lost_at
 
 
 def read_tasks(session: Session) -> TaskHealth:

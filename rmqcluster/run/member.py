@@ -268,12 +268,6 @@ def _run(site: Site, python: Interpreter) -> int:
     return supervisor.run()
 
 
-def _janitor_watch(site: Site, ctl: Ctl, worker: StoreWorker) -> JanitorWatch:
-    settings = site.settings
-    ensure = partial(janitor.ensure, ctl.read_json, peer_timeout_seconds=settings.peer_timeout_seconds)
-    return JanitorWatch(ensure, settings.remove_temporary_queues, site.journal, settings.node, worker.submit)
-
-
 def _disk_steppers(site: Site, agent: Agent) -> list[Stepper]:
     """Two threads, since a long check of the files must not pass for a disk that hangs."""
     probe = DiskProbe(site.settings.paths.mnesia_base, site.volume.state_dir, site.lock, time)

@@ -66,7 +66,8 @@ class Sources:
     named: frozenset[str] = frozenset()  # further members known to a supervisor
     past: Past = field(default_factory=Past)
     cluster_id: str | None = None  # from another source than Redis
-    tasks: TaskHealth = field(default_factory=TaskHealth)
+    postgres: str = ""  # the released form of `tasks.postgres`, if something is wrong
+    tasks_lost: str = ""  # that of `tasks.lost_at`
     start_commands: Mapping[str, str | Command] = field(default_factory=dict)  # of members that are known not to run
     operator_shell: Shell = field(default_factory=lambda: Here.shell)  # for which the advice is written
     workload: WorkloadReport | None = None
@@ -74,6 +75,7 @@ class Sources:
     has_unloaded_project: bool = False  # the development worker waits for a correction
     swarm_error: str = ""  # why it is unknown which services have stopped
     proxies: ProxyCount | None = None
+    tasks: TaskHealth = field(default_factory=TaskHealth)
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,6 +184,7 @@ class Status:
     warning_notes: tuple[tuple[str, str], ...] = ()  # those of `notes` that need action, each with its remedy
     proxies: ProxyCount | None = None
     tasks: TaskHealth = field(default_factory=TaskHealth)
+    affects_only_tasks: bool = False  # nothing is wrong but with tasks or their database
     missing_services: tuple[str, ...] = ()
 
     @property

@@ -3,9 +3,12 @@
 from collections.abc import Iterator
 
 from rmqcluster.commands import ADOPT, FINALIZE, Advice, Command
+from rmqcluster.core import certificates
 from rmqcluster.core.differences import VERSIONS_DIFFER, by_node, differences
 from rmqcluster.core.queues.plugin_data import DRAIN, MANUAL, PluginData, why_not_migrate
+from rmqcluster.core.risks import RiskKind
 from rmqcluster.core.versions import KHEPRI
+from rmqcluster.status import risks
 from rmqcluster.status.format import in_full, names, shown
 from rmqcluster.status.picture import Note, Picture
 
@@ -55,3 +58,9 @@ def pending(picture: Picture) -> Iterator[Note]:
         yield Note(f"not converted yet: {names(left)}", harmless=True, essential=True)
     reason = "ADOPTION PENDING: rmqcluster did not found this cluster, and changes no account, queue or replica"
     yield Note(reason, do=do, harmless=True, essential=True)
+
+
+# Released names.
+expiring = risks.notes
+WARNING_DAYS = certificates.WARNING_DAYS[RiskKind.CERTIFICATE]
+PUBLIC_WARNING_DAYS = certificates.WARNING_DAYS[RiskKind.PUBLIC_CERTIFICATE]

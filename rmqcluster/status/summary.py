@@ -141,6 +141,7 @@ def summarise(sources: Sources) -> Status:
         queue_notes=picture.coordinator.notes if picture.coordinator else (),
         proxies=sources.proxies,
         tasks=sources.tasks,
+        affects_only_tasks=_affects_only_tasks(picture, bad),
         missing_services=(*sources.stopped_services, *(["a proxy"] if any(checks.proxies(picture)) else [])),
         single_copies=picture.single_copies,
         operation=_operation(picture),
@@ -180,6 +181,11 @@ def _verdict(picture: Picture, has_reasons: bool) -> Verdict:
         may_serve = picture.undecided and picture.serving + picture.undecided >= picture.needed
         return Verdict.UNKNOWN if nothing_read or may_serve else Verdict.UNAVAILABLE
     return Verdict.DEGRADED if has_reasons else Verdict.HEALTHY
+
+
+def _affects_only_tasks(picture: Picture, bad: list[Note]) -> bool:
+    of_tasks = [*checks.postgres(picture), *tasks.notes(picture)]
+    return bool(bad) and all(note in of_tasks for note in bad)
 
 
 def _not_whole(picture: Picture, verdict: Verdict, bad: Iterable[Note]) -> str:

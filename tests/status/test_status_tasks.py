@@ -1,7 +1,7 @@
 """From the schedulers' answers to the verdict."""
 
 from contextlib import contextmanager
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from threading import Thread
 from unittest.mock import Mock
 
@@ -13,6 +13,7 @@ from rmqcluster.api.answers import TEXT, Answer, as_json
 from rmqcluster.api.http_server import HttpServer
 from rmqcluster.api.task_health import NOTIFY_AFTER_SECONDS, TaskWatch, conclude, read_task_health
 from rmqcluster.core.task_health import SchedulerReport, TaskHealth, TaskState
+from rmqcluster.notify.conditions import Condition, condition_of
 from rmqcluster.status.tasks import database_word
 
 WORKING = SchedulerReport(TaskState.WORKING, leads=True)
@@ -30,6 +31,13 @@ def test_only_a_lasting_fault_degrades_and_none_holds_up_a_rollout(state, has_la
     assert judged.exit_code == int(has_lasted and state.startswith("no_"))
     assert judged.as_json()["tasks"] == state
     assert (judged.lacking, judged.not_whole) == (plain.lacking, plain.not_whole)
+
+
+def test_a_fault_of_tasks_does_not_hide_a_later_one_of_the_members_from_notifications():
+    alone = condition_of(status(store(), tasks=TaskHealth(NO_DATABASE)))
+    both = condition_of(status(replace(store(), master=None), tasks=TaskHealth(NO_DATABASE)))
+    assert Condition.HEALTHY < alone < both
+    assert alone.shown is both is Condition.DEGRADED
 
 
 def test_a_database_is_blamed_once_and_is_not_healthy_for_an_open_port():

@@ -46,10 +46,22 @@ def read_everything(session: Session, manager: ManagerFacts, *, without_grace: b
     if without_grace and health.report is not None:
         health = replace(health, report=replace(health.report, has_lasted=True))
     if not session.demo:
-        return read_status(session, health, manager.stopped, swarm_error=manager.swarm_error, proxies=manager.proxies)
+        return read_status(
+            session,
+            tasks=health,
+            stopped_services=manager.stopped,
+            swarm_error=manager.swarm_error,
+            proxies=manager.proxies,
+        )
     from rmqcluster.demo import layout, proxy, state, tasks
 
     demo = state.load(layout.default_directory())
     count = ProxyCount(int(proxy.is_up(demo)), 1) if demo.proxy and proxy.is_installed() else None
     stopped = manager.stopped or tasks.stopped(demo)
-    return read_status(session, health, stopped, tasks.has_unloaded_project(demo), proxies=count)
+    return read_status(
+        session,
+        tasks=health,
+        stopped_services=stopped,
+        has_unloaded_project=tasks.has_unloaded_project(demo),
+        proxies=count,
+    )

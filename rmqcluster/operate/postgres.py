@@ -1,0 +1,8 @@
+"""The released import path of `api.postgres`."""
+
+from rmqcluster.api.postgres import DEADLINE_SECONDS, NOT_NOW, STARTUP, USER, postgres_word
+from rmqcluster.core.task_health import HEALTHY, NOT_CONFIGURED
+
+__all__ = ["DEADLINE_SECONDS", "NOT_NOW", "STARTUP", "USER", "WELL", "postgres_word"]
+
+WELL = (HEALTHY, NOT_CONFIGURED)
