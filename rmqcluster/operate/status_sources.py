@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from rmqcluster.api.document import FROM_MONITOR
-from rmqcluster.api.task_health import ANSWER_SECONDS, read_task_health
+from rmqcluster.api.task_health import read_task_health
 from rmqcluster.broker.admin.management import ManagementApi
 from rmqcluster.commands import DEMO
 from rmqcluster.config import parse
