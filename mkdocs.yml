@@ -44,6 +44,7 @@ nav:
       - scale.md
       - tls.md
       - rotate.md
+      - lost-env.md
       - maintenance.md
       - patch-hosts.md
       - messages.md

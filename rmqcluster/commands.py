@@ -107,6 +107,7 @@ class Advice(str):
 
 BUILD, UP = DeployCommand("build"), DeployCommand("up")
 INIT, DOWN, DEMO = Command("init"), Command("down"), DemoCommand("up")
+RECLAIM = DeployCommand("up --reclaim-volumes")
 BUILD_UP, DOWN_UP = Chain(BUILD, UP), Chain(DOWN, UP)
 STATUS, ADOPT, FINALIZE = Command("status"), Command("adopt"), Command("finalize")
 CONVERT, CONVERT_ALL = Command("convert"), Command("convert --all")

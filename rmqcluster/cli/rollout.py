@@ -23,6 +23,9 @@ consent_option = click.option("--yes", is_flag=True, help="Agree to the steps th
 reuse_secrets_option = click.option(
     "--reuse-secrets", is_flag=True, help="Put back a stack's secrets that were rotated out; --yes does not."
 )
+reclaim_volumes_option = click.option(
+    "--reclaim-volumes", is_flag=True, help="After a stack's .env was lost: use a new one with the old data."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +37,7 @@ class PlanOptions:
     offers_correction: bool = False  # of drift: only `up` does, so that --yes for another change leaves it alone
     remove_leftovers: bool = False
     reuse_secrets: bool = False  # also those that were rotated out
+    reclaim_volumes: bool = False  # that were deployed with another .env
 
 
 def plan_options(function: F) -> F:

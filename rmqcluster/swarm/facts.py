@@ -18,7 +18,7 @@ STREAM_PORT = 5552
 DEFAULT_SIZE = 3
 MEMBERS = tuple(f"rabbitmq{number}" for number in range(1, max(SIZES) + 1))  # every name that a broker can have
 BROKERS = MEMBERS[:DEFAULT_SIZE]  # those of a stack of the default size
-SOCKET = "/var/run/docker.sock"  # of each host's engine
+SOCKET = "/var/run/docker.sock"  # where an engine usually listens; on a host with two, it may be the other one
 
 
 def member_number(name: str) -> int:
@@ -97,6 +97,7 @@ class SwarmTask:
     image: str = ""
     drain_seconds: float | None = None  # of a worker that is given time to drain
     secrets: tuple[tuple[str, str], ...] = ()  # the file of each in the container, and its name in Swarm
+    exit_code: int | None = None
 
     @property
     def is_unwanted(self) -> bool:

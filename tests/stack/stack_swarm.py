@@ -10,6 +10,7 @@ from stack_fakes import FakeEngine, service, task
 from rmqcluster.process.programs import Completed
 from rmqcluster.rollout.survey import Survey, SurveyedMember
 from rmqcluster.swarm.compose import compose_yaml, stack_contents, stack_file, stack_label
+from rmqcluster.swarm.engine import volume_files
 from rmqcluster.swarm.facts import MEMBERS, STACK_LABEL, Missing
 from rmqcluster.swarm.project import wanted
 from rmqcluster.swarm.project.preflight import fulfils
@@ -25,6 +26,7 @@ def deploy_quickly(monkeypatch):
         return hashlib.sha256(repr((stack, value)).encode()).hexdigest()[: stack_label.HASH_DIGITS]
 
     monkeypatch.setattr(stack_file, "text", as_json)
+    monkeypatch.setattr(volume_files, "read", lambda *_: b"")  # it runs no jobs
     for module in (stack_contents, stack_label, wanted):
         monkeypatch.setattr(module, "slow_hash", quick_hash)
 

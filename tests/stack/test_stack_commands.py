@@ -69,6 +69,8 @@ def test_clean_works_with_the_image_that_is_deployed(
     template = {"ContainerSpec": {"Image": "host/path@sha256:1"}}
     spec = {"Name": "fog_rabbitmq1", "TaskTemplate": template, "Labels": {"rmqcluster.role": "broker"}}
     deployed.answers |= {
+        "GET /nodes": (200, [{"ID": "n1", "Spec": {"Availability": "active"}, "Status": {"State": "ready"}}]),
+        "GET /tasks": (200, [{"ID": "t1", "NodeID": "n1", "Status": {"State": "complete"}}]),
         "GET /services": (200, [{"ID": "id-rabbitmq1", "Version": {"Index": 1}, "Spec": spec}]),
         "DELETE /services/id-rabbitmq1": (200, {}),
         "POST /services/create": (201, {"ID": "s1"}),
@@ -256,7 +258,7 @@ def test_hosts_that_keep_volumes_are_told(deployed: EngineServer, run: Run, monk
 
     assert code == 1
     assert "  here: no volume of fog is left" in out
-    assert "  lost: unreachable. Type there:  docker volume ls" in out
+    assert "  lost: unreachable. Type there:  docker info | grep 'NodeID: n2' && docker volume ls" in out
     assert deployed.changes == ["POST /services/create", "DELETE /services/s1"]
 
 

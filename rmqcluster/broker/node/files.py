@@ -31,6 +31,7 @@ from itertools import count
 from pathlib import Path
 
 from rmqcluster.atomic import sync_directory, write_file
+from rmqcluster.commands import DOWN, RECLAIM, shell_word
 from rmqcluster.config.settings import Secret, Settings
 from rmqcluster.core.model import Disk, DiskKind, Marker, Stage
 from rmqcluster.errors import ConfigurationError, IdentityRefused
@@ -262,7 +263,8 @@ def write_cookie(home: Path, cookie: Secret, *, overwrite: bool = False) -> None
         else:
             raise ConfigurationError(
                 f"{path} holds another cookie (SHA-256 {_prefix(present)}…) than RABBITMQ_ERLANG_COOKIE "
-                f"({_prefix(wanted)}…). All members need the same one: correct the setting, or remove the file."
+                f"({_prefix(wanted)}…). All members need the same one: correct the setting. If a stack's .env was "
+                f"lost, type:  {DOWN} && {RECLAIM}  If no cluster uses this file's cookie:  rm {shell_word(str(path))}"
             )
     except OSError as error:
         raise _unusable(path, error) from error

@@ -19,9 +19,10 @@ from rmqcluster.targets.local import DemoTarget
 @click.command()
 @demo.shape_options
 @rollout.reuse_secrets_option
+@rollout.reclaim_volumes_option
 @rollout.up_options
 @target_options()
-def up(target: ClusterTarget, options: PlanOptions, reuse_secrets: bool, **shape: Any) -> int:
+def up(target: ClusterTarget, options: PlanOptions, reuse_secrets: bool, reclaim_volumes: bool, **shape: Any) -> int:
     """Start the cluster, or roll out what has changed, one member at a time. Run it again if it is interrupted.
 
     Edit rabbitmq.conf, definitions.json or enabled_plugins in the cluster's directory first. The demo takes --nodes,
@@ -29,6 +30,7 @@ def up(target: ClusterTarget, options: PlanOptions, reuse_secrets: bool, **shape
     """
     if isinstance(target, DemoTarget):
         refuse_options("the demo", {"--reuse-secrets": "It keeps no secrets that were rotated out: leave it out"})
+        refuse_options("the demo", {"--reclaim-volumes": "It has no .env to lose: leave it out"})
         return demo.bring_up(demo.requested(**shape), options)
     stack = as_stack(
         target,
@@ -45,7 +47,7 @@ def up(target: ClusterTarget, options: PlanOptions, reuse_secrets: bool, **shape
         "--quorum-vhosts": f"Set RMQCLUSTER_QUORUM_VHOSTS in .env, then type:  {UP}",
     }
     refuse_options("a stack", instead)
-    return changes.roll_out(stack, replace(options, reuse_secrets=reuse_secrets), {})
+    return changes.roll_out(stack, replace(options, reuse_secrets=reuse_secrets, reclaim_volumes=reclaim_volumes), {})
 
 
 @click.command()

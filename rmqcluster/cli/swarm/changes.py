@@ -30,6 +30,7 @@ from rmqcluster.swarm.deploy import (
     app_definitions,
     deployment,
     drain,
+    reclaim,
     replaced_secrets,
     report,
     rotation,
@@ -37,7 +38,8 @@ from rmqcluster.swarm.deploy import (
     validation,
 )
 from rmqcluster.swarm.deploy.deployment import deployed_members, stack_platform
-from rmqcluster.swarm.deploy.inside import Inside
+from rmqcluster.swarm.deploy.inside import POSTGRES, Inside
+from rmqcluster.swarm.deploy.platform import SwarmPlatform
 from rmqcluster.swarm.facts import PROXY
 from rmqcluster.swarm.images import app_context, image_changes
 from rmqcluster.swarm.project import app_settings, environment, tls_stages
@@ -85,10 +87,11 @@ def examine(target: StackTarget, *, before_build: bool) -> tuple[CheckResult, in
 
 @swarm.command("up")
 @rollout.reuse_secrets_option
+@rollout.reclaim_volumes_option
 @rollout.up_options
-def up_command(options: PlanOptions, reuse_secrets: bool) -> int:
+def up_command(options: PlanOptions, reuse_secrets: bool, reclaim_volumes: bool) -> int:
     """Deploy the stack, or roll out what has changed, one member at a time. Run it again if it is interrupted."""
-    return roll_out(stack_target(), replace(options, reuse_secrets=reuse_secrets), {})
+    return roll_out(stack_target(), replace(options, reuse_secrets=reuse_secrets, reclaim_volumes=reclaim_volumes), {})
 
 
 @swarm.command("scale")
@@ -157,6 +160,9 @@ def roll_out(
     with place(target) as here:
         try:
             prepared = up.prepare(group.project_to_deploy(target.directory).having(edits), here.engine)
+            reclaimed, notes = reclaim.edits(here.engine, prepared, os.environ) if options.reclaim_volumes else ({}, [])
+            if reclaimed:
+                prepared = up.prepare(prepared.given.having(reclaimed), here.engine)
             definitions = app_definitions.of_stack(prepared, here.engine)
         except ConfigurationError as error:
             if not options.as_json:
@@ -166,6 +172,7 @@ def roll_out(
             with waiting_for("the plan", say):
                 plan = deployment.plan(prepared, platform, here, remove_leftovers=options.remove_leftovers)
                 history = replaced_secrets.read(here.engine, prepared, platform.observe())
+            plan = replace(plan, warnings=(*plan.warnings, *notes))
             if history.returning:
                 plan = replace(plan, warnings=(*plan.warnings, *_about_returning(history.returning, dotenv)))
             if plan.steps and not options.as_json:
@@ -179,6 +186,9 @@ def roll_out(
             platform.guard()
             replaced_secrets.record(here.engine, here.stack, history)
             group.keep_from_git()
+            if options.reclaim_volumes:
+                environment.set_values(dotenv, reclaimed)
+                _reclaim_postgres(here, prepared, platform)
             rollout.follow(platform, plan, str(UP), f"stack {here.stack}", yes=options.yes)
             is_adopting = Observer(platform).survey().adopting
             deployment.finish(prepared, platform, here, rotation.previous(dotenv))
@@ -189,6 +199,15 @@ def roll_out(
         code = _say_outcome(here, SETTLE_SECONDS if plan.steps and not is_adopting else 0.0)
         _say_addresses(here, prepared.project, is_adopting)
         return code
+
+
+def _reclaim_postgres(here: Inside, prepared: up.Prepared, platform: SwarmPlatform) -> None:
+    """Ahead of the rollout, so that no scheduler starts with a password that is refused."""
+    if POSTGRES not in prepared.stack["services"]:
+        return
+    if POSTGRES not in here.engine.services(here.stack):
+        platform.deploy([POSTGRES])
+    reclaim.reset_postgres_password(here.engine, prepared)
 
 
 def _about_returning(names: Sequence[str], dotenv: Path) -> tuple[str, ...]:

@@ -102,5 +102,8 @@ def remove_volumes(engine: Engine, stack: str, image: str, say: Say) -> bool:
             continue
         done = False
         trouble = "unreachable" if said is None else f"not all could be removed ({said.err})"
-        say(f"  {node.name}: {trouble}. Type there:  {by_hand}")
+        is_its_engine = f"docker info | grep 'NodeID: {node.id}'"
+        say(f"  {node.name}: {trouble}. Type there:  {is_its_engine} && {by_hand}")
+    if not done:
+        say("  If that prints nothing, it has reached another engine: set DOCKER_HOST to that of the Swarm node")
     return done

@@ -5,7 +5,7 @@ It reaches them as a secret of a one-shot container in their place, and so is in
 
 from collections.abc import Mapping
 
-from rmqcluster.commands import UP
+from rmqcluster.commands import RECLAIM, UP
 from rmqcluster.errors import OperationRefused, PlatformUnavailable
 from rmqcluster.process.programs import Completed
 from rmqcluster.swarm.deploy.inside import POSTGRES, REDIS, postgres_tool, redis_cli
@@ -38,7 +38,7 @@ def set_in_postgres(engine: Engine, stack: str, secret: str) -> None:
     if said.code != 0 and "password authentication failed" in last:
         raise OperationRefused(
             "PostgreSQL accepts neither the old POSTGRES_PASS nor the new one. Put the one that it has into .env, and "
-            f"type: {UP}"
+            f"type: {UP}  If it is lost:  {RECLAIM}"
         )
     if said.code != 0:
         raise PlatformUnavailable(f"PostgreSQL did not take the new password: {last}")

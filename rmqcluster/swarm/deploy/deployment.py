@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
-from rmqcluster.commands import UP
+from rmqcluster.commands import RECLAIM, UP
 from rmqcluster.errors import CommandFailed, OperationRefused
 from rmqcluster.rollout.model import RolloutPlan, StepKind
 from rmqcluster.rollout.questions import Observer
@@ -117,4 +117,5 @@ def _log_in_to_postgres(inside: Inside, previous: Path | None) -> None:
             f"PostgreSQL runs, but the login in .env does not work: {said.err.strip()}. Its volume keeps the "
             f"POSTGRES_USER, POSTGRES_PASS and POSTGRES_DB of its first start: put those back and type {UP}"
             + (f". Those from before the last rotation are in {previous}" if previous else "")
+            + f". If the password is lost, type:  {RECLAIM}"
         )

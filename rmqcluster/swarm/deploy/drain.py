@@ -114,7 +114,11 @@ def cut_short(engine: Engine, stack: str, say: Say) -> None:
     for node in sorted({one.node_id for one in left}):
         there = [one for one in left if one.node_id == node]
         argv = ["python3", "-m", "rmqcluster.swarm.end_drain", *(one.container for one in there)]
-        containers.on_hosts(engine, stack, there[0].image, argv, END_SECONDS, [node])
+        ended = containers.on_hosts(engine, stack, there[0].image, argv, END_SECONDS, [node]).get(node)
+        if ended is None or ended.code != 0:
+            host = next((known.name for known in engine.nodes() if known.id == node), node)
+            by_hand = f"docker kill --signal TERM {' '.join(task.container for task in there)}"
+            say(f"  {host}: its workers go on ({ended.err if ended else 'no answer'}). Type there:  {by_hand}")
     Retry(END_SECONDS, POLL_SECONDS).until_gone(lambda: draining(engine, stack))
 
 

@@ -7,7 +7,7 @@ from rmqcluster.commands import DOWN_UP, UP, Command
 from rmqcluster.swarm import volumes
 from rmqcluster.swarm.compose import stack_file
 from rmqcluster.swarm.compose.stack_label import NOT_SET, ServiceChange
-from rmqcluster.swarm.deploy import rotation
+from rmqcluster.swarm.deploy import reclaim, rotation
 from rmqcluster.swarm.deploy.changes import TLS_STAGE
 from rmqcluster.swarm.deploy.inside import POSTGRES, REDIS, Inside, postgres_tool
 from rmqcluster.swarm.deploy.up import Prepared
@@ -41,6 +41,7 @@ def refusals(prepared: Prepared, services: Mapping[str, Service], inside: Inside
         _lost_task_secrets(project, stack, services),
         _lost_env_file(project, stack, services),
         _first_start(stack, services, inside),
+        reclaim.refusal(engine, prepared, services),
     )
     yield from filter(None, own)
     yield from rotation.refusals(prepared, services)

@@ -359,6 +359,7 @@ def _task(found: Mapping[str, Any]) -> SwarmTask:
         state=str(status.get("State", "")),
         words=str(status.get("Err") or status.get("Message") or ""),
         container=str((status.get("ContainerStatus") or {}).get("ContainerID", "")),
+        exit_code=(status.get("ContainerStatus") or {}).get("ExitCode"),
         since=str(status.get("Timestamp", "")),
         changed=str(found.get("UpdatedAt", "")),
         image=str(container.get("Image", "")),

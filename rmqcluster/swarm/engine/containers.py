@@ -8,7 +8,7 @@ import struct
 import time
 import uuid
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from select import select
 from typing import Any
@@ -19,7 +19,7 @@ from rmqcluster.commands import STATUS
 from rmqcluster.config.load import OTHER_COOKIES_VARIABLE
 from rmqcluster.process.programs import Completed
 from rmqcluster.retry import Retry
-from rmqcluster.swarm import facts
+from rmqcluster.swarm import facts, host_job
 from rmqcluster.swarm.engine.client import Engine, docker_errors
 from rmqcluster.swarm.facts import ONE_SHOT_LABEL, SOCKET, STACK_LABEL, EngineUnavailable, Missing, SwarmTask
 
@@ -203,23 +203,69 @@ def on_hosts(
 ) -> dict[str, Completed]:
     """Run a command in that image on every host, or on `only` one (node ids), with the engine's socket, as root.
 
+    It runs only where that socket proves to be the node's own engine.
     Node id -> how it ended. A host that is not ready, or whose task has not ended in time, is missing in the result.
     """
+    guarded = host_job.command(host_job.beside_own_engine.__name__, *argv)
+
+    def through(socket: str, nodes: set[str], constraints: Sequence[str]) -> dict[str, SwarmTask]:
+        access = {
+            "Mounts": [{"Type": "bind", "Source": socket, "Target": SOCKET}],
+            "Env": [host_job.NODE_VARIABLE + "={{.Node.ID}}"],
+        }
+        with _job(engine, stack, image, guarded, constraints, access) as job:
+            return _ended(engine, job, nodes, seconds)
+
+    waiting = {node.id for node in engine.nodes() if node.is_ready and (not only or node.id in only)}
+    placement = [f"node.id == {node}" for node in only]
+    own_node = engine.my_node()
+    scheme, _, path = engine.environment["DOCKER_HOST"].partition("://")
+    tasks: dict[str, SwarmTask] = {}
+    if own_node in waiting and scheme == "unix" and path.startswith("/") and path != SOCKET:
+        tasks = through(path, {own_node}, [f"node.id == {own_node}"])
+        # The path of a forwarded socket means nothing on the engine's host.
+        if not any(task.state == "rejected" or task.exit_code == host_job.WRONG_ENGINE for task in tasks.values()):
+            waiting.remove(own_node)
+            placement.append(f"node.id != {own_node}")
+    if waiting:
+        tasks |= through(SOCKET, waiting, placement)
+    return {node: _outcome(task) for node, task in tasks.items()}
+
+
+def _outcome(task: SwarmTask) -> Completed:
+    is_wrong = task.exit_code == host_job.WRONG_ENGINE
+    words = f"{SOCKET} there is not the engine of this Swarm node" if is_wrong else task.words
+    return Completed(0 if task.state == "complete" else task.exit_code or 1, stderr=words.encode())
+
+
+def last_line_of_job(
+    engine: Engine, stack: str, image: str, argv: Sequence[str], node: str, access: Mapping[str, Any]
+) -> str:
+    """Run a command on one host, as root, with the mounts and secrets of `access`. Raises EngineUnavailable."""
+    with _job(engine, stack, image, argv, [f"node.id == {node}"], access) as job:
+        task = _ended(engine, job, {node}, START_SECONDS).get(node)
+        if task is None or task.state != "complete":
+            raise EngineUnavailable(task.words if task else "no answer")
+        return "".join(Retry(CODE_SECONDS, POLL_SECONDS).until(lambda: engine.logs(job, 1)))
+
+
+def _job(
+    engine: Engine, stack: str, image: str, argv: Sequence[str], constraints: Sequence[str], access: Mapping[str, Any]
+) -> AbstractContextManager[str]:
     template = {
         "ContainerSpec": {
             "Image": image,
             "Command": [argv[0]],
             "Args": list(argv[1:]),
             "User": "0",
-            "Mounts": [{"Type": "bind", "Source": SOCKET, "Target": SOCKET}],
             "Healthcheck": {"Test": ["NONE"]},
+            **access,
         },
         "RestartPolicy": {"Condition": "none"},
-        "Placement": {"Constraints": [f"node.id == {node}" for node in only]},
+        "Placement": {"Constraints": list(constraints)},
+        "LogDriver": {"Name": READABLE_LOG["type"]},
     }
-    with _service(engine, stack, ALL_HOSTS, template, docker.types.ServiceMode("global"), {}) as made:
-        ready = {node.id for node in engine.nodes() if node.is_ready and (not only or node.id in only)}
-        return _ended(engine, made, ready, seconds)
+    return _service(engine, stack, ALL_HOSTS, template, docker.types.ServiceMode("global"), {})
 
 
 def _visiting(spec: Mapping[str, Any], argv: Sequence[str], node: str, own: Overrides) -> dict[str, Any]:
@@ -256,12 +302,12 @@ def _started(engine: Engine, service_id: str, stands_for: str) -> SwarmTask:
     return task
 
 
-def _ended(engine: Engine, service_id: str, nodes: set[str], seconds: float) -> dict[str, Completed]:
+def _ended(engine: Engine, service_id: str, nodes: set[str], seconds: float) -> dict[str, SwarmTask]:
     def over() -> dict[str, SwarmTask]:
         return {task.node_id: task for task in engine.tasks(service_id) if task.is_over and task.node_id in nodes}
 
     Retry(seconds, POLL_SECONDS).until_gone(lambda: nodes - over().keys())
-    return {node: Completed(int(task.state != "complete"), stderr=task.words.encode()) for node, task in over().items()}
+    return over()
 
 
 def _clear_leftovers(engine: Engine, stack: str) -> None:

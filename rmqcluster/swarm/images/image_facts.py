@@ -101,10 +101,15 @@ def deployed(engine: Engine, stack: str, service: Service) -> ImageFacts | None:
     return inspect(engine, image)
 
 
+def member_volume(name: str, stack: Stack, member: str) -> str | None:
+    """Where a member keeps its data: a volume's name in Docker, or a path on the host."""
+    return _mounts(name, stack, stack["services"][member]).get(DATA[BROKER_ROLE])
+
+
 def last_version(engine: Engine, name: str, stack: Stack, member: str) -> str | None:
     """Of the RabbitMQ that last booted on a member's volume; "" for a blank one, None if it is unknown on this host."""
     wanted = stack["services"][member]
-    volume = _mounts(name, stack, wanted).get(DATA[BROKER_ROLE])
+    volume = member_volume(name, stack, member)
     if volume is None or volume.startswith("/") or not _may_run_here(engine, wanted):
         return None
     mount = _read_only(engine, volume)

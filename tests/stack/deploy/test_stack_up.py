@@ -17,9 +17,9 @@ from rmqcluster.config.load import load
 from rmqcluster.core.model import Marker, Stage
 from rmqcluster.process.programs import Completed
 from rmqcluster.rollout import loop
-from rmqcluster.swarm.deploy import deployment, health, validation
+from rmqcluster.swarm.deploy import deployment, health, reclaim, validation
 from rmqcluster.swarm.deploy.platform import Probe
-from rmqcluster.swarm.engine import containers, service_progress, specs
+from rmqcluster.swarm.engine import containers, service_progress, specs, volume_files
 from rmqcluster.swarm.facts import Image
 from rmqcluster.swarm.images import image_facts
 from rmqcluster.swarm.images.image_facts import ImageFacts
@@ -254,3 +254,20 @@ def test_a_member_starts_on_an_external_volume_only_if_it_is_confirmed_free(swar
     assert (found, "external volume old of rabbitmq2" in err, not swarm.changes) == (code, bool(code), bool(code))
     run("up")
     assert asked == ["old"] * (1 + code)
+
+
+def test_old_volumes_are_reclaimed_only_with_the_option(swarm, run, monkeypatch):
+    cookie = "the-cookie-of-the-lost-file"
+    monkeypatch.setattr(volume_files, "read", lambda *_: cookie.encode())
+    monkeypatch.setattr(reclaim, "reset_postgres_password", lambda *_: swarm.changes.append("new password"))
+    before = Path(".env").read_text()
+
+    assert "up --reclaim-volumes" in run("up", "--yes")[2]
+    assert "fog_rabbitmq3_data on manager1" in run("up", "--reclaim-volumes", "--plan")[1]
+    assert (swarm.changes, Path(".env").read_text()) == ([], before)
+
+    code, out, err = run("up", "--reclaim-volumes")
+    assert (code, swarm.changes[:2]) == (0, ["deploy postgres", "new password"])
+    assert f"RABBITMQ_ERLANG_COOKIE={cookie}\n" in Path(".env").read_text()
+    assert cookie not in out + err
+    assert "up to date" in run("up", "--plan")[1]

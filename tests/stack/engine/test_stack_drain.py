@@ -85,11 +85,15 @@ def test_down_ends_a_drain_before_it_stops_the_brokers(server, run, monkeypatch)
     def on_hosts(engine, stack, image, argv, seconds, only):
         server.changes.append((image, argv[2:], only))
         tasks.clear()
+        return {}
 
     monkeypatch.setattr(containers, "on_hosts", on_hosts)
     monkeypatch.setattr(containers, "one_shots", lambda *_: {})
 
-    assert run("down", "--yes", **server.environment)[0] == 0
+    code, out, _ = run("down", "--yes", **server.environment)
+
+    assert code == 0
+    assert "(no answer). Type there:  docker kill --signal TERM container of t1" in out
     assert server.changes == [
         "DELETE /services/id-w",
         ("app", ["rmqcluster.swarm.end_drain", "container of t1"], ["n1"]),
