@@ -4,6 +4,16 @@
 # Only Grafana is published: the others ask for no login.
 version: "3.9"
 
+x-deploy: &deploy
+  endpoint_mode: dnsrr
+  placement: {constraints: [node.role == manager], max_replicas_per_node: 1}
+
+# Locks the volume at $0, then becomes the server. Prometheus has such a lock of its own.
+x-locked: &locked |
+  exec 9<"$$0"
+  flock -n 9 || { echo "not starting: $$0 cannot be locked. Does another container use the volume? See docker ps" >&2; exit 75; }
+  exec "$$@"
+
 services:
   prometheus:
     image: ${PROMETHEUS_IMAGE:-prom/prometheus:latest}
@@ -15,19 +25,22 @@ services:
     networks: [fog-network]
     volumes:
       - {type: volume, source: prometheus_data, target: /prometheus}
-    deploy: {endpoint_mode: dnsrr, placement: {constraints: [node.role == manager]}}
+    deploy: *deploy
 
   alertmanager:
     image: ${ALERTMANAGER_IMAGE:-prom/alertmanager:latest}
+    entrypoint: [/bin/sh, -c, *locked, /alertmanager, /bin/alertmanager]
+    command: [--config.file=/etc/alertmanager/alertmanager.yml, --storage.path=/alertmanager]
     configs:
       - {source: alertmanager, target: /etc/alertmanager/alertmanager.yml}
     networks: [fog-network]
     volumes:
       - {type: volume, source: alertmanager_data, target: /alertmanager}
-    deploy: {endpoint_mode: dnsrr, placement: {constraints: [node.role == manager]}}
+    deploy: *deploy
 
   grafana:
     image: ${GRAFANA_IMAGE:-grafana/grafana:latest}
+    entrypoint: [/bin/sh, -c, *locked, /var/lib/grafana, /run.sh]
     environment: {GF_SECURITY_ADMIN_PASSWORD__FILE: /run/secrets/grafana_admin_pass}
     secrets: [grafana_admin_pass]
     configs:
@@ -39,7 +52,7 @@ services:
       - {target: 3000, published: 3000, protocol: tcp, mode: host}
     volumes:
       - {type: volume, source: grafana_data, target: /var/lib/grafana}
-    deploy: {endpoint_mode: dnsrr, placement: {constraints: [node.role == manager]}}
+    deploy: *deploy
 
 networks:
   fog-network: {external: true, name: "${FOG_NETWORK:-fog-network}"}

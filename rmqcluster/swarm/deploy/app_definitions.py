@@ -26,7 +26,14 @@ RUN_SECONDS = 300.0  # large libraries take long to import
 APPLY_SECONDS, POLL_SECONDS = 60.0, 2.0  # schedulers may be restarting, or migrating
 SHOWN_LINES = 20
 # As a slot has it: no privileges, and no place to write but one.
-_CONFINED = ("--network=none", "--read-only", "--tmpfs=/tmp", "--env=HOME=/tmp", "--user=65534", "--cap-drop=ALL")
+_CONFINED = (
+    "--network=none",
+    "--read-only",
+    "--tmpfs=/tmp:mode=1777",
+    "--env=HOME=/tmp",
+    "--user=65534",
+    "--cap-drop=ALL",
+)
 _NO_FUNCTION_TASKS, _NO_ENV_FILE = 3, 4
 _PROBE_ENV_FILE = f"""
 import importlib.util, sys

@@ -56,7 +56,9 @@ def local(engine: Engine, stack: str, service: str) -> str | None:
         found = engine.api.containers(
             filters={"label": f"{facts.SERVICE_LABEL}={stack}_{service}", "status": "running"}
         )
-    return str(found[0]["Id"]) if found else None
+    # The newest comes first. Of two servers, that one only waits for the volume.
+    place = -1 if service in (facts.REDIS_ROLE, facts.POSTGRES_ROLE) else 0
+    return str(found[place]["Id"]) if found else None
 
 
 def run(
@@ -277,7 +279,7 @@ def _visiting(spec: Mapping[str, Any], argv: Sequence[str], node: str, own: Over
         container["Env"] = [*kept, *(f"{name}={value}" for name, value in own.environment.items())]
     for name in ("Hostname", "Healthcheck", "StopSignal", "StopGracePeriod"):
         container.pop(name, None)
-    mounts = [{"Type": "tmpfs", "Target": mount["Target"]} for mount in container.get("Mounts") or ()]
+    mounts = [_in_memory(mount) for mount in container.get("Mounts") or ()]
     argv = list(argv) or ["sleep", str(LIFE_SECONDS)]
     container |= {"Command": argv[:1], "Args": argv[1:], "Mounts": mounts, "Healthcheck": {"Test": ["NONE"]}}
     return {
@@ -287,6 +289,12 @@ def _visiting(spec: Mapping[str, Any], argv: Sequence[str], node: str, own: Over
         "RestartPolicy": {"Condition": "none"},
         "LogDriver": spec.get("LogDriver"),
     }
+
+
+def _in_memory(mount: Mapping[str, Any]) -> dict[str, Any]:
+    """What was a tmpfs has to be writable, and the default mode depends on runc's version."""
+    options = {"TmpfsOptions": {"Mode": 0o1777}} if mount.get("Type") == "tmpfs" else {}
+    return {"Type": "tmpfs", "Target": mount["Target"], **options}
 
 
 def _started(engine: Engine, service_id: str, stands_for: str) -> SwarmTask:

@@ -34,6 +34,7 @@ from rmqcluster.swarm.project import (
     proxy_wiring,
     tls_wiring,
     unused_settings,
+    volume_lock,
     worker_wiring,
 )
 from rmqcluster.swarm.project.tls_stages import TlsSetup
@@ -212,6 +213,7 @@ class Project:
         given(self.variables, "TLS", parse_stage)
         if self.tls:
             tls_wiring.wire(wired, self.tls)
+        volume_lock.wire(wired)
         if problems := list(stack_rules.problems(stack, self.stack)):
             raise ConfigurationError("\n".join(f"{self.directory / COMPOSE}: {one}" for one in problems))
         stack_contents.name_all(stack, self.directory, self.stack)

@@ -179,7 +179,7 @@ def test_a_secret_that_only_an_old_label_has_is_not_shown():
     assert str(change) == "environment.DB: (secret) -> not set"
 
 
-def test_what_an_earlier_release_deployed_does_not_differ(tmp_path):
+def test_what_an_earlier_release_deployed_lacks_only_the_volume_locks(tmp_path):
     made(tmp_path, released=True)
     for one in stack_file.read(tmp_path / "compose.yml")["configs"].values():
         (tmp_path / one["file"]).write_text("# any\n")
@@ -190,7 +190,8 @@ def test_what_an_earlier_release_deployed_does_not_differ(tmp_path):
 
     assert labels.keys() == stack["services"].keys()
     for name, old in labels.items():
-        assert stack_file.differences(stack_file.described(stack, name), old) == [], name
+        keys = [change.key for change in stack_file.differences(stack_file.described(stack, name), old)]
+        assert keys == (["entrypoint"] if name in ("redis", "postgres") else []), name
     assert not stack_label.signs_nothing(labels["rabbitmq1"])
     assert stack["services"]["postgres"]["healthcheck"]["test"][-4:] == ["-U", "scheduler", "-d", "schedulerdb"]
     larger = stack_file.described(mine.having({"RMQCLUSTER_SIZE": "5"}).render(), "rabbitmq1")

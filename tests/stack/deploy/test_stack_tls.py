@@ -279,7 +279,8 @@ def test_docker_takes_the_files_of_any_release(tmp_path, released):
 @pytest.mark.parametrize("rules", ["host mine all all md5\n", None])
 def test_postgres_refuses_plain_before_its_own_rules(tmp_path, rules):
     stack = tls.settled(Project(made(tmp_path), {**GIVEN, "TLS": "1"}), WholeSwarm()).render()
-    script = stack["services"]["postgres"]["entrypoint"][2].replace("/tmp/", "./").replace("/run/secrets", ".")
+    entrypoint = stack["services"]["postgres"]["entrypoint"]
+    script = entrypoint[entrypoint.index("tls") - 1].replace("/tmp/", "./").replace("/run/secrets", ".")
     (tmp_path / "tls_postgres_key").write_text("key")
     (tmp_path / "data").mkdir()
     if rules:

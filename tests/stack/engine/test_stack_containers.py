@@ -56,7 +56,7 @@ def test_a_visitor_has_no_data_and_no_name() -> None:
 
     assert made["ContainerSpec"]["Mounts"] == [
         {"Type": "tmpfs", "Target": "/var/lib/rabbitmq"},
-        {"Type": "tmpfs", "Target": "/tmp"},
+        {"Type": "tmpfs", "Target": "/tmp", "TmpfsOptions": {"Mode": 0o1777}},
     ]
     assert "Hostname" not in made["ContainerSpec"]
     assert made["Networks"] == [{"Target": "n1"}]
