@@ -2,12 +2,14 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from typing import Any
 
 from rmqcluster.errors import PlatformUnavailable
 from rmqcluster.rollout.model import SIZES as SIZES
 
 STACK_LABEL = "com.docker.stack.namespace"  # by docker stack deploy
 SERVICE_LABEL = "com.docker.swarm.service.name"  # by Swarm, on containers
+IMAGE_LABEL = "com.docker.stack.image"  # by docker stack deploy
 ROLE_LABEL = "rmqcluster.role"  # in compose.yml
 ONE_SHOT_LABEL = "rmqcluster.one-shot"
 BROKER_ROLE, REDIS_ROLE, POSTGRES_ROLE = "broker", "redis", "postgres"
@@ -76,6 +78,7 @@ class Service:
     ports: Mapping[int, int] = field(default_factory=dict)  # in the container -> on its host
     replicas: int = 1
     previous_labels: Mapping[str, str] = field(default_factory=dict)  # before its last update
+    spec: Mapping[str, Any] = field(default_factory=dict, compare=False, repr=False)  # as Docker's API has it
 
     @property
     def is_proxy(self) -> bool:

@@ -78,6 +78,7 @@ def test_a_stack_of_the_previous_release_is_updated(images: Images, single: Swar
         typed(PROJECT, "build")
         said = typed(PROJECT, "up")
 
+    assert "changed by hand" not in said
     assert sorted(restarted(said)) == list(BROKERS)
     assert releases_in(host) == dict.fromkeys(before, __version__)
     assert "the running stack is up to date" in typed(PROJECT, "up")
@@ -95,6 +96,10 @@ def test_members_of_a_release_are_updated_one_by_one(upgrade_images: Images, sin
     typed(release, "up")
     stack = Stack(single, tmp_path, TASKS="no")
     identity = stack.status()["cluster_id"]
+    said = typed(PROJECT, "up")
+    assert "postgres: entrypoint: locks its volume" in said
+    assert "changed by hand" not in said
+    assert restarted(said) == []
     assert "the running stack is up to date" in typed(PROJECT, "up")
 
     tag_member(single.hosts, SERIES)

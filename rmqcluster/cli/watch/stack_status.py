@@ -18,7 +18,7 @@ from rmqcluster.status.text import status_text
 from rmqcluster.status.top import top_json
 from rmqcluster.status.warnings import gap_json, gap_line, warnings_json
 from rmqcluster.strict_json import parse_json
-from rmqcluster.swarm.deploy import report
+from rmqcluster.swarm.deploy import changed_services, report
 from rmqcluster.swarm.deploy.health import health_report, service_options, unreachable_report
 from rmqcluster.swarm.facts import EngineUnavailable, Missing
 from rmqcluster.targets.stack import StackTarget
@@ -37,7 +37,7 @@ class NotUnderstood(EngineUnavailable):
 def status(target: StackTarget, fail_on_warning: bool = False) -> Reading:
     """Followed by where each service runs, which only a manager knows."""
     try:
-        code, text = _ask_for_status(_ask, _text_with_gap, target, fail_on_warning)
+        code, text = _status_text(target, fail_on_warning)
     except EngineUnavailable as error:
         unknown = _unknown(target, error)
         code, text = int(unknown.exit_code), status_text(unknown, datetime.now(UTC).timestamp())
@@ -49,7 +49,7 @@ def status(target: StackTarget, fail_on_warning: bool = False) -> Reading:
 def say_released_status(target: StackTarget, fail_on_warning: bool = False) -> int:
     """For `swarm status`. Raises EngineUnavailable where `status` has the verdict UNKNOWN."""
     say(f"{services(target)}\n")
-    code, text = _ask_for_status(_ask, _text_with_gap, target, fail_on_warning)
+    code, text = _status_text(target, fail_on_warning)
     say(_for_this_shell(target, text))
     return code
 
@@ -62,7 +62,14 @@ def status_document(target: StackTarget, fail_on_warning: bool = False) -> tuple
         return int(unknown.exit_code), unknown.as_json()
     if isinstance(document, dict) and isinstance(document.get("do"), list):
         document["do"] = [_for_this_shell(target, str(advice)) for advice in document["do"]]
-    return code, document
+    changed = changed_services.read(target.inside.engine, target.stack)
+    return changed.exit_code(code, fail_on_warning), changed.within(document)
+
+
+def _status_text(target: StackTarget, fail_on_warning: bool) -> tuple[int, str]:
+    code, text = _ask_for_status(_ask, _text_with_gap, target, fail_on_warning)
+    changed = changed_services.read(target.inside.engine, target.stack)
+    return changed.exit_code(code, fail_on_warning), changed.after(text)
 
 
 def services(target: StackTarget) -> str:

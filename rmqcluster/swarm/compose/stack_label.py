@@ -81,6 +81,13 @@ def label(service: Mapping[str, Any]) -> str:
     return _as_json(found)
 
 
+def stands_for(recorded: Any, value: Any) -> bool:
+    """Is this part of a label the value, or the hash that hides it?"""
+    if isinstance(recorded, list) and isinstance(value, list):
+        return len(recorded) == len(value) and all(map(stands_for, recorded, value))
+    return bool(recorded == (_mask(value) if _MASK.fullmatch(str(recorded)) else value))
+
+
 def signs_nothing(found: str | None) -> bool:
     """Is this the label of a member from before records in Redis were signed? It has none of the later settings."""
     later = ("REDIS_USER", "RMQCLUSTER_HTTP_HOSTS", "RMQCLUSTER_SIZE")
@@ -160,6 +167,10 @@ def _masked(value: Any, name: str = "", *, is_named: bool = False) -> Any:
         return [_masked(one) for one in value]
     if value in (None, "") or _MASK.fullmatch(str(value)) or not is_secret(name if is_named else "", value):
         return value
+    return _mask(value)
+
+
+def _mask(value: Any) -> str:
     return f"(secret {slow_hash('', str(value).encode(errors='replace'))})"
 
 

@@ -11,10 +11,11 @@ from rmqcluster.rollout.model import PluginChange
 from rmqcluster.rollout.rotation import AUTHORITY, CERTIFICATES
 from rmqcluster.rollout.tls import TlsStage
 from rmqcluster.strict_json import parse_json
-from rmqcluster.swarm.compose import stack_file
+from rmqcluster.swarm.compose import by_hand, stack_file
 from rmqcluster.swarm.compose.stack_label import NOT_SET, ServiceChange, shown
 from rmqcluster.swarm.deploy.up import Prepared
 from rmqcluster.swarm.facts import MEMBERS, Service
+from rmqcluster.swarm.project import volume_lock
 from rmqcluster.swarm.project.proxy_wiring import CONFIGURATION, LISTENER_LABEL
 from rmqcluster.swarm.project.tls_stages import PUBLIC, PUBLIC_SECRETS, STAGE_LABEL
 from rmqcluster.swarm.project.worker_wiring import KEY_PREFIX
@@ -36,11 +37,17 @@ UNKNOWN = "was deployed by other means, so what differs is unknown"
 
 
 def differences(
-    prepared: Prepared, service: Service, content: Callable[[str], bytes | None], *, of_definitions: bool = False
+    prepared: Prepared,
+    service: Service,
+    content: Callable[[str], bytes | None],
+    *,
+    of_definitions: bool = False,
+    is_fresh: bool = False,
 ) -> tuple[str, ...]:
     """The size apart, which the planner compares itself. `content` reads a config of Swarm by its name.
 
-    Those of a member's definitions, which need no restart, are asked for separately.
+    Those of a member's definitions, which need no restart, are asked for separately. A service that this command
+    has deployed `is_fresh`: if Docker stored it in a form that we misread, it must not be restarted without end.
     """
     stack, directory = prepared.largest, prepared.project.directory
     label = service.labels.get(stack_file.RENDERED_LABEL)
@@ -51,9 +58,10 @@ def differences(
     lines = (line for change in chosen for line in _words(change, stack, directory, content))
     if of_definitions:
         return tuple(lines)
-    found = [UNKNOWN] if changed is None else lines
+    edits = [] if is_fresh or service.replicas == 0 else by_hand.changes(service) or []
+    found = [UNKNOWN] if changed is None else [*(f"changed by hand: {edit}" for edit in edits), *lines]
     if service.is_proxy:
-        return (*dict.fromkeys(found), PROXY_RESTARTS) if changed != [] else ()
+        return (*dict.fromkeys(found), PROXY_RESTARTS) if changed != [] or edits else ()
     is_stopped = service.replicas == 0 and stack_file.expected_tasks(stack["services"][service.name])
     return tuple(dict.fromkeys([*(["was scaled to zero"] if is_stopped else []), *found]))
 
@@ -144,7 +152,8 @@ def _words(
         )
         yield from setting_notes(key.removeprefix("environment."), shown(after))
     else:
-        yield str(change)
+        is_new_lock = key == "entrypoint" and isinstance(after, list) and volume_lock.NAME in after
+        yield "entrypoint: locks its volume against a second server" if is_new_lock else str(change)
 
 
 def _only_of_tasks(mounts: Any) -> bool:

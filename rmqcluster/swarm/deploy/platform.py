@@ -26,7 +26,7 @@ from rmqcluster.rollout.model import (
 from rmqcluster.rollout.results import check_switched
 from rmqcluster.rollout.rotation import CREDENTIALS, POSTGRES_PASS, REDIS_PASS
 from rmqcluster.strict_json import parse_json
-from rmqcluster.swarm.compose import stack_file
+from rmqcluster.swarm.compose import by_hand, stack_file
 from rmqcluster.swarm.deploy import changes, credentials, refusals, rotation
 from rmqcluster.swarm.deploy.inside import POSTGRES, REDIS
 from rmqcluster.swarm.deploy.up import Prepared
@@ -194,6 +194,9 @@ class SwarmPlatform:
     def _deploy(self, prepared: Prepared, names: Sequence[str]) -> None:
         """These alone: a broker that was changed by hand would otherwise be restarted out of turn."""
         self._make_secrets(prepared)
+        for name, service in self._engine.services(self._stack).items():
+            if name in names and by_hand.IMAGE in (by_hand.changes(service) or ()):
+                specs.forget_deployed_image(self._engine, service.id)
         text = stack_file.text(stack_file.part(prepared.deployable(prepared.largest), names))
         self._engine.deploy(self._stack, text, str(prepared.project.directory))
 
@@ -228,7 +231,7 @@ class SwarmPlatform:
         wanted = name in self._wanted if self._prepared else service is not None
         if service is None:
             return Seat(name, _node(name), wanted, version=self._last_version(name) if wanted else None)
-        tasks = self._engine.tasks(service.id)
+        tasks = _serving_first(self._engine, service)
         newest = tasks[0] if tasks else None
         environment = dict(line.partition("=")[::2] for line in _container(service).get("Env") or ())
         size = environment.get("RMQCLUSTER_SIZE", "")
@@ -265,7 +268,13 @@ class SwarmPlatform:
     def _differences(self, service: Service, *, of_definitions: bool = False) -> tuple[str, ...]:
         if self._prepared is None:
             return ()
-        return changes.differences(self._prepared, service, self._content, of_definitions=of_definitions)
+        return changes.differences(
+            self._prepared,
+            service,
+            self._content,
+            of_definitions=of_definitions,
+            is_fresh=service.name in self.deployed,
+        )
 
     def _ignore_tasks(self, name: str, service: Service | None) -> None:
         """Before it gets another description, of which the present tasks say nothing."""
@@ -310,7 +319,7 @@ def replaced(engine: Engine, stack: str, names: Collection[str], act: Callable[[
     Labels and update rules need no new task, and neither does a placement that the task's host still fulfils.
     """
     before = {name: one for name, one in engine.services(stack).items() if name in names}
-    tasks = {name: found[0] for name, one in before.items() if (found := engine.tasks(one.id))}
+    tasks = {name: found[0] for name, one in before.items() if (found := _serving_first(engine, one))}
     act()
     after = engine.services(stack)
     hosts = {node.id: node for node in engine.nodes()}
@@ -323,6 +332,13 @@ def replaced(engine: Engine, stack: str, names: Collection[str], act: Callable[[
         if after[name].template != before[name].template or not stays:
             gone[name] = task.id
     return gone
+
+
+def _serving_first(engine: Engine, service: Service) -> Sequence[SwarmTask]:
+    """Its tasks, newest first. Of a server that was scaled by hand, the newest only waits for its port or volume."""
+    tasks = engine.tasks(service.id)
+    is_doubled = service.replicas > 1 and service.name in (*MEMBERS, *EARLY)
+    return sorted(tasks, key=lambda task: not task.runs) if is_doubled else tasks
 
 
 def _progress(tasks: Sequence[SwarmTask], hosts: Mapping[str, str]) -> str:

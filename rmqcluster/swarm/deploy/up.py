@@ -10,7 +10,7 @@ from rmqcluster.config import table
 from rmqcluster.config.files import read_bytes
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.rollout.files import permitted_features
-from rmqcluster.swarm.compose import stack_file, stack_label
+from rmqcluster.swarm.compose import by_hand, stack_file, stack_label
 from rmqcluster.swarm.deploy import tls
 from rmqcluster.swarm.engine import containers
 from rmqcluster.swarm.engine.client import Engine, docker_errors
@@ -81,6 +81,7 @@ class Prepared:
         marked = stack_file.marked(stack)
         for name, service in marked["services"].items():
             service["deploy"]["labels"] |= self.labels.get(name, {})
+            service["deploy"]["labels"] |= by_hand.volumes_label(stack, self.project.stack, service)
         return marked
 
 

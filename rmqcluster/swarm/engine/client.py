@@ -104,10 +104,12 @@ class Engine:
         return {one.name: one for one in services if facts.ONE_SHOT_LABEL not in one.labels}
 
     def tasks(self, service_id: str) -> tuple[SwarmTask, ...]:
-        """Newest first."""
+        """Newest first, but those of a replica that was scaled away come last: they say nothing of the service."""
         with docker_errors():
             found = self.api.tasks(filters={"service": service_id})
-        return tuple(map(_task, sorted(found, key=lambda one: str(one.get("CreatedAt")), reverse=True)))
+        slots = {task.get("Slot") for task in found if not _task(task).is_unwanted}
+        ordered = sorted(found, key=lambda task: (task.get("Slot") in slots, str(task.get("CreatedAt"))), reverse=True)
+        return tuple(map(_task, ordered))
 
     def tasks_left(self, stack: str) -> tuple[SwarmTask, ...]:
         """Tasks whose containers still run as far as Swarm knows, also of removed services."""
@@ -346,6 +348,7 @@ def _service(found: Mapping[str, Any], stack: str) -> Service:
         ports={int(one["TargetPort"]): int(one["PublishedPort"]) for one in ports if one.get("PublishedPort")},
         replicas=int(spec.get("Mode", {}).get("Replicated", {}).get("Replicas", 1)),
         previous_labels=dict((found.get("PreviousSpec") or {}).get("Labels") or {}),
+        spec=spec,
     )
 
 

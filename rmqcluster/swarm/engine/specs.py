@@ -8,6 +8,7 @@ from docker.errors import create_api_error_from_http_exception
 from requests import HTTPError
 
 from rmqcluster.swarm.engine.client import ANSWER_SECONDS, Engine, docker_errors
+from rmqcluster.swarm.facts import IMAGE_LABEL
 
 
 def find_config(engine: Engine, name: str) -> Mapping[str, Any] | None:
@@ -42,6 +43,14 @@ def resume(engine: Engine, service_id: str) -> None:
     with docker_errors():
         found = engine.api.inspect_service(service_id)
     _update(engine, "services", found, found["Spec"])
+
+
+def forget_deployed_image(engine: Engine, service_id: str) -> None:
+    """`docker stack deploy` keeps whichever image a service has, as long as the file names the same as last time."""
+    with docker_errors():
+        service = engine.api.inspect_service(service_id)
+    labels = {name: text for name, text in labels_of(service).items() if name != IMAGE_LABEL}
+    _update(engine, "services", service, {**service["Spec"], "Labels": labels})
 
 
 def _update(engine: Engine, kind: str, found: Mapping[str, Any], spec: Mapping[str, Any], **options: str) -> None:

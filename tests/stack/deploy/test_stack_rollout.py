@@ -17,6 +17,7 @@ from rmqcluster.rollout import text
 from rmqcluster.rollout.loop import Rollout, Timer, request_restart
 from rmqcluster.rollout.model import Intent, Underway
 from rmqcluster.rollout.questions import Observer
+from rmqcluster.swarm.compose import by_hand
 from rmqcluster.swarm.deploy import credentials, deployment, report, up, validation
 from rmqcluster.swarm.deploy.platform import Probe, SwarmPlatform, replaced
 from rmqcluster.swarm.engine import service_progress, specs
@@ -165,6 +166,16 @@ def test_what_was_scaled_to_zero_is_started_again(operator: Operator) -> None:
     assert operator.up()[0] == "deploy rabbitmq2"
     assert {change.split()[-1] for change in swarm.changes} == {"rabbitmq2"}
     assert "rabbitmq2: was scaled to zero" in operator.said
+
+
+def test_what_was_changed_by_hand_is_put_back_in_turn_and_only_once(operator: Operator, monkeypatch) -> None:
+    forgotten = []
+    monkeypatch.setattr(by_hand, "changes", lambda service: [] if service.name == "postgres" else [by_hand.IMAGE])
+    monkeypatch.setattr(specs, "forget_deployed_image", lambda engine, service_id: forgotten.append(service_id))
+
+    assert [change for change in operator.up() if not change.startswith("force")] == ["deploy redis", *ROLLED]
+    assert forgotten == [f"id-{name}" for name in ("redis", *MASTER_LAST)]
+    assert "redis: changed by hand: image" in operator.said
 
 
 def test_a_stack_that_was_deployed_by_hand_is_rolled(operator: Operator) -> None:
