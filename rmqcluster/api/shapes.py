@@ -64,6 +64,7 @@ STATUS = {
     "unchecked": [Unchecked],
     "proxies": ProxyCount | None,
     "tasks": TaskState | None,
+    "changed_by_hand": dict[str, tuple[str, ...]] | None,
 }
 HISTORY = [Event]
 DISK = {"cluster_id": str | None, "generation": int | None, "generations": dict[str, int]}

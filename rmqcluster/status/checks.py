@@ -79,7 +79,7 @@ def task_services(picture: Picture) -> Iterator[Note]:
         is_service = picture.cluster_kind is ClusterKind.SWARM
         yield Note(
             f"not running: {shown(', '.join(stopped))}",
-            "tasks wait unless a scheduler and a worker run",
+            "tasks wait unless PostgreSQL, a scheduler and a worker run",
             Advice("see why: ", Command("logs")) if is_service else Advice("start what is missing: ", UP),
             restarts_fix=True,
         )

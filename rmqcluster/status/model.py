@@ -230,4 +230,5 @@ class Status:
             **warnings_json(self.workload, self.operator_shell),
             "proxies": self.proxies and asdict(self.proxies),
             "tasks": self.tasks.report and self.tasks.report.state.value,
+            "changed_by_hand": None,  # only a Swarm manager knows that, and fills it in
         }

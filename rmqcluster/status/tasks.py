@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from rmqcluster.commands import Advice, Command
+from rmqcluster.commands import UP, Advice, Command
 from rmqcluster.core.hosts import ClusterKind
 from rmqcluster.core.task_health import TaskHealth, TaskState
 from rmqcluster.status.format import shown
@@ -35,11 +35,14 @@ def notes(picture: Picture) -> Iterator[Note]:
     if not (report.state.is_fault and report.has_lasted) or _has_known_cause(picture, report.state):
         return
     check = _TO_CHECK.get(report.state, "check the schedulers")
-    has_logs = picture.cluster_kind in (ClusterKind.SWARM, ClusterKind.DEMO)
+    advice = {
+        ClusterKind.SWARM: Advice(f"{check}: ", Command("logs")),
+        ClusterKind.DEMO: Advice(f"{check}; this starts what is missing: ", UP),
+    }
     yield Note(
         f"tasks: {tasks_word(health)}",
         "the brokers serve; submitted tasks wait",
-        Advice(f"{check}: ", Command("logs")) if has_logs else check,
+        advice.get(picture.cluster_kind, check),
         restarts_fix=True,
         essential=True,
     )
@@ -65,6 +68,6 @@ def database_word(health: TaskHealth) -> str:
     report = health.report
     if health.is_postgres_down:
         return health.postgres
-    if report is not None and report.state is TaskState.NO_DATABASE and report.has_lasted:
-        return "unhealthy (the scheduler cannot use it)"
+    if report is not None and report.state is TaskState.NO_DATABASE:
+        return f"{'unhealthy' if report.has_lasted else 'settling'} (the scheduler cannot use it)"
     return f"started EMPTY at {shown(health.lost_at)}" if health.lost_at else health.postgres

@@ -22,8 +22,8 @@ only_a_stack = pytest.mark.parametrize("kind", ["swarm"], indirect=True, scope="
 
 QUEUE = "orders"  # classic, and empty between tests
 STATUS_KEYS = (
-    "change cluster_id do epoch lacking master members next operation paused proxies reasons redis single_copies size "
-    "tasks unchecked verdict warnings warnings_omitted"
+    "change changed_by_hand cluster_id do epoch lacking master members next operation paused proxies reasons redis "
+    "single_copies size tasks unchecked verdict warnings warnings_omitted"
 )
 # The keys of the JSON object, or of each row of a list.
 READING = {

@@ -40,6 +40,7 @@ def test_json_has_exactly_the_contract_keys(name: str) -> None:
         *WARNING_KEYS,
         "proxies",
         "tasks",
+        "changed_by_hand",
     ]
     assert list(document["redis"]) == ["reachable", "last_contact_seconds", "warnings", "trouble", "fix"]
     assert all(list(row) == MEMBER_KEYS for row in document["members"])
@@ -70,6 +71,7 @@ def test_healthy_document() -> None:
         "unchecked": [{"kinds": list(WarningKind), "reason": NO_REPORT.reason}],
         "proxies": None,
         "tasks": None,
+        "changed_by_hand": None,
     }
     assert isinstance(rows, list)
     assert rows[0] == {

@@ -108,8 +108,9 @@ def _journalctl(query: LogQuery) -> str:
 
 def _member(demo: DemoState, name: str) -> NodeState:
     """Raises WrongArgument, and OperationRefused for a service whose lines cannot be merged by their time."""
-    if name == "redis" or name in demo.tasks:
-        file = demo.directory / ("redis/redis.log" if name == "redis" else f"{name}.log")
+    files = {"redis": "redis/redis.log", "proxy": "proxy/haproxy.log"} | {task: f"{task}.log" for task in demo.tasks}
+    if name in files:
+        file = demo.directory / files[name]
         raise OperationRefused(f"the demo merges only its members' logs. Type:  tail {shlex.quote(str(file))}")
     return demo.node(acts.node_number(name))
 

@@ -60,7 +60,9 @@ of_login(Get) ->
         <<"user '", _/binary>> = BuiltIn -> BuiltIn;
         _ -> <<>>
     end,
-    {refused, {login, Name, peer(Get(peer_host), Get(connection_name)), Reason}}.
+    %% RabbitMQ's name for it has the port, which tells the clients of a proxy apart. The event lacks the client's own.
+    Connection = case Get(connection_name) of Ends when is_binary(Ends) -> text(Ends); _ -> <<>> end,
+    {refused, {login, Name, [peer(Get(peer_host), Get(connection_name)), Connection], Reason}}.
 
 %% MQTT gives the address only within the connection's name.
 peer(undefined, Connection) when is_binary(Connection) ->
@@ -71,10 +73,10 @@ peer(undefined, Connection) when is_binary(Connection) ->
 peer(Host, _) -> rmqcluster_meter_clients:address(Host).
 
 %% A name that is no account may be a password. It goes no further, and neither does the reason, which repeats it.
-note({login, Name, Address, Reason}, Counted) ->
+note({login, Name, Origin, Reason}, Counted) ->
     case attempt(fun() -> rabbit_auth_backend_internal:lookup_user(Name) end) of
-        {ok, _} -> note(#{cause => login, client => [Name, Address], reason => Reason}, Counted);
-        {error, not_found} -> note(#{cause => unknown_login, client => [<<>>, Address]}, Counted);
+        {ok, _} -> note(#{cause => login, client => [Name | Origin], reason => Reason}, Counted);
+        {error, not_found} -> note(#{cause => unknown_login, client => [<<>> | Origin]}, Counted);
         _ -> Counted
     end;
 note(#{cause := Cause, client := [Account | _]} = Latest, Counted) ->
