@@ -505,8 +505,7 @@ class World:
         if fault.kind == "kill_at_act":
             self._kill_here(process, fault.seconds)
         else:
-            longer = 25.0 if isinstance(action, CommitFounding) else 10.0  # a claim outlasts a lease
-            process.stop_here(fault.seconds + longer, fault.broker_too)
+            process.stop_here(fault.seconds + 10.0, fault.broker_too)
 
     def _kill_here(self, process: SimProcess, down_seconds: float) -> None:
         if not self.healing:
