@@ -69,6 +69,7 @@ def test_default_clients_work_while_a_member_is_away(members, tmp_path):
 
     with fleet.running(tmp_path, servers.listed, ("pika", "aio_pika", "celery")) as clients:
         await_janitors(members, "true")
+        members.pause(1)  # or the broker may outlive its supervisor long enough to delete the queues itself
         members.kill(1)
         clients.assert_served("while it is away")
     await_history(members, "of the temporary queues of")

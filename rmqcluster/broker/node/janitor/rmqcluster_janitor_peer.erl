@@ -18,7 +18,7 @@ watch(Node) ->
     %% STOMP's subscriptions can be durable and auto-delete. They stay, but their consumers go on under a new name.
     IsReplaceable = fun(Queue) -> rmqcluster_janitor:is_temporary(Queue) orelse amqqueue:is_auto_delete(Queue) end,
     Absence = #{node => Node, since => Since, dead => Dead, classic => names(Queues), replaceable => #{},
-        frees_until => now_ms()},
+        frees_until => now_ms(), unreported => 0},
     follow(noting(lists:filter(IsReplaceable, Queues), Absence), 100).
 
 %% The first pause lets the other members note the queues before they are gone.
@@ -41,14 +41,20 @@ presence(Node) ->
 
 clean_up(#{node := Node, replaceable := Replaceable, frees_until := FreesUntil} = Absence) ->
     case lists:filter(fun rmqcluster_janitor:is_temporary/1, classic_queues(Node)) of
-        [] -> now_ms() < FreesUntil andalso free_clients(Replaceable, Absence), Absence;
-        Queues -> remove(removable(Queues, Absence), Node), noting(Queues, Absence)
+        [] -> now_ms() < FreesUntil andalso free_clients(Replaceable, Absence), report(Absence);
+        Queues -> remove(removable(Queues, Absence)), noting(Queues, Absence)
     end.
 
 noting([], Absence) -> Absence;
-noting(Queues, #{replaceable := Names} = Absence) ->
+noting(Queues, #{replaceable := Names, unreported := Count} = Absence) ->
     rmqcluster_janitor_namesakes:guard(Queues),
-    Absence#{replaceable := maps:merge(Names, names(Queues)), frees_until := now_ms() + late_rejections_ms()}.
+    Absence#{replaceable := maps:merge(Names, names(Queues)), frees_until := now_ms() + late_rejections_ms(),
+        unreported := max(Count, length(lists:filter(fun rmqcluster_janitor:is_temporary/1, Queues)))}.
+
+%% By what is gone, not by the replies: a deletion can take effect although its reply is lost with the store's leader.
+report(#{node := Node, unreported := Count} = Absence) ->
+    Count > 0 andalso rmqcluster_janitor:note(cleanup, "saw ~b of the temporary queues of ~ts removed", [Count, Node]),
+    Absence#{unreported := 0}.
 
 free_clients(Names, #{since := Since}) -> attempt(fun() -> rmqcluster_janitor_clients:free(Names, Since) end, ok).
 
@@ -88,17 +94,13 @@ has_exited(Node) ->
         _ -> false
     end.
 
-remove(Queues, Node) ->
-    Count = remove_in_batches(Queues),
-    Count > 0 andalso rmqcluster_janitor:note(cleanup, "removed ~b of the temporary queues of ~ts", [Count, Node]).
-
-remove_in_batches([]) -> 0;
-remove_in_batches(Queues) ->
+remove([]) -> ok;
+remove(Queues) ->
     {Batch, Rest} = lists:split(min(removed_at_once(), length(Queues)), Queues),
     Requests = [erpc:send_request(node(), fun() -> remove_record(Queue) end) || Queue <- Batch],
     Replies = [try erpc:receive_response(Request, 60000) catch _:Reason -> Reason end || Request <- Requests],
     [] = lists:usort(Replies) -- [removed, gone],
-    length([Reply || Reply <- Replies, Reply =:= removed]) + remove_in_batches(Rest).
+    remove(Rest).
 
 %% Only while the record still has this process: a client may have declared the name again.
 remove_record(Queue) ->
