@@ -3,9 +3,9 @@
 import time
 from collections.abc import Callable
 
-from rmqcluster.config.certificates import validities
+from rmqcluster.config.certificates import Validity, validities
 from rmqcluster.config.settings import TlsSettings
-from rmqcluster.core.certificates import TlsState, Validity
+from rmqcluster.core.certificates import TlsState, is_near_end
 from rmqcluster.core.risks import DAY_SECONDS, RiskKind
 
 CHECK_SECONDS = 60.0
@@ -22,7 +22,7 @@ class CertificateWatch:
         public = validities(TlsSettings(cert=self._tls.public_cert))
         chains = {RiskKind.CERTIFICATE: own[:1], RiskKind.CA: own[1:], RiskKind.PUBLIC_CERTIFICATE: public}
         expiring = tuple(
-            kind.value for kind, chain in chains.items() if any(validity.is_near_end(kind, now) for validity in chain)
+            kind.value for kind, chain in chains.items() if any(is_near_end(kind, *validity, now) for validity in chain)
         )
         is_read = own and (public or self._tls.public_cert is None)
         own_days, ca_days, public_days = (_days_left(chain, now) for chain in chains.values())

@@ -1,19 +1,24 @@
 """A message in the hands of the application."""
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 import pika
 from pika.channel import Channel
 
 from rmqcluster.client.dead_letters import COUNT_HEADER
 
-if TYPE_CHECKING:
-    from rmqcluster.client.consumer import Consumer
-
 ACK, REQUEUE, GIVE_UP = "ack", "requeue", "give up"
 MOVED = "moved"  # acknowledged, but not remembered as done: it may be requeued
 HOPS_HEADER = "x-rmqcluster-hops"  # how often instances handed a message over
+
+
+class _Settler(Protocol):
+    """The consumer that has received a delivery."""
+
+    def _settle(self, delivery: "Delivery", word: str) -> None: ...
+
+    def _dead_letter(self, delivery: "Delivery", reason: str) -> None: ...
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -29,7 +34,7 @@ class Delivery:
     _tag: int = field(repr=False)
     _subscription: str = field(repr=False)
     _channel: Channel = field(repr=False)
-    _consumer: "Consumer" = field(repr=False)
+    _consumer: _Settler = field(repr=False)
     _retries: int = field(default=0, repr=False)  # without going back to its queue
 
     @property

@@ -8,11 +8,11 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
+from typing import NamedTuple
 
 from rmqcluster.config import files, table
 from rmqcluster.config.settings import TlsSettings
 from rmqcluster.config.tls_context import client_context, server_context
-from rmqcluster.core.certificates import Validity
 from rmqcluster.errors import ConfigurationError
 
 _PEM = re.compile(rb"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]+)-----END CERTIFICATE-----")
@@ -22,6 +22,13 @@ _FLIGHTS = 4  # a handshake takes at most three
 _WRONG_NAME = (62, 64)  # OpenSSL's codes for a host name and an IP address
 _WRONG_TIME = (9, 10)
 _WRONG_PURPOSE = 26
+
+
+class Validity(NamedTuple):
+    """In Unix seconds."""
+
+    not_before: int
+    not_after: int
 
 
 @dataclass(frozen=True, slots=True)

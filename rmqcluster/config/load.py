@@ -10,6 +10,7 @@ from urllib.parse import unquote, urlsplit
 
 from rmqcluster.config import parse, table, variables
 from rmqcluster.config.accounts import AccountSettings, accounts_in, general
+from rmqcluster.config.policy import Policy
 from rmqcluster.config.secrets import read_secret_file
 from rmqcluster.config.settings import (
     MONITOR_USER,
@@ -22,7 +23,6 @@ from rmqcluster.config.settings import (
     TlsSettings,
 )
 from rmqcluster.config.sources import SHOWN_MAX, Reader
-from rmqcluster.core.model import Policy
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.text import printable
 

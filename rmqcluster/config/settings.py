@@ -6,8 +6,7 @@ from pathlib import Path
 from typing import Any, Generic
 
 from rmqcluster.config.parse import Parser, T
-from rmqcluster.core.model import Policy
-from rmqcluster.core.queues.temporary import Removal
+from rmqcluster.config.policy import Policy, Removal
 
 MONITOR_USER = "rmqcluster-monitor"  # the supervisors' own account in the broker
 

@@ -7,10 +7,9 @@ from typing import Any
 
 from rmqcluster.config import parse, receivers
 from rmqcluster.config.accounts import ACCOUNTS, general
+from rmqcluster.config.policy import JoinMode, Policy, Removal
 from rmqcluster.config.settings import Paths, RedisSettings, Section, Settings, TlsMode, TlsSettings
 from rmqcluster.config.settings import Setting as Setting
-from rmqcluster.core.model import JoinMode, Policy
-from rmqcluster.core.queues.temporary import Removal
 
 MEMBERS, SCHEDULERS, WORKERS = ("broker",), ("scheduler",), ("worker",)  # by their role in the stack
 

@@ -8,16 +8,9 @@ WARNING_DAYS = {RiskKind.CERTIFICATE: 30, RiskKind.CA: 30, RiskKind.PUBLIC_CERTI
 WARNING_SHARE = 0.25  # of its lifetime: ACME clients renew with a third left, which is no reason to warn
 
 
-@dataclass(frozen=True, slots=True)
-class Validity:
-    """In Unix seconds."""
-
-    not_before: int
-    not_after: int
-
-    def is_near_end(self, kind: RiskKind, now: float) -> bool:
-        lifetime_seconds = self.not_after - self.not_before
-        return self.not_after - now < min(WARNING_DAYS[kind] * DAY_SECONDS, WARNING_SHARE * lifetime_seconds)
+def is_near_end(kind: RiskKind, not_before: int, not_after: int, now: float) -> bool:
+    """Is it time to warn of a certificate's end? Times are Unix seconds."""
+    return not_after - now < min(WARNING_DAYS[kind] * DAY_SECONDS, WARNING_SHARE * (not_after - not_before))
 
 
 @dataclass(frozen=True, slots=True)

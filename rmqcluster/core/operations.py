@@ -5,11 +5,9 @@ What else a kind takes, and where, is in `docs/adding-an-operation.md`.
 
 from dataclasses import dataclass
 from enum import Enum, StrEnum
-from typing import TYPE_CHECKING
 from uuid import NAMESPACE_OID, uuid5
 
-if TYPE_CHECKING:
-    from rmqcluster.core.model import Policy
+from rmqcluster.config.policy import Policy
 
 STOPPING_TAKES_SECONDS = 3.0  # of the stop budget: once its statistics have ended, RabbitMQ 3.10.8 needs 1 s when idle
 CATCH_UP_SECONDS = 60.0  # how long a forget waits for replicas on running members before it is refused
@@ -143,7 +141,7 @@ JOINS = frozenset(kind for kind, row in KINDS.items() if row.joins)
 ON_A_SERVING_BROKER = frozenset(kind for kind, row in KINDS.items() if row.by is By.SERVING)
 
 
-def deadline_seconds(kind: OperationKind, policy: "Policy") -> float:
+def deadline_seconds(kind: OperationKind, policy: Policy) -> float:
     """How long an operation of this kind may take at most."""
     row = KINDS[kind]
     joining = policy.slow_boot_seconds + 20.0 if row.joins else 0.0

@@ -7,7 +7,8 @@ As that is no JSON, a worker or client of an earlier release refuses it rather t
 import json
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Any
+from inspect import Signature
+from typing import Any, Protocol
 
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.protocol.annotations import of_parameter
@@ -18,9 +19,6 @@ from rmqcluster.protocol.positions import by_current_names
 from rmqcluster.protocol.scalars import without_tags
 from rmqcluster.strict_json import DEPTH_MAX, parse_json
 
-if TYPE_CHECKING:
-    from rmqcluster.protocol.functions import TaskFunction
-
 PREFIX = b"rmqcluster-values/1 "
 _TYPES = (
     "use str, int, float, bool, None, UUID, datetime, date, time, timedelta, Decimal, bytes, "
@@ -28,6 +26,14 @@ _TYPES = (
 )
 _ENDLESS = f"contains itself or is nested too deeply; the limit is {DEPTH_MAX} levels"
 _dumps = json.JSONEncoder(separators=(",", ":"), allow_nan=False, check_circular=False).encode  # `_plain` finds cycles
+
+
+class _Function(Protocol):
+    """What encoding and decoding need of a `TaskFunction`."""
+
+    name: str
+    function: Callable[..., Any]
+    _signature: Signature
 
 
 class UnfitValue(TypeError, ValueError):
@@ -54,7 +60,7 @@ def is_extended(payload: bytes) -> bool:
     return payload.startswith(PREFIX)
 
 
-def payload_from(function: "TaskFunction[..., Any]", arguments: Mapping[str, Any]) -> bytes:
+def payload_from(function: _Function, arguments: Mapping[str, Any]) -> bytes:
     """Of arguments by name. Raises UnfitValue for those that a worker would refuse."""
     what = f"an argument of {function.name}()"
     if data := _plain(arguments, what):
@@ -64,9 +70,7 @@ def payload_from(function: "TaskFunction[..., Any]", arguments: Mapping[str, Any
     return _extended(packed, what)
 
 
-def arguments_of(
-    function: "TaskFunction[..., Any]", payload: bytes, positional: int = 0
-) -> tuple[list[Any], dict[str, Any]]:
+def arguments_of(function: _Function, payload: bytes, positional: int = 0) -> tuple[list[Any], dict[str, Any]]:
     """The first `positional` follow their parameters when those are renamed. Raises UnfitValue."""
     advice = 'give the arguments as a JSON object, like {"width": 400}, or as an array'
     try:
@@ -88,7 +92,7 @@ def arguments_of(
     return [], {name: _unpacked(function, name, packed, unpacker) for name, packed in named.items()}
 
 
-def result_of(function: "TaskFunction[..., Any]", value: object) -> bytes:
+def result_of(function: _Function, value: object) -> bytes:
     """What a function has returned. Raises UnfitValue."""
     what = f"the result of {function.name}()"
     data = _plain(value, what) or _extended(_packed(function, "return", value, Unpacker()), what)
@@ -115,7 +119,7 @@ def as_plain_json(result: bytes) -> bytes:
     return result
 
 
-def _packed(function: "TaskFunction[..., Any]", name: str, value: object, unpacker: Unpacker) -> Any:
+def _packed(function: _Function, name: str, value: object, unpacker: Unpacker) -> Any:
     packer, what = Packer(), _subject(function, name)
     try:
         packed = packer.pack(value)
@@ -133,7 +137,7 @@ def _packed(function: "TaskFunction[..., Any]", name: str, value: object, unpack
     return packed
 
 
-def _unpacked(function: "TaskFunction[..., Any]", place: str | int, packed: object, unpacker: Unpacker) -> Any:
+def _unpacked(function: _Function, place: str | int, packed: object, unpacker: Unpacker) -> Any:
     with _refusing(_subject(function, place)):
         return unpacker.unpack(packed, of_parameter(function.function, place))
 
@@ -170,7 +174,7 @@ def _within_depth(data: bytes, what: str) -> bytes:
     return data
 
 
-def _subject(function: "TaskFunction[..., Any]", place: str | int) -> str:
+def _subject(function: _Function, place: str | int) -> str:
     argument = f"argument {place + 1}" if isinstance(place, int) else f"the argument {place}"
     return f"{'the result' if place == 'return' else argument} of {function.name}()"
 

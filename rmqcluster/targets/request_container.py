@@ -1,6 +1,5 @@
 """A member's container, as the place where requests are answered. A probe shows which release it runs."""
 
-from dataclasses import dataclass
 from functools import cached_property
 
 from rmqcluster.errors import BrokerUnavailable, CommandFailed
@@ -10,6 +9,7 @@ from rmqcluster.operate.messages.requests import Operator
 from rmqcluster.strict_json import parse_json
 from rmqcluster.swarm.engine.client import Engine
 from rmqcluster.targets import request_earlier, requests
+from rmqcluster.targets.request_earlier import ContainerRelease
 from rmqcluster.targets.requests import Answer, Request
 
 # It works with every release: it prints the version, and those of its arguments that are modules there.
@@ -22,17 +22,6 @@ def exists(module):
         return False
 print(json.dumps([rmqcluster.__version__, [module for module in sys.argv[1:] if exists(module)]]))
 """
-
-
-@dataclass(frozen=True, slots=True)
-class ContainerRelease:
-    version: str
-    modules: frozenset[str]  # of those that answer requests
-
-    @property
-    def is_earlier(self) -> bool:
-        """Up to 0.10: it knows neither `requests` nor the operator's shell."""
-        return requests.MODULE not in self.modules
 
 
 class MemberContainer:

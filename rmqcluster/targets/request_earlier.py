@@ -2,25 +2,24 @@
 
 import io
 import json
-from typing import TYPE_CHECKING
+from dataclasses import dataclass
+from typing import Protocol
 
 from rmqcluster.broker.admin import purge
 from rmqcluster.commands import BUILD_UP, from_member
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, ExitCode
 from rmqcluster.operate import framing
 from rmqcluster.operate.backup.brokers import BackupRequest
-from rmqcluster.operate.backup.streams import SILENCE_SECONDS
+from rmqcluster.operate.backup.streams import SILENCE_SECONDS, Piped
 from rmqcluster.operate.messages.files import LocalOperator
 from rmqcluster.operate.messages.requests import MessageRequest, Operator
 from rmqcluster.operate.migration.run import MigrationRequest
 from rmqcluster.process import programs
 from rmqcluster.process.programs import Completed
 from rmqcluster.strict_json import parse_json
+from rmqcluster.targets import requests
 from rmqcluster.targets.requests import Answer, ContentsRequest, PurgeRequest, Request
 from rmqcluster.text import printable
-
-if TYPE_CHECKING:
-    from rmqcluster.targets.request_container import MemberContainer
 
 MODULES: dict[type[Request], str] = {
     BackupRequest: "rmqcluster.operate.backup.brokers",
@@ -32,7 +31,25 @@ MODULES: dict[type[Request], str] = {
 _SIGNS_JOURNAL = "0.10."  # the only one of these releases that can name a migration's source
 
 
-def ask(container: "MemberContainer", request: Request, operator: Operator) -> Answer:
+@dataclass(frozen=True, slots=True)
+class ContainerRelease:
+    version: str
+    modules: frozenset[str]  # of those that answer requests
+
+    @property
+    def is_earlier(self) -> bool:
+        """Up to 0.10: it knows neither `requests` nor the operator's shell."""
+        return requests.MODULE not in self.modules
+
+
+class _Container(Protocol):
+    @property
+    def release(self) -> ContainerRelease: ...
+
+    def python(self, *arguments: str) -> Piped: ...
+
+
+def ask(container: _Container, request: Request, operator: Operator) -> Answer:
     """Raises ConfigurationError for what that release cannot do."""
     if MODULES.get(type(request)) not in container.release.modules:
         missing = "backups" if isinstance(request, BackupRequest) else "this command"
@@ -53,12 +70,12 @@ def _checked(reply: Answer) -> Answer:
     return framing.checked({**reply, "error": from_member(reply["error"])} if "error" in reply else reply)
 
 
-def _framed(container: "MemberContainer", request: Request, operator: Operator) -> Answer:
+def _framed(container: _Container, request: Request, operator: Operator) -> Answer:
     program = container.python("-m", MODULES[type(request)])
     return _checked(framing.exchange(program, framing.given_fields(request), operator))
 
 
-def _backup(container: "MemberContainer", request: BackupRequest) -> Answer:
+def _backup(container: _Container, request: BackupRequest) -> Answer:
     program = container.python("-m", MODULES[BackupRequest], request.verb)
     try:
         reply = parse_json(program.output(json.dumps(request.argument).encode()))
@@ -69,7 +86,7 @@ def _backup(container: "MemberContainer", request: BackupRequest) -> Answer:
     return _checked(reply)
 
 
-def _migration(container: "MemberContainer", request: MigrationRequest, operator: Operator) -> Answer:
+def _migration(container: _Container, request: MigrationRequest, operator: Operator) -> Answer:
     """It sends each line as a write, and then reports progress."""
     if request.verb == "source" and not container.release.version.startswith(_SIGNS_JOURNAL):
         raise ConfigurationError("the stack's rmqcluster signs no journal: name the source with --from")
@@ -83,7 +100,7 @@ def _migration(container: "MemberContainer", request: MigrationRequest, operator
     return {**reply, "text": from_member(reply["text"])}
 
 
-def _purge_plan(container: "MemberContainer") -> Answer:
+def _purge_plan(container: _Container) -> Answer:
     """Only a backup's request lists the queues as data, and it does not count their messages."""
     if MODULES[BackupRequest] not in container.release.modules:
         raise ConfigurationError(f"the stack runs an rmqcluster that cannot plan a purge. Type:  {BUILD_UP}")
@@ -91,13 +108,13 @@ def _purge_plan(container: "MemberContainer") -> Answer:
     return purge.summary([purge.planned(row) for row in rows])
 
 
-def _purge(container: "MemberContainer") -> Answer:
+def _purge(container: _Container) -> Answer:
     """It prints only text, so the queues are unknown."""
     done = _script(container, PurgeRequest)
     return {"queues": None, "is_complete": done.code == ExitCode.OK, "text": done.out.rstrip()}
 
 
-def _script(container: "MemberContainer", kind: type[Request]) -> Completed:
+def _script(container: _Container, kind: type[Request]) -> Completed:
     """Raises BrokerUnavailable, unless it has succeeded or has printed what it left undone."""
     program = container.python("-m", MODULES[kind])
     done = programs.run(program.argv, SILENCE_SECONDS, env=program.environment)

@@ -8,7 +8,7 @@ from status_builder import ALL, C, coordinator, status
 
 from rmqcluster.api.metrics import metrics_text
 from rmqcluster.config.settings import Secret, Settings
-from rmqcluster.core.certificates import TlsState, Validity
+from rmqcluster.core.certificates import TlsState, is_near_end
 from rmqcluster.core.model import Policy
 from rmqcluster.core.risks import LastBackup, RiskKind
 from rmqcluster.operate import doctor_checks, status_sources
@@ -35,9 +35,9 @@ def announcing(**said_by_all):
     [(PUBLIC, 6, 36), (PUBLIC, 45, 270), (PUBLIC, 90, 336), (RiskKind.CERTIFICATE, 1, 6), (RiskKind.CA, 3650, 720)],
 )
 def test_the_threshold_fits_the_lifetime(kind, lifetime_days, warning_hours):
-    validity = Validity(NOW - lifetime_days * 24 * HOUR, NOW)
+    validity = (NOW - lifetime_days * 24 * HOUR, NOW)
     begins_at = NOW - warning_hours * HOUR
-    assert [validity.is_near_end(kind, now) for now in (begins_at, begins_at + 1, NOW + 1)] == [False, True, True]
+    assert [is_near_end(kind, *validity, now) for now in (begins_at, begins_at + 1, NOW + 1)] == [False, True, True]
 
 
 @pytest.mark.parametrize("expiring", [(), ("public_certificate",)])
