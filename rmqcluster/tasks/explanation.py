@@ -11,7 +11,8 @@ from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import Abilities, State
 from rmqcluster.tasks.separation import SEPARATIONS, concurrency_after, describe_sharing
 from rmqcluster.tasks.storage import catalog, records, waits
-from rmqcluster.tasks.storage.compatibility import WORKERS, may_read, query
+from rmqcluster.tasks.storage.compatibility import may_read, query
+from rmqcluster.tasks.storage.schema import WORKERS
 from rmqcluster.tasks.storage.steps import Statement, Steps
 
 _LAST = "select at, reason from history where task = %s order by number desc limit 1"

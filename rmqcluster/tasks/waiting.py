@@ -13,7 +13,8 @@ from rmqcluster.tasks.errors import DatabaseUnavailable, StillRunning
 from rmqcluster.tasks.explanation import explain
 from rmqcluster.tasks.outcomes import TaskOutcome, outcome_of, result_of
 from rmqcluster.tasks.storage import records
-from rmqcluster.tasks.storage.compatibility import DEFINITIONS, query
+from rmqcluster.tasks.storage.compatibility import query
+from rmqcluster.tasks.storage.schema import DEFINITIONS
 from rmqcluster.tasks.storage.steps import Interval, Statement, Steps
 from rmqcluster.tasks.subtasks import Look, watched
 

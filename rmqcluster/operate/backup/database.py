@@ -7,8 +7,8 @@ from itertools import chain
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.backup.archive import Sink
 from rmqcluster.operate.backup.streams import Piped
-from rmqcluster.tasks.storage.compatibility import BEFORE_RESTORE, CREATE_SIDE_TABLES
-from rmqcluster.tasks.storage.schema import ACCEPT, GUARDS, LOCK, TABLES
+from rmqcluster.tasks.storage.compatibility import BEFORE_RESTORE
+from rmqcluster.tasks.storage.schema import ACCEPT, CREATE_SIDE_TABLES, GUARDS, LOCK, TABLES
 
 # Large objects are left out because their part of a dump commits. Roles may differ where it is restored.
 _DUMP = ("--clean", "--if-exists", "--no-owner", "--no-privileges", "--no-tablespaces", "--no-subscriptions", "-B")

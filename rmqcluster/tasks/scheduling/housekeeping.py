@@ -20,8 +20,8 @@ from rmqcluster.tasks.scheduling.rounds import Heard
 from rmqcluster.tasks.scheduling.rules import Undelivered
 from rmqcluster.tasks.storage import logs, unique_keys
 from rmqcluster.tasks.storage.catalog import of_row
-from rmqcluster.tasks.storage.compatibility import DEFINITIONS
 from rmqcluster.tasks.storage.database import Connection, DatabaseUnavailable, audit, translated
+from rmqcluster.tasks.storage.schema import DEFINITIONS
 from rmqcluster.tasks.storage.submit import insert
 from rmqcluster.tasks.storage.waits import PUT_AHEAD
 from rmqcluster.text import printable

@@ -17,10 +17,9 @@ from rmqcluster.tasks.scheduling.rounds import Change, Heard, RowsLocked
 from rmqcluster.tasks.scheduling.rules import Cancelled, TimeOver
 from rmqcluster.tasks.separation import SEPARATIONS, concurrency_after
 from rmqcluster.tasks.storage.catalog import of_row
-from rmqcluster.tasks.storage.compatibility import DEFINITIONS
 from rmqcluster.tasks.storage.database import Connection, Deposed, audit, translated
 from rmqcluster.tasks.storage.records import HAS_VALUES
-from rmqcluster.tasks.storage.schema import FINISHED
+from rmqcluster.tasks.storage.schema import DEFINITIONS, FINISHED
 
 log = logging.getLogger("rmqcluster.scheduler")
 

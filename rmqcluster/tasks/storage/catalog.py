@@ -10,8 +10,9 @@ from rmqcluster.commands import Command
 from rmqcluster.errors import ConfigurationError, WrongArgument
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.storage import compatibility
-from rmqcluster.tasks.storage.compatibility import DEFINITIONS, query
+from rmqcluster.tasks.storage.compatibility import query
 from rmqcluster.tasks.storage.database import audit_line
+from rmqcluster.tasks.storage.schema import DEFINITIONS
 from rmqcluster.tasks.storage.steps import Statement, Steps
 
 IS_DEFINED = "not content ? 'deleted'"  # of a row of `DEFINITIONS`; see `deletion`

@@ -1,4 +1,4 @@
-"""What the task database has only for the schedulers of earlier releases. Needs no driver.
+"""Shares the task database with schedulers of earlier releases, and reads one that only they have used.
 
 Each piece names the newest release that needs it, and can go once an update from that release is no longer supported.
 """
@@ -10,85 +10,15 @@ from typing import TYPE_CHECKING, Any
 
 from rmqcluster.errors import OperationRefused
 from rmqcluster.tasks.errors import TablesMissing
+from rmqcluster.tasks.storage.schema import CREATE_SIDE_TABLES as CREATE_SIDE_TABLES
+from rmqcluster.tasks.storage.schema import DEFINITIONS as DEFINITIONS
+from rmqcluster.tasks.storage.schema import SIDE_TABLES as SIDE_TABLES
+from rmqcluster.tasks.storage.schema import WORKERS as WORKERS
 from rmqcluster.tasks.storage.steps import Statement, Steps
 
 if TYPE_CHECKING:
     from rmqcluster.tasks.definition import Definition
 
-# For 3e90991c: a scheduler refuses a revision that it does not know, and a new column fails its prepared `select *`.
-# It ignores a table. So these are created after the migrations and after a restore, until a revision takes them over.
-SIDE_TABLES = (
-    *("task_origin", "definition_extension", "worker_extension", "reservation"),
-    *("worker_ability", "task_wait", "attempt_log"),
-    "task_unique_key",
-)
-CREATE_SIDE_TABLES = """
--- `known`: the cluster had no database before this one, or the operator has restored or accepted it. One that
--- schedulers have led before is not blank. `lost`: it is not known, and the cluster had one.
-create table if not exists task_origin (
-    one boolean primary key default true check (one),
-    created_at timestamptz not null default now(),
-    known boolean not null,
-    lost boolean not null default false
-);
-insert into task_origin (known) select exists (select from audit) on conflict do nothing;
-create table if not exists definition_extension (
-    name text primary key,
-    version integer not null,
-    content jsonb not null
-);
-create table if not exists worker_extension (
-    id text primary key,
-    takes_direct_offers boolean not null,
-    functions text[] not null,
-    secrets text[] not null,
-    draining boolean not null,
-    seen_at timestamptz not null
-);
-create table if not exists reservation (  -- running tasks whose workers have no slot for them yet
-    task uuid primary key,
-    token text not null
-);
-create table if not exists worker_ability (  -- holds for the report of the same time, as an extension does
-    id text primary key,
-    words text[] not null,
-    seen_at timestamptz not null
-);
-create table if not exists task_wait (  -- applications write it
-    task uuid primary key,
-    attempt integer not null,
-    token text not null check (length(token) <= 32),
-    awaited uuid[] not null check (cardinality(awaited) between 1 and 10000),
-    ends_at timestamptz not null check (ends_at between '2000-01-01Z' and '9999-01-01Z'),
-    seen_at timestamptz not null default now(),
-    is_ahead boolean not null default false  -- the leader has given the awaited tasks its place in line
-);
-create table if not exists attempt_log (  -- what a run has written, while or though `attempt` has no row of it
-    task uuid not null,
-    number integer not null,
-    at timestamptz not null default now(),
-    worker text not null,
-    seconds double precision not null,
-    log text not null,
-    primary key (task, number)
-);
-create index if not exists attempt_log_at on attempt_log (at);
-create table if not exists task_unique_key (  -- applications write it
-    task uuid primary key,
-    definition text not null check (length(definition) <= 100),
-    key text not null check (octet_length(key) <= 1000),
-    is_held boolean not null default true,
-    at timestamptz not null default now()
-);
-create unique index if not exists task_unique_key_held on task_unique_key (definition, key) where is_held;
-create index if not exists task_unique_key_at on task_unique_key (at);
-"""
-# For 8181eb3: its leader updates `worker` alone, so an extension holds only for the report of the same time.
-WORKERS = "worker left join worker_extension e using (id, seen_at)"
-# For 8181eb3: it changes `definition` alone, so an extension holds only for the same version.
-DEFINITIONS = """(
-    select name, version, enabled, next_run, d.content || coalesce(e.content, '{}') as content
-    from definition d left join definition_extension e using (name, version)) as definitions"""
 # For 8181eb3: it fails on any other key in `definition`. Every later key goes to the extension; never add one here.
 FIRST_KEYS = (
     *("run", "priority", "tier", "memory_bytes", "cpu_seconds", "wall_seconds", "processes", "retries"),

@@ -20,8 +20,7 @@ from rmqcluster.config.sources import Reader
 from rmqcluster.errors import ConfigurationError, RmqclusterError
 from rmqcluster.tasks.errors import DatabaseUnavailable as DatabaseUnavailable
 from rmqcluster.tasks.errors import TablesMissing
-from rmqcluster.tasks.storage.compatibility import CREATE_SIDE_TABLES
-from rmqcluster.tasks.storage.schema import LOCK, MIGRATIONS, TABLES, revisions
+from rmqcluster.tasks.storage.schema import CREATE_SIDE_TABLES, LOCK, MIGRATIONS, TABLES, revisions
 from rmqcluster.tasks.storage.steps import Bracket, Statement, Steps, bracketed, drive
 
 # A host that is gone is noticed within seconds, with and without unanswered bytes.

@@ -6,7 +6,8 @@ from rmqcluster.commands import Command
 from rmqcluster.errors import OperationRefused
 from rmqcluster.tasks.errors import DatabaseUnavailable
 from rmqcluster.tasks.storage import catalog
-from rmqcluster.tasks.storage.compatibility import DEFINITIONS, IS_EXTENDED
+from rmqcluster.tasks.storage.compatibility import IS_EXTENDED
+from rmqcluster.tasks.storage.schema import DEFINITIONS
 from rmqcluster.tasks.storage.steps import Interval, Statement, Steps
 
 TRIES, AGAIN_SECONDS = 20, 0.25

@@ -1,6 +1,6 @@
 """What the operator asks of the tables: one query for each list."""
 
-from rmqcluster.tasks.storage import compatibility
+from rmqcluster.tasks.storage import compatibility, schema
 
 # For programs of earlier releases; `task list` uses `selection`.
 TASKS = """
@@ -15,13 +15,13 @@ SUMMARY = """
 WORKERS = f"""
     select name, tier, slots, running, draining, cardinality(functions) as functions, account, protections,
         now() - seen_at as silent, id
-    from {compatibility.WORKERS}
+    from {schema.WORKERS}
     where seen_at > now() - interval '1 minute' order by tier, name"""  # noqa: S608 - made of constants
 DEFINITIONS = f"""
     select name, version, enabled, {compatibility.PROGRAM} as run,
         coalesce(content->>'function', '') as function, coalesce(content->>'tier', 'small') as tier, next_run,
         array_to_string(array(select jsonb_array_elements_text(content->'projects')), ', ') as project
-    from {compatibility.DEFINITIONS} where not content ? 'deleted' order by name"""  # noqa: S608 - made of constants
+    from {schema.DEFINITIONS} where not content ? 'deleted' order by name"""  # noqa: S608 - made of constants
 DEAD_LETTERS = """
     select number, at, exchange, routing_key, reason, length(body) as bytes, requeued from dead_letter
     order by number"""

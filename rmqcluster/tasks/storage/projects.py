@@ -8,7 +8,8 @@ from rmqcluster.tasks import deploys
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.deploys import ProjectPlan, StoredDefinition
 from rmqcluster.tasks.storage import catalog
-from rmqcluster.tasks.storage.compatibility import DEFINITIONS, query
+from rmqcluster.tasks.storage.compatibility import query
+from rmqcluster.tasks.storage.schema import DEFINITIONS
 from rmqcluster.tasks.storage.steps import Statement, Steps
 
 STORED = f"""

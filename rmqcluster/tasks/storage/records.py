@@ -15,9 +15,9 @@ from rmqcluster.tasks.model import State
 from rmqcluster.tasks.outcomes import TaskOutcome, outcome_of
 from rmqcluster.tasks.storage import unique_keys
 from rmqcluster.tasks.storage.catalog import IS_DEFINED
-from rmqcluster.tasks.storage.compatibility import DEFINITIONS, may_read, query
+from rmqcluster.tasks.storage.compatibility import may_read, query
 from rmqcluster.tasks.storage.logs import WITHOUT_RESULT
-from rmqcluster.tasks.storage.schema import WAKE
+from rmqcluster.tasks.storage.schema import DEFINITIONS, WAKE
 from rmqcluster.tasks.storage.steps import Statement, Steps
 from rmqcluster.tasks.storage.submit import FIRST_HISTORY, Submission, first_history_values, submit_one
 from rmqcluster.text import printable

@@ -1,13 +1,90 @@
-"""What is known of the task database's schema without a driver: the host that restores a backup may have none."""
+"""The schema of the task database: Alembic's revisions, the side tables, and the triggers that guard them.
+
+The revisions in `MIGRATIONS` create the first eight tables. Later ones are side tables, which are just as necessary.
+They have no revision, because an earlier scheduler refuses a revision that it does not know, and a new column fails
+its prepared `select *`, whereas it ignores a new table. They are created after the revisions and after a restore.
+
+This module needs no driver, since the host that restores a backup may have none.
+"""
 
 from pathlib import Path
-
-from rmqcluster.tasks.storage.compatibility import SIDE_TABLES
 
 MIGRATIONS = Path(__file__).parents[1] / "migrations"
 LOCK = 0x726D71  # of PostgreSQL's advisory locks
 WAKE, FINISHED = "rmqcluster_tasks", "rmqcluster_finished"  # channels: work for the leader; a task has ended
 STARTING = 0, "submitted"  # rule and reason of the first line of a history
+SIDE_TABLES = (
+    *("task_origin", "definition_extension", "worker_extension", "reservation"),
+    *("worker_ability", "task_wait", "attempt_log"),
+    "task_unique_key",
+)
+CREATE_SIDE_TABLES = """
+-- `known`: the cluster had no database before this one, or the operator has restored or accepted it. One that
+-- schedulers have led before is not blank. `lost`: it is not known, and the cluster had one.
+create table if not exists task_origin (
+    one boolean primary key default true check (one),
+    created_at timestamptz not null default now(),
+    known boolean not null,
+    lost boolean not null default false
+);
+insert into task_origin (known) select exists (select from audit) on conflict do nothing;
+create table if not exists definition_extension (
+    name text primary key,
+    version integer not null,
+    content jsonb not null
+);
+create table if not exists worker_extension (
+    id text primary key,
+    takes_direct_offers boolean not null,
+    functions text[] not null,
+    secrets text[] not null,
+    draining boolean not null,
+    seen_at timestamptz not null
+);
+create table if not exists reservation (  -- running tasks whose workers have no slot for them yet
+    task uuid primary key,
+    token text not null
+);
+create table if not exists worker_ability (  -- holds for the report of the same time, as an extension does
+    id text primary key,
+    words text[] not null,
+    seen_at timestamptz not null
+);
+create table if not exists task_wait (  -- applications write it
+    task uuid primary key,
+    attempt integer not null,
+    token text not null check (length(token) <= 32),
+    awaited uuid[] not null check (cardinality(awaited) between 1 and 10000),
+    ends_at timestamptz not null check (ends_at between '2000-01-01Z' and '9999-01-01Z'),
+    seen_at timestamptz not null default now(),
+    is_ahead boolean not null default false  -- the leader has given the awaited tasks its place in line
+);
+create table if not exists attempt_log (  -- what a run has written, while or though `attempt` has no row of it
+    task uuid not null,
+    number integer not null,
+    at timestamptz not null default now(),
+    worker text not null,
+    seconds double precision not null,
+    log text not null,
+    primary key (task, number)
+);
+create index if not exists attempt_log_at on attempt_log (at);
+create table if not exists task_unique_key (  -- applications write it
+    task uuid primary key,
+    definition text not null check (length(definition) <= 100),
+    key text not null check (octet_length(key) <= 1000),
+    is_held boolean not null default true,
+    at timestamptz not null default now()
+);
+create unique index if not exists task_unique_key_held on task_unique_key (definition, key) where is_held;
+create index if not exists task_unique_key_at on task_unique_key (at);
+"""
+# A leader of 8181eb3 updates `worker` alone, so an extension holds only for the report of the same time.
+WORKERS = "worker left join worker_extension e using (id, seen_at)"
+# A scheduler of 8181eb3 changes `definition` alone, so an extension holds only for the same version.
+DEFINITIONS = """(
+    select name, version, enabled, next_run, d.content || coalesce(e.content, '{}') as content
+    from definition d left join definition_extension e using (name, version)) as definitions"""
 # The leader locks `scheduler` first, so whoever locks them all does too.
 TABLES = ("scheduler", "definition", "task", "attempt", "history", "audit", "worker", "dead_letter", *SIDE_TABLES)
 LANDMARK = "scheduler.database"  # an exchange that exists once the cluster has had a task database

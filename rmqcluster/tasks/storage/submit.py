@@ -12,9 +12,9 @@ from rmqcluster.protocol.task_ids import new_id as new_id
 from rmqcluster.protocol.task_ids import positional_of
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.storage import catalog, unique_keys
-from rmqcluster.tasks.storage.compatibility import DEFINITIONS, query
+from rmqcluster.tasks.storage.compatibility import query
 from rmqcluster.tasks.storage.database import Connection, execute
-from rmqcluster.tasks.storage.schema import STARTING, WAKE
+from rmqcluster.tasks.storage.schema import DEFINITIONS, STARTING, WAKE
 from rmqcluster.tasks.storage.steps import Interval, Statement, Steps, drive, listed
 from rmqcluster.tasks.storage.submission import ANY_FUNCTION as ANY_FUNCTION
 from rmqcluster.tasks.storage.submission import Submission as Submission

@@ -6,7 +6,8 @@ from collections.abc import Collection
 from rmqcluster.tasks.deadlocks import WaitingTask, WorkerSlots, deadlocked
 from rmqcluster.tasks.model import Abilities
 from rmqcluster.tasks.storage.catalog import of_row
-from rmqcluster.tasks.storage.compatibility import DEFINITIONS, WORKERS, may_read
+from rmqcluster.tasks.storage.compatibility import may_read
+from rmqcluster.tasks.storage.schema import DEFINITIONS, WORKERS
 from rmqcluster.tasks.storage.steps import Statement, Steps
 
 FRESH_SECONDS = 3.0  # a row that is not repeated for so long says nothing
