@@ -32,7 +32,7 @@ from bench import (
 )
 from bench.rivals import Say
 from bench.table import Row, report
-from rmqcluster.demo import rabbitmq
+from rmqcluster.deploy.demo import rabbitmq
 
 REPORT = Path(__file__).parent.parent / "docs" / "benchmarks.md"
 

@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from bench.life import usage
 from bench.rivals import Cluster, Say, laid_out
 from bench.table import Row
-from rmqcluster.core.model import Policy
-from rmqcluster.demo.state import HOST
+from rmqcluster.cluster.core.model import Policy
+from rmqcluster.deploy.demo.state import HOST
 
 PAGES, REQUESTS_PER_SECOND, SECONDS = 20, 200, 20
 POLL_SECONDS = 0.02

@@ -12,7 +12,7 @@ import pika
 
 from bench.rivals import LIMIT_SECONDS, Cluster, Say, laid_out, until
 from bench.table import Row, middle, spread
-from rmqcluster.demo.layout import DIRECTORY_VARIABLE
+from rmqcluster.deploy.demo.layout import DIRECTORY_VARIABLE
 
 WAITING, BODY = 1000, bytes(1024)
 EVERY_SECONDS = 0.05  # between two messages, and two attempts to connect

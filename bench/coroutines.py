@@ -13,8 +13,8 @@ from bench import task_queues
 from bench.rivals import Say, laid_out, until
 from bench.table import Row, middle, spread
 from bench.task_queues import SLOTS, TaskQueue
-from rmqcluster.demo import app
-from rmqcluster.demo.state import HOST, DemoState
+from rmqcluster.deploy.demo import app
+from rmqcluster.deploy.demo.state import HOST, DemoState
 
 TASKS, SLEEP_SECONDS, CONCURRENCY = 2000, 0.5, 100  # the last in each process
 TASKIQ_DEFAULT_PREFETCH = 10  # of its broker, for each process; no more run at a time

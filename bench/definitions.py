@@ -11,7 +11,7 @@ from tempfile import TemporaryDirectory
 from bench.rivals import Cluster, Say
 from bench.table import Row, middle, spread
 from bench.watching import EARLIER_COMMIT, EARLIER_RELEASE, ROOT
-from rmqcluster.demo import acts, layout, setups, state
+from rmqcluster.deploy.demo import acts, layout, setups, state
 
 TARGET = 0.5
 COMMAND_SECONDS = 300.0

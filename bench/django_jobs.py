@@ -14,8 +14,8 @@ from bench import task_queues
 from bench.rivals import LIMIT_SECONDS, Say, laid_out, until
 from bench.table import Row, middle, spread
 from bench.task_queues import SLOTS
-from rmqcluster.demo import app, tasks
-from rmqcluster.demo.state import DemoState
+from rmqcluster.deploy.demo import app, tasks
+from rmqcluster.deploy.demo.state import DemoState
 from rmqcluster.tasks.client import Tasks
 
 TASKS, TARGET = 400, 1.5

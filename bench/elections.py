@@ -24,7 +24,7 @@ from bench.table import Row
 from rmqcluster.broker.conf.failure_detector import POLL_MILLISECONDS
 from rmqcluster.broker.erlang import direct_call
 from rmqcluster.client.ledger import Ledger
-from rmqcluster.demo import node, proc
+from rmqcluster.deploy.demo import node, proc
 
 PEERS = {5000: "RabbitMQ's 5 s", 2000: "2 s"}
 INTERVALS = (POLL_MILLISECONDS, *PEERS)

@@ -14,10 +14,10 @@ from dataclasses import dataclass, field
 from bench.rivals import Cluster, Say, laid_out, until
 from bench.table import Row, middle, spread
 from rmqcluster.client.ledger import Ledger
-from rmqcluster.demo import node, watch
-from rmqcluster.demo.state import PREFIX
-from rmqcluster.store.keys import Keys
-from rmqcluster.store.redis_store import RedisStore
+from rmqcluster.cluster.store.keys import Keys
+from rmqcluster.cluster.store.redis_store import RedisStore
+from rmqcluster.deploy.demo import node, watch
+from rmqcluster.deploy.demo.state import PREFIX
 
 POLL_SECONDS = 0.01
 BALANCE_POLL_SECONDS = 0.1

@@ -9,8 +9,8 @@ from pathlib import Path
 from bench.rivals import SPREAD_POLL_SECONDS, Cluster, Say, laid_out, until
 from bench.table import Row, middle, spread
 from rmqcluster.broker.version import find_scripts
-from rmqcluster.core.remarks import Code
-from rmqcluster.demo import node, watch
+from rmqcluster.cluster.core.remarks import Code
+from rmqcluster.deploy.demo import node, watch
 
 MEMBER = 3
 STUCK_SECONDS_MAX = 90.0

@@ -9,12 +9,12 @@ from pathlib import Path
 
 from bench.rivals import Cluster, Say, all_mutual, laid_out, running, until
 from bench.table import Row, middle, spread
+from rmqcluster.base.config.load import load
+from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.cli.healthcheck import check
-from rmqcluster.config.load import load
-from rmqcluster.config.settings import TlsMode
-from rmqcluster.demo import node, setups, state, tls
-from rmqcluster.store.redis_store import RedisStore
+from rmqcluster.cluster.store.redis_store import RedisStore
+from rmqcluster.deploy.demo import node, setups, state, tls
 
 CPU_PERCENT_MAX = 0.7
 QUIET_SECONDS = 20.0

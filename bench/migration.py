@@ -15,11 +15,11 @@ from urllib.parse import quote
 from bench.mover import MESSAGE, RATIO_MIN, ROUNDS, admin_api
 from bench.rivals import LIMIT_SECONDS, Cluster, Say, laid_out, until
 from bench.table import Row, middle
+from rmqcluster.base.config.table import SOURCE_PASSWORD
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.client.servers import Servers
-from rmqcluster.config.table import SOURCE_PASSWORD
-from rmqcluster.demo import layout, setups
-from rmqcluster.transfer.mover import Mover
+from rmqcluster.deploy.demo import layout, setups
+from rmqcluster.operate.transfer.mover import Mover
 from tests import stock
 
 VHOST, QUEUE = "moving", "backlog"

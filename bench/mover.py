@@ -15,14 +15,14 @@ from itertools import repeat
 
 from bench.rivals import LIMIT_SECONDS, Cluster, Say, laid_out, until
 from bench.table import Row, middle
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.base.retry import Retry
 from rmqcluster.broker.http import ManagementClient, StatusError
 from rmqcluster.client.servers import Servers
-from rmqcluster.config.settings import Secret
-from rmqcluster.demo import layout, setups
-from rmqcluster.demo.state import HOST
-from rmqcluster.retry import Retry
-from rmqcluster.transfer.content import RawMessage, join_properties
-from rmqcluster.transfer.mover import Mover
+from rmqcluster.deploy.demo import layout, setups
+from rmqcluster.deploy.demo.state import HOST
+from rmqcluster.operate.transfer.content import RawMessage, join_properties
+from rmqcluster.operate.transfer.mover import Mover
 
 ROUNDS, TIMES = 3, 10
 RATIO_MIN, MIB_MAX, GROWTH_MAX = 0.8, 100, 1.1

@@ -20,7 +20,7 @@ from bench.pause import await_calm
 from bench.rivals import Cluster, Say, laid_out, until
 from bench.table import Row, middle, spread
 from rmqcluster.client import NotConfirmed, Publisher, Server, Servers
-from rmqcluster.demo import node, proc
+from rmqcluster.deploy.demo import node, proc
 
 QUEUE = "bench.outage"
 ON_DISK_SECONDS = 5.0  # RabbitMQ writes a new queue to its disks up to three seconds late

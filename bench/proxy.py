@@ -29,8 +29,8 @@ from bench.publishers import LIBRARIES, OURS, PAHO, QUEUE
 from bench.rivals import Say, until
 from bench.table import Row, middle, spread
 from rmqcluster.client import Server
-from rmqcluster.demo import layout, setups
-from rmqcluster.demo.state import HOST
+from rmqcluster.deploy.demo import layout, setups
+from rmqcluster.deploy.demo.state import HOST
 
 MQTT_PORT = 1883
 AWAY_SECONDS = 20.0

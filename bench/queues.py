@@ -15,14 +15,14 @@ from pathlib import Path
 from bench.life import back, usage
 from bench.rivals import LIMIT_SECONDS, SPREAD_POLL_SECONDS, Cluster, Say, TooSlow, laid_out, until
 from bench.table import Row, middle, spread
+from rmqcluster.base.config.settings import Secret
 from rmqcluster.broker.http import ManagementClient
 from rmqcluster.broker.version import find_scripts
-from rmqcluster.config.settings import Secret
-from rmqcluster.core.upkeep import INSPECT_SECONDS_MAX
-from rmqcluster.demo import node
-from rmqcluster.demo.layout import DIRECTORY_VARIABLE
-from rmqcluster.demo.state import HOST
-from rmqcluster.store.redis_store import RedisStore
+from rmqcluster.cluster.core.upkeep import INSPECT_SECONDS_MAX
+from rmqcluster.cluster.store.redis_store import RedisStore
+from rmqcluster.deploy.demo import node
+from rmqcluster.deploy.demo.layout import DIRECTORY_VARIABLE
+from rmqcluster.deploy.demo.state import HOST
 
 ROUNDS = 3  # of each command
 POLL_SECONDS = 0.25

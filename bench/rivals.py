@@ -17,17 +17,17 @@ from typing import Any
 
 import redis
 
+from rmqcluster.base.config.load import load
+from rmqcluster.base.config.settings import Secret, Settings
+from rmqcluster.base.process.procfs import ProcessId
 from rmqcluster.broker.account import MONITOR_USER, monitor_password
 from rmqcluster.broker.conf.env import broker_environment
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.client import Server, Servers
 from rmqcluster.client.ledger import Ledger
-from rmqcluster.config.load import load
-from rmqcluster.config.settings import Secret, Settings
-from rmqcluster.demo import acts, layout, node, proc, services, watch
-from rmqcluster.demo.state import ADMIN_USER, HOST, DemoState, NodeState, common_environment
-from rmqcluster.process.procfs import ProcessId
-from rmqcluster.store.redis_store import RedisStore
+from rmqcluster.cluster.store.redis_store import RedisStore
+from rmqcluster.deploy.demo import acts, layout, node, proc, services, watch
+from rmqcluster.deploy.demo.state import ADMIN_USER, HOST, DemoState, NodeState, common_environment
 from tests.support import broker_of
 
 POLL_SECONDS = 0.05

@@ -18,7 +18,7 @@ from bench.pause import QUEUES, WARM_UP_MESSAGES, await_calm
 from bench.rivals import SPREAD_POLL_SECONDS, Cluster, Say, all_mutual, laid_out, until
 from bench.table import Row, middle, spread
 from rmqcluster.broker.version import find_scripts
-from rmqcluster.demo import node, proc, setups, state
+from rmqcluster.deploy.demo import node, proc, setups, state
 
 TARGET_SECONDS = 1.0
 TARGET_RATIO = 1.5

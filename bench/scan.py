@@ -15,13 +15,10 @@ from typing import Any
 
 from bench.rivals import Cluster, Say, laid_out
 from bench.table import Row, middle
-from rmqcluster.agent.memory import Memory, observe
-from rmqcluster.agent.prober import ProbeAnswers
-from rmqcluster.agent.store_worker import Reading, StoreWorker
-from rmqcluster.api.server import ApiServer
-from rmqcluster.config.settings import Settings
-from rmqcluster.core import actions as a
-from rmqcluster.core.model import (
+from rmqcluster.base.config.settings import Settings
+from rmqcluster.base.timed_http import ask
+from rmqcluster.cluster.core import actions as a
+from rmqcluster.cluster.core.model import (
     Announcement,
     BrokerPhase,
     BrokerState,
@@ -34,12 +31,15 @@ from rmqcluster.core.model import (
     StoreView,
     View,
 )
-from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
-from rmqcluster.core.records import BrokerFacts, Heartbeat, Identity, Snapshot
-from rmqcluster.rules.engine import decide
-from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
-from rmqcluster.store.redis_store import RedisStore
-from rmqcluster.timed_http import ask
+from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
+from rmqcluster.cluster.core.records import BrokerFacts, Heartbeat, Identity, Snapshot
+from rmqcluster.cluster.rules.engine import decide
+from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
+from rmqcluster.cluster.store.redis_store import RedisStore
+from rmqcluster.supervisor.agent.memory import Memory, observe
+from rmqcluster.supervisor.agent.prober import ProbeAnswers
+from rmqcluster.supervisor.agent.store_worker import Reading, StoreWorker
+from rmqcluster.supervisor.api.server import ApiServer
 
 SIZES = (3, 5, 7)
 REACH_SIZE, REACH_MS, REACH_TRIPS, REACH_SCRAPE_MS = SIZES[-1], 5.0, 2, 20.0

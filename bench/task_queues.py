@@ -14,8 +14,8 @@ from typing import Any
 import psycopg
 import redis
 
-from rmqcluster.demo import tasks
-from rmqcluster.demo.state import HOST, DemoState
+from rmqcluster.deploy.demo import tasks
+from rmqcluster.deploy.demo.state import HOST, DemoState
 from rmqcluster.tasks.client import Tasks
 
 SLOTS = len(os.sched_getaffinity(0))  # what a worker of the demo has

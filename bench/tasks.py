@@ -13,10 +13,10 @@ from bench import task_queues
 from bench.rivals import Say, laid_out, until
 from bench.table import Row, middle
 from bench.task_queues import SLOTS, TaskQueue
-from rmqcluster.demo import app, proc, state, tasks
-from rmqcluster.demo.layout import Owner
-from rmqcluster.demo.state import DemoState
-from rmqcluster.process.procfs import ProcessId
+from rmqcluster.base.process.procfs import ProcessId
+from rmqcluster.deploy.demo import app, proc, state, tasks
+from rmqcluster.deploy.demo.layout import Owner
+from rmqcluster.deploy.demo.state import DemoState
 from rmqcluster.tasks.client import Tasks
 from rmqcluster.tasks.definition import Definition
 

@@ -14,9 +14,9 @@ import pika
 from bench.queues import Cost, cycle_costs, grow
 from bench.rivals import FORM_SECONDS, Cluster, Say, laid_out
 from bench.table import Row
-from rmqcluster.demo import acts, services, watch
-from rmqcluster.demo.state import HOST
-from rmqcluster.process.reserve import raise_limit
+from rmqcluster.base.process.reserve import raise_limit
+from rmqcluster.deploy.demo import acts, services, watch
+from rmqcluster.deploy.demo.state import HOST
 from tests.receivers import Webhook
 
 ROOT = Path(__file__).parents[1]

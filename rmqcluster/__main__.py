@@ -23,7 +23,7 @@ def main() -> int:
 
         return check(os.environ)
     if sys.argv[1:] == ["entrypoint"]:
-        from rmqcluster.run.member import run_entrypoint
+        from rmqcluster.supervisor.run.member import run_entrypoint
 
         return run_entrypoint()
     from rmqcluster.cli.main import run

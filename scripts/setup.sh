@@ -38,7 +38,7 @@ die() { say "$1"; exit "${2:-1}"; }
 
 has_brokers() { [[ -x /usr/lib/rabbitmq/bin/rabbitmq-server ]] || command -v rabbitmq-server >/dev/null; }
 has_conda() { command -v micromamba mamba conda "${MAMBA_EXE:-}" "${CONDA_EXE:-}" >/dev/null; }
-# The demo and the tests get any other RabbitMQ themselves (rmqcluster/demo/rabbitmq.py).
+# The demo and the tests get any other RabbitMQ themselves (rmqcluster/deploy/demo/rabbitmq.py).
 needs_debians_broker() {
   [[ -z ${RMQCLUSTER_RABBITMQ_DIR:-} ]] || return 1
   case ${RABBITMQ:-auto} in

@@ -16,17 +16,17 @@ from typing import Any, get_overloads
 
 import click
 
-from rmqcluster.api import metrics
-from rmqcluster.api.routes import TABLE as ROUTES
+from rmqcluster.base.config import table as settings_table
+from rmqcluster.base.config.table import CLIENT_SETTINGS, COMMAND_SETTINGS, SETTINGS, TASK_SETTINGS, Setting
 from rmqcluster.cli.jobs import JOBS
 from rmqcluster.cli.main import cli
-from rmqcluster.config import table as settings_table
-from rmqcluster.config.table import CLIENT_SETTINGS, COMMAND_SETTINGS, SETTINGS, TASK_SETTINGS, Setting
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.rules.engine import Rule
-from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
-from rmqcluster.status.model import MemberStatus, OperationStatus, Status, Verdict
-from rmqcluster.store.keys import CHANNELS, COMMANDS, KEYS
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.rules.engine import Rule
+from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
+from rmqcluster.cluster.status.model import MemberStatus, OperationStatus, Status, Verdict
+from rmqcluster.cluster.store.keys import CHANNELS, COMMANDS, KEYS
+from rmqcluster.supervisor.api import metrics
+from rmqcluster.supervisor.api.routes import TABLE as ROUTES
 from rmqcluster.tasks.scheduling import metrics as task_metrics
 from rmqcluster.tasks.scheduling.rules import RULES as TASK_RULES
 from tests import guarantees

@@ -12,12 +12,12 @@ from urllib.parse import unquote, urlsplit
 
 import needs
 
+from rmqcluster.base.timed_http import login
 from rmqcluster.broker.account import MONITOR_USER
 from rmqcluster.broker.definitions.reading import identity
-from rmqcluster.demo import layout, tasks
-from rmqcluster.demo.tcp_ports import free_ports
+from rmqcluster.deploy.demo import layout, tasks
+from rmqcluster.deploy.demo.tcp_ports import free_ports
 from rmqcluster.tasks.storage.database import connect
-from rmqcluster.timed_http import login
 
 NODES = ("rabbit@a", "rabbit@b", "rabbit@c")
 PASSWORD = "canary-of-postgres"

@@ -13,7 +13,7 @@ from needs import needs_broker, needs_erlang, needs_postgres, needs_redis  # noq
 from suites import results
 from suites.recorder import Recorder
 
-from rmqcluster.demo import tcp_ports
+from rmqcluster.deploy.demo import tcp_ports
 
 
 def pytest_configure(config: pytest.Config) -> None:

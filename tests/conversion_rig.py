@@ -11,7 +11,7 @@ import lived_in
 from ordinary_clients import OrdinaryClients
 from ordinary_flows import BACKLOG
 
-from rmqcluster.retry import Retry
+from rmqcluster.base.retry import Retry
 
 VHOST = lived_in.VHOST
 CONVERT = ("convert", "--all", "--yes")

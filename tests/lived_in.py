@@ -13,7 +13,7 @@ from urllib.parse import quote
 import pika
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.timed_http import login
+from rmqcluster.base.timed_http import login
 
 PLUGIN = "rabbitmq_shovel"
 PLUGINS = f"[rabbitmq_management,{PLUGIN}].\n"

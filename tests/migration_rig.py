@@ -16,8 +16,8 @@ from ordinary_clients import OrdinaryClients
 from support import wait_until
 
 from rmqcluster.client import Server, Servers
-from rmqcluster.transfer.content import RawMessage, join_properties
-from rmqcluster.transfer.mover import Mover
+from rmqcluster.operate.transfer.content import RawMessage, join_properties
+from rmqcluster.operate.transfer.mover import Mover
 
 VHOST, USER, PASSWORD = "shop", "grace", "her old password"  # a lived-in cluster has that vhost too
 MIRRORED = {"ha-mode": "all", "ha-sync-mode": "automatic"}

@@ -24,8 +24,8 @@ from typing import Any
 import pytest
 from _pytest.runner import runtestprotocol
 
-from rmqcluster.rules import engine
-from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
+from rmqcluster.cluster.rules import engine
+from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 
 ROOT = Path(__file__).resolve().parent.parent
 ARGUED = ROOT / "tests" / "equivalent_mutants.md"

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from suites.catalog import BY_DIRECTORY
 
-from rmqcluster.demo import rabbitmq
+from rmqcluster.deploy.demo import rabbitmq
 from rmqcluster.errors import RmqclusterError
 
 NEEDS = {"redis", "postgres", "erlang", "broker"}

@@ -10,10 +10,10 @@ from tempfile import TemporaryDirectory
 
 from support import PATIENCE_SECONDS, wait_until
 
+from rmqcluster.base.retry import Retry
 from rmqcluster.broker.conf import haproxy
-from rmqcluster.demo import proxy, services
-from rmqcluster.demo.tcp_ports import free_ports
-from rmqcluster.retry import Retry
+from rmqcluster.deploy.demo import proxy, services
+from rmqcluster.deploy.demo.tcp_ports import free_ports
 
 
 @dataclass

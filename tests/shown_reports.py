@@ -3,9 +3,9 @@
 import json
 from dataclasses import replace
 
-from rmqcluster.commands import with_names
-from rmqcluster.core.workload import report as r
-from rmqcluster.text import printable
+from rmqcluster.base.commands import with_names
+from rmqcluster.base.text import printable
+from rmqcluster.cluster.core.workload import report as r
 
 AT = 1_769_829_000
 MIB = 1024**2

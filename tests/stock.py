@@ -10,14 +10,14 @@ from contextlib import contextmanager
 from pathlib import Path
 from urllib.parse import quote
 
+from rmqcluster.base.config.settings import Secret, TlsSettings
+from rmqcluster.base.config.tls_context import ReloadingContext, client_context
+from rmqcluster.base.retry import Retry
 from rmqcluster.broker.http import Https, ManagementClient
 from rmqcluster.client import Server, Servers
-from rmqcluster.config.settings import Secret, TlsSettings
-from rmqcluster.config.tls_context import ReloadingContext, client_context
-from rmqcluster.demo import layout, proc, services
-from rmqcluster.demo.tcp_ports import free_ports
+from rmqcluster.deploy.demo import layout, proc, services
+from rmqcluster.deploy.demo.tcp_ports import free_ports
 from rmqcluster.errors import BrokerUnavailable
-from rmqcluster.retry import Retry
 
 USER, PASSWORD = "old-admin", "the old: p@ss/word"
 LOOPBACK, BOOT_SECONDS = "127.0.0.1", 180

@@ -13,11 +13,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from rmqcluster.base.process.procfs import ProcessId
 from rmqcluster.broker.version import Scripts, as_numbers, find_scripts
-from rmqcluster.demo import node, proc, rabbitmq
-from rmqcluster.demo.state import DemoState
+from rmqcluster.deploy.demo import node, proc, rabbitmq
+from rmqcluster.deploy.demo.state import DemoState
 from rmqcluster.errors import NotRunning
-from rmqcluster.process.procfs import ProcessId
 
 T = TypeVar("T")
 POLL_SECONDS, LONGEST_POLL_SECONDS = 0.02, 0.2

@@ -14,7 +14,7 @@ from suites.catalog import Case
 from suites.results import Result, Results, wall_seconds
 from support import wait_until
 
-from rmqcluster.demo import rabbitmq
+from rmqcluster.deploy.demo import rabbitmq
 
 pytestmark = pytest.mark.ci
 

@@ -11,9 +11,9 @@ import pytest
 
 from rmqcluster.cli.jobs import HIDDEN
 from rmqcluster.cli.main import cli
-from rmqcluster.demo import passed_on
+from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
+from rmqcluster.deploy.demo import passed_on
 from rmqcluster.errors import ExitCode
-from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 
 TOP = Path(__file__).parent.parent
 

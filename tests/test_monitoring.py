@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from ruamel.yaml import YAML
 
-from rmqcluster.core.workload.report import WarningKind
+from rmqcluster.cluster.core.workload.report import WarningKind
 
 TOP = Path(__file__).parent.parent
 MONITORING = TOP / "monitoring"

@@ -9,17 +9,17 @@ from queue import SimpleQueue
 import pytest
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster import timed_http
-from rmqcluster.api import postgres
+from rmqcluster.base import timed_http
+from rmqcluster.base.config.settings import RedisSettings, Secret, Settings
 from rmqcluster.broker.admin import life
 from rmqcluster.broker.http import ManagementClient
 from rmqcluster.client.server import Server, look_up
-from rmqcluster.config.settings import RedisSettings, Secret, Settings
+from rmqcluster.cluster.store import client
+from rmqcluster.cluster.store.trouble import translated
+from rmqcluster.deploy.swarm.deploy import up
 from rmqcluster.errors import BrokerUnavailable, StoreUnavailable
 from rmqcluster.operate import status_sources
-from rmqcluster.store import client
-from rmqcluster.store.trouble import translated
-from rmqcluster.swarm.deploy import up
+from rmqcluster.supervisor.api import postgres
 
 SECONDS = 0.1
 TOO_SLOW = "could not be resolved in time"

@@ -6,7 +6,7 @@ from itertools import count
 
 import pytest
 
-from rmqcluster.retry import Retry, changes
+from rmqcluster.base.retry import Retry, changes
 
 
 @dataclass

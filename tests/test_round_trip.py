@@ -4,9 +4,9 @@ import socket
 
 import pytest
 
+from rmqcluster.base.config.settings import Account, Rights, Secret
 from rmqcluster.client import round_trip
 from rmqcluster.client.round_trip import ClientFailed, RoundTrip
-from rmqcluster.config.settings import Account, Rights, Secret
 
 ACCOUNT = Account("admin", Secret("canary"), Rights.ADMINISTRATOR)
 

@@ -3,9 +3,9 @@
 import re
 from pathlib import Path
 
-from rmqcluster.config import table
-from rmqcluster.swarm.project import proxy_wiring, wiring, worker_wiring
-from rmqcluster.swarm.project.unused_settings import OF_COMMANDS
+from rmqcluster.base.config import table
+from rmqcluster.deploy.swarm.project import proxy_wiring, wiring, worker_wiring
+from rmqcluster.deploy.swarm.project.unused_settings import OF_COMMANDS
 
 TOP = Path(__file__).parent.parent
 

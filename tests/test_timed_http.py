@@ -10,13 +10,13 @@ from unittest.mock import patch
 import pytest
 from support import PATIENCE_SECONDS
 
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.base.timed_http import Timed
 from rmqcluster.broker.http import ManagementClient
-from rmqcluster.config.settings import Secret
-from rmqcluster.demo import watch
+from rmqcluster.deploy.demo import watch
+from rmqcluster.deploy.swarm import purge
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate import status_sources
-from rmqcluster.swarm import purge
-from rmqcluster.timed_http import Timed
 
 SECONDS = 0.2
 HEADERS = b"HTTP/1.1 200 OK\r\nContent-Length: 100000\r\nX-Slow: "

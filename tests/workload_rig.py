@@ -15,7 +15,7 @@ import pika
 from pika.exceptions import AMQPError
 
 from rmqcluster.client import Server, Servers
-from rmqcluster.demo.state import HOST
+from rmqcluster.deploy.demo.state import HOST
 
 VHOST, PASSWORD = "store", "canary-of-the-store"
 PERSISTENT = pika.BasicProperties(delivery_mode=2)

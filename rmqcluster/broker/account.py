@@ -5,10 +5,10 @@ import hashlib
 import hmac
 import secrets
 
-from rmqcluster.config.derived import keyed_hash
-from rmqcluster.config.keyring import keyring
-from rmqcluster.config.settings import MONITOR_USER as MONITOR_USER
-from rmqcluster.config.settings import Secret, Settings
+from rmqcluster.base.config.derived import keyed_hash
+from rmqcluster.base.config.keyring import keyring
+from rmqcluster.base.config.settings import MONITOR_USER as MONITOR_USER
+from rmqcluster.base.config.settings import Secret, Settings
 
 MONITOR_TAGS = ("monitoring",)  # with `policymaker` its password could delete queues: {"expires": 500}
 HASHING_ALGORITHM = "rabbit_password_hashing_sha256"

@@ -10,14 +10,14 @@ from functools import partial
 from typing import Any
 from urllib.parse import quote
 
-from rmqcluster.config import parse
-from rmqcluster.config.files import MIB
-from rmqcluster.config.settings import Secret
-from rmqcluster.config.tls_context import ReloadingContext
+from rmqcluster.base.config import parse
+from rmqcluster.base.config.files import MIB
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.base.config.tls_context import ReloadingContext
+from rmqcluster.base.strict_json import count_values, parse_json
+from rmqcluster.base.text import printable
+from rmqcluster.base.timed_http import Timed, TimedSocket, connect, login, secured
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed
-from rmqcluster.strict_json import count_values, parse_json
-from rmqcluster.text import printable
-from rmqcluster.timed_http import Timed, TimedSocket, connect, login, secured
 
 LOOPBACK = "127.0.0.1"
 CONNECT_SECONDS_MAX = 15.0

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from rmqcluster.core import versions
+from rmqcluster.cluster.core import versions
 from rmqcluster.errors import ConfigurationError
 
 _VERSION = r"\d+\.\d+\.\d+[0-9A-Za-z.+-]*"

@@ -15,20 +15,20 @@ from typing import TYPE_CHECKING, TypeVar, cast
 
 import click
 
+from rmqcluster.base.strict_json import parse_json
 from rmqcluster.cli.named_cluster import named
-from rmqcluster.control import members
-from rmqcluster.control.names import resolve
+from rmqcluster.cluster.control import members
+from rmqcluster.cluster.control.names import resolve
+from rmqcluster.cluster.status.format import short_name
 from rmqcluster.errors import StoreUnavailable, WrongArgument
 from rmqcluster.operate.queue_listing import list_queues
-from rmqcluster.status.format import short_name
-from rmqcluster.strict_json import parse_json
-from rmqcluster.targets.base import ClusterTarget
-from rmqcluster.targets.choice import Endpoint, Named, chosen
-from rmqcluster.targets.local import DemoTarget, LocalTarget
-from rmqcluster.targets.opening import open_target
+from rmqcluster.operate.targets.base import ClusterTarget
+from rmqcluster.operate.targets.choice import Endpoint, Named, chosen
+from rmqcluster.operate.targets.local import DemoTarget, LocalTarget
+from rmqcluster.operate.targets.opening import open_target
 
 if TYPE_CHECKING:  # it needs Docker's SDK, which the image does not have
-    from rmqcluster.targets.stack import StackTarget
+    from rmqcluster.operate.targets.stack import StackTarget
 
 T = TypeVar("T")
 SECONDS = 2.0
@@ -106,7 +106,7 @@ def _members(target: ClusterTarget) -> list[str]:
         return list(target.session.brokers)
     if isinstance(target, LocalTarget):
         return list(members.known(target.session.store.snapshot()))
-    from rmqcluster.swarm.facts import MEMBERS
+    from rmqcluster.deploy.swarm.facts import MEMBERS
 
     inside = cast("StackTarget", target).inside
     return [f"rabbit@{service}" for service in inside.engine.services(inside.stack) if service in MEMBERS]
@@ -125,8 +125,8 @@ def _queues(target: ClusterTarget) -> list[tuple[str, str]]:
 
 def _stack_queues(target: "StackTarget") -> list[tuple[str, str]]:
     """Only a member on this host is asked: a one-shot container would start too late, and be left."""
-    from rmqcluster.swarm.engine import containers
-    from rmqcluster.swarm.facts import MEMBERS
+    from rmqcluster.deploy.swarm.engine import containers
+    from rmqcluster.deploy.swarm.facts import MEMBERS
 
     engine = target.inside.engine
     for service in MEMBERS:

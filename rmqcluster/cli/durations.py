@@ -9,9 +9,9 @@ from typing import Any
 
 import click
 
-from rmqcluster.config.parse import duration
+from rmqcluster.base.config.parse import duration
+from rmqcluster.base.text import printable
 from rmqcluster.errors import WrongArgument
-from rmqcluster.text import printable
 
 # Python alone takes a sign as the separator, 18.30 for 18:00:00.3, and 18-15 for a time zone.
 _TIME = re.compile(

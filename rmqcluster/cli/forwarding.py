@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING
 
 import click
 
+from rmqcluster.base.config import files
 from rmqcluster.cli.named_cluster import DEMO_OPTION, STACK_OPTION
 from rmqcluster.cli.terminal import ended_in_order
-from rmqcluster.config import files
 
 if TYPE_CHECKING:  # they need Docker's SDK, which the image does not have
-    from rmqcluster.targets.stack import StackTarget
-    from rmqcluster.targets.stack_commands import SentFile
+    from rmqcluster.operate.targets.stack import StackTarget
+    from rmqcluster.operate.targets.stack_commands import SentFile
 
 TYPED_KEY = "rmqcluster.typed"  # the words after the options of the program itself
 ALIAS_GROUPS = ("swarm", "demo")
@@ -65,7 +65,7 @@ def _words(parameter: click.Parameter, value: object, prefix: str) -> Iterator["
 
 
 def _sent(name: str, prefix: str) -> "SentFile":
-    from rmqcluster.targets.stack_commands import SentFile
+    from rmqcluster.operate.targets.stack_commands import SentFile
 
     path = Path(name)
     return SentFile(path.name, files.read_bytes(path, FILE_BYTES_MAX), prefix)
@@ -77,7 +77,7 @@ def has_terminal() -> bool:
 
 def forward(target: "StackTarget", words: Sequence["str | SentFile"], part: str = "rabbitmq") -> int:
     """Run `rmqcluster WORDS` in a container of that part of the stack; returns its exit code."""
-    from rmqcluster.targets import stack_commands
+    from rmqcluster.operate.targets import stack_commands
 
     # On a terminal, Docker merges the error output into the output, and changes the line ends.
     terminal = has_terminal() and sys.stderr.isatty()

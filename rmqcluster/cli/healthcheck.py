@@ -34,7 +34,7 @@ def check(environ: Mapping[str, str]) -> int:
         try:
             return _answer(0, _alive(host, port, deadline))
         except NotAliveYet:
-            from rmqcluster.retry import Retry  # too heavy for the usual case
+            from rmqcluster.base.retry import Retry  # too heavy for the usual case
 
             patiently = Retry(deadline - time.monotonic() - RETRY_SECONDS, RETRY_SECONDS, (NotAliveYet,))
             return _answer(0, patiently.call(lambda: _alive(host, port, deadline)))

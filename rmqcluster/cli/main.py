@@ -10,6 +10,7 @@ import click
 from click.shell_completion import get_completion_class
 
 from rmqcluster import __version__
+from rmqcluster.base.commands import Here, Shell
 from rmqcluster.cli.forwarding import TYPED_KEY
 from rmqcluster.cli.healthcheck import check
 from rmqcluster.cli.jobs import HIDDEN, JOBS
@@ -17,7 +18,6 @@ from rmqcluster.cli.jobs import MODULES as MODULES
 from rmqcluster.cli.named_cluster import demo_option, refuse_ignored, stack_option
 from rmqcluster.cli.shell import choose_shell
 from rmqcluster.cli.terminal import say
-from rmqcluster.commands import Here, Shell
 from rmqcluster.errors import ConfigurationError, ExitCode, RmqclusterError
 
 TASKS_EXTRA = ("alembic", "cronsim", "psycopg", "psycopg_pool")
@@ -103,7 +103,7 @@ def cli() -> None:
 @click.command()
 def entrypoint() -> int:
     """PID 1 of a container: broker, bootstrap, heartbeat, monitor, HTTP."""
-    from rmqcluster.run.member import run_entrypoint
+    from rmqcluster.supervisor.run.member import run_entrypoint
 
     return run_entrypoint()
 

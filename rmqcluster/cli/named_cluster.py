@@ -8,14 +8,14 @@ from typing import Any
 
 import click
 
+from rmqcluster.base.commands import Here, shell_word
 from rmqcluster.cli import questions
 from rmqcluster.cli.shell import choose_shell
-from rmqcluster.commands import Here, shell_word
 from rmqcluster.errors import WrongArgument
-from rmqcluster.targets.base import ClusterTarget
-from rmqcluster.targets.choice import Endpoint, Named, chosen
-from rmqcluster.targets.local import DemoTarget
-from rmqcluster.targets.opening import open_target
+from rmqcluster.operate.targets.base import ClusterTarget
+from rmqcluster.operate.targets.choice import Endpoint, Named, chosen
+from rmqcluster.operate.targets.local import DemoTarget
+from rmqcluster.operate.targets.opening import open_target
 
 Decorator = Callable[[Callable[..., Any]], Any]
 DEMO_OPTION, STACK_OPTION = "--demo", "--stack"

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import click
 
-from rmqcluster.text import printable
+from rmqcluster.base.text import printable
 
 _CLUSTER_KEY = "rmqcluster.cluster"
 

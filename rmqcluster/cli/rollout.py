@@ -12,11 +12,11 @@ from rmqcluster.cli import questions
 from rmqcluster.cli.runner import Question, RunOptions, confirm
 from rmqcluster.cli.session import echo_json
 from rmqcluster.cli.terminal import say, waiting_for
+from rmqcluster.deploy.rollout.definitions import with_correction
+from rmqcluster.deploy.rollout.loop import Rollout
+from rmqcluster.deploy.rollout.model import SIZES, Consent, Platform, RolloutPlan
+from rmqcluster.deploy.rollout.text import plan_text, refusal_text
 from rmqcluster.errors import ExitCode, OperationRefused, WrongArgument
-from rmqcluster.rollout.definitions import with_correction
-from rmqcluster.rollout.loop import Rollout
-from rmqcluster.rollout.model import SIZES, Consent, Platform, RolloutPlan
-from rmqcluster.rollout.text import plan_text, refusal_text
 
 F = TypeVar("F", bound=Callable[..., Any])
 consent_option = click.option("--yes", is_flag=True, help="Agree to the steps that need consent.")

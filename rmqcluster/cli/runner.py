@@ -8,11 +8,11 @@ from typing import Any
 
 import click
 
+from rmqcluster.base.text import Say, printable
 from rmqcluster.cli import questions
 from rmqcluster.cli.session import F, echo_json
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
 from rmqcluster.errors import ExitCode, OperationRefused, RmqclusterError
-from rmqcluster.text import Say, printable
 
 
 @dataclass(frozen=True, slots=True)

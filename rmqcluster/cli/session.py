@@ -15,12 +15,12 @@ from rmqcluster.cli.named_cluster import STACK_OPTION, current_target, demo_opti
 from rmqcluster.cli.terminal import say
 from rmqcluster.errors import BrokerUnavailable, ExitCode, NotRunning, StoreUnavailable
 from rmqcluster.operate.session import Session as Session
-from rmqcluster.targets.base import ClusterTarget
-from rmqcluster.targets.choice import Endpoint
-from rmqcluster.targets.local import LocalTarget
+from rmqcluster.operate.targets.base import ClusterTarget
+from rmqcluster.operate.targets.choice import Endpoint
+from rmqcluster.operate.targets.local import LocalTarget
 
 if TYPE_CHECKING:
-    from rmqcluster.targets.stack import StackTarget
+    from rmqcluster.operate.targets.stack import StackTarget
 
 F = TypeVar("F", bound=Callable[..., Any])
 json_option = click.option("--json", "as_json", is_flag=True, help="JSON instead of text.")

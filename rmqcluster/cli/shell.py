@@ -7,11 +7,11 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from rmqcluster.commands import Here, Shell, shell_word
-from rmqcluster.core.hosts import COMMAND_VARIABLE
+from rmqcluster.base.commands import Here, Shell, shell_word
+from rmqcluster.cluster.core.hosts import COMMAND_VARIABLE
 
 if TYPE_CHECKING:
-    from rmqcluster.targets.base import ClusterTarget
+    from rmqcluster.operate.targets.base import ClusterTarget
 
 
 def choose_shell(target: "ClusterTarget | None" = None) -> None:

@@ -7,8 +7,8 @@ from pathlib import Path
 import click
 
 from rmqcluster import assets
-from rmqcluster.config.files import read_text
-from rmqcluster.process.privileges import BROKER_USER
+from rmqcluster.base.config.files import read_text
+from rmqcluster.base.process.privileges import BROKER_USER
 
 UNIT = "rmqcluster.service"
 HIDDEN = ("/home", "/root", "/run/user")  # by ProtectHome

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, TextIO
 
 import click
 
-from rmqcluster.status.format import aligned
-from rmqcluster.text import Say
+from rmqcluster.base.text import Say
+from rmqcluster.cluster.status.format import aligned
 
 if TYPE_CHECKING:
     from rmqcluster.cli.drawing import Part

@@ -11,13 +11,13 @@ from dataclasses import dataclass, replace
 
 import click
 
+from rmqcluster.base.config.load import load
+from rmqcluster.base.process.privileges import step_down
+from rmqcluster.base.text import printable
 from rmqcluster.broker.conf import review, validation
 from rmqcluster.broker.conf.findings import Findings
 from rmqcluster.broker.version import find_scripts
-from rmqcluster.config.load import load
 from rmqcluster.errors import ConfigurationError, ExitCode
-from rmqcluster.process.privileges import step_down
-from rmqcluster.text import printable
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,6 +16,7 @@ from functools import partial
 from hashlib import sha256
 from typing import Any, Self
 
+from rmqcluster.base.text import printable
 from rmqcluster.client.consumer import Consumer, Delivery
 from rmqcluster.client.errors import NotHandedOver, Returned
 from rmqcluster.client.handover import HandOver
@@ -24,7 +25,6 @@ from rmqcluster.client.post import Post
 from rmqcluster.client.presence import NAME, Peer
 from rmqcluster.client.servers import BusSettings, configured_bus
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.text import printable
 
 log = logging.getLogger("rmqcluster.client")
 

@@ -20,6 +20,7 @@ from pika import exceptions as amqp
 from pika.adapters.select_connection import IOLoop
 from pika.channel import Channel
 
+from rmqcluster.base.retry import Retry
 from rmqcluster.client import lifecycle
 from rmqcluster.client.errors import Forked, Refused
 from rmqcluster.client.liveness import TICK_SECONDS, Liveness
@@ -27,7 +28,6 @@ from rmqcluster.client.pika_connection import PikaConnection
 from rmqcluster.client.pika_errors import in_words
 from rmqcluster.client.server import DEFAULT_TIMEOUTS, ConnectionTimeouts, Server
 from rmqcluster.client.servers import FailedLogins, Servers
-from rmqcluster.retry import Retry
 
 log = logging.getLogger("rmqcluster.client")
 

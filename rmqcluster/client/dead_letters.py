@@ -23,6 +23,7 @@ from typing import Any
 import pika
 from pika.adapters.blocking_connection import BlockingChannel
 
+from rmqcluster.base.retry import Retry
 from rmqcluster.client.bindings import bind
 from rmqcluster.client.errors import Closed, NotConfirmed, Refused, Returned
 from rmqcluster.client.pika_connection import UnreadProperties
@@ -30,7 +31,6 @@ from rmqcluster.client.publisher import TRY_HEADER, Publisher, Receipt
 from rmqcluster.client.servers import Servers, configured
 from rmqcluster.client.topology import messages_in, through_any
 from rmqcluster.errors import ConfigurationError, RmqclusterError
-from rmqcluster.retry import Retry
 
 log = logging.getLogger("rmqcluster.client")
 

@@ -9,8 +9,8 @@ from typing import Any, Generic, TypeVar
 
 import pika
 
+from rmqcluster.base.strict_json import parse_json
 from rmqcluster.client.presence import INSTANCE, NAME, PROTOCOL, Peer
-from rmqcluster.strict_json import parse_json
 
 LETTER_BYTES_MAX = 64 * 1024
 HELLO, BYE, PUBLISH, ASK, ANSWER, INVALIDATE = "hello", "bye", "publish", "ask", "answer", "invalidate"

@@ -3,7 +3,7 @@
 from contextlib import suppress
 from pathlib import Path
 
-from rmqcluster.config.secrets import read_secret_file
+from rmqcluster.base.config.secrets import read_secret_file
 
 
 class FilePassword(str):

@@ -12,13 +12,13 @@ import pika
 from pika.channel import Channel
 from pika.exceptions import ChannelClosed, ChannelClosedByBroker
 
+from rmqcluster.base.retry import Retry
 from rmqcluster.client.connection import ACCESS_REFUSED, NOT_FOUND, Connection
 from rmqcluster.client.errors import Closed, Full, Refused
 from rmqcluster.client.letters import BYE, HELLO, Letter, opened, sealed, written
 from rmqcluster.client.presence import Peer, Roster, described
 from rmqcluster.client.servers import BusSettings
-from rmqcluster.core.bus_peers import ARGUMENT, BusPeer
-from rmqcluster.retry import Retry
+from rmqcluster.cluster.core.bus_peers import ARGUMENT, BusPeer
 
 QUEUE_LENGTH = 10_000  # letters that wait for a slow instance; then the oldest are dropped
 PREFETCH = 1000

@@ -10,8 +10,8 @@ from pika import exceptions as amqp
 from pika.adapters.blocking_connection import BlockingChannel
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
 
-from rmqcluster.config.secrets import spellings
-from rmqcluster.config.settings import Account
+from rmqcluster.base.config.secrets import spellings
+from rmqcluster.base.config.settings import Account
 from rmqcluster.errors import BrokerUnavailable
 
 ANSWER_SECONDS = 5.0  # for each step of the connection

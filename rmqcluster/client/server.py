@@ -5,10 +5,10 @@ import re
 from dataclasses import dataclass, field, replace
 from urllib.parse import parse_qsl, unquote, urlsplit
 
-from rmqcluster.config.parse import has_cut_password, whole_number
+from rmqcluster.base.config.parse import has_cut_password, whole_number
+from rmqcluster.base.strict_json import parse_json
+from rmqcluster.base.timed_http import TimedConnection, ask, resolved
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.strict_json import parse_json
-from rmqcluster.timed_http import TimedConnection, ask, resolved
 
 PORTS = {"amqp": 5672, "amqps": 5671}
 SUPERVISOR_PORT = 15680

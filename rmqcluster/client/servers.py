@@ -10,6 +10,11 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from threading import Lock
 
+from rmqcluster.base.config import table
+from rmqcluster.base.config.secrets import spellings
+from rmqcluster.base.config.settings import TlsMode, TlsSettings
+from rmqcluster.base.config.sources import Reader
+from rmqcluster.base.config.tls_context import ReloadingContext, client_context
 from rmqcluster.client.errors import Refused
 from rmqcluster.client.lifecycle import on_fork
 from rmqcluster.client.password_file import FilePassword
@@ -23,11 +28,6 @@ from rmqcluster.client.server import (
     look_up,
     parse_servers,
 )
-from rmqcluster.config import table
-from rmqcluster.config.secrets import spellings
-from rmqcluster.config.settings import TlsMode, TlsSettings
-from rmqcluster.config.sources import Reader
-from rmqcluster.config.tls_context import ReloadingContext, client_context
 from rmqcluster.errors import ConfigurationError
 
 log = logging.getLogger("rmqcluster.client")

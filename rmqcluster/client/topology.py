@@ -10,13 +10,13 @@ from pika import exceptions as amqp
 from pika.adapters.blocking_connection import BlockingChannel
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
 
+from rmqcluster.base.retry import Retry
 from rmqcluster.client.bindings import bind
 from rmqcluster.client.connection import ACCESS_REFUSED, PRECONDITION_FAILED, blocking_parameters
 from rmqcluster.client.errors import Refused
 from rmqcluster.client.pika_connection import BriefConnection
 from rmqcluster.client.pika_errors import in_words
 from rmqcluster.client.servers import FailedLogins, Servers, configured
-from rmqcluster.retry import Retry
 
 LIMIT_SECONDS = 30.0
 PAUSE_SECONDS = 0.2

@@ -11,7 +11,7 @@ from django.core.exceptions import ImproperlyConfigured
 from rmqcluster.django import calls, records, sqlite
 from rmqcluster.django.database import client_of
 from rmqcluster.django.framework import backends, base, project_time, signals, update
-from rmqcluster.protocol.functions import ForeignTask, TaskFunction, TaskOptions
+from rmqcluster.tasks.protocol.functions import ForeignTask, TaskFunction, TaskOptions
 from rmqcluster.tasks.transactions import call_when_submitted, submit_now
 
 _OF_ONE_TASK = {"name", "priority", "schedule", "time_zone", "payload", "missed", "overlap"}

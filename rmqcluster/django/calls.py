@@ -13,8 +13,8 @@ from typing import Any
 from asgiref.sync import sync_to_async
 
 from rmqcluster.django.framework import base, normalize_json, project_time, signals, update
-from rmqcluster.protocol.functions import TaskFunction
 from rmqcluster.tasks import DoNotRetry, Postpone, RetryIn, TimeLimitExceeded, current_task
+from rmqcluster.tasks.protocol.functions import TaskFunction
 
 NAME_CHARACTERS = 100  # of a definition
 _declared: dict[str, tuple[Any, TaskFunction[..., Any]]] = {}  # by the name of the definition

@@ -7,9 +7,9 @@ from pathlib import Path
 from django.conf import settings
 
 import rmqcluster.tasks
-from rmqcluster.config import table
-from rmqcluster.config.sources import Reader
-from rmqcluster.core.hosts import DEFAULT_DEMO_DIRECTORY, DEMO_DIRECTORY_VARIABLE
+from rmqcluster.base.config import table
+from rmqcluster.base.config.sources import Reader
+from rmqcluster.cluster.core.hosts import DEFAULT_DEMO_DIRECTORY, DEMO_DIRECTORY_VARIABLE
 
 _NAMING_A_DATABASE = table.DATABASE_URL, table.POSTGRES_HOST, table.POSTGRES_PASSWORD
 
@@ -36,7 +36,7 @@ def _demo_url() -> str | None:
     name = os.environ.get(DEMO_DIRECTORY_VARIABLE) or DEFAULT_DEMO_DIRECTORY
     for directory in (Path(name), Path(getattr(settings, "BASE_DIR", "")) / name):
         if directory.is_dir():
-            from rmqcluster.demo import state, tasks
+            from rmqcluster.deploy.demo import state, tasks
 
             demo = state.load(directory)
             if "postgres" in demo.tasks and (password := demo.secret_file(state.APP_ROLE)).exists():

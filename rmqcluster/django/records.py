@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from rmqcluster.base.strict_json import parse_json
 from rmqcluster.django import calls
 from rmqcluster.django.framework import base, exceptions, project_time, update
-from rmqcluster.strict_json import parse_json
 from rmqcluster.tasks import TaskFailed
 from rmqcluster.tasks.model import State
 

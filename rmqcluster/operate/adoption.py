@@ -6,6 +6,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
+from rmqcluster.base.config.settings import Secret, Settings
+from rmqcluster.base.process.children import Children
+from rmqcluster.base.text import printable
 from rmqcluster.broker.admin.adoption_effects import REFUSE
 from rmqcluster.broker.admin.adoption_plan import Intended, PlanItem, compare
 from rmqcluster.broker.conf import generated as conf
@@ -15,12 +18,9 @@ from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.broker.node.existing import ExistingCluster, read_existing
 from rmqcluster.broker.node.files import write_cookie
 from rmqcluster.broker.version import Scripts, find_scripts
-from rmqcluster.config.settings import Secret, Settings
-from rmqcluster.core.model import Announcement, Purpose
-from rmqcluster.core.records import Boot
+from rmqcluster.cluster.core.model import Announcement, Purpose
+from rmqcluster.cluster.core.records import Boot
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
-from rmqcluster.process.children import Children
-from rmqcluster.text import printable
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,18 +9,18 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from rmqcluster.base.commands import STATUS
+from rmqcluster.base.config import parse
+from rmqcluster.base.config.accounts import accounts_in
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.base.config.sources import Reader
 from rmqcluster.broker.admin.admin_api import as_administrator, explained
 from rmqcluster.broker.admin.logins import Logins, get_with
 from rmqcluster.broker.conf.endpoints import amqps_context, amqps_port, management_endpoint
 from rmqcluster.broker.http import LOOPBACK, ManagementClient
 from rmqcluster.broker.node.remote import Remote
-from rmqcluster.commands import STATUS
-from rmqcluster.config import parse
-from rmqcluster.config.accounts import accounts_in
-from rmqcluster.config.settings import Secret
-from rmqcluster.config.sources import Reader
-from rmqcluster.demo import state
-from rmqcluster.demo.layout import default_directory
+from rmqcluster.deploy.demo import state
+from rmqcluster.deploy.demo.layout import default_directory
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, RmqclusterError
 from rmqcluster.operate.session import Session
 
@@ -123,7 +123,7 @@ def member_servers(session: Session) -> "Servers":
     """For AMQP, in the order of `Session.brokers`: never those of RMQCLUSTER_SERVERS, which may be any hosts."""
     from rmqcluster.client.server import Server
     from rmqcluster.client.servers import Servers
-    from rmqcluster.demo import clients
+    from rmqcluster.deploy.demo import clients
 
     if session.demo:
         return clients.servers(state.load(default_directory()))

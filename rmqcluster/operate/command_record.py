@@ -4,17 +4,17 @@ import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from rmqcluster.control import guards
-from rmqcluster.control.request import ID_DIGITS, JUST_NOW
-from rmqcluster.core.actions import EndOperation, RenewOperation, StartOperation
-from rmqcluster.core.model import StoreView
-from rmqcluster.core.operations import KINDS, By, Operation, OperationKind
-from rmqcluster.core.queues.helpers import PASSING_NOTES
-from rmqcluster.core.remarks import Code
+from rmqcluster.base.retry import Retry
+from rmqcluster.cluster.control import guards
+from rmqcluster.cluster.control.request import ID_DIGITS, JUST_NOW
+from rmqcluster.cluster.core.actions import EndOperation, RenewOperation, StartOperation
+from rmqcluster.cluster.core.model import StoreView
+from rmqcluster.cluster.core.operations import KINDS, By, Operation, OperationKind
+from rmqcluster.cluster.core.queues.helpers import PASSING_NOTES
+from rmqcluster.cluster.core.remarks import Code
+from rmqcluster.cluster.store.redis_store import RedisStore
+from rmqcluster.deploy.rollout.background import repeating
 from rmqcluster.errors import Busy, OperationRefused, RmqclusterError, StoreUnavailable
-from rmqcluster.retry import Retry
-from rmqcluster.rollout.background import repeating
-from rmqcluster.store.redis_store import RedisStore
 
 SECONDS = KINDS[OperationKind.CONVERT].seconds
 RENEW_SECONDS = 1.0

@@ -5,15 +5,15 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
 
+from rmqcluster.base.commands import STATUS
+from rmqcluster.base.config.keyring import keyring
+from rmqcluster.base.config.settings import Secret
 from rmqcluster.broker.node.cookie_switch import CookieSwitch
-from rmqcluster.commands import STATUS
-from rmqcluster.config.keyring import keyring
-from rmqcluster.config.settings import Secret
-from rmqcluster.control import members
-from rmqcluster.core.operations import NO_KEYRING
+from rmqcluster.cluster.control import members
+from rmqcluster.cluster.core.operations import NO_KEYRING
+from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.errors import Busy, CommandFailed, ConfigurationError, OperationRefused
 from rmqcluster.operate.session import Session
-from rmqcluster.store.redis_store import RedisStore
 
 
 def unreachable(cookies: Mapping[str, Secret | None], new: Secret | None) -> list[str]:

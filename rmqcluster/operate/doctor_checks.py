@@ -9,29 +9,29 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from enum import StrEnum
 
+from rmqcluster.base.commands import STATUS
+from rmqcluster.base.config import parse
+from rmqcluster.base.config.keyring import keyring
+from rmqcluster.base.config.settings import Settings
+from rmqcluster.base.process.reserve import raise_limit
+from rmqcluster.base.timed_http import resolved
 from rmqcluster.broker.conf import distribution, operator_files, review
 from rmqcluster.broker.conf.decided_keys import sift
 from rmqcluster.broker.conf.endpoints import amqps_context, amqps_port, management_endpoint
 from rmqcluster.broker.definitions import reading as definitions
 from rmqcluster.broker.definitions.desired import admitted, vhosts
 from rmqcluster.broker.version import find_scripts
-from rmqcluster.commands import STATUS
-from rmqcluster.config import parse
-from rmqcluster.config.keyring import keyring
-from rmqcluster.config.settings import Settings
-from rmqcluster.core.model import StoreView
-from rmqcluster.core.queues import temporary
-from rmqcluster.core.versions import RECOMMENDED, can_run_janitor, may_confirm_early
-from rmqcluster.core.workload.report import WorkloadReport
+from rmqcluster.cluster.core.model import StoreView
+from rmqcluster.cluster.core.queues import temporary
+from rmqcluster.cluster.core.versions import RECOMMENDED, can_run_janitor, may_confirm_early
+from rmqcluster.cluster.core.workload.report import WorkloadReport
+from rmqcluster.cluster.status.format import shown
+from rmqcluster.cluster.status.model import Status
+from rmqcluster.cluster.status.warnings import gap_line, gaps, omitted_line, since_words, total
+from rmqcluster.cluster.store.facts import ServerFacts
+from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.errors import ConfigurationError, StoreRefused, StoreUnavailable
 from rmqcluster.operate.status_sources import NoAnswer, fetch
-from rmqcluster.process.reserve import raise_limit
-from rmqcluster.status.format import shown
-from rmqcluster.status.model import Status
-from rmqcluster.status.warnings import gap_line, gaps, omitted_line, since_words, total
-from rmqcluster.store.facts import ServerFacts
-from rmqcluster.store.redis_store import RedisStore
-from rmqcluster.timed_http import resolved
 
 RESOLVE_SECONDS = 3.0
 CONNECT_SECONDS = 1.0

@@ -7,7 +7,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from rmqcluster.broker.definitions.policy_resolver import PolicyRule
-from rmqcluster.core.versions import series
+from rmqcluster.cluster.core.versions import series
+from rmqcluster.cluster.status.format import shown
+from rmqcluster.cluster.status.queue_problems import queue_rows
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate.doctor_checks import Finding, Level
 from rmqcluster.operate.doctor_queues import (
@@ -20,8 +22,6 @@ from rmqcluster.operate.doctor_queues import (
     as_mapping,
     named,
 )
-from rmqcluster.status.format import shown
-from rmqcluster.status.queue_problems import queue_rows
 
 ABOUT = "queue policies"
 POLICIES = "/api/policies"

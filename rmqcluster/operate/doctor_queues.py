@@ -3,14 +3,14 @@
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 
+from rmqcluster.base.commands import shell_word
 from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
 from rmqcluster.broker.version import as_numbers
-from rmqcluster.commands import shell_word
-from rmqcluster.core.upkeep import listed
+from rmqcluster.cluster.core.upkeep import listed
+from rmqcluster.cluster.status.format import shown
+from rmqcluster.cluster.status.queue_problems import queue_rows
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate.doctor_checks import Finding, Level
-from rmqcluster.status.format import shown
-from rmqcluster.status.queue_problems import queue_rows
 
 ABOUT = "delivery limit"
 OVERVIEW = "/api/overview?disable_stats=true&columns=rabbitmq_version"

@@ -9,19 +9,19 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 
+from rmqcluster.base.commands import FINALIZE, STATUS
+from rmqcluster.base.retry import Retry, changes
 from rmqcluster.broker.admin.flags_api import REPLY_SECONDS, Features, FlagsApi, StillEnabling
 from rmqcluster.broker.node.khepri_move import PluginSurvey
-from rmqcluster.commands import FINALIZE, STATUS
-from rmqcluster.control import finalizing, guards
-from rmqcluster.control.request import check_free
-from rmqcluster.core.model import StoreView
-from rmqcluster.core.records import Event
-from rmqcluster.core.versions import KHEPRI
+from rmqcluster.cluster.control import finalizing, guards
+from rmqcluster.cluster.control.request import check_free
+from rmqcluster.cluster.core.model import StoreView
+from rmqcluster.cluster.core.records import Event
+from rmqcluster.cluster.core.versions import KHEPRI
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused, StoreUnavailable
 from rmqcluster.operate import khepri
 from rmqcluster.operate.operation_progress import operator
 from rmqcluster.operate.session import Session
-from rmqcluster.retry import Retry, changes
 
 ENABLE_SECONDS = 1800.0  # for one flag: the migration to Khepri copies every queue and binding
 SETTLE_SECONDS = 60.0

@@ -12,10 +12,10 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import fields
 from typing import IO, TYPE_CHECKING, Any
 
+from rmqcluster.base.strict_json import parse_json
+from rmqcluster.base.text import printable
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, ExitCode, RmqclusterError
 from rmqcluster.operate.backup.streams import CHUNK_BYTES, Piped
-from rmqcluster.strict_json import parse_json
-from rmqcluster.text import printable
 
 if TYPE_CHECKING:
     from rmqcluster.operate.messages.requests import Operator

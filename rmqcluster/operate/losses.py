@@ -11,21 +11,21 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from rmqcluster.broker.admin.logins import administrator_logins
-from rmqcluster.control import members
-from rmqcluster.core.model import StoreView
-from rmqcluster.core.placement import classic_queues_on
-from rmqcluster.core.queues import plugin_data
-from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
-from rmqcluster.core.queues.plugin_data import PluginData
-from rmqcluster.core.queues.single_copies import OnlyCopies
-from rmqcluster.core.upkeep import listed
+from rmqcluster.cluster.control import members
+from rmqcluster.cluster.core.model import StoreView
+from rmqcluster.cluster.core.placement import classic_queues_on
+from rmqcluster.cluster.core.queues import plugin_data
+from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
+from rmqcluster.cluster.core.queues.plugin_data import PluginData
+from rmqcluster.cluster.core.queues.single_copies import OnlyCopies
+from rmqcluster.cluster.core.upkeep import listed
+from rmqcluster.cluster.status.format import in_full, shown
+from rmqcluster.cluster.status.queue_problems import queue_rows
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate.broker_choice import read_api
 from rmqcluster.operate.khepri import read_plugins
 from rmqcluster.operate.management import ask_a_broker
 from rmqcluster.operate.session import Session
-from rmqcluster.status.format import in_full, shown
-from rmqcluster.status.queue_problems import queue_rows
 
 # Neither list is enough: with totals 4.2 leaves out the queues that are down, and without them 3.10 names no replicas.
 LISTS = ("/api/queues?disable_stats=true&enable_queue_totals=true", "/api/queues?disable_stats=true")

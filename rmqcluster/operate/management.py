@@ -1,8 +1,8 @@
 """Questions to the management API of whichever broker answers, with the monitoring account."""
 
 from rmqcluster.broker.admin.logins import Logins, monitor_logins
-from rmqcluster.control import members
-from rmqcluster.core.model import StoreView
+from rmqcluster.cluster.control import members
+from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate.broker_choice import preferring, read_api
 from rmqcluster.operate.session import Session

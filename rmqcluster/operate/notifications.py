@@ -5,21 +5,21 @@ from collections.abc import Mapping
 from contextlib import closing
 from pathlib import Path
 
-from rmqcluster.config.load import load
-from rmqcluster.config.settings import Settings
-from rmqcluster.config.sources import Reader
-from rmqcluster.config.table import HEARTBEAT_URL, NOTIFY_URL
-from rmqcluster.core.records import Event
-from rmqcluster.demo import layout, node, state
+from rmqcluster.base.config.load import load
+from rmqcluster.base.config.settings import Settings
+from rmqcluster.base.config.sources import Reader
+from rmqcluster.base.config.table import HEARTBEAT_URL, NOTIFY_URL
+from rmqcluster.base.process.children import Children
+from rmqcluster.base.process.interpreter import Interpreter
+from rmqcluster.cluster.core.records import Event
+from rmqcluster.cluster.store.keys import EVENTS_KEPT
+from rmqcluster.deploy.demo import layout, node, state
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.notify import messages
-from rmqcluster.notify.delivery import Courier
-from rmqcluster.notify.outbox import DELIVERED, UNDELIVERED
 from rmqcluster.operate.session import Session
-from rmqcluster.process.children import Children
-from rmqcluster.process.interpreter import Interpreter
-from rmqcluster.run.notifier import origin_of
-from rmqcluster.store.keys import EVENTS_KEPT
+from rmqcluster.supervisor.notify import messages
+from rmqcluster.supervisor.notify.delivery import Courier
+from rmqcluster.supervisor.notify.outbox import DELIVERED, UNDELIVERED
+from rmqcluster.supervisor.run.notifier import origin_of
 
 
 def member_settings(session: Session) -> Settings:

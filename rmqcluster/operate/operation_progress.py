@@ -11,17 +11,17 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
 
-from rmqcluster.commands import STATUS, from_member
-from rmqcluster.control.request import SENTENCE_CHARACTERS, OperationRequest, executor_in_words, submit
-from rmqcluster.core.actions import StartOver
-from rmqcluster.core.operations import Operation, deadline_seconds, executor_of
-from rmqcluster.core.records import Event
+from rmqcluster.base.commands import STATUS, from_member
+from rmqcluster.base.retry import Retry, changes
+from rmqcluster.base.text import Say
+from rmqcluster.cluster.control.request import SENTENCE_CHARACTERS, OperationRequest, executor_in_words, submit
+from rmqcluster.cluster.core.actions import StartOver
+from rmqcluster.cluster.core.operations import Operation, deadline_seconds, executor_of
+from rmqcluster.cluster.core.records import Event
+from rmqcluster.cluster.status.format import shown
+from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.errors import ExitCode, StoreUnavailable
 from rmqcluster.operate.session import Session
-from rmqcluster.retry import Retry, changes
-from rmqcluster.status.format import shown
-from rmqcluster.store.redis_store import RedisStore
-from rmqcluster.text import Say
 
 POLL_SECONDS = 1.0
 LAST_WORD_SECONDS = 0.2

@@ -1,7 +1,7 @@
 """The released import path of `api.postgres`."""
 
-from rmqcluster.api.postgres import DEADLINE_SECONDS, NOT_NOW, STARTUP, USER, postgres_word
-from rmqcluster.core.task_health import HEALTHY, NOT_CONFIGURED
+from rmqcluster.cluster.core.task_health import HEALTHY, NOT_CONFIGURED
+from rmqcluster.supervisor.api.postgres import DEADLINE_SECONDS, NOT_NOW, STARTUP, USER, postgres_word
 
 __all__ = ["DEADLINE_SECONDS", "NOT_NOW", "STARTUP", "USER", "WELL", "postgres_word"]
 

@@ -4,12 +4,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from rmqcluster.broker.admin.logins import Logins, administrator_logins
-from rmqcluster.core.model import StoreView
-from rmqcluster.core.queues import on_purpose
+from rmqcluster.cluster.core.model import StoreView
+from rmqcluster.cluster.core.queues import on_purpose
+from rmqcluster.cluster.status.queue_problems import PATH, Queue, queue_rows, queues_of
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate.management import ask_a_broker
 from rmqcluster.operate.session import Session
-from rmqcluster.status.queue_problems import PATH, Queue, queue_rows, queues_of
 
 READ_SECONDS = 10.0
 TOTAL_PATH = "/api/overview?disable_stats=true&columns=object_totals.queues"

@@ -5,16 +5,16 @@ import uuid
 from dataclasses import dataclass
 from functools import cached_property
 
+from rmqcluster.base.commands import DEMO, DemoCommand
+from rmqcluster.base.config.load import load
+from rmqcluster.base.config.settings import Settings
 from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.node.files import DataVolume
-from rmqcluster.commands import DEMO, DemoCommand
-from rmqcluster.config.load import load
-from rmqcluster.config.settings import Settings
-from rmqcluster.core.hosts import MEMBERS_VARIABLE, own_address
-from rmqcluster.demo import state
-from rmqcluster.demo.layout import default_directory
+from rmqcluster.cluster.core.hosts import MEMBERS_VARIABLE, own_address
+from rmqcluster.cluster.store.redis_store import RedisStore
+from rmqcluster.deploy.demo import state
+from rmqcluster.deploy.demo.layout import default_directory
 from rmqcluster.errors import RmqclusterError
-from rmqcluster.store.redis_store import RedisStore
 
 
 @dataclass(frozen=True)

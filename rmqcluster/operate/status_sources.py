@@ -14,28 +14,28 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any, TypeVar
 
-from rmqcluster.api.document import FROM_MONITOR
-from rmqcluster.api.task_health import read_task_health
+from rmqcluster.base.commands import DEMO
+from rmqcluster.base.config import parse
+from rmqcluster.base.config.settings import Settings
+from rmqcluster.base.strict_json import parse_json
+from rmqcluster.base.timed_http import TimedConnection, ask
 from rmqcluster.broker.admin.management import ManagementApi
-from rmqcluster.commands import DEMO
-from rmqcluster.config import parse
-from rmqcluster.config.settings import Settings
-from rmqcluster.core import older_releases
-from rmqcluster.core.certificates import TlsState
-from rmqcluster.core.disk import DiskHealth
-from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
-from rmqcluster.core.records import FROZEN, UNRESPONSIVE, Past
-from rmqcluster.core.task_health import TaskHealth
-from rmqcluster.core.workload.report import WorkloadReport
-from rmqcluster.demo import state
-from rmqcluster.demo.layout import default_directory
+from rmqcluster.cluster.core import older_releases
+from rmqcluster.cluster.core.certificates import TlsState
+from rmqcluster.cluster.core.disk import DiskHealth
+from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
+from rmqcluster.cluster.core.records import FROZEN, UNRESPONSIVE, Past
+from rmqcluster.cluster.core.task_health import TaskHealth
+from rmqcluster.cluster.core.workload.report import WorkloadReport
+from rmqcluster.cluster.status.history import EVENTS_READ, read_past
+from rmqcluster.cluster.status.model import ProxyCount, Sources, Status
+from rmqcluster.cluster.status.summary import summarise
+from rmqcluster.deploy.demo import state
+from rmqcluster.deploy.demo.layout import default_directory
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError, StoreUnavailable
 from rmqcluster.operate.session import Session
-from rmqcluster.status.history import EVENTS_READ, read_past
-from rmqcluster.status.model import ProxyCount, Sources, Status
-from rmqcluster.status.summary import summarise
-from rmqcluster.strict_json import parse_json
-from rmqcluster.timed_http import TimedConnection, ask
+from rmqcluster.supervisor.api.document import FROM_MONITOR
+from rmqcluster.supervisor.api.task_health import read_task_health
 
 ANSWER_SECONDS = 2.0
 ANSWER_BYTES_MAX = 1024 * 1024

@@ -11,16 +11,16 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.base.text import printable
 from rmqcluster.broker.account import HASHING_ALGORITHM, password_hash
 from rmqcluster.broker.admin.admin_api import explained
 from rmqcluster.broker.http import ManagementClient, StatusError, api_path
 from rmqcluster.client.servers import Servers
-from rmqcluster.config.settings import Secret
-from rmqcluster.core.queues.helpers import MOVER_ACCOUNT, MOVER_EXCHANGE
+from rmqcluster.cluster.core.queues.helpers import MOVER_ACCOUNT, MOVER_EXCHANGE
 from rmqcluster.errors import RmqclusterError, WrongArgument
 from rmqcluster.operate.broker_choice import administrator, member_servers
 from rmqcluster.operate.session import Session
-from rmqcluster.text import printable
 
 ACCOUNT = re.compile(rf"{MOVER_ACCOUNT}(\d+)-[0-9a-f]{{8}}")
 TAGS = "impersonator,policymaker"

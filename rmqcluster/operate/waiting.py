@@ -3,21 +3,21 @@
 import time
 from collections.abc import Callable
 
-from rmqcluster.control import guards, members, scaling
-from rmqcluster.control.request import SENTENCE_CHARACTERS, OperationRequest, refuse
-from rmqcluster.control.scaling import Turn
-from rmqcluster.core.model import StoreView
-from rmqcluster.core.placement import NOBODY_STAYS, classic_refusal
-from rmqcluster.core.remarks import Code
+from rmqcluster.base.retry import Retry, changes
+from rmqcluster.base.text import Say
+from rmqcluster.cluster.control import guards, members, scaling
+from rmqcluster.cluster.control.request import SENTENCE_CHARACTERS, OperationRequest, refuse
+from rmqcluster.cluster.control.scaling import Turn
+from rmqcluster.cluster.core.model import StoreView
+from rmqcluster.cluster.core.placement import NOBODY_STAYS, classic_refusal
+from rmqcluster.cluster.core.remarks import Code
+from rmqcluster.cluster.status.format import in_full, shown
+from rmqcluster.cluster.status.model import Status
 from rmqcluster.errors import Busy, ExitCode, OperationRefused, RmqclusterError, StoreUnavailable
 from rmqcluster.operate.losses import classic_queues, plugin_refusal
 from rmqcluster.operate.operation_progress import OperationOutcome, ask
 from rmqcluster.operate.session import Session
 from rmqcluster.operate.status_sources import read_status
-from rmqcluster.retry import Retry, changes
-from rmqcluster.status.format import in_full, shown
-from rmqcluster.status.model import Status
-from rmqcluster.text import Say
 
 TIMEOUT_SECONDS = 3600.0
 PATIENCE_SECONDS = 120.0  # while no operation is under way and none may begin

@@ -8,7 +8,10 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from rmqcluster.errors import ConfigurationError, OperationRefused, WrongArgument
-from rmqcluster.protocol.control import (
+from rmqcluster.tasks._moved import Redirector
+from rmqcluster.tasks.errors import DatabaseUnavailable, Deadlock, StillRunning, TaskFailed
+from rmqcluster.tasks.outcomes import TaskId, TaskOutcome
+from rmqcluster.tasks.protocol.control import (
     CurrentTask,
     DoNotRetry,
     RetryIn,
@@ -19,10 +22,7 @@ from rmqcluster.protocol.control import (
     on_task_failure,
     on_task_start,
 )
-from rmqcluster.protocol.functions import Postpone, TaskFunction, secret, task
-from rmqcluster.tasks._moved import Redirector
-from rmqcluster.tasks.errors import DatabaseUnavailable, Deadlock, StillRunning, TaskFailed
-from rmqcluster.tasks.outcomes import TaskId, TaskOutcome
+from rmqcluster.tasks.protocol.functions import Postpone, TaskFunction, secret, task
 
 __all__ = [
     "AsyncTasks",

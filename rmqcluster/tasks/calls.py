@@ -13,8 +13,8 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.protocol.functions import ForeignTask, TaskFunction, WithOptions, payload_of
 from rmqcluster.tasks.outcomes import SCRIPTS, importable_name
+from rmqcluster.tasks.protocol.functions import ForeignTask, TaskFunction, WithOptions, payload_of
 from rmqcluster.tasks.storage.submission import ANY_FUNCTION, Submission
 
 F = TypeVar("F", bound=Callable[..., Any])

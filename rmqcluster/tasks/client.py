@@ -8,9 +8,9 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, Literal, Self, TypeVar, overload
 
-from rmqcluster.config.app_env import CONNECT_LATER
 from rmqcluster.errors import OperationRefused
 from rmqcluster.tasks import calls, explanation, transactions, waiting
+from rmqcluster.tasks.application.app_env import CONNECT_LATER
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.deploys import ProjectPlan
 from rmqcluster.tasks.errors import StillRunning as StillRunning

@@ -8,9 +8,9 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from rmqcluster.protocol.queues import TIERS
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import Abilities
+from rmqcluster.tasks.protocol.queues import TIERS
 
 NAMES_MAX = 5  # in a description
 

@@ -16,14 +16,14 @@ from datetime import datetime
 from functools import partial
 from typing import Any
 
-from rmqcluster.config import parse
+from rmqcluster.base.config import parse
+from rmqcluster.base.text import printable
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.protocol.functions import SECRET, variable_of
-from rmqcluster.protocol.messages import CONCURRENCY, CONCURRENCY_MAX, VALUES, Limits, is_text
-from rmqcluster.protocol.queues import PRIORITIES, TIERS
 from rmqcluster.tasks.model import Abilities
+from rmqcluster.tasks.protocol.functions import SECRET, variable_of
+from rmqcluster.tasks.protocol.messages import CONCURRENCY, CONCURRENCY_MAX, VALUES, Limits, is_text
+from rmqcluster.tasks.protocol.queues import PRIORITIES, TIERS
 from rmqcluster.tasks.schedules import is_ever_due, is_schedule, is_time_zone, next_run
-from rmqcluster.text import printable
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,99}", re.ASCII)
 RUN = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.+-]{0,199}", re.ASCII)

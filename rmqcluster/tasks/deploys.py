@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 
-from rmqcluster.commands import Command
+from rmqcluster.base.commands import Command
 from rmqcluster.tasks.definition import Definition
 
 

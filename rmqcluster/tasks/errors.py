@@ -2,9 +2,9 @@
 
 from collections.abc import Sequence
 
+from rmqcluster.base.text import printable
 from rmqcluster.errors import ExitCode, RmqclusterError, StoreUnavailable
 from rmqcluster.tasks.model import State
-from rmqcluster.text import printable
 
 
 class DatabaseUnavailable(StoreUnavailable):

@@ -3,12 +3,12 @@
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from rmqcluster.commands import Command
-from rmqcluster.protocol.messages import CONCURRENCY, VALUES
-from rmqcluster.protocol.queues import TIERS
+from rmqcluster.base.commands import Command
 from rmqcluster.tasks.deadlocks import describe
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import Abilities, State
+from rmqcluster.tasks.protocol.messages import CONCURRENCY, VALUES
+from rmqcluster.tasks.protocol.queues import TIERS
 from rmqcluster.tasks.separation import SEPARATIONS, concurrency_after, describe_sharing
 from rmqcluster.tasks.storage import catalog, records, waits
 from rmqcluster.tasks.storage.compatibility import may_read, query

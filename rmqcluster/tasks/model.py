@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from enum import StrEnum
 
-from rmqcluster.protocol.messages import Ticket
+from rmqcluster.tasks.protocol.messages import Ticket
 
 
 class State(StrEnum):

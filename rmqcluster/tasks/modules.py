@@ -9,11 +9,11 @@ from contextlib import contextmanager, redirect_stdout
 from pathlib import Path
 from typing import Any
 
-from rmqcluster.config import parse
+from rmqcluster.base.config import parse
+from rmqcluster.base.strict_json import parse_json
+from rmqcluster.base.text import printable
 from rmqcluster.errors import ConfigurationError, WrongArgument
-from rmqcluster.protocol import django_apps, frameworks, functions, values
-from rmqcluster.strict_json import parse_json
-from rmqcluster.text import printable
+from rmqcluster.tasks.protocol import django_apps, frameworks, functions, values
 
 NOT_A_FILE = "give a module's name, like shop.jobs, not its file"
 

@@ -7,12 +7,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Generic, TypeVar
 
+from rmqcluster.base.strict_json import parse_json
 from rmqcluster.errors import OperationRefused
-from rmqcluster.protocol.functions import BY_FIXED_NAME
-from rmqcluster.protocol.values import is_extended, value_of
-from rmqcluster.strict_json import parse_json
 from rmqcluster.tasks.errors import TaskFailed
 from rmqcluster.tasks.model import State
+from rmqcluster.tasks.protocol.functions import BY_FIXED_NAME
+from rmqcluster.tasks.protocol.values import is_extended, value_of
 
 R_co = TypeVar("R_co", covariant=True)
 SCRIPTS = ("__main__", "__mp_main__")  # workers know such a module by another name

@@ -3,9 +3,9 @@
 import tomllib
 from pathlib import Path
 
-from rmqcluster.config import files
+from rmqcluster.base.config import files
+from rmqcluster.base.text import printable
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.text import printable
 
 NAME_CHARACTERS_MAX = 4096
 

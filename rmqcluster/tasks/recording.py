@@ -13,14 +13,14 @@ from threading import RLock
 from typing import Any
 
 from rmqcluster.errors import OperationRefused, WrongArgument
-from rmqcluster.protocol import control, values
-from rmqcluster.protocol.functions import Postpone, TaskFunction, tables
-from rmqcluster.protocol.values import type_name
 from rmqcluster.tasks import calls, transactions
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.errors import StillRunning, TaskFailed
 from rmqcluster.tasks.model import State
 from rmqcluster.tasks.outcomes import TaskOutcome
+from rmqcluster.tasks.protocol import control, values
+from rmqcluster.tasks.protocol.functions import Postpone, TaskFunction, tables
+from rmqcluster.tasks.protocol.values import type_name
 from rmqcluster.tasks.scheduling.rules import POSTPONED_MAX
 from rmqcluster.tasks.storage.records import digits_of
 from rmqcluster.tasks.storage.steps import Steps, drive

@@ -10,9 +10,9 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from weakref import WeakValueDictionary
 
-from rmqcluster.protocol.control import SLOT_ID, current_task
 from rmqcluster.tasks.deadlocks import describe
 from rmqcluster.tasks.errors import DatabaseUnavailable, Deadlock
+from rmqcluster.tasks.protocol.control import SLOT_ID, current_task
 from rmqcluster.tasks.storage import waits
 from rmqcluster.tasks.storage.compatibility import may_read
 from rmqcluster.tasks.storage.steps import Steps

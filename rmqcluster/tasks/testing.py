@@ -14,12 +14,12 @@ from functools import wraps
 from typing import Any, Concatenate, NoReturn, ParamSpec, Self, TypeVar
 
 from rmqcluster.errors import OperationRefused
-from rmqcluster.protocol.functions import TaskFunction
 from rmqcluster.tasks import calls
 from rmqcluster.tasks.async_client import AsyncTasks
 from rmqcluster.tasks.client import Tasks
 from rmqcluster.tasks.outcomes import TaskOutcome
 from rmqcluster.tasks.pooling import CONNECTIONS, checked_size
+from rmqcluster.tasks.protocol.functions import TaskFunction
 from rmqcluster.tasks.recording import Recording, SubmittedTask
 from rmqcluster.tasks.storage.steps import drive, drive_async
 

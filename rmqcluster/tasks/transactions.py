@@ -12,8 +12,8 @@ from threading import RLock
 from typing import TYPE_CHECKING, Any
 from weakref import WeakKeyDictionary, WeakValueDictionary, finalize
 
+from rmqcluster.base.retry import Retry
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.retry import Retry
 from rmqcluster.tasks.errors import DatabaseUnavailable
 
 if TYPE_CHECKING:  # Django's backend imports this on workers too, which may have no database driver

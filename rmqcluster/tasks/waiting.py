@@ -8,10 +8,10 @@ from threading import RLock
 from typing import Any
 
 from rmqcluster.errors import WrongArgument
-from rmqcluster.protocol.values import PREFIX
 from rmqcluster.tasks.errors import DatabaseUnavailable, StillRunning
 from rmqcluster.tasks.explanation import explain
 from rmqcluster.tasks.outcomes import TaskOutcome, outcome_of, result_of
+from rmqcluster.tasks.protocol.values import PREFIX
 from rmqcluster.tasks.storage import records
 from rmqcluster.tasks.storage.compatibility import query
 from rmqcluster.tasks.storage.schema import DEFINITIONS

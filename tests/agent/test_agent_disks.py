@@ -11,13 +11,13 @@ from unittest.mock import Mock
 import pytest
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.agent.disk_probe import DiskProbe
-from rmqcluster.agent.file_watch import FileWatch
-from rmqcluster.agent.timed_volume import TimedVolume
-from rmqcluster.core.disk import Disk, FileCheck, Marker, Stage
-from rmqcluster.core.model import BrokerPhase, BrokerState
+from rmqcluster.base.process.lock import DirectoryLock
+from rmqcluster.cluster.core.disk import Disk, FileCheck, Marker, Stage
+from rmqcluster.cluster.core.model import BrokerPhase, BrokerState
 from rmqcluster.errors import DiskUnavailable, IdentityRefused
-from rmqcluster.process.lock import DirectoryLock
+from rmqcluster.supervisor.agent.disk_probe import DiskProbe
+from rmqcluster.supervisor.agent.file_watch import FileWatch
+from rmqcluster.supervisor.agent.timed_volume import TimedVolume
 
 MEMBER = Disk(True, Marker("cluster", Stage.MEMBER, 1))
 

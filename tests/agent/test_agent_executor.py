@@ -6,10 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from rmqcluster.agent.act import STORE_ACTIONS, Executor, Parts
-from rmqcluster.agent.memory import Memory
-from rmqcluster.core import actions as act
-from rmqcluster.core.model import (
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core.model import (
     BrokerState,
     Decision,
     Disk,
@@ -21,11 +19,13 @@ from rmqcluster.core.model import (
     Stage,
     StoreView,
 )
-from rmqcluster.core.operations import Operation, OperationKind
-from rmqcluster.core.records import Counted, Identity
+from rmqcluster.cluster.core.operations import Operation, OperationKind
+from rmqcluster.cluster.core.records import Counted, Identity
+from rmqcluster.cluster.rules.monitor_labels_and_queues import report_suspect
+from rmqcluster.cluster.store.acts import ACTS
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
-from rmqcluster.rules.monitor_labels_and_queues import report_suspect
-from rmqcluster.store.acts import ACTS
+from rmqcluster.supervisor.agent.act import STORE_ACTIONS, Executor, Parts
+from rmqcluster.supervisor.agent.memory import Memory
 
 
 class Anything:

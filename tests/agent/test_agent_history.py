@@ -3,11 +3,11 @@
 import pytest
 from remark_builder import older_event
 
-from rmqcluster.core.model import Policy, StoreView
-from rmqcluster.core.records import Event, Moved
-from rmqcluster.status.history import read_past
-from rmqcluster.status.model import Sources
-from rmqcluster.status.summary import summarise
+from rmqcluster.cluster.core.model import Policy, StoreView
+from rmqcluster.cluster.core.records import Event, Moved
+from rmqcluster.cluster.status.history import read_past
+from rmqcluster.cluster.status.model import Sources
+from rmqcluster.cluster.status.summary import summarise
 
 A, B = "rabbit@a", "rabbit@b"
 NOW = 1_700_000_000.0

@@ -6,10 +6,10 @@ from unittest.mock import Mock
 import pytest
 from rule_builder import DATA, READY, STARTING, TOGETHER, broker, committed, observe
 
-from rmqcluster.agent.janitor_watch import FOLLOW_UP_SECONDS, RENEW_SECONDS, RETRY_SECONDS, JanitorWatch
-from rmqcluster.core.model import Purpose
-from rmqcluster.core.queues.temporary import JanitorNote, Removal
+from rmqcluster.cluster.core.model import Purpose
+from rmqcluster.cluster.core.queues.temporary import JanitorNote, Removal
 from rmqcluster.errors import CommandFailed
+from rmqcluster.supervisor.agent.janitor_watch import FOLLOW_UP_SECONDS, RENEW_SECONDS, RETRY_SECONDS, JanitorWatch
 
 
 def serving(version="4.2.5", flags=frozenset({"khepri_db"}), phase=READY, adopting=False, paused=None):

@@ -9,14 +9,14 @@ import pytest
 from monitor_builder import holder, under_way
 from rule_builder import NOW, B, queue, report
 
-from rmqcluster.agent.conversion_watch import UNINSPECTED, ConversionWatch
-from rmqcluster.agent.keeper import RESTART_SECONDS, Keeper, finisher, is_wanted
-from rmqcluster.config.load import load
-from rmqcluster.core.model import Lease
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.queues.facts import QueueReport
-from rmqcluster.core.queues.helpers import helper_name
-from rmqcluster.core.queues.migration import MigrationFacts
+from rmqcluster.base.config.load import load
+from rmqcluster.cluster.core.model import Lease
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.queues.facts import QueueReport
+from rmqcluster.cluster.core.queues.helpers import helper_name
+from rmqcluster.cluster.core.queues.migration import MigrationFacts
+from rmqcluster.supervisor.agent.conversion_watch import UNINSPECTED, ConversionWatch
+from rmqcluster.supervisor.agent.keeper import RESTART_SECONDS, Keeper, finisher, is_wanted
 
 MIGRATING = QueueReport(migration=MigrationFacts("old:15672", ("shop",)))
 HOLDER = {"instance": "me", "stop_asked_at": None, "store": Seen(lease=Seen(instance="me")), "queues": MIGRATING}

@@ -5,14 +5,11 @@ from typing import get_type_hints
 
 import pytest
 
-from rmqcluster.agent.memory import FAILING_SECONDS, OF_IDENTITY, OF_MEMORY, Memory, observe
-from rmqcluster.agent.prober import ProbeAnswers
-from rmqcluster.agent.store_worker import Reading
-from rmqcluster.core import evidence as e
-from rmqcluster.core.actions import EndOperation
-from rmqcluster.core.founding_facts import BrokerContents
-from rmqcluster.core.mnesia import APART, STANDING
-from rmqcluster.core.model import (
+from rmqcluster.cluster.core import evidence as e
+from rmqcluster.cluster.core.actions import EndOperation
+from rmqcluster.cluster.core.founding_facts import BrokerContents
+from rmqcluster.cluster.core.mnesia import APART, STANDING
+from rmqcluster.cluster.core.model import (
     Announcement,
     BrokerPhase,
     BrokerState,
@@ -27,10 +24,13 @@ from rmqcluster.core.model import (
     TablesCheck,
     View,
 )
-from rmqcluster.core.operations import Operation, OperationKind
-from rmqcluster.core.queues.facts import QueueReport
-from rmqcluster.core.records import BrokerFacts, Identity
-from rmqcluster.rules.founding import uninvited
+from rmqcluster.cluster.core.operations import Operation, OperationKind
+from rmqcluster.cluster.core.queues.facts import QueueReport
+from rmqcluster.cluster.core.records import BrokerFacts, Identity
+from rmqcluster.cluster.rules.founding import uninvited
+from rmqcluster.supervisor.agent.memory import FAILING_SECONDS, OF_IDENTITY, OF_MEMORY, Memory, observe
+from rmqcluster.supervisor.agent.prober import ProbeAnswers
+from rmqcluster.supervisor.agent.store_worker import Reading
 
 A, B, C = "rabbit@a", "rabbit@b", "rabbit@c"
 

@@ -3,9 +3,9 @@
 from types import SimpleNamespace
 from typing import Any
 
-from rmqcluster.agent.agent import Agent
-from rmqcluster.core.model import Decision, Policy
-from rmqcluster.core.records import Identity
+from rmqcluster.cluster.core.model import Decision, Policy
+from rmqcluster.cluster.core.records import Identity
+from rmqcluster.supervisor.agent.agent import Agent
 
 
 def test_another_rule_that_says_the_same_is_no_news() -> None:

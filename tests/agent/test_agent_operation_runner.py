@@ -10,10 +10,8 @@ import pytest
 from monitor_builder import MY_LEASE, holder
 from rule_builder import NOW, POLICY
 
-from rmqcluster.agent.memory import Memory
-from rmqcluster.agent.operation_runner import OperationRunner
-from rmqcluster.core import actions as act
-from rmqcluster.core.model import (
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core.model import (
     Announcement,
     BrokerPhase,
     BrokerState,
@@ -28,16 +26,18 @@ from rmqcluster.core.model import (
     StoreView,
     View,
 )
-from rmqcluster.core.older_releases import with_code
-from rmqcluster.core.operations import LATE, UNFINISHED, Operation, OperationKind, executor_of
-from rmqcluster.core.placement import Steps
-from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport, rebalance_moves
-from rmqcluster.core.queues.room import Withheld
-from rmqcluster.core.records import Event, Identity, event_for
-from rmqcluster.core.remarks import Code
+from rmqcluster.cluster.core.older_releases import with_code
+from rmqcluster.cluster.core.operations import LATE, UNFINISHED, Operation, OperationKind, executor_of
+from rmqcluster.cluster.core.placement import Steps
+from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport, rebalance_moves
+from rmqcluster.cluster.core.queues.room import Withheld
+from rmqcluster.cluster.core.records import Event, Identity, event_for
+from rmqcluster.cluster.core.remarks import Code
+from rmqcluster.cluster.rules.engine import decide
+from rmqcluster.cluster.rules.tables import MONITOR_RULES
 from rmqcluster.errors import CommandFailed, StoreUnavailable
-from rmqcluster.rules.engine import decide
-from rmqcluster.rules.tables import MONITOR_RULES
+from rmqcluster.supervisor.agent.memory import Memory
+from rmqcluster.supervisor.agent.operation_runner import OperationRunner
 
 A, B, C = "rabbit@a", "rabbit@b", "rabbit@c"
 ALL = frozenset({A, B, C})

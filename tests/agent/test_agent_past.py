@@ -5,12 +5,12 @@ from collections.abc import Callable
 import pytest
 from fakes.memory_store import MemoryState, MemoryStore
 
-from rmqcluster.agent.memory import Memory
-from rmqcluster.agent.store_worker import StoreWorker
-from rmqcluster.core.actions import EndOperation, Leave, StartOperation, StartOver, StoreAction, TakeLease
-from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, Policy, StoreView
-from rmqcluster.core.operations import Operation, OperationKind
-from rmqcluster.core.records import Heartbeat, Identity
+from rmqcluster.cluster.core.actions import EndOperation, Leave, StartOperation, StartOver, StoreAction, TakeLease
+from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, Policy, StoreView
+from rmqcluster.cluster.core.operations import Operation, OperationKind
+from rmqcluster.cluster.core.records import Heartbeat, Identity
+from rmqcluster.supervisor.agent.memory import Memory
+from rmqcluster.supervisor.agent.store_worker import StoreWorker
 
 POLICY = Policy()
 

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 from support import PATIENCE_SECONDS
 
-from rmqcluster.agent.prober import BY_COMMAND_SECONDS, READ_AGAIN_SECONDS, Prober
-from rmqcluster.core.model import DiskReport, Policy, Silence, View
-from rmqcluster.core.records import BrokerFacts
+from rmqcluster.cluster.core.model import DiskReport, Policy, Silence, View
+from rmqcluster.cluster.core.records import BrokerFacts
 from rmqcluster.errors import BrokerUnavailable
+from rmqcluster.supervisor.agent.prober import BY_COMMAND_SECONDS, READ_AGAIN_SECONDS, Prober
 
 ME, PEER = "rabbit@one", "rabbit@two"
 MINE = BrokerFacts(View(frozenset({ME, PEER}), frozenset({ME})))

@@ -16,14 +16,14 @@ from urllib.request import urlopen
 import pytest
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.api.server import ApiServer
-from rmqcluster.config.settings import Secret, Settings
-from rmqcluster.core.model import Policy
+from rmqcluster.base.config.settings import Secret, Settings
+from rmqcluster.base.process.children import Children
+from rmqcluster.base.process.lock import DirectoryLock
+from rmqcluster.base.process.signals import Wakeup
+from rmqcluster.cluster.core.model import Policy
 from rmqcluster.errors import ConfigurationError, ExitCode, Stopped
-from rmqcluster.process.children import Children
-from rmqcluster.process.lock import DirectoryLock
-from rmqcluster.process.signals import Wakeup
-from rmqcluster.run.member import LockingSpawner, lock_directory, raise_if_stopped
+from rmqcluster.supervisor.api.server import ApiServer
+from rmqcluster.supervisor.run.member import LockingSpawner, lock_directory, raise_if_stopped
 
 
 class Start:

@@ -12,19 +12,19 @@ from unittest.mock import Mock
 import pytest
 from support import ENDLESS_SECONDS, PATIENCE_SECONDS, wait_until
 
-from rmqcluster.agent import fallback
-from rmqcluster.agent.budget import RESERVE_SECONDS, SHARE_SECONDS_MIN, StopBudget
-from rmqcluster.agent.journal import Journal
-from rmqcluster.agent.memory import Memory
-from rmqcluster.agent.store_worker import Reading
-from rmqcluster.agent.supervisor import STOPPING_TURN_SECONDS, Supervisor
-from rmqcluster.core.actions import AbandonClaim, ExitProcess, Leave, ReleaseLease
-from rmqcluster.core.model import Exit, Marker, Record, Stage, StoreView
+from rmqcluster.base.process.children import Child, Children
+from rmqcluster.base.process.notify import NotifySocket
+from rmqcluster.base.process.procfs import identify
+from rmqcluster.base.process.signals import Wakeup
+from rmqcluster.cluster.core.actions import AbandonClaim, ExitProcess, Leave, ReleaseLease
+from rmqcluster.cluster.core.model import Exit, Marker, Record, Stage, StoreView
 from rmqcluster.errors import CommandFailed, ConfigurationError, ExitCode, IdentityRefused
-from rmqcluster.process.children import Child, Children
-from rmqcluster.process.notify import NotifySocket
-from rmqcluster.process.procfs import identify
-from rmqcluster.process.signals import Wakeup
+from rmqcluster.supervisor.agent import fallback
+from rmqcluster.supervisor.agent.budget import RESERVE_SECONDS, SHARE_SECONDS_MIN, StopBudget
+from rmqcluster.supervisor.agent.journal import Journal
+from rmqcluster.supervisor.agent.memory import Memory
+from rmqcluster.supervisor.agent.store_worker import Reading
+from rmqcluster.supervisor.agent.supervisor import STOPPING_TURN_SECONDS, Supervisor
 
 WHY = "its supervisor cannot decide anything now"
 DONE = ExitProcess(ExitCode.OK, "done")

@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.agent import threads
-from rmqcluster.agent.act import Executor
-from rmqcluster.agent.journal import Journal
-from rmqcluster.agent.memory import Memory
-from rmqcluster.agent.threads import LongActRunner, Stepper
-from rmqcluster.core.model import Decision
+from rmqcluster.cluster.core.model import Decision
+from rmqcluster.supervisor.agent import threads
+from rmqcluster.supervisor.agent.act import Executor
+from rmqcluster.supervisor.agent.journal import Journal
+from rmqcluster.supervisor.agent.memory import Memory
+from rmqcluster.supervisor.agent.threads import LongActRunner, Stepper
 
 
 def buggy() -> float:

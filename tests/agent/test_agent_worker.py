@@ -4,10 +4,10 @@ import pytest
 from fakes.memory_store import MemoryState, MemoryStore
 from status_builder import said
 
-from rmqcluster.agent.store_worker import StoreWorker
-from rmqcluster.core.actions import ReleaseLease, TakeLease
-from rmqcluster.core.model import Policy
-from rmqcluster.core.records import Heartbeat
+from rmqcluster.cluster.core.actions import ReleaseLease, TakeLease
+from rmqcluster.cluster.core.model import Policy
+from rmqcluster.cluster.core.records import Heartbeat
+from rmqcluster.supervisor.agent.store_worker import StoreWorker
 
 
 class Clock:

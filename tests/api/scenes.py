@@ -5,10 +5,8 @@ from typing import Any
 
 from fakes.memory_store import MemoryState, MemoryStore
 
-from rmqcluster.api.answers import Answer, Context, Reach, Request
-from rmqcluster.api.routes import answer
-from rmqcluster.config.settings import Secret, Settings
-from rmqcluster.core.model import (
+from rmqcluster.base.config.settings import Secret, Settings
+from rmqcluster.cluster.core.model import (
     Announcement,
     BrokerPhase,
     BrokerState,
@@ -24,7 +22,9 @@ from rmqcluster.core.model import (
     StoreView,
     View,
 )
-from rmqcluster.core.records import Snapshot
+from rmqcluster.cluster.core.records import Snapshot
+from rmqcluster.supervisor.api.answers import Answer, Context, Reach, Request
+from rmqcluster.supervisor.api.routes import answer
 
 ME = "rabbit@a"
 ALL = frozenset({ME, "rabbit@b", "rabbit@c"})

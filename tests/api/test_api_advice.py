@@ -10,12 +10,12 @@ import pytest
 from scenes import ME, context, snapshot, store
 
 import rmqcluster
-from rmqcluster.api.answers import Request
-from rmqcluster.api.routes import answer
-from rmqcluster.commands import REMOVE_LEFTOVERS, Advice, Command
-from rmqcluster.core.remarks import Hold, NoteKind, QueueNote
-from rmqcluster.demo import layout
-from rmqcluster.store import codec, fields
+from rmqcluster.base.commands import REMOVE_LEFTOVERS, Advice, Command
+from rmqcluster.cluster.core.remarks import Hold, NoteKind, QueueNote
+from rmqcluster.cluster.store import codec, fields
+from rmqcluster.deploy.demo import layout
+from rmqcluster.supervisor.api.answers import Request
+from rmqcluster.supervisor.api.routes import answer
 
 ON_SWARM = "manager1:" + "a" * 25
 HOLD = Hold("OLD DISK", Advice("keep it: ", Command("recover --from rabbit@b --accept-data-loss"), ", or wait"))

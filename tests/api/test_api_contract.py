@@ -12,13 +12,13 @@ from scenes import settings as supervisor_settings
 from schemathesis import BaseSchema, Case, GenerationMode
 from shown_reports import NO_LINKS, troubled
 
-from rmqcluster.api import feed
-from rmqcluster.api.lookups import UPTIMES, lookups
-from rmqcluster.api.routes import ROUTES
-from rmqcluster.api.server import ApiServer
-from rmqcluster.core import bus_peers
-from rmqcluster.core.records import Event
-from rmqcluster.status.queue_problems import PATH
+from rmqcluster.cluster.core import bus_peers
+from rmqcluster.cluster.core.records import Event
+from rmqcluster.cluster.status.queue_problems import PATH
+from rmqcluster.supervisor.api import feed
+from rmqcluster.supervisor.api.lookups import UPTIMES, lookups
+from rmqcluster.supervisor.api.routes import ROUTES
+from rmqcluster.supervisor.api.server import ApiServer
 
 EXAMPLES = 10
 QUEUE = {"vhost": "/fog", "name": "q", "type": "quorum", "members": ["rabbit@a"], "online": []}

@@ -11,10 +11,10 @@ import pytest
 from scenes import ME, NOW, settings, snapshot, store
 from support import ENDLESS_SECONDS, PATIENCE_SECONDS, wait_until
 
-from rmqcluster.api import feed, http_server
-from rmqcluster.api.feed import Feed
-from rmqcluster.api.server import ApiServer
-from rmqcluster.core.records import Event, Snapshot
+from rmqcluster.cluster.core.records import Event, Snapshot
+from rmqcluster.supervisor.api import feed, http_server
+from rmqcluster.supervisor.api.feed import Feed
+from rmqcluster.supervisor.api.server import ApiServer
 
 GET = b"GET /events HTTP/1.1\r\nHost: a\r\n\r\n"
 FRAME = b"\n\n"

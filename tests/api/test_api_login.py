@@ -14,12 +14,12 @@ import pytest
 from scenes import NOW, TOKEN, Redis, settings, snapshot
 from support import ENDLESS_SECONDS, PATIENCE_SECONDS
 
-from rmqcluster.api import http_server
-from rmqcluster.api.routes import ROUTES
-from rmqcluster.api.server import ApiServer
-from rmqcluster.config.settings import TlsMode, TlsSettings
-from rmqcluster.pki import local
-from rmqcluster.pki.model import Leaf
+from rmqcluster.base.config.settings import TlsMode, TlsSettings
+from rmqcluster.deploy.pki import local
+from rmqcluster.deploy.pki.model import Leaf
+from rmqcluster.supervisor.api import http_server
+from rmqcluster.supervisor.api.routes import ROUTES
+from rmqcluster.supervisor.api.server import ApiServer
 
 PUBLIC_HOST = "manager1.example.org:15680"
 

@@ -7,11 +7,11 @@ from collections.abc import Callable
 
 from support import PATIENCE_SECONDS
 
-from rmqcluster.api.answers import Answer
-from rmqcluster.api.lookups import KEPT_SECONDS, READ_SECONDS, lookups
-from rmqcluster.core.bus_peers import ARGUMENT
+from rmqcluster.cluster.core.bus_peers import ARGUMENT
+from rmqcluster.cluster.status.queue_problems import PATH, Problem
 from rmqcluster.errors import BrokerUnavailable
-from rmqcluster.status.queue_problems import PATH, Problem
+from rmqcluster.supervisor.api.answers import Answer
+from rmqcluster.supervisor.api.lookups import KEPT_SECONDS, READ_SECONDS, lookups
 
 ALL = ["rabbit@a", "rabbit@b", "rabbit@c"]
 GOOD = {"vhost": "/fog", "type": "quorum", "leader": ALL[0], "members": ALL, "online": ALL, "consumers": 1}

@@ -7,13 +7,13 @@ from dataclasses import replace
 
 from scenes import ALL, ME, context, snapshot, store
 
-from rmqcluster.api.answers import Answer, Request
-from rmqcluster.api.page.words import sentences
-from rmqcluster.api.routes import answer
-from rmqcluster.commands import Advice, Command
-from rmqcluster.core.model import ChangeNote, View
-from rmqcluster.core.records import Event, Snapshot
-from rmqcluster.core.remarks import Hold
+from rmqcluster.base.commands import Advice, Command
+from rmqcluster.cluster.core.model import ChangeNote, View
+from rmqcluster.cluster.core.records import Event, Snapshot
+from rmqcluster.cluster.core.remarks import Hold
+from rmqcluster.supervisor.api.answers import Answer, Request
+from rmqcluster.supervisor.api.page.words import sentences
+from rmqcluster.supervisor.api.routes import answer
 
 EVIL = "<script>alert(1)</script>\"'&"
 BYTES_MAX = 60_000

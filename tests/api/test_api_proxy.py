@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 from scenes import ALL, ME, context, snapshot, store
 
-from rmqcluster.api.health import LIVE_SECONDS, for_proxy
-from rmqcluster.core.admission import ProxyAdmission
-from rmqcluster.core.model import BrokerPhase, View
+from rmqcluster.cluster.core.admission import ProxyAdmission
+from rmqcluster.cluster.core.model import BrokerPhase, View
+from rmqcluster.supervisor.api.health import LIVE_SECONDS, for_proxy
 
 ALONE = View(frozenset(ALL), frozenset({ME}))
 

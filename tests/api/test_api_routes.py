@@ -8,16 +8,16 @@ from typing import Any
 import pytest
 from scenes import ALL, COOKIE, ME, NOW, TOKEN, context, post, snapshot, store
 
-from rmqcluster.api.answers import Answer, Request
-from rmqcluster.api.routes import ROUTES, answer
+from rmqcluster.base.config.load import MASK, load
 from rmqcluster.broker.admin.management import parse_disk
-from rmqcluster.config.load import MASK, load
-from rmqcluster.core.model import BrokerPhase, Decision, DiskReport, Lease, Marker, Stage, View
-from rmqcluster.core.operations import Operation, OperationKind
-from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
-from rmqcluster.core.records import Counted, Event, Histogram, Past, Snapshot
-from rmqcluster.core.remarks import Hold
+from rmqcluster.cluster.core.model import BrokerPhase, Decision, DiskReport, Lease, Marker, Stage, View
+from rmqcluster.cluster.core.operations import Operation, OperationKind
+from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
+from rmqcluster.cluster.core.records import Counted, Event, Histogram, Past, Snapshot
+from rmqcluster.cluster.core.remarks import Hold
 from rmqcluster.errors import BrokerUnavailable
+from rmqcluster.supervisor.api.answers import Answer, Request
+from rmqcluster.supervisor.api.routes import ROUTES, answer
 
 HELD = Decision(110, "held", state="held", held=Hold("foreign volume", "mount the right one"))
 METHODS = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE", "CONNECT", "BREW")

@@ -11,9 +11,9 @@ import pytest
 from scenes import NOW, settings, snapshot
 from support import ENDLESS_SECONDS, PATIENCE_SECONDS, wait_until
 
-from rmqcluster.api import http_server
-from rmqcluster.api.server import ApiServer
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.supervisor.api import http_server
+from rmqcluster.supervisor.api.server import ApiServer
 
 GOOD_HOSTS = (b"localhost:15680", b"rabbitmq1", b"10.0.1.7:15680", b"[fe80::1]:15680", b"Status.example.org")
 STRANGE_HOSTS = (b"rabbitmq1.evil.example", b"10.0.1.7.evil.example:15680", b"tasks.example")

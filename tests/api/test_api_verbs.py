@@ -6,9 +6,9 @@ from dataclasses import replace
 import pytest
 from scenes import TOKEN, Redis, context, post, snapshot, store
 
-from rmqcluster.api.answers import Reach, Request
-from rmqcluster.api.routes import ROUTES, answer
-from rmqcluster.core.operations import OperationKind, deadline_seconds
+from rmqcluster.cluster.core.operations import OperationKind, deadline_seconds
+from rmqcluster.supervisor.api.answers import Reach, Request
+from rmqcluster.supervisor.api.routes import ROUTES, answer
 
 B = "rabbit@b"
 VERBS = {path: f"{path}?node=b" if path in ("/drain", "/revive") else path for path in ROUTES if ROUTES[path].changes}

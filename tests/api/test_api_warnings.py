@@ -9,16 +9,16 @@ import pytest
 from scenes import NOW, TOKEN, context, settings, snapshot
 from shown_reports import AT, CLIENT, NO_LINKS, hostile, quiet, troubled
 
-from rmqcluster.api import shapes
-from rmqcluster.api.answers import Answer, Request
-from rmqcluster.api.document import status_of
-from rmqcluster.api.monitor import MonitorApi
-from rmqcluster.api.openapi import schema
-from rmqcluster.api.page.charts import gauge_chart
-from rmqcluster.api.routes import ROUTES, answer, answer_after_login
-from rmqcluster.api.server import ApiServer
-from rmqcluster.config.settings import Secret
-from rmqcluster.core.workload.report import STALE_SECONDS, Gauge, WarningKind, WorkloadReport
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.cluster.core.workload.report import STALE_SECONDS, Gauge, WarningKind, WorkloadReport
+from rmqcluster.supervisor.api import shapes
+from rmqcluster.supervisor.api.answers import Answer, Request
+from rmqcluster.supervisor.api.document import status_of
+from rmqcluster.supervisor.api.monitor import MonitorApi
+from rmqcluster.supervisor.api.openapi import schema
+from rmqcluster.supervisor.api.page.charts import gauge_chart
+from rmqcluster.supervisor.api.routes import ROUTES, answer, answer_after_login
+from rmqcluster.supervisor.api.server import ApiServer
 
 BEARER = {"authorization": f"Bearer {TOKEN}"}
 LOGIN = {"authorization": "Basic " + base64.b64encode(f"me:{TOKEN}".encode()).decode()}

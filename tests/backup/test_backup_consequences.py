@@ -8,7 +8,7 @@ from backup_rig import binding, exchange, queue, user
 
 from rmqcluster.broker.argument_types import EXACT
 from rmqcluster.broker.definitions.mistakes import mistakes
-from rmqcluster.core.queues.helpers import JOURNAL, MIGRATION, helper_name
+from rmqcluster.cluster.core.queues.helpers import JOURNAL, MIGRATION, helper_name
 from rmqcluster.operate.backup import consequences, exact
 from rmqcluster.operate.backup.contents import WaitingMessages, parse_contents
 from rmqcluster.operate.backup.differences import Effect, deviations

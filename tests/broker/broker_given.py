@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
+from rmqcluster.base.config.settings import Account, Rights, Secret, Settings
 from rmqcluster.broker.definitions.reading import load
-from rmqcluster.config.settings import Account, Rights, Secret, Settings
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 DEFINITIONS = load(REPOSITORY / "definitions.json")

@@ -16,16 +16,16 @@ from typing import Any
 
 from support import PATIENCE_SECONDS, wait_until
 
+from rmqcluster.base.config.settings import Paths, Secret, Settings
+from rmqcluster.base.process.children import Child, Children
 from rmqcluster.broker.admin.management import ManagementApi
 from rmqcluster.broker.node.boot import RabbitProcess
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.broker.node.files import DataVolume, write_cookie
 from rmqcluster.broker.version import find_scripts
-from rmqcluster.config.settings import Paths, Secret, Settings
-from rmqcluster.core.model import BrokerPhase, Policy, Purpose
-from rmqcluster.core.records import Boot
-from rmqcluster.demo.tcp_ports import free_ports
-from rmqcluster.process.children import Child, Children
+from rmqcluster.cluster.core.model import BrokerPhase, Policy, Purpose
+from rmqcluster.cluster.core.records import Boot
+from rmqcluster.deploy.demo.tcp_ports import free_ports
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 

@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 
 from rmqcluster import assets
+from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.broker.conf import haproxy
 from rmqcluster.broker.conf.operator_conf import written_in
-from rmqcluster.config.settings import TlsMode
-from rmqcluster.demo import proxy, services
-from rmqcluster.rollout.tls import TlsStage
-from rmqcluster.swarm.project import directory
+from rmqcluster.deploy.demo import proxy, services
+from rmqcluster.deploy.rollout.tls import TlsStage
+from rmqcluster.deploy.swarm.project import directory
 
 MQTT = {"rabbitmq_mqtt"}
 

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 from backup_rig import memory_broker
 
+from rmqcluster.base.config.settings import Secret
 from rmqcluster.broker import http
-from rmqcluster.config.settings import Secret
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable
 
 

@@ -9,8 +9,8 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event
 
+from rmqcluster.base.retry import Retry
 from rmqcluster.errors import StoreUnavailable
-from rmqcluster.retry import Retry
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.scheduling.leader import LEASE_SECONDS

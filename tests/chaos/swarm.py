@@ -14,11 +14,11 @@ from contextlib import ExitStack, closing, contextmanager
 from psycopg.conninfo import make_conninfo
 from robustness.on_swarm import SwarmDriver, await_caught_up
 
+from rmqcluster.base.retry import Retry
+from rmqcluster.deploy.swarm.deploy.inside import BROKERS, POSTGRES, REDIS, SCHEDULER, Inside
+from rmqcluster.deploy.swarm.engine import containers
+from rmqcluster.deploy.swarm.facts import SERVICE_LABEL, SwarmTask
 from rmqcluster.errors import CommandFailed, NotRunning, OperationRefused
-from rmqcluster.retry import Retry
-from rmqcluster.swarm.deploy.inside import BROKERS, POSTGRES, REDIS, SCHEDULER, Inside
-from rmqcluster.swarm.engine import containers
-from rmqcluster.swarm.facts import SERVICE_LABEL, SwarmTask
 
 from .load import END_SECONDS, RECORD, SCHEDULERS, Load, Say
 

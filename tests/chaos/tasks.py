@@ -9,11 +9,11 @@ from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from rmqcluster.demo import acts, app, layout, node, proc, services, state, tasks, watch
-from rmqcluster.demo.layout import Owner
-from rmqcluster.demo.state import DemoState
+from rmqcluster.base.process.procfs import ProcessId
+from rmqcluster.deploy.demo import acts, app, layout, node, proc, services, state, tasks, watch
+from rmqcluster.deploy.demo.layout import Owner
+from rmqcluster.deploy.demo.state import DemoState
 from rmqcluster.errors import NotRunning
-from rmqcluster.process.procfs import ProcessId
 
 from .account import FUNCTION_ONCE, SHARED
 from .load import END_SECONDS, RECORD, SCHEDULERS, Load, Say

@@ -11,15 +11,15 @@ from typing import Any
 from remark_builder import as_read
 from support import PATIENCE_SECONDS
 
-from rmqcluster.config.load import load
-from rmqcluster.config.settings import Secret
-from rmqcluster.core.actions import EndOperation, TakeLease
-from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, Record, View
-from rmqcluster.core.operations import Operation
-from rmqcluster.core.records import Event, Heartbeat
+from rmqcluster.base.config.load import load
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.cluster.core.actions import EndOperation, TakeLease
+from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, Record, View
+from rmqcluster.cluster.core.operations import Operation
+from rmqcluster.cluster.core.records import Event, Heartbeat
+from rmqcluster.cluster.store import codec
+from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.errors import StoreUnavailable
-from rmqcluster.store import codec
-from rmqcluster.store.redis_store import RedisStore
 
 NODES = ("rabbit@a", "rabbit@b", "rabbit@c")
 CLUSTER_ID = "0123456789abcdef0123456789abcdef"

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from cli_bench import NODES, Bench
 
-from rmqcluster.core.model import BrokerPhase, DiskKind, View
+from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, View
 
 A, B, C = NODES
 Scene = Callable[[Bench], None]

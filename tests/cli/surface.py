@@ -18,12 +18,12 @@ from typing import Generic, get_overloads
 
 import click
 
-from rmqcluster.api import openapi, routes
+from rmqcluster.base.config.table import KNOWN_NAMES
 from rmqcluster.cli.main import cli
-from rmqcluster.config.table import KNOWN_NAMES
+from rmqcluster.cluster.status.queue_problems import Queue
+from rmqcluster.cluster.store.keys import KEYS
 from rmqcluster.errors import ExitCode
-from rmqcluster.status.queue_problems import Queue
-from rmqcluster.store.keys import KEYS
+from rmqcluster.supervisor.api import openapi, routes
 from rmqcluster.tasks import _moved
 from rmqcluster.tasks.storage import listings
 

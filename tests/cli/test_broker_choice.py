@@ -4,10 +4,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from rmqcluster.base.config.load import load
 from rmqcluster.broker.account import MONITOR_USER
 from rmqcluster.broker.http import ManagementClient
-from rmqcluster.config.load import load
-from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
+from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed, ConfigurationError
 from rmqcluster.operate.broker_choice import administrator, first_evaluation, preferring
 from rmqcluster.operate.losses import classic_queues

@@ -14,11 +14,11 @@ import pytest
 from support import PATIENCE_SECONDS
 
 import rmqcluster
-from rmqcluster import commands
+from rmqcluster.base import commands
+from rmqcluster.base.commands import Command, Here, Shell, commands_in, from_member
 from rmqcluster.cli import shell
 from rmqcluster.cli.main import cli
-from rmqcluster.commands import Command, Here, Shell, commands_in, from_member
-from rmqcluster.targets.local import DemoTarget
+from rmqcluster.operate.targets.local import DemoTarget
 
 PACKAGE = Path(rmqcluster.__file__).parent
 ADVICE = (Command("revive rmq2@localhost"), Command("status"), Command("history", "NO_COLOR=1"))

@@ -17,8 +17,8 @@ from support import PATIENCE_SECONDS
 
 from rmqcluster.cli.main import cli
 from rmqcluster.cli.watch import reading
-from rmqcluster.core.model import BrokerPhase, DiskKind, View
-from rmqcluster.core.task_health import SchedulerReport, TaskHealth, TaskState
+from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, View
+from rmqcluster.cluster.core.task_health import SchedulerReport, TaskHealth, TaskState
 
 pytestmark = pytest.mark.redis
 

@@ -3,7 +3,7 @@
 import pytest
 
 from rmqcluster.cli import forwarding, main
-from rmqcluster.targets.stack_commands import SentFile
+from rmqcluster.operate.targets.stack_commands import SentFile
 
 
 @pytest.fixture

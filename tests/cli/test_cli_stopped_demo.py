@@ -6,10 +6,10 @@ from dataclasses import replace
 import pytest
 from redis_server import free_port
 
-from rmqcluster.config.table import SCHEDULER_ADDRESS
-from rmqcluster.demo import state
-from rmqcluster.demo.state import DemoState, NodeState, ServiceState
-from rmqcluster.process.procfs import identify
+from rmqcluster.base.config.table import SCHEDULER_ADDRESS
+from rmqcluster.base.process.procfs import identify
+from rmqcluster.deploy.demo import state
+from rmqcluster.deploy.demo.state import DemoState, NodeState, ServiceState
 
 START = "rmqcluster --demo up\n"
 

@@ -5,7 +5,7 @@ import socket
 import pytest
 from cli_bench import NODES, Bench, Run
 
-from rmqcluster.core.model import View
+from rmqcluster.cluster.core.model import View
 
 A, B, C = NODES
 

@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from rmqcluster.base.config.settings import Account, Rights, Secret, Settings
 from rmqcluster.broker.http import ManagementClient
-from rmqcluster.config.settings import Account, Rights, Secret, Settings
 from rmqcluster.errors import BrokerRefused
 from rmqcluster.operate.queue_listing import PARAMETERS_PATH, TOTAL_PATH, list_queues
 

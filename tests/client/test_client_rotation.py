@@ -10,12 +10,12 @@ import pytest
 from pika import exceptions as amqp
 from support import PATIENCE_SECONDS
 
+from rmqcluster.base.config.settings import TlsSettings
+from rmqcluster.base.config.tls_context import server_context
 from rmqcluster.client import Publisher, Refused, Servers
 from rmqcluster.client.servers import NEW_PASSWORD_SECONDS, FailedLogins, configured
-from rmqcluster.config.settings import TlsSettings
-from rmqcluster.config.tls_context import server_context
-from rmqcluster.pki import local
-from rmqcluster.pki.model import Leaf
+from rmqcluster.deploy.pki import local
+from rmqcluster.deploy.pki.model import Leaf
 
 REFUSAL = amqp.ProbableAuthenticationError("(403) ACCESS_REFUSED")
 

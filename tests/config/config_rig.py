@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from rmqcluster.config.load import load
-from rmqcluster.config.settings import Settings
+from rmqcluster.base.config.load import load
+from rmqcluster.base.config.settings import Settings
 from rmqcluster.errors import ConfigurationError, ExitCode
 
 CANARY = "canary-6d1f"

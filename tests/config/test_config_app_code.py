@@ -4,8 +4,8 @@ import os
 
 import pytest
 
-from rmqcluster.config import app_code
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.tasks.application import app_code
 
 KEY = "-----BEGIN PRIVATE KEY-----\n" + "M" * 64
 BACKUP_END = b"rmqcluster backup format 1 sha256 " + b"0" * 64

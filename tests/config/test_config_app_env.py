@@ -6,8 +6,8 @@ import sys
 
 import pytest
 
-from rmqcluster.config import app_env
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.tasks.application import app_env
 
 URL = "RMQCLUSTER_DATABASE_URL"
 JOBS = """

@@ -2,8 +2,8 @@
 
 import pytest
 
-from rmqcluster.config import app_files
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.tasks.application import app_files
 
 
 @pytest.mark.parametrize(

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from rmqcluster.config import app_project
 from rmqcluster.errors import CommandFailed
+from rmqcluster.tasks.application import app_project
 
 PROJECT = '[project]\nname = "shop"\ndependencies = ["a>=1", "rmqcluster[tasks]>=0.8", "My_Lib"]\n'
 

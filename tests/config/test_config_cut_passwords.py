@@ -2,8 +2,8 @@
 
 import pytest
 
+from rmqcluster.base.config.load import load
 from rmqcluster.client.servers import configured
-from rmqcluster.config.load import load
 from rmqcluster.errors import ConfigurationError, WrongArgument
 from rmqcluster.operate.migration.addresses import api_address
 from rmqcluster.tasks.storage.database import login

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from rmqcluster.config import dockerignore
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.tasks.application import dockerignore
 
 
 @pytest.mark.parametrize(

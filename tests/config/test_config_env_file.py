@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 from config_rig import accepted, refused
 
+from rmqcluster.base.config import env_file, files
 from rmqcluster.client import configured
-from rmqcluster.config import env_file, files
+from rmqcluster.deploy.swarm.project import environment
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm.project import environment
 
 SEEDS = range(30)
 ENCODINGS = [

@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 from config_rig import accepted, refused
 
+from rmqcluster.base.config.files import read_text
+from rmqcluster.base.config.load import load
+from rmqcluster.base.config.secrets import read_secret_file, spellings
+from rmqcluster.base.strict_json import parse_json
 from rmqcluster.client import configured
-from rmqcluster.config.files import read_text
-from rmqcluster.config.load import load
-from rmqcluster.config.secrets import read_secret_file, spellings
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.strict_json import parse_json
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

@@ -9,11 +9,11 @@ from urllib.parse import quote
 import pytest
 from config_rig import CANARY, MINIMAL, accepted, refused
 
-from rmqcluster.config.load import load
-from rmqcluster.config.settings import Paths, RedisSettings, Settings
-from rmqcluster.config.table import KNOWN_NAMES, ROWS, SETTINGS
-from rmqcluster.core.model import JoinMode, Policy
-from rmqcluster.store.address import read_address
+from rmqcluster.base.config.load import load
+from rmqcluster.base.config.settings import Paths, RedisSettings, Settings
+from rmqcluster.base.config.table import KNOWN_NAMES, ROWS, SETTINGS
+from rmqcluster.cluster.core.model import JoinMode, Policy
+from rmqcluster.cluster.store.address import read_address
 
 TOP = Path(__file__).parents[2]
 

@@ -6,7 +6,7 @@ from decimal import Decimal
 import pytest
 from config_rig import accepted
 
-from rmqcluster.config.parse import boolean, duration, size
+from rmqcluster.base.config.parse import boolean, duration, size
 
 SEEDS = range(20)
 NEVER = ["", " ", "-1", "nan", "inf", "1e3", "1,5", "1_000", "٣", "0x10", "1.2.3", "9" * 5000, "lots"]

@@ -8,8 +8,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from rmqcluster.config import private_files
-from rmqcluster.config.private_files import Private, kind
+from rmqcluster.base.config import private_files
+from rmqcluster.base.config.private_files import Private, kind
 from rmqcluster.operate.backup import archive
 from rmqcluster.operate.backup.contents import Inventory
 

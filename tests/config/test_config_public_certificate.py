@@ -6,10 +6,10 @@ from dataclasses import replace
 import pytest
 from public_ca import PublicCa
 
-from rmqcluster.agent.certificate_watch import CertificateWatch
-from rmqcluster.config.public_certificate import name_pattern, served_names
-from rmqcluster.config.settings import TlsMode, TlsSettings
+from rmqcluster.base.config.public_certificate import name_pattern, served_names
+from rmqcluster.base.config.settings import TlsMode, TlsSettings
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.supervisor.agent.certificate_watch import CertificateWatch
 
 OWN_HOST = "mq1.example.org"
 

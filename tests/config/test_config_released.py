@@ -3,8 +3,8 @@
 import pytest
 from config_rig import CANARY, accepted
 
-from rmqcluster.config.settings import Secret
-from rmqcluster.store.address import Login, read_address
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.cluster.store.address import Login, read_address
 
 
 @pytest.mark.parametrize(("heartbeat", "ttl"), [("5", 15), ("1.1", 3.3), ("1", 3), ("0.2", 3), ("3600", 10800)])

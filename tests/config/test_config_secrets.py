@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from rmqcluster.config import secrets as secrets_module
-from rmqcluster.config.load import load
-from rmqcluster.config.settings import Settings
-from rmqcluster.config.table import SETTINGS
+from rmqcluster.base.config import secrets as secrets_module
+from rmqcluster.base.config.load import load
+from rmqcluster.base.config.settings import Settings
+from rmqcluster.base.config.table import SETTINGS
 from rmqcluster.errors import ConfigurationError
 
 CANARY = b"canary-77aa"

@@ -2,8 +2,8 @@
 
 import pytest
 
-from rmqcluster.config.settings import Secret
-from rmqcluster.config.signatures import signer_with
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.base.config.signatures import signer_with
 from rmqcluster.errors import ConfigurationError
 
 OLD, NEW = Secret("the old cookie"), Secret("the new cookie")

@@ -11,9 +11,9 @@ from types import UnionType
 
 import pytest
 
-from rmqcluster.config import table
-from rmqcluster.config.settings import Secret
-from rmqcluster.swarm.facts import BROKER_ROLE, SCHEDULER_ROLE, WORKER_ROLE
+from rmqcluster.base.config import table
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.deploy.swarm.facts import BROKER_ROLE, SCHEDULER_ROLE, WORKER_ROLE
 
 TOP = Path(__file__).parents[2]
 EXAMPLE = (TOP / ".env.example").read_text()

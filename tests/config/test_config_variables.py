@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pytest
 
+from rmqcluster.base.config import variables
+from rmqcluster.base.config.load import load
+from rmqcluster.base.config.settings import Settings
+from rmqcluster.base.config.table import KNOWN_NAMES
 from rmqcluster.broker.conf.decided_keys import DECIDED
 from rmqcluster.broker.conf.env import broker_environment, tool_environment
 from rmqcluster.broker.version import find_scripts
-from rmqcluster.config import variables
-from rmqcluster.config.load import load
-from rmqcluster.config.settings import Settings
-from rmqcluster.config.table import KNOWN_NAMES
-from rmqcluster.demo.state import MARKER
+from rmqcluster.deploy.demo.state import MARKER
 from rmqcluster.errors import ConfigurationError
 
 COOKIE = {"RABBITMQ_ERLANG_COOKIE": "COOKIE"}

@@ -1,7 +1,7 @@
 """RMQCLUSTER_CONNECTIONS_MAX decides what is provisioned."""
 
+from rmqcluster.base.config.load import load
 from rmqcluster.broker.definitions.desired import wanted_stamp
-from rmqcluster.config.load import load
 
 STAMP_OF_0_11 = "d798061664bc8f4ecca018502bec6da0"
 

@@ -8,14 +8,14 @@ from contextlib import contextmanager, suppress
 import pika
 from support import PATIENCE_SECONDS
 
+from rmqcluster.base.config.load import load
+from rmqcluster.base.config.settings import Secret
 from rmqcluster.broker.http import ManagementClient, api_path
 from rmqcluster.broker.node.remote import Remote
 from rmqcluster.broker.version import find_scripts
-from rmqcluster.config.load import load
-from rmqcluster.config.settings import Secret
-from rmqcluster.core.queues.helpers import JOURNAL
-from rmqcluster.demo import layout, tcp_ports
-from rmqcluster.demo.state import HOST
+from rmqcluster.cluster.core.queues.helpers import JOURNAL
+from rmqcluster.deploy.demo import layout, tcp_ports
+from rmqcluster.deploy.demo.state import HOST
 from rmqcluster.operate.conversion.survey import steps_on
 from rmqcluster.operate.session import Session
 

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from support import PATIENCE_SECONDS
 
-from rmqcluster.demo.state import HOST
+from rmqcluster.deploy.demo.state import HOST
 
 AMQP_END, AMQP_CLOSE = b"\0\x53\x17", b"\0\x53\x18"
 AMQP_OPEN = b"\0\x53\x10"

@@ -22,8 +22,8 @@ from cluster import Cluster
 
 from rmqcluster.broker.http import api_path
 from rmqcluster.broker.replicas import plugin_tables
-from rmqcluster.core.queues.helpers import JOURNAL, helper_name
-from rmqcluster.core.versions import is_older
+from rmqcluster.cluster.core.queues.helpers import JOURNAL, helper_name
+from rmqcluster.cluster.core.versions import is_older
 
 pytestmark = [pytest.mark.slow, pytest.mark.broker, pytest.mark.timeout(600)]
 QUORUM, CLASSIC = {"x-queue-type": "quorum"}, {"x-queue-type": "classic"}

@@ -17,10 +17,10 @@ sys.path.append(str(Path(__file__).parents[1] / "integration"))
 
 from cluster import Cluster
 
+from rmqcluster.base.config.settings import Secret
 from rmqcluster.broker.definitions.name_patterns import exactly, fits, sparing
 from rmqcluster.broker.http import ManagementClient, api_path
-from rmqcluster.config.settings import Secret
-from rmqcluster.core.versions import is_older
+from rmqcluster.cluster.core.versions import is_older
 
 pytestmark = pytest.mark.slow
 PLUGINS = [f"rabbitmq_{name}_exchange" for name in ("consistent_hash", "recent_history", "jms_topic", "random")]

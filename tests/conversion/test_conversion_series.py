@@ -6,7 +6,7 @@ import pytest
 
 from rmqcluster.broker.definitions.conversion import ConversionPlan
 from rmqcluster.broker.node.conversion_steps import ConversionSteps
-from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView
+from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView
 from rmqcluster.errors import CommandFailed, OperationRefused
 from rmqcluster.operate.conversion import running
 

@@ -7,10 +7,10 @@ import pytest
 
 from rmqcluster.broker.node.conversion_steps import QueueState, QueueSurvey, StepFailed, VhostSurvey
 from rmqcluster.broker.node.mover import MoveSlice
-from rmqcluster.core.queues.helpers import helper_name
+from rmqcluster.cluster.core.queues.helpers import helper_name
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused
 from rmqcluster.operate.conversion.converting import PATIENCE_SECONDS, WAVE_QUEUES, VhostConversion, waves
-from rmqcluster.transfer.link import TransferFailed
+from rmqcluster.operate.transfer.link import TransferFailed
 
 BACKLOGS = {"work": [1, 2, 3], "delay": [4, 5], "idle": []}
 FEEDERS = {"work": ["delay"], "delay": ["work"], "idle": []}

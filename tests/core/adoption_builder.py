@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from rule_builder import ID, A, B, C, member
 
-from rmqcluster.core.model import Disk, Marker, Stage
+from rmqcluster.cluster.core.model import Disk, Marker, Stage
 
 ADOPTING = Disk(True, Marker(ID, Stage.MEMBER, 0, members=(A, B, C), adopting=True), 1)
 

@@ -11,8 +11,8 @@ from typing import Any
 
 from remark_builder import as_read
 
-from rmqcluster.core.founding_facts import Founding
-from rmqcluster.core.model import (
+from rmqcluster.cluster.core.founding_facts import Founding
+from rmqcluster.cluster.core.model import (
     Announcement,
     BrokerPhase,
     BrokerState,
@@ -27,19 +27,19 @@ from rmqcluster.core.model import (
     StoreView,
     View,
 )
-from rmqcluster.core.operations import Operation, OperationKind, deadline_seconds
-from rmqcluster.core.queues import single_copies
-from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
-from rmqcluster.core.queues.notes import in_words
-from rmqcluster.core.records import NO_MAJORITY, Moved, Past
-from rmqcluster.core.remarks import QueueNote
-from rmqcluster.rules.founding import hold_spoiled
-from rmqcluster.rules.identity import hold_renamed
-from rmqcluster.rules.lost_disks import hold_lost_disk
-from rmqcluster.rules.shared import hold_foreign, hold_forgotten, hold_surplus
-from rmqcluster.status.model import Sources, Status
-from rmqcluster.status.summary import summarise
-from rmqcluster.status.text import status_text
+from rmqcluster.cluster.core.operations import Operation, OperationKind, deadline_seconds
+from rmqcluster.cluster.core.queues import single_copies
+from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
+from rmqcluster.cluster.core.queues.notes import in_words
+from rmqcluster.cluster.core.records import NO_MAJORITY, Moved, Past
+from rmqcluster.cluster.core.remarks import QueueNote
+from rmqcluster.cluster.rules.founding import hold_spoiled
+from rmqcluster.cluster.rules.identity import hold_renamed
+from rmqcluster.cluster.rules.lost_disks import hold_lost_disk
+from rmqcluster.cluster.rules.shared import hold_foreign, hold_forgotten, hold_surplus
+from rmqcluster.cluster.status.model import Sources, Status
+from rmqcluster.cluster.status.summary import summarise
+from rmqcluster.cluster.status.text import status_text
 
 DOCUMENT = Path(__file__).parent.parent.parent / "docs" / "failure-cases.md"
 FENCE = re.compile(r"(?<=<!-- screen: )([a-z0-9 ,-]+)( -->\n```text\n)(.*?)(?=```)", re.DOTALL)

@@ -5,8 +5,8 @@ from typing import Any
 
 from rule_builder import ALL, DATA, NOW, A, B, C, broker, committed, member, operation, queue, report, serving
 
-from rmqcluster.core.model import BrokerPhase, DiskKind, Lease, Observation, Purpose, View
-from rmqcluster.core.operations import OperationKind
+from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Lease, Observation, Purpose, View
+from rmqcluster.cluster.core.operations import OperationKind
 
 MY_LEASE = Lease(A, "instance of a", 1)
 WITHOUT_C = View(ALL, frozenset({A, B}))

@@ -4,11 +4,11 @@ import string
 from collections.abc import Mapping
 from dataclasses import fields, is_dataclass, replace
 
-from rmqcluster.core import older_releases
-from rmqcluster.core.model import Announcement
-from rmqcluster.core.queues.notes import in_words
-from rmqcluster.core.records import Event
-from rmqcluster.core.remarks import Blocker, Hold, QueueNote
+from rmqcluster.cluster.core import older_releases
+from rmqcluster.cluster.core.model import Announcement
+from rmqcluster.cluster.core.queues.notes import in_words
+from rmqcluster.cluster.core.records import Event
+from rmqcluster.cluster.core.remarks import Blocker, Hold, QueueNote
 
 SIGNS = string.ascii_letters + string.digits + " :"
 NONSENSE = str.maketrans(SIGNS, SIGNS[::-1])  # applied twice, it gives the text back

@@ -6,8 +6,8 @@ from typing import Any
 
 from remark_builder import as_read
 
-from rmqcluster.core.founding_facts import BrokerContents, Founding
-from rmqcluster.core.model import (
+from rmqcluster.cluster.core.founding_facts import BrokerContents, Founding
+from rmqcluster.cluster.core.model import (
     Announcement,
     BrokerPhase,
     BrokerState,
@@ -25,8 +25,8 @@ from rmqcluster.core.model import (
     StoreView,
     View,
 )
-from rmqcluster.core.operations import Operation, OperationKind, executor_of
-from rmqcluster.core.queues.facts import MemberDisk, QueueFacts, QueueKind, QueueReport
+from rmqcluster.cluster.core.operations import Operation, OperationKind, executor_of
+from rmqcluster.cluster.core.queues.facts import MemberDisk, QueueFacts, QueueKind, QueueReport
 
 A, B, C = "rabbit@a", "rabbit@b", "rabbit@c"
 ID, OTHER_ID = "1" * 32, "2" * 32

@@ -8,13 +8,13 @@ from pathlib import Path
 from remark_builder import garbled, without_words
 from unknowns import ignorance
 
-from rmqcluster.core import older_releases
-from rmqcluster.core.actions import Leave
-from rmqcluster.core.model import Decision, Observation
-from rmqcluster.core.remarks import Code, Hold, HoldKind
-from rmqcluster.rules.engine import Rule, decide
-from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
-from rmqcluster.status.causes import fix_of
+from rmqcluster.cluster.core import older_releases
+from rmqcluster.cluster.core.actions import Leave
+from rmqcluster.cluster.core.model import Decision, Observation
+from rmqcluster.cluster.core.remarks import Code, Hold, HoldKind
+from rmqcluster.cluster.rules.engine import Rule, decide
+from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
+from rmqcluster.cluster.status.causes import fix_of
 
 MAY_LAST = {  # rows that only wait, without a limit, and why
     221: "no broker can run without its disk; the status says which one to repair",

@@ -6,10 +6,10 @@ from typing import Any
 
 from remark_builder import as_read
 
-from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, Lease, Policy, Record, StoreView, View
-from rmqcluster.core.operations import Operation, OperationKind
-from rmqcluster.status.model import Sources, Status
-from rmqcluster.status.summary import summarise
+from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, Lease, Policy, Record, StoreView, View
+from rmqcluster.cluster.core.operations import Operation, OperationKind
+from rmqcluster.cluster.status.model import Sources, Status
+from rmqcluster.cluster.status.summary import summarise
 
 A, B, C = "rabbit@a", "rabbit@b", "rabbit@c"
 ALL = frozenset({A, B, C})

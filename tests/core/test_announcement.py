@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from rmqcluster.core.model import (
+from rmqcluster.cluster.core.model import (
     Announcement,
     BrokerPhase,
     BrokerState,
@@ -21,10 +21,10 @@ from rmqcluster.core.model import (
     StoreView,
     View,
 )
-from rmqcluster.core.operations import Operation, OperationKind
-from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
-from rmqcluster.core.remarks import Code
-from rmqcluster.rules.announcement import (
+from rmqcluster.cluster.core.operations import Operation, OperationKind
+from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
+from rmqcluster.cluster.core.remarks import Code
+from rmqcluster.cluster.rules.announcement import (
     brokers_to_ask,
     fully_replicated_with,
     held_operation,

@@ -6,11 +6,21 @@ from typing import Any
 import pytest
 from rule_builder import ALL, BLANK, ID, NOW, OTHER_ID, A, B, C, committed, member, observe, says, serving, stored
 
-from rmqcluster.core import evidence as e
-from rmqcluster.core import generations as g
-from rmqcluster.core.model import BrokerPhase, Disk, DiskKind, DiskReport, Marker, Observation, Stage, StoreView, View
-from rmqcluster.rules.announcement import announced_id
-from rmqcluster.rules.lost_disks import was_never_committed
+from rmqcluster.cluster.core import evidence as e
+from rmqcluster.cluster.core import generations as g
+from rmqcluster.cluster.core.model import (
+    BrokerPhase,
+    Disk,
+    DiskKind,
+    DiskReport,
+    Marker,
+    Observation,
+    Stage,
+    StoreView,
+    View,
+)
+from rmqcluster.cluster.rules.announcement import announced_id
+from rmqcluster.cluster.rules.lost_disks import was_never_committed
 
 Counters = tuple[tuple[str, int], ...]
 

@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 from rule_builder import DATA, C, member, observe
 
-from rmqcluster.core.hosts import ClusterKind, cluster_kind_of
-from rmqcluster.core.upkeep import disk_may_return
-from rmqcluster.demo.state import NodeState
+from rmqcluster.cluster.core.hosts import ClusterKind, cluster_kind_of
+from rmqcluster.cluster.core.upkeep import disk_may_return
+from rmqcluster.deploy.demo.state import NodeState
 
 ONE, OTHER = "1" * 25, "2" * 25
 

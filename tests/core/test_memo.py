@@ -2,7 +2,7 @@
 
 from rule_builder import ALL, A, queue, report
 
-from rmqcluster.core.queues.facts import cache_last
+from rmqcluster.cluster.core.queues.facts import cache_last
 
 
 def test_it_is_computed_again_only_for_other_arguments():

@@ -49,10 +49,10 @@ from rule_builder import (
     stored,
 )
 
-from rmqcluster.core.model import JoinMode, Marker, NameOwner, Observation, Purpose, Record, Stage
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.rules.engine import decide
-from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
+from rmqcluster.cluster.core.model import JoinMode, Marker, NameOwner, Observation, Purpose, Record, Stage
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.rules.engine import decide
+from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 
 MINE = NameOwner("instance of a", 5)
 REJOIN, GRANTED = operation(OperationKind.REJOIN), operation(OperationKind.REJOIN, ready=True)

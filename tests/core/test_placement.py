@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 from rule_builder import ALL, A, B, C, measured, queue, report
 
-from rmqcluster.core import placement
-from rmqcluster.core.queues.facts import QueueKind, QueueReport
+from rmqcluster.cluster.core import placement
+from rmqcluster.cluster.core.queues.facts import QueueKind, QueueReport
 
 NODES = [f"rabbit@n{number}" for number in range(1, 8)]
 

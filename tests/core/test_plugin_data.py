@@ -3,10 +3,10 @@
 import pytest
 
 from rmqcluster.broker.replicas.plugin_tables import parse
-from rmqcluster.core.queues import plugin_data
-from rmqcluster.core.queues.facts import QueueReport, dies_with, lost_with
-from rmqcluster.core.queues.plugin_data import why_not_leave, why_not_migrate
-from rmqcluster.core.queues.single_copies import count
+from rmqcluster.cluster.core.queues import plugin_data
+from rmqcluster.cluster.core.queues.facts import QueueReport, dies_with, lost_with
+from rmqcluster.cluster.core.queues.plugin_data import why_not_leave, why_not_migrate
+from rmqcluster.cluster.core.queues.single_copies import count
 
 A, B, C = "rabbit@a", "rabbit@b", "rabbit@c"
 ALL = frozenset({A, B, C})

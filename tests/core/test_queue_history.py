@@ -6,9 +6,9 @@ import pytest
 from remark_builder import notes_as_sent
 from status_builder import ALL, A, B, C
 
-from rmqcluster.core.queues.facts import QueueFacts, QueueHistory, QueueKind, QueueReport, critical_without
-from rmqcluster.core.queues.notes import stuck_labels
-from rmqcluster.store.fields import REMARK_LIMIT
+from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueHistory, QueueKind, QueueReport, critical_without
+from rmqcluster.cluster.core.queues.notes import stuck_labels
+from rmqcluster.cluster.store.fields import REMARK_LIMIT
 
 WELL = QueueFacts("/", "q", QueueKind.QUORUM, True, A, ALL, ALL, ALL)
 ELECTING = replace(WELL, leader=None)

@@ -6,10 +6,10 @@ import pytest
 from remark_builder import notes_as_sent
 from rule_builder import measured
 
-from rmqcluster.core.queues import facts as q
-from rmqcluster.core.queues import growth
-from rmqcluster.core.queues.facts import Growth, QueueFacts, QueueKind, QueueReport
-from rmqcluster.core.queues.notes import full
+from rmqcluster.cluster.core.queues import facts as q
+from rmqcluster.cluster.core.queues import growth
+from rmqcluster.cluster.core.queues.facts import Growth, QueueFacts, QueueKind, QueueReport
+from rmqcluster.cluster.core.queues.notes import full
 
 A, B, C, D = "rabbit@a", "rabbit@b", "rabbit@c", "rabbit@d"
 ALL = frozenset({A, B, C})

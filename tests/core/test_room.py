@@ -5,12 +5,12 @@ from dataclasses import replace
 import pytest
 from rule_builder import ALL, A, B, C, measured, queue, report
 
-from rmqcluster.core import placement
-from rmqcluster.core.queues import facts as q
-from rmqcluster.core.queues import growth, notes
-from rmqcluster.core.queues.facts import QueueKind
-from rmqcluster.core.remarks import NoteKind
-from rmqcluster.store.fields import REMARK_LIMIT
+from rmqcluster.cluster.core import placement
+from rmqcluster.cluster.core.queues import facts as q
+from rmqcluster.cluster.core.queues import growth, notes
+from rmqcluster.cluster.core.queues.facts import QueueKind
+from rmqcluster.cluster.core.remarks import NoteKind
+from rmqcluster.cluster.store.fields import REMARK_LIMIT
 
 D, E, F = "rabbit@d", "rabbit@e", "rabbit@f"
 FIVE = ALL | {D, E}

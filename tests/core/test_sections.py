@@ -2,19 +2,19 @@
 
 import pytest
 
-from rmqcluster.rules.engine import Condition, Rule
-from rmqcluster.rules.founding import founding_boot
-from rmqcluster.rules.joining import joining_boot
-from rmqcluster.rules.leaving import stop_requested
-from rmqcluster.rules.recovery import recovering
-from rmqcluster.rules.shared import (
+from rmqcluster.cluster.rules.engine import Condition, Rule
+from rmqcluster.cluster.rules.founding import founding_boot
+from rmqcluster.cluster.rules.joining import joining_boot
+from rmqcluster.cluster.rules.leaving import stop_requested
+from rmqcluster.cluster.rules.recovery import recovering
+from rmqcluster.cluster.rules.shared import (
     broker_down,
     broker_ready,
     broker_starting,
     broker_up,
     lease_is_mine,
 )
-from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
+from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 
 UP = (broker_ready, broker_starting, broker_up)
 SECTIONS: dict[str, tuple[tuple[Rule, ...], range, set[int], tuple[Condition, ...]]] = {

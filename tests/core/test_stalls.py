@@ -6,15 +6,15 @@ import pytest
 from monitor_builder import c_wiped
 from rule_builder import KNOWS_ALL, NOW, PAIR, STARTING, A, B, C, broker, observe, queue, report, says, serving, stored
 
-from rmqcluster.agent.name_check import NameCheck
 from rmqcluster.broker.node.reason import explain
-from rmqcluster.core.model import Purpose
-from rmqcluster.core.remarks import BlockerKind
-from rmqcluster.core.upkeep import replacement_blocker
-from rmqcluster.rules.announcement import troubles
-from rmqcluster.rules.engine import decide
-from rmqcluster.rules.tables import MEMBER_RULES
-from rmqcluster.status.causes import fix_of
+from rmqcluster.cluster.core.model import Purpose
+from rmqcluster.cluster.core.remarks import BlockerKind
+from rmqcluster.cluster.core.upkeep import replacement_blocker
+from rmqcluster.cluster.rules.announcement import troubles
+from rmqcluster.cluster.rules.engine import decide
+from rmqcluster.cluster.rules.tables import MEMBER_RULES
+from rmqcluster.cluster.status.causes import fix_of
+from rmqcluster.supervisor.agent.name_check import NameCheck
 
 
 @pytest.mark.parametrize(("seconds", "announced"), [(20, False), (61, True)])

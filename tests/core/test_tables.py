@@ -6,8 +6,17 @@ from typing import Any
 import pytest
 from rule_builder import DATA, A, B, C, observe, says, stored
 
-from rmqcluster.core.mnesia import APART, PARTITIONED, STANDING, Missed, TableFacts, missed_by, missed_now, why_not_load
-from rmqcluster.core.model import View
+from rmqcluster.cluster.core.mnesia import (
+    APART,
+    PARTITIONED,
+    STANDING,
+    Missed,
+    TableFacts,
+    missed_by,
+    missed_now,
+    why_not_load,
+)
+from rmqcluster.cluster.core.model import View
 
 C_MISSED: Missed = {A: frozenset({C}), B: frozenset({C})}
 

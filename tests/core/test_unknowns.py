@@ -20,9 +20,9 @@ from rule_builder import (
 )
 from unknowns import ignorance
 
-from rmqcluster.core.model import BrokerPhase, Lease, Observation, Purpose, View
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
+from rmqcluster.cluster.core.model import BrokerPhase, Lease, Observation, Purpose, View
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 
 WITHOUT_ME = View(frozenset({B, C}), frozenset({B, C}))
 D, E = "rabbit@d", "rabbit@e"

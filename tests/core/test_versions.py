@@ -4,7 +4,7 @@ import pytest
 from flags_by_series import FLAGS
 from rule_builder import B, C, member
 
-from rmqcluster.core import versions as v
+from rmqcluster.cluster.core import versions as v
 
 SUPPORTED = {
     *(("3.10", "3.11"), ("3.11", "3.12"), ("3.12", "3.13"), ("3.13", "4.0"), ("3.13", "4.1"), ("3.13", "4.2")),

@@ -8,11 +8,11 @@ from pathlib import Path
 
 from rule_builder import AMNESIC, DATA, A, B, C, broker, committed, member, observe, operation, says, serving, stored
 
-from rmqcluster.core.model import BrokerPhase, DiskKind, Lease, Purpose
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.rules.engine import decide
-from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
-from rmqcluster.rules.why_not import why_not
+from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Lease, Purpose
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.rules.engine import decide
+from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
+from rmqcluster.cluster.rules.why_not import why_not
 
 GOLDEN = Path(__file__).with_name("why_not.txt")
 MINE = {"lease": Lease(A, "instance of a", 1), "members": frozenset({A, B, C})}

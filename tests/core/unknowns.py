@@ -10,10 +10,10 @@ from itertools import combinations
 from types import NoneType, UnionType
 from typing import Any, get_args, get_type_hints
 
-from rmqcluster.core.destructive import is_destructive
-from rmqcluster.core.model import BrokerState, Decision, Observation, Policy, Silence, View
-from rmqcluster.core.queues.facts import QueueReport
-from rmqcluster.rules.engine import Rule, decide
+from rmqcluster.cluster.core.destructive import is_destructive
+from rmqcluster.cluster.core.model import BrokerState, Decision, Observation, Policy, Silence, View
+from rmqcluster.cluster.core.queues.facts import QueueReport
+from rmqcluster.cluster.rules.engine import Rule, decide
 
 Path = tuple[str, ...]
 WHOLE = (BrokerState, Policy, QueueReport, View, Silence)  # known by this process itself, or read in one piece

@@ -2,10 +2,10 @@
 
 from dataclasses import replace
 
-from rmqcluster.control import guards
-from rmqcluster.rollout.survey import survey_of
-from rmqcluster.status.picture import picture_of
-from rmqcluster.status.summary import CHECKS, summarise
+from rmqcluster.cluster.control import guards
+from rmqcluster.cluster.status.picture import picture_of
+from rmqcluster.cluster.status.summary import CHECKS, summarise
+from rmqcluster.deploy.rollout.survey import survey_of
 
 GUARDS = (guards.accept, guards.rejoin, guards.replace, guards.forget, guards.drain, guards.revive, guards.failover)
 

@@ -13,10 +13,10 @@ import pytest
 import redis
 from robustness.on_demo import redis_client
 
-from rmqcluster.demo import clients, layout, node, state, tasks
-from rmqcluster.demo.state import APP_ROLE, HOST
+from rmqcluster.base.timed_http import TimedConnection, ask
+from rmqcluster.deploy.demo import clients, layout, node, state, tasks
+from rmqcluster.deploy.demo.state import APP_ROLE, HOST
 from rmqcluster.tasks.storage.database import DatabaseUnavailable, connect
-from rmqcluster.timed_http import TimedConnection, ask
 
 ACCOUNTS = {"admin": "admin", "app1": "application", "scheduler": "scheduler", "worker1": "worker"}  # and their secrets
 DATABASE_ROLES = {"scheduler": "scheduler", tasks.APP_USER: APP_ROLE}

@@ -6,11 +6,11 @@ import shutil
 from conversion_rig import SECONDS
 from support import PATIENCE_SECONDS, wait_until
 
+from rmqcluster.base.config.load import load
+from rmqcluster.base.process.procfs import everyone, read_file
 from rmqcluster.broker.node.remote import Remote
-from rmqcluster.config.load import load
-from rmqcluster.demo import state
-from rmqcluster.demo.state import HOST
-from rmqcluster.process.procfs import everyone, read_file
+from rmqcluster.deploy.demo import state
+from rmqcluster.deploy.demo.state import HOST
 
 
 def has_forwarder(supervisor):

@@ -17,12 +17,12 @@ import pytest
 from support import PATIENCE_SECONDS, child_process, wait_until
 from typed_demo import typed_demo
 
+from rmqcluster.base.process.procfs import identify
+from rmqcluster.base.retry import Retry
 from rmqcluster.cli.main import run
-from rmqcluster.demo import acts, layout, packages, state, tasks
-from rmqcluster.demo.state import APP_ROLE, HOST
-from rmqcluster.demo.tcp_ports import free_ports
-from rmqcluster.process.procfs import identify
-from rmqcluster.retry import Retry
+from rmqcluster.deploy.demo import acts, layout, packages, state, tasks
+from rmqcluster.deploy.demo.state import APP_ROLE, HOST
+from rmqcluster.deploy.demo.tcp_ports import free_ports
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.storage.database import DatabaseUnavailable, connect

@@ -10,8 +10,8 @@ from application_rig import filled, server, tasks  # noqa: F401
 from test_demo_app import idle  # noqa: F401
 from test_task_deploys import KEPT, NIGHTLY, deploy, no_definitions, scheduled, schedules  # noqa: F401
 
-from rmqcluster.demo import app, app_definitions, layout
-from rmqcluster.demo.state import DemoApp
+from rmqcluster.deploy.demo import app, app_definitions, layout
+from rmqcluster.deploy.demo.state import DemoApp
 from rmqcluster.errors import ConfigurationError, NotRunning
 from rmqcluster.tasks.definition import Definition
 

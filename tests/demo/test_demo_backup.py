@@ -9,11 +9,11 @@ from demo_checks import accepts_login
 from support import PATIENCE_SECONDS, wait_until
 from typed_demo import typed_demo
 
-from rmqcluster.demo import acts, layout, tasks
-from rmqcluster.demo.state import HOST
+from rmqcluster.base.timed_http import TimedConnection, ask
+from rmqcluster.deploy.demo import acts, layout, tasks
+from rmqcluster.deploy.demo.state import HOST
 from rmqcluster.tasks.client import Tasks
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.timed_http import TimedConnection, ask
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(900)]
 

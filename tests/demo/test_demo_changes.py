@@ -7,8 +7,8 @@ from robustness.traffic import counted, goes_on
 from support import PATIENCE_SECONDS, wait_until
 from typed_demo import lived_in_demo, typed_demo
 
-from rmqcluster.demo import clients, layout, tasks
-from rmqcluster.process.procfs import read_file
+from rmqcluster.base.process.procfs import read_file
+from rmqcluster.deploy.demo import clients, layout, tasks
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow]
 UP = ("demo", "up")

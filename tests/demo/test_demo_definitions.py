@@ -7,9 +7,9 @@ import pytest
 from support import PATIENCE_SECONDS, wait_until
 from typed_demo import typed_demo
 
-from rmqcluster.demo import clients
-from rmqcluster.status.model import Verdict
-from rmqcluster.timed_http import login
+from rmqcluster.base.timed_http import login
+from rmqcluster.cluster.status.model import Verdict
+from rmqcluster.deploy.demo import clients
 
 pytestmark = pytest.mark.broker
 UP = ("demo", "up")

@@ -14,13 +14,13 @@ from support import PATIENCE_SECONDS, wait_until
 from test_demo_app import as_application, idle, result  # noqa: F401
 from typed_demo import typed_demo
 
+from rmqcluster.base.process.procfs import ProcessId, myself
 from rmqcluster.cli.main import run
-from rmqcluster.demo import app, layout, proc, state, tasks
-from rmqcluster.demo.development import DevelopmentWorker
-from rmqcluster.demo.edits import EditWatcher
-from rmqcluster.demo.state import DemoApp, ServiceState
+from rmqcluster.deploy.demo import app, layout, proc, state, tasks
+from rmqcluster.deploy.demo.development import DevelopmentWorker
+from rmqcluster.deploy.demo.edits import EditWatcher
+from rmqcluster.deploy.demo.state import DemoApp, ServiceState
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.process.procfs import ProcessId, myself
 from rmqcluster.tasks import Tasks
 
 JOBS = """

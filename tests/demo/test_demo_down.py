@@ -4,7 +4,7 @@ import pika
 import pytest
 from typed_demo import typed_demo
 
-from rmqcluster.demo import proc
+from rmqcluster.deploy.demo import proc
 
 pytestmark = [pytest.mark.broker, pytest.mark.release]
 

@@ -11,7 +11,7 @@ import pytest
 from support import PATIENCE_SECONDS, wait_until
 from typed_demo import typed_demo
 
-from rmqcluster.demo.state import HOST
+from rmqcluster.deploy.demo.state import HOST
 
 pytestmark = [pytest.mark.broker, pytest.mark.release, pytest.mark.timeout(600)]
 DRILL = [

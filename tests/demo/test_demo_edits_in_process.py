@@ -6,15 +6,15 @@ from unittest.mock import Mock
 import pytest
 from test_demo_platform import rig  # noqa: F401
 
+from rmqcluster.base.process.programs import Completed
 from rmqcluster.broker.definitions.conversion import ConversionPlan
-from rmqcluster.demo import change, node, platform, setups
+from rmqcluster.deploy.demo import change, node, platform, setups
+from rmqcluster.deploy.rollout.definitions import PLAN, arguments, from_json
+from rmqcluster.deploy.rollout.model import DefinitionsPlan
+from rmqcluster.deploy.rollout.results import document, last_words
 from rmqcluster.errors import Busy, ExitCode
 from rmqcluster.operate.definitions import planning, provisioning
 from rmqcluster.operate.definitions.applying import Agreed
-from rmqcluster.process.programs import Completed
-from rmqcluster.rollout.definitions import PLAN, arguments, from_json
-from rmqcluster.rollout.model import DefinitionsPlan
-from rmqcluster.rollout.results import document, last_words
 
 
 @pytest.mark.parametrize("more", [lambda site: site.edit("heartbeat = 1"), lambda site: node.kill(site.demo, 2)])

@@ -21,9 +21,9 @@ import pytest
 from support import PATIENCE_SECONDS, wait_until
 from typed_demo import typed_demo
 
-from rmqcluster.demo import tasks
-from rmqcluster.demo.state import HOST
-from rmqcluster.demo.tcp_ports import free_ports
+from rmqcluster.deploy.demo import tasks
+from rmqcluster.deploy.demo.state import HOST
+from rmqcluster.deploy.demo.tcp_ports import free_ports
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.storage.database import connect
 

@@ -10,9 +10,9 @@ import pytest
 from support import PATIENCE_SECONDS, wait_until
 from typed_demo import lived_in_demo
 
-from rmqcluster.demo import node, proc, rabbitmq
-from rmqcluster.demo.state import HOST
-from rmqcluster.timed_http import TimedConnection, ask
+from rmqcluster.base.timed_http import TimedConnection, ask
+from rmqcluster.deploy.demo import node, proc, rabbitmq
+from rmqcluster.deploy.demo.state import HOST
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(2400)]
 

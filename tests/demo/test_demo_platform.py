@@ -11,16 +11,16 @@ from receivers import Webhook
 from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster import __version__
+from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.cli.main import run
-from rmqcluster.config.settings import TlsMode
-from rmqcluster.demo import acts, change, layout, node, passed_on, rabbitmq, services, setups, state, tasks, tls
-from rmqcluster.demo.platform import DemoPlatform, WantedDemo
+from rmqcluster.deploy.demo import acts, change, layout, node, passed_on, rabbitmq, services, setups, state, tasks, tls
+from rmqcluster.deploy.demo.platform import DemoPlatform, WantedDemo
+from rmqcluster.deploy.rollout import planner
+from rmqcluster.deploy.rollout.loop import request_restart
+from rmqcluster.deploy.rollout.model import Intent, Observed, StepKind, Underway
+from rmqcluster.deploy.rollout.survey import unanswered
 from rmqcluster.errors import ConfigurationError, OperationRefused
-from rmqcluster.rollout import planner
-from rmqcluster.rollout.loop import request_restart
-from rmqcluster.rollout.model import Intent, Observed, StepKind, Underway
-from rmqcluster.rollout.survey import unanswered
 
 SUPERVISOR = """
 trap 'echo SIGTERM; exit' TERM

@@ -11,9 +11,9 @@ from conversion import other_protocols
 from support import PATIENCE_SECONDS
 from typed_demo import typed_demo
 
-from rmqcluster.config.settings import TlsMode
-from rmqcluster.demo import plugin_ports, setups, state
-from rmqcluster.demo.state import HOST, DemoState, NodeState, ServiceState, Setup, TlsUse
+from rmqcluster.base.config.settings import TlsMode
+from rmqcluster.deploy.demo import plugin_ports, setups, state
+from rmqcluster.deploy.demo.state import HOST, DemoState, NodeState, ServiceState, Setup, TlsUse
 
 # MQTT, STOMP and streams start as their dependencies.
 PLUGINS = "[rabbitmq_management,rabbitmq_web_mqtt,rabbitmq_web_stomp,rabbitmq_stream_management,rabbitmq_prometheus].\n"

@@ -15,15 +15,15 @@ from pathlib import Path
 import pytest
 from support import PATIENCE_SECONDS, arguments_of, wait_until
 
+from rmqcluster.base.config.load import load
+from rmqcluster.base.process.procfs import ProcessId, identify
 from rmqcluster.broker.conf.env import tool_environment
 from rmqcluster.cli.demo.commands import _addresses
 from rmqcluster.cli.main import run
-from rmqcluster.config.load import load
-from rmqcluster.demo import acts, change, layout, node, proc, rabbitmq, services, setups, state, upgrade, watch
-from rmqcluster.demo.platform import WantedDemo
-from rmqcluster.demo.tcp_ports import free_ports
+from rmqcluster.deploy.demo import acts, change, layout, node, proc, rabbitmq, services, setups, state, upgrade, watch
+from rmqcluster.deploy.demo.platform import WantedDemo
+from rmqcluster.deploy.demo.tcp_ports import free_ports
 from rmqcluster.errors import Busy, NotRunning, OperationRefused, WrongArgument
-from rmqcluster.process.procfs import ProcessId, identify
 
 
 @pytest.fixture

@@ -12,8 +12,8 @@ from test_demo_app import idle, result  # noqa: F401 - a fixture
 from typed_demo import typed_demo
 
 from rmqcluster.cli.main import run
-from rmqcluster.demo import tasks
-from rmqcluster.demo.state import APP_ROLE
+from rmqcluster.deploy.demo import tasks
+from rmqcluster.deploy.demo.state import APP_ROLE
 from rmqcluster.errors import OperationRefused
 
 PYPROJECT = '[project]\nname = "shop"\nversion = "1.2"\ndependencies = ["itsdangerous", "rmqcluster[tasks]"]\n'

@@ -5,8 +5,8 @@ import socket
 import pytest
 from typed_demo import typed_demo
 
-from rmqcluster.demo import proxy
-from rmqcluster.demo.state import HOST
+from rmqcluster.deploy.demo import proxy
+from rmqcluster.deploy.demo.state import HOST
 
 pytestmark = [
     pytest.mark.broker,

@@ -9,7 +9,7 @@ import pytest
 
 from rmqcluster.broker import version
 from rmqcluster.broker.version import DIRECTORY_VARIABLE, find_scripts
-from rmqcluster.demo import acts, layout, node, rabbitmq, state
+from rmqcluster.deploy.demo import acts, layout, node, rabbitmq, state
 from rmqcluster.errors import ConfigurationError, NotRunning, WrongArgument
 
 ME = layout.Owner(None, os.geteuid(), os.getegid())

@@ -7,7 +7,7 @@ from backup_rig import postgres
 from support import PATIENCE_SECONDS, wait_until
 from typed_demo import typed_demo
 
-from rmqcluster.demo import layout, tasks
+from rmqcluster.deploy.demo import layout, tasks
 from rmqcluster.tasks.client import Tasks
 from rmqcluster.tasks.storage.database import DatabaseUnavailable
 

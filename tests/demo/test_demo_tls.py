@@ -13,9 +13,9 @@ import pytest
 from demo_checks import certificate, certificates_of, ports, tls_ports
 from typed_demo import typed_demo
 
-from rmqcluster.config.settings import TlsMode
-from rmqcluster.demo import node, rabbitmq, tasks, tls
-from rmqcluster.demo.state import HOST
+from rmqcluster.base.config.settings import TlsMode
+from rmqcluster.deploy.demo import node, rabbitmq, tasks, tls
+from rmqcluster.deploy.demo.state import HOST
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(2400)]
 UP = ("demo", "up")

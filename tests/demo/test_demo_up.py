@@ -10,17 +10,17 @@ import pytest
 from flags_by_series import FLAGS
 from test_demo_platform import rig  # noqa: F401 - a fixture
 
+from rmqcluster.base.config.load import load
+from rmqcluster.base.process.programs import Completed
 from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.cli.demo import changes as demo_rollout
 from rmqcluster.cli.demo import commands
 from rmqcluster.cli.main import run
-from rmqcluster.config.load import load
-from rmqcluster.core.model import Marker, Stage
-from rmqcluster.demo import change, node, platform, rabbitmq
-from rmqcluster.demo.platform import DemoPlatform
-from rmqcluster.process.programs import Completed
-from rmqcluster.rollout import loop
-from rmqcluster.rollout.survey import Survey, SurveyedMember
+from rmqcluster.cluster.core.model import Marker, Stage
+from rmqcluster.deploy.demo import change, node, platform, rabbitmq
+from rmqcluster.deploy.demo.platform import DemoPlatform
+from rmqcluster.deploy.rollout import loop
+from rmqcluster.deploy.rollout.survey import Survey, SurveyedMember
 
 FEATURES = {"enabled": sorted(FLAGS["4.1"]), "pending": [], "deprecated": []}
 

@@ -14,8 +14,8 @@ from test_demo_frameworks import INSTALL_SECONDS, own_environment
 from typed_demo import typed_demo
 from wagtail_editor import PAGES
 
-from rmqcluster.demo import tasks
-from rmqcluster.demo.state import HOST
+from rmqcluster.deploy.demo import tasks
+from rmqcluster.deploy.demo.state import HOST
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.storage.database import connect
 

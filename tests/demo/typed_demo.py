@@ -16,9 +16,9 @@ import pytest
 import redis
 from support import broker_of, wait_until
 
-from rmqcluster.demo import acts, clients, layout, setups, state, watch
-from rmqcluster.demo.state import HOST
-from rmqcluster.timed_http import TimedConnection, ask, login
+from rmqcluster.base.timed_http import TimedConnection, ask, login
+from rmqcluster.deploy.demo import acts, clients, layout, setups, state, watch
+from rmqcluster.deploy.demo.state import HOST
 
 COMMAND_SECONDS = 900
 

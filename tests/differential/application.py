@@ -11,9 +11,9 @@ from support import PATIENCE_SECONDS, wait_until
 from topologies import DELAY, SINKS, STREAM, traffic
 
 from rmqcluster.errors import BrokerUnavailable
-from rmqcluster.transfer.content import LONG, RawMessage, sized, split_fields, split_properties, text_headers
-from rmqcluster.transfer.link import RawLink, TransferFailed
-from rmqcluster.transfer.mover import Mover
+from rmqcluster.operate.transfer.content import LONG, RawMessage, sized, split_fields, split_properties, text_headers
+from rmqcluster.operate.transfer.link import RawLink, TransferFailed
+from rmqcluster.operate.transfer.mover import Mover
 
 BACKLOG = "backlog"
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from support import PATIENCE_SECONDS, child_process, wait_until
 
-from rmqcluster.process import programs
+from rmqcluster.base.process import programs
 
 NAMES = r"^(shop\.|celery|amq\.default$)"
 QUEUES, TASKS, RETRIES = ("shop.plain", "shop.routed"), 10, 2

@@ -25,12 +25,12 @@ from differences import compare, named, unexcused
 from support import PATIENCE_SECONDS, release_first, wait_until
 from topologies import PASSWORD, PLUGINS, USER
 
+from rmqcluster.base.config.settings import Secret
 from rmqcluster.broker.account import HASHING_ALGORITHM, password_hash
 from rmqcluster.broker.http import ManagementClient
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.client import Server, Servers
-from rmqcluster.config.settings import Secret
-from rmqcluster.core.versions import is_older
+from rmqcluster.cluster.core.versions import is_older
 
 pytestmark = pytest.mark.broker
 FIRST, LAST = map(int, os.environ.get("DIFFERENTIAL_SEEDS", "1-6").split("-"))

@@ -5,8 +5,8 @@ import re
 import struct
 from dataclasses import dataclass, field
 
-from rmqcluster.core.versions import is_older
-from rmqcluster.transfer.content import RawMessage, join_field, join_properties
+from rmqcluster.cluster.core.versions import is_older
+from rmqcluster.operate.transfer.content import RawMessage, join_field, join_properties
 
 USER, PASSWORD = "application", "its password"
 PLUGINS = [

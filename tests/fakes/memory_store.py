@@ -10,18 +10,18 @@ from copy import copy
 from dataclasses import replace
 from typing import Any
 
-from rmqcluster.core.actions import StoreAction
-from rmqcluster.core.model import Lease, Policy, StoreView
-from rmqcluster.core.operations import Operation
-from rmqcluster.core.records import Event, Heartbeat
+from rmqcluster.cluster.core.actions import StoreAction
+from rmqcluster.cluster.core.model import Lease, Policy, StoreView
+from rmqcluster.cluster.core.operations import Operation
+from rmqcluster.cluster.core.records import Event, Heartbeat
+from rmqcluster.cluster.store.actor import Actor
+from rmqcluster.cluster.store.acts import carry_out
+from rmqcluster.cluster.store.contents import Contents, view_of
+from rmqcluster.cluster.store.founding import clear_identity
+from rmqcluster.cluster.store.heartbeat import write_heartbeat
+from rmqcluster.cluster.store.keys import EVENTS_KEPT, Keys
+from rmqcluster.cluster.store.membership import clear
 from rmqcluster.errors import StoreUnavailable
-from rmqcluster.store.actor import Actor
-from rmqcluster.store.acts import carry_out
-from rmqcluster.store.contents import Contents, view_of
-from rmqcluster.store.founding import clear_identity
-from rmqcluster.store.heartbeat import write_heartbeat
-from rmqcluster.store.keys import EVENTS_KEPT, Keys
-from rmqcluster.store.membership import clear
 
 Saved = tuple[dict[str, tuple[Any, float | None]], list[Event]]
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from support import wait_until
 
-from rmqcluster.process.notify import NotifySocket
+from rmqcluster.base.process.notify import NotifySocket
 
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"  # systemd's
 OWN = ("/var/lib/rabbitmq", "/var/log/rabbitmq", "/usr/local/sbin", "/run")

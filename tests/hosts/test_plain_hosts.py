@@ -7,9 +7,9 @@ from hosts_rig import SECRETS, blocks, fresh_hosts, install_rmqcluster, network_
 from robustness.traffic import SPARSE_SECONDS
 from support import wait_until
 
+from rmqcluster.base.config.keyring import COOKIE_FILE, KEYRING_FILE
 from rmqcluster.client import Server, Servers
 from rmqcluster.client.ledger import Ledger
-from rmqcluster.config.keyring import COOKIE_FILE, KEYRING_FILE
 
 pytestmark = [pytest.mark.release, pytest.mark.broker, pytest.mark.timeout(900)]
 

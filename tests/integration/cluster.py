@@ -20,17 +20,17 @@ from pika.adapters.blocking_connection import BlockingChannel
 from robustness.traffic import BETWEEN_SECONDS
 from support import PATIENCE_SECONDS, arguments_of, broker_of, rabbitmq_of, wait_until
 
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.base.process.procfs import read_file
 from rmqcluster.broker.account import MONITOR_USER, monitor_password
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.client import Server, Servers
 from rmqcluster.client.ledger import Ledger
-from rmqcluster.config.settings import Secret
-from rmqcluster.core.model import Policy
-from rmqcluster.demo import acts, layout, node, proc, services, state, watch
-from rmqcluster.demo.passed_on import OF_NEW_DEMO
-from rmqcluster.demo.state import DemoState
+from rmqcluster.cluster.core.model import Policy
+from rmqcluster.deploy.demo import acts, layout, node, proc, services, state, watch
+from rmqcluster.deploy.demo.passed_on import OF_NEW_DEMO
+from rmqcluster.deploy.demo.state import DemoState
 from rmqcluster.errors import ExitCode
-from rmqcluster.process.procfs import read_file
 
 HOST = "127.0.0.1"
 COMMAND_SECONDS = 90.0

@@ -6,10 +6,10 @@ from urllib.request import Request, urlopen
 from cluster import HOST, Cluster
 from support import PATIENCE_SECONDS, wait_until
 
+from rmqcluster.base.timed_http import login
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.client import Server, Servers
-from rmqcluster.demo import layout, node, proc, services
-from rmqcluster.timed_http import login
+from rmqcluster.deploy.demo import layout, node, proc, services
 
 OWNER, PASSWORD = "scheduler", "chosen by hand"  # a name that rmqcluster has an account of its own for
 USER = "orders"  # an account that rmqcluster has no business with

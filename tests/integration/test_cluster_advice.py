@@ -6,7 +6,7 @@ import re
 import pytest
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.core.upkeep import INSPECT_SECONDS_MAX
+from rmqcluster.cluster.core.upkeep import INSPECT_SECONDS_MAX
 from rmqcluster.errors import ExitCode
 
 QUEUE = 'amqqueue:get_pid(element(2, rabbit_amqqueue:lookup(rabbit_misc:r(<<"/fog">>, queue, <<"stuck">>))))'

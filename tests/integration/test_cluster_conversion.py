@@ -11,12 +11,12 @@ import pytest
 from ordinary_clients import OrdinaryClients
 from support import PATIENCE_SECONDS, wait_until
 
+from rmqcluster.base.config.load import load
 from rmqcluster.broker.node import ctl
 from rmqcluster.broker.node.remote import Remote
 from rmqcluster.broker.version import find_scripts
-from rmqcluster.config.load import load
-from rmqcluster.core.versions import is_older
-from rmqcluster.demo.state import HOST
+from rmqcluster.cluster.core.versions import is_older
+from rmqcluster.deploy.demo.state import HOST
 
 pytestmark = pytest.mark.broker
 VHOST, USER, PASSWORD = lived_in.VHOST, lived_in.USER, lived_in.PASSWORD

@@ -6,11 +6,11 @@ import pika
 import pytest
 from support import wait_until
 
+from rmqcluster.base.config.settings import Secret
 from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
 from rmqcluster.broker.http import ManagementClient, api_path
 from rmqcluster.broker.version import find_scripts
-from rmqcluster.config.settings import Secret
-from rmqcluster.core.versions import is_older
+from rmqcluster.cluster.core.versions import is_older
 
 pytestmark = pytest.mark.slow
 VHOST = "hand made"

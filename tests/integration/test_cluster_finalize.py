@@ -8,7 +8,7 @@ import pytest
 from robustness.traffic import counted, goes_on
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.core.versions import upgrade_refusals
+from rmqcluster.cluster.core.versions import upgrade_refusals
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 

@@ -11,7 +11,7 @@ from idempotent_jobs import cube, linger, square
 from support import wait_until
 from test_cluster_shared_slots import client, of_earlier_release  # noqa: F401
 
-from rmqcluster.demo import app, proc, tasks
+from rmqcluster.deploy.demo import app, proc, tasks
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.losses import FREE_LOSS_RULE, FREE_LOSSES_MAX
 from rmqcluster.tasks.scheduling.leader import LEASE_SECONDS

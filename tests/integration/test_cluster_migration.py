@@ -15,10 +15,10 @@ from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.broker.definitions import reading
 from rmqcluster.broker.version import find_scripts
-from rmqcluster.core.versions import is_older
-from rmqcluster.demo.state import HOST
+from rmqcluster.cluster.core.versions import is_older
+from rmqcluster.deploy.demo.state import HOST
 from rmqcluster.errors import ExitCode
-from rmqcluster.transfer.mover import Mover
+from rmqcluster.operate.transfer.mover import Mover
 
 pytestmark = pytest.mark.broker
 

@@ -8,8 +8,8 @@ import pytest
 from cluster import HOST, Cluster
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.demo.state import MARKER
-from rmqcluster.demo.tcp_ports import free_ports
+from rmqcluster.deploy.demo.state import MARKER
+from rmqcluster.deploy.demo.tcp_ports import free_ports
 from rmqcluster.operate.status_sources import fetch
 
 

@@ -9,7 +9,7 @@ import pytest
 from cluster import HOST, PROJECT
 from support import PATIENCE_SECONDS, series_with_khepri
 
-from rmqcluster.demo import node, setups
+from rmqcluster.deploy.demo import node, setups
 
 CONNECT, CONNACK, PUBLISH_QOS_1, PUBACK, SUBSCRIBE, SUBACK = 0x10, 0x20, 0x32, 0x40, 0x82, 0x90
 PERSISTENT_WITH_LOGIN = 0xC0

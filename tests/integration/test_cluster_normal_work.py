@@ -15,8 +15,8 @@ from support import wait_until
 
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.client import Consumer, Publisher, Server, Servers
-from rmqcluster.demo import node, tasks
-from rmqcluster.demo.state import HOST
+from rmqcluster.deploy.demo import node, tasks
+from rmqcluster.deploy.demo.state import HOST
 from rmqcluster.tasks.client import Tasks
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(2700)]

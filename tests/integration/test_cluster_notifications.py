@@ -6,9 +6,9 @@ import pytest
 from receivers import TOKEN, Webhook
 from support import never, wait_until
 
-from rmqcluster.notify.conditions import LOOK_SECONDS
-from rmqcluster.notify.outbox import DELIVERED, HANDOVER_SECONDS, TURN_SECONDS
-from rmqcluster.run.notifier import HEARTBEAT_SECONDS
+from rmqcluster.supervisor.notify.conditions import LOOK_SECONDS
+from rmqcluster.supervisor.notify.outbox import DELIVERED, HANDOVER_SECONDS, TURN_SECONDS
+from rmqcluster.supervisor.run.notifier import HEARTBEAT_SECONDS
 
 
 def lease_holder(cluster):

@@ -13,11 +13,11 @@ from cluster import HOST, PERSISTENT
 from support import PATIENCE_SECONDS, rabbitmq_of, wait_until
 from test_cluster_mqtt import PACKET_ID, PUBACK, PUBLISH_QOS_1, SUBACK, SUBSCRIBE, receive, send, session, text
 
+from rmqcluster.base.config.load import load
 from rmqcluster.broker.node import khepri_move
 from rmqcluster.broker.node.remote import Remote
 from rmqcluster.broker.version import find_scripts
-from rmqcluster.config.load import load
-from rmqcluster.demo import layout, tcp_ports
+from rmqcluster.deploy.demo import layout, tcp_ports
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 SECONDS, RETAIN = PATIENCE_SECONDS, 1

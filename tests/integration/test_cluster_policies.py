@@ -12,9 +12,9 @@ from cluster import HOST
 from support import PATIENCE_SECONDS, wait_until
 from test_cluster_retries import Handler, publish, remove, running
 
+from rmqcluster.base.timed_http import login
 from rmqcluster.client import Backoff, Consumer, DeadLetters, Returned, declare_queue
 from rmqcluster.client.topology import messages_in
-from rmqcluster.timed_http import login
 
 QUICK = Backoff(first_seconds=0.01, max_seconds=0.01)  # with all ten retries
 names = count()

@@ -9,10 +9,10 @@ from pika.exceptions import AMQPConnectionError
 from proxy_rig import proxy_of
 from support import PATIENCE_SECONDS
 
-from rmqcluster.api.health import LIVE_SECONDS
-from rmqcluster.demo import proxy as demo_proxy
-from rmqcluster.demo.state import HOST
-from rmqcluster.demo.tcp_ports import free_ports
+from rmqcluster.deploy.demo import proxy as demo_proxy
+from rmqcluster.deploy.demo.state import HOST
+from rmqcluster.deploy.demo.tcp_ports import free_ports
+from rmqcluster.supervisor.api.health import LIVE_SECONDS
 
 pytestmark = pytest.mark.skipif(not demo_proxy.is_installed(), reason="HAProxy is not installed")
 

@@ -11,8 +11,8 @@ from cluster import Cluster
 from shared import shared
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.demo import proc
-from rmqcluster.demo.tcp_ports import free_ports
+from rmqcluster.deploy.demo import proc
+from rmqcluster.deploy.demo.tcp_ports import free_ports
 
 
 @pytest.mark.release

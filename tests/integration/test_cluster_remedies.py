@@ -8,8 +8,8 @@ import workload_rig as rig
 from support import wait_until
 
 from rmqcluster.broker.workload.sampler import Sampler
-from rmqcluster.demo import node
-from rmqcluster.workload import remedies
+from rmqcluster.cluster.workload import remedies
+from rmqcluster.deploy.demo import node
 
 LIMIT = {"max-length": 5, "overflow": "reject-publish"}
 # The type, the argument's overflow, the operator policy's, and whether LIMIT keeps the oldest message.

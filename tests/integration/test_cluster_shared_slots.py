@@ -9,7 +9,7 @@ from releases import checked_out
 from support import wait_until
 
 import rmqcluster
-from rmqcluster.demo import app, proc, tasks
+from rmqcluster.deploy.demo import app, proc, tasks
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.separation import SEPARATION_RULE
 

@@ -19,17 +19,17 @@ from chaos.tasks import PROCESSES, Trial
 from cluster import HOST, Cluster
 from support import ENDLESS_SECONDS, PATIENCE_SECONDS, wait_until
 
+from rmqcluster.base.process.procfs import identify
+from rmqcluster.base.timed_http import ask
 from rmqcluster.cli.main import run
-from rmqcluster.demo import app, proc, tasks
-from rmqcluster.demo.tcp_ports import free_ports
+from rmqcluster.deploy.demo import app, proc, tasks
+from rmqcluster.deploy.demo.tcp_ports import free_ports
 from rmqcluster.errors import OperationRefused
-from rmqcluster.process.procfs import identify
-from rmqcluster.protocol.messages import TaskClaim, Ticket, encode
 from rmqcluster.tasks import TaskFailed
 from rmqcluster.tasks.client import Tasks
 from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.protocol.messages import TaskClaim, Ticket, encode
 from rmqcluster.tasks.scheduling.metrics import served
-from rmqcluster.timed_http import ask
 
 LOAD_SECONDS = 20.0
 API_KEY = "canary-of-the-api-key"

@@ -9,8 +9,8 @@ from support import PATIENCE_SECONDS, never, series_with_khepri, wait_until
 
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.client.topology import through_any
-from rmqcluster.core.queues.temporary import SETTING
-from rmqcluster.core.versions import can_run_janitor
+from rmqcluster.cluster.core.queues.temporary import SETTING
+from rmqcluster.cluster.core.versions import can_run_janitor
 
 HERE = {"x-queue-leader-locator": "client-local", "x-queue-type": "classic"}
 

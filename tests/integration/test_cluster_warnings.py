@@ -14,11 +14,11 @@ from receivers import Webhook
 from support import never, wait_until
 
 from rmqcluster.broker.version import find_scripts
-from rmqcluster.core.versions import is_older
-from rmqcluster.demo import node
-from rmqcluster.demo.state import HOST
-from rmqcluster.notify.conditions import LOOK_SECONDS
-from rmqcluster.notify.outbox import DELIVERED
+from rmqcluster.cluster.core.versions import is_older
+from rmqcluster.deploy.demo import node
+from rmqcluster.deploy.demo.state import HOST
+from rmqcluster.supervisor.notify.conditions import LOOK_SECONDS
+from rmqcluster.supervisor.notify.outbox import DELIVERED
 
 pytestmark = pytest.mark.timeout(1500)
 PATIENCE = 0.1

@@ -10,8 +10,8 @@ from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.broker.definitions import mistakes as definition_mistakes
 from rmqcluster.broker.definitions import reading as definitions
-from rmqcluster.demo.state import HOST
-from rmqcluster.demo.tcp_ports import free_ports
+from rmqcluster.deploy.demo.state import HOST
+from rmqcluster.deploy.demo.tcp_ports import free_ports
 
 pytestmark = pytest.mark.slow
 

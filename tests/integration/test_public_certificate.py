@@ -13,9 +13,9 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 from public_ca import PublicCa, served_serial
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.demo.tcp_ports import free_ports
-from rmqcluster.pki import local
-from rmqcluster.pki.model import Leaf
+from rmqcluster.deploy.demo.tcp_ports import free_ports
+from rmqcluster.deploy.pki import local
+from rmqcluster.deploy.pki.model import Leaf
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
 NAMES = ("mq.example.org", "*.brokers.example.org", "localhost")

@@ -1,6 +1,6 @@
 """The built-in definition `hello` is stored without its defaults. Only PostgreSQL runs here."""
 
-from rmqcluster.demo import tasks
+from rmqcluster.deploy.demo import tasks
 from rmqcluster.tasks.client import Tasks
 from rmqcluster.tasks.storage.listings import DEFINITIONS
 

@@ -10,8 +10,8 @@ import redis
 from cluster import Cluster
 from network import Network
 
-from rmqcluster.demo import layout, node
-from rmqcluster.demo.state import NodeState
+from rmqcluster.deploy.demo import layout, node
+from rmqcluster.deploy.demo.state import NodeState
 
 REDIS = "redis"
 # A broker that pauses in a minority may fail to resume when its peers are back: after a minute it is started again.

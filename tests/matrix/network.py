@@ -18,8 +18,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from rmqcluster.demo import proc
-from rmqcluster.process.procfs import identify
+from rmqcluster.base.process.procfs import identify
+from rmqcluster.deploy.demo import proc
 
 PREFIX = "rmqx"
 NAMESPACES = Path("/run/netns")

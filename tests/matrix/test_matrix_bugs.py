@@ -14,7 +14,7 @@ from shared import shared
 from support import wait_until
 
 from rmqcluster.client.ledger import Ledger
-from rmqcluster.demo import layout
+from rmqcluster.deploy.demo import layout
 from rmqcluster.errors import ExitCode
 
 ROOT = Path(__file__).parents[2]

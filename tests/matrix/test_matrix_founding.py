@@ -8,7 +8,7 @@ import pytest
 from cluster import Cluster
 from support import never, wait_until
 
-from rmqcluster.demo import layout
+from rmqcluster.deploy.demo import layout
 
 EVE = pika.PlainCredentials("eve", "eves-password")
 USER = """\

@@ -11,7 +11,7 @@ from cluster import Cluster
 from support import PATIENCE_SECONDS, child_process, never, wait_until
 from test_matrix_update import WITH_TASKS, checked_out
 
-from rmqcluster.demo import app, layout, proc, tasks
+from rmqcluster.deploy.demo import app, layout, proc, tasks
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.storage.database import connect
 

@@ -7,12 +7,12 @@ from cluster import Cluster
 from scene import broker_pid, events, goes_on, last_event, listed, operation, queues, under_load, whole
 from support import wait_until
 
+from rmqcluster.base.config.load import load
 from rmqcluster.client.ledger import Ledger
-from rmqcluster.config.load import load
-from rmqcluster.core.actions import StartOperation
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.rules.leaving import STOPPING_SECONDS
-from rmqcluster.store.redis_store import RedisStore
+from rmqcluster.cluster.core.actions import StartOperation
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.rules.leaving import STOPPING_SECONDS
+from rmqcluster.cluster.store.redis_store import RedisStore
 
 pytestmark = pytest.mark.mnesia
 HOSTILE = "k15\0$(id) '.*["

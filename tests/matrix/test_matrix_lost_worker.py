@@ -11,7 +11,7 @@ from cluster import Cluster
 from support import PATIENCE_SECONDS, wait_until
 from test_matrix_update import ROOT, WITH_TASKS, checked_out
 
-from rmqcluster.demo import layout, tasks
+from rmqcluster.deploy.demo import layout, tasks
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import Definition
 

@@ -19,7 +19,7 @@ from ruamel.yaml import YAML
 from scene import RECOVERY_SECONDS, SERVE_SECONDS, under_load
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.demo.tcp_ports import free_ports
+from rmqcluster.deploy.demo.tcp_ports import free_ports
 
 MONITORING = PROJECT / "monitoring"
 MOVED_SECONDS = 2.0  # until HAProxy sends nobody to a member that takes no clients

@@ -19,11 +19,11 @@ from scene import (
 )
 from support import PATIENCE_SECONDS, never, wait_until
 
+from rmqcluster.base.config.load import load as load_settings
 from rmqcluster.client.ledger import Ledger
-from rmqcluster.config.load import load as load_settings
-from rmqcluster.core.actions import StartOperation
-from rmqcluster.core.operations import FORGET_SECONDS, OperationKind
-from rmqcluster.store.redis_store import RedisStore
+from rmqcluster.cluster.core.actions import StartOperation
+from rmqcluster.cluster.core.operations import FORGET_SECONDS, OperationKind
+from rmqcluster.cluster.store.redis_store import RedisStore
 
 AGAIN_SECONDS = 25.0  # a monitor that believed the copy would have begun within one heartbeat
 Restore = Callable[[], None]

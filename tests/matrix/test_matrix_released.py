@@ -15,9 +15,9 @@ from support import PATIENCE_SECONDS, wait_until
 from typed_demo import TypedDemo
 
 from rmqcluster import __version__
-from rmqcluster.demo import acts, clients, tasks, tcp_ports
-from rmqcluster.demo.state import APP_ROLE, HOST
-from rmqcluster.process.procfs import read_file
+from rmqcluster.base.process.procfs import read_file
+from rmqcluster.deploy.demo import acts, clients, tasks, tcp_ports
+from rmqcluster.deploy.demo.state import APP_ROLE, HOST
 
 pytestmark = pytest.mark.timeout(1800)
 WITHIN_PORTS = """

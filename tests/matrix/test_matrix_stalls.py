@@ -11,8 +11,8 @@ from network import why_impossible
 from scene import RECOVERY_SECONDS, broker_pid, goes_on, identity, queues, under_load, whole
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.demo import layout
-from rmqcluster.timed_http import TimedConnection, ask
+from rmqcluster.base.timed_http import TimedConnection, ask
+from rmqcluster.deploy.demo import layout
 
 SILENT_SECONDS = 10.0
 MANY_QUEUES = 500

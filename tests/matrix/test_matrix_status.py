@@ -10,7 +10,7 @@ from cluster import Cluster
 from scene import QUEUE, holder_number, queues, reasons, whole
 from support import wait_until
 
-from rmqcluster.core.records import NO_MAJORITY
+from rmqcluster.cluster.core.records import NO_MAJORITY
 
 pytestmark = pytest.mark.mnesia
 SEEN_SECONDS = 60  # what HEALTHY may rest upon is never older

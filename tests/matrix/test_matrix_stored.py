@@ -25,11 +25,11 @@ from typed_demo import TypedDemo
 
 from rmqcluster import __version__
 from rmqcluster.client import Server, Servers
-from rmqcluster.core.queues.helpers import JOURNAL
-from rmqcluster.demo import tasks
-from rmqcluster.demo.state import APP_ROLE, HOST
-from rmqcluster.transfer.content import RawMessage, join_field, join_properties
-from rmqcluster.transfer.mover import Mover
+from rmqcluster.cluster.core.queues.helpers import JOURNAL
+from rmqcluster.deploy.demo import tasks
+from rmqcluster.deploy.demo.state import APP_ROLE, HOST
+from rmqcluster.operate.transfer.content import RawMessage, join_field, join_properties
+from rmqcluster.operate.transfer.mover import Mover
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(1800), pytest.mark.xdist_group("stored")]
 COMMIT, VERSION = "a4d8dd7a", "0.9.1"

@@ -12,12 +12,12 @@ from chaos.tasks import Trial
 from cluster import Cluster, drain
 from support import PATIENCE_SECONDS, never, wait_until
 
-from rmqcluster.demo import proc, tasks
-from rmqcluster.protocol.messages import PREEMPTED
+from rmqcluster.deploy.demo import proc, tasks
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.protocol.messages import PREEMPTED
 from rmqcluster.tasks.scheduling.leader import CLAIM_SECONDS, LEASE_SECONDS
-from rmqcluster.worker.worker import DISK_FULL
+from rmqcluster.tasks.worker.worker import DISK_FULL
 
 
 @pytest.fixture

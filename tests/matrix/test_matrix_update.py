@@ -21,8 +21,8 @@ from robustness.traffic import counted
 from scene import goes_on, identity, publish, take
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.demo import acts, layout, proc, state, tasks, tcp_ports
-from rmqcluster.process.procfs import read_file
+from rmqcluster.base.process.procfs import read_file
+from rmqcluster.deploy.demo import acts, layout, proc, state, tasks, tcp_ports
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import Definition
 

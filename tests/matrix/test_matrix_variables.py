@@ -4,7 +4,7 @@ import pytest
 from cluster import Cluster
 from scene import identity, publish, take
 
-from rmqcluster.demo import layout
+from rmqcluster.deploy.demo import layout
 from rmqcluster.errors import ExitCode
 
 MESSAGES = [b"%d" % number for number in range(50)]

@@ -6,10 +6,10 @@ import json
 import pytest
 from test_migration_plan import ADA, EMPTY, binding, exchange, limits, permission, policy, queue
 
-from rmqcluster.broker.definitions.conversion_facts import ConversionFacts, MemberFacts
+from rmqcluster.base.config.settings import Secret
 from rmqcluster.broker.http import ManagementClient
-from rmqcluster.config.settings import Secret
 from rmqcluster.errors import BrokerRefused, RmqclusterError
+from rmqcluster.operate.conversion.facts import ConversionFacts, MemberFacts
 from rmqcluster.operate.migration.addresses import api_address, listener
 from rmqcluster.operate.migration.journal import ForwarderReport
 from rmqcluster.operate.migration.planner import decide

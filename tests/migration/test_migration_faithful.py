@@ -15,10 +15,10 @@ from support import wait_until
 from typed_demo import typed_demo
 
 from rmqcluster.broker.version import find_scripts
-from rmqcluster.transfer.binding import bind
-from rmqcluster.transfer.content import RawMessage, join_field, join_properties
-from rmqcluster.transfer.link import RawLink, TransferFailed
-from rmqcluster.transfer.mover import Mover
+from rmqcluster.operate.transfer.binding import bind
+from rmqcluster.operate.transfer.content import RawMessage, join_field, join_properties
+from rmqcluster.operate.transfer.link import RawLink, TransferFailed
+from rmqcluster.operate.transfer.mover import Mover
 
 pytestmark = [pytest.mark.slow, pytest.mark.broker, pytest.mark.timeout(1500)]
 VALUES = [

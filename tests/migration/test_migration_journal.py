@@ -5,18 +5,18 @@ from types import SimpleNamespace as Seen
 
 import pytest
 
-from rmqcluster.agent import keeper
+from rmqcluster.base.config.settings import Account, Rights, Secret
+from rmqcluster.base.config.signatures import signer_with
 from rmqcluster.cli.maintain import migrate as cli
-from rmqcluster.config.settings import Account, Rights, Secret
-from rmqcluster.config.signatures import signer_with
-from rmqcluster.core.disk import DiskKind
-from rmqcluster.core.queues.helpers import MIGRATION, MIGRATION_REPORT
+from rmqcluster.cluster.core.disk import DiskKind
+from rmqcluster.cluster.core.queues.helpers import MIGRATION, MIGRATION_REPORT
 from rmqcluster.errors import BrokerUnavailable, OperationRefused
 from rmqcluster.operate.migration import forwarder, heir, journal, run
 from rmqcluster.operate.migration.journal import JournalTrust, Migration
 from rmqcluster.operate.migration.requests import answer
 from rmqcluster.operate.migration.run import MigrationRequest, MigrationRun
-from rmqcluster.transfer.forwarding import ForwardedQueue
+from rmqcluster.operate.transfer.forwarding import ForwardedQueue
+from rmqcluster.supervisor.agent import keeper
 
 SIGNER = signer_with([Secret("the cookie")], MIGRATION)
 URL, ROUTES = "https://admin@old:15671", {"shop": {"work": ForwardedQueue(5, True, [], 3)}, "empty": {}}

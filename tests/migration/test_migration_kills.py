@@ -12,7 +12,7 @@ from migration_rig import PASSWORD, USER, VHOST
 from support import rabbitmq_of, wait_until
 from typed_demo import lived_in_demo, typed_demo
 
-from rmqcluster.transfer.mover import Mover
+from rmqcluster.operate.transfer.mover import Mover
 
 pytestmark = [pytest.mark.slow, pytest.mark.broker, pytest.mark.timeout(1500)]
 NO_STATISTICS = ["management_agent.disable_metrics_collector = true"]

@@ -9,7 +9,7 @@ from test_migration_plan import binding, exchange, limits, permission, plan, pol
 
 from rmqcluster.broker.definitions.name_patterns import fits
 from rmqcluster.operate.migration.source import forwarder_rights
-from rmqcluster.transfer.forwarding import LOCK_QUEUE
+from rmqcluster.operate.transfer.forwarding import LOCK_QUEUE
 
 
 @pytest.mark.parametrize(("version", "kinds"), [("4.2.5", []), ("4.3.5", ["version"])])

@@ -6,9 +6,9 @@ import re
 import pytest
 
 from rmqcluster.broker.definitions import reading
-from rmqcluster.broker.definitions.conversion_facts import ConversionFacts, MemberFacts
 from rmqcluster.broker.definitions.rows import SECTIONS
 from rmqcluster.errors import OperationRefused, WrongArgument
+from rmqcluster.operate.conversion.facts import ConversionFacts, MemberFacts
 from rmqcluster.operate.migration.journal import Migration
 from rmqcluster.operate.migration.planner import decide
 from rmqcluster.operate.migration.queues import TargetFacts

@@ -5,16 +5,16 @@ import math
 import pytest
 from migration_rig import lines_run
 
+from rmqcluster.base.config.settings import Secret
 from rmqcluster.broker.http import ManagementClient
-from rmqcluster.config.settings import Secret
-from rmqcluster.core.queues.migration import MigrationFacts, notes
+from rmqcluster.cluster.core.queues.migration import MigrationFacts, notes
 from rmqcluster.errors import BrokerUnavailable, WrongArgument
 from rmqcluster.operate.migration.addresses import api_address, listener
 from rmqcluster.operate.migration.journal import ForwarderReport
 from rmqcluster.operate.migration.progress import blockers, progress
 from rmqcluster.operate.migration.source import Activity, SourceBroker, _queue
-from rmqcluster.transfer.forwarding import TURN_MESSAGES, Backlog, ForwardedQueue, allowance
-from rmqcluster.transfer.holding import may_take
+from rmqcluster.operate.transfer.forwarding import TURN_MESSAGES, Backlog, ForwardedQueue, allowance
+from rmqcluster.operate.transfer.holding import may_take
 
 IDLE = {"type": "classic", "durable": True, "arguments": {}, "messages_ready": 0, "messages_unacknowledged": 0}
 CLIENT = {"vhost": "shop", "name": "c", "user": "ada"}

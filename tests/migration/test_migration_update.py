@@ -14,8 +14,8 @@ from releases import ROOT, checked_out, python
 from support import rabbitmq_of, wait_until
 from typed_demo import TypedDemo
 
-from rmqcluster.demo import acts, tcp_ports
-from rmqcluster.transfer.mover import Mover
+from rmqcluster.deploy.demo import acts, tcp_ports
+from rmqcluster.operate.transfer.mover import Mover
 
 pytestmark = [pytest.mark.release, pytest.mark.broker, pytest.mark.timeout(1500)]
 WITHOUT_SIGNATURES = "a4d8dd7a"

@@ -13,16 +13,16 @@ from certificates import Authority
 from receivers import TOKEN, MailServer, Webhook
 from support import PATIENCE_SECONDS, wait_until
 
+from rmqcluster.base.commands import PLAIN
+from rmqcluster.base.config.load import load
+from rmqcluster.base.config.receivers import Receiver, receiver_at
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.base.process.children import Children
+from rmqcluster.base.process.interpreter import Interpreter
 from rmqcluster.cli.main import run
-from rmqcluster.commands import PLAIN
-from rmqcluster.config.load import load
-from rmqcluster.config.receivers import Receiver, receiver_at
-from rmqcluster.config.settings import Secret
 from rmqcluster.errors import ConfigurationError, ExitCode
-from rmqcluster.notify.delivery import Courier
-from rmqcluster.notify.messages import Notification, Origin
-from rmqcluster.process.children import Children
-from rmqcluster.process.interpreter import Interpreter
+from rmqcluster.supervisor.notify.delivery import Courier
+from rmqcluster.supervisor.notify.messages import Notification, Origin
 
 NOTIFY, HEARTBEAT = "RMQCLUSTER_NOTIFY_URL", "RMQCLUSTER_HEARTBEAT_URL"
 MESSAGE = Notification("news", Origin("shop", "rabbit@a", "a", PLAIN, ""), ("größe " * 200,), {"event": "test"})

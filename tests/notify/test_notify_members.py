@@ -7,18 +7,18 @@ from types import SimpleNamespace
 
 import pytest
 
+from rmqcluster.base.config.settings import Paths, Secret, Settings
 from rmqcluster.broker.node.files import DataVolume
-from rmqcluster.config.settings import Paths, Secret, Settings
-from rmqcluster.core.model import Lease, StoreView, View
-from rmqcluster.core.records import Event
-from rmqcluster.core.remarks import Code
-from rmqcluster.core.risks import DAY_SECONDS, Risk, RiskKind
-from rmqcluster.core.workload.report import Subject, SubjectType, WarningKind, WorkloadReport, WorkloadWarning
-from rmqcluster.notify.delivery import HttpFailure
-from rmqcluster.notify.outbox import KEPT_SECONDS, NOTICES_MAX, OVERDUE_SECONDS
-from rmqcluster.notify.reminders import Reminders
-from rmqcluster.run import notifier
-from rmqcluster.status.model import Status, Verdict
+from rmqcluster.cluster.core.model import Lease, StoreView, View
+from rmqcluster.cluster.core.records import Event
+from rmqcluster.cluster.core.remarks import Code
+from rmqcluster.cluster.core.risks import DAY_SECONDS, Risk, RiskKind
+from rmqcluster.cluster.core.workload.report import Subject, SubjectType, WarningKind, WorkloadReport, WorkloadWarning
+from rmqcluster.cluster.status.model import Status, Verdict
+from rmqcluster.supervisor.notify.delivery import HttpFailure
+from rmqcluster.supervisor.notify.outbox import KEPT_SECONDS, NOTICES_MAX, OVERDUE_SECONDS
+from rmqcluster.supervisor.notify.reminders import Reminders
+from rmqcluster.supervisor.run import notifier
 
 A, B, C = NODES = "rabbit@a", "rabbit@b", "rabbit@c"
 URL = Secret("http://127.0.0.1/unused")

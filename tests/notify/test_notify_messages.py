@@ -8,11 +8,11 @@ from dataclasses import replace
 import pytest
 from support import PATIENCE_SECONDS
 
-from rmqcluster.commands import Advice, Command, Shell, with_names
-from rmqcluster.core.risks import Risk, RiskKind
-from rmqcluster.core.workload.report import RemedyStep, Subject, SubjectType, WarningKind, WorkloadWarning
-from rmqcluster.notify import messages
-from rmqcluster.status.warnings import warning_json
+from rmqcluster.base.commands import Advice, Command, Shell, with_names
+from rmqcluster.cluster.core.risks import Risk, RiskKind
+from rmqcluster.cluster.core.workload.report import RemedyStep, Subject, SubjectType, WarningKind, WorkloadWarning
+from rmqcluster.cluster.status.warnings import warning_json
+from rmqcluster.supervisor.notify import messages
 
 ORIGIN = messages.Origin("shop", "rabbit@a", "manager1", Shell(option="--demo"), "Type these here.", "id-1")
 NAMES = ["orders", "<!channel>", "@here", "````*a*", "it's <b> &amp; \\<", "https://a.example", "\r\nBcc: <a>", "$'<ü"]

@@ -9,12 +9,12 @@ from service_mocks import Service
 from test_notify_delivery import courier as courier
 from test_notify_messages import NAMES, ORIGIN, about
 
-from rmqcluster.config.receivers import PostFormat, receiver_at
-from rmqcluster.config.settings import Secret
-from rmqcluster.notify import messages
-from rmqcluster.notify.courier import seconds_to_wait
-from rmqcluster.notify.delivery import WAIT_SECONDS_MAX, requested_wait_seconds
-from rmqcluster.notify.formats import post_for
+from rmqcluster.base.config.receivers import PostFormat, receiver_at
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.supervisor.notify import messages
+from rmqcluster.supervisor.notify.courier import seconds_to_wait
+from rmqcluster.supervisor.notify.delivery import WAIT_SECONDS_MAX, requested_wait_seconds
+from rmqcluster.supervisor.notify.formats import post_for
 
 MOCKS = {
     "json": service_mocks.slack,

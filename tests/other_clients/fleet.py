@@ -9,7 +9,7 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from itertools import product
 from pathlib import Path
 
-from rmqcluster.retry import Retry
+from rmqcluster.base.retry import Retry
 
 from .address import Address
 

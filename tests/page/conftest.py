@@ -15,11 +15,11 @@ from cluster import Cluster
 from remark_builder import older_event
 from shared import pytest_runtest_makereport, shared  # noqa: F401 - the first is a hook
 
-from rmqcluster.config.settings import Secret
-from rmqcluster.core.records import Event
-from rmqcluster.demo.tcp_ports import free_ports
-from rmqcluster.status.format import utc
-from rmqcluster.store.events import to_fields
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.cluster.core.records import Event
+from rmqcluster.cluster.status.format import utc
+from rmqcluster.cluster.store.events import to_fields
+from rmqcluster.deploy.demo.tcp_ports import free_ports
 
 EVENTS = "rabbitmq:events"
 VIEWPORT = {"width": 1120, "height": 800}

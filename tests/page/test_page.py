@@ -19,9 +19,9 @@ from playwright.sync_api import Browser, HttpCredentials, Page, expect
 from support import PATIENCE_SECONDS
 
 from rmqcluster.client import Bus, BusSettings
-from rmqcluster.core.model import Policy
-from rmqcluster.demo import proc, tasks
-from rmqcluster.status.format import short_name
+from rmqcluster.cluster.core.model import Policy
+from rmqcluster.cluster.status.format import short_name
+from rmqcluster.deploy.demo import proc, tasks
 
 pytestmark = [pytest.mark.release, pytest.mark.alone]
 

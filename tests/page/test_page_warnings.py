@@ -12,7 +12,7 @@ from playwright.sync_api import Page, expect
 from shown_reports import CLIENT, NO_LINKS, hostile, quiet, troubled
 from test_page import PATIENCE_MS, assert_everybody_can_use, picture
 
-from rmqcluster.api.server import ApiServer
+from rmqcluster.supervisor.api.server import ApiServer
 
 pytestmark = pytest.mark.release
 

@@ -8,10 +8,10 @@ from datetime import timedelta
 import pytest
 from certificates import Authority, run
 
+from rmqcluster.deploy.pki import issuing, local, pem
+from rmqcluster.deploy.pki.checks import check
+from rmqcluster.deploy.pki.model import AuthorityStage, Leaf, PemFiles
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.pki import issuing, local, pem
-from rmqcluster.pki.checks import check
-from rmqcluster.pki.model import AuthorityStage, Leaf, PemFiles
 
 MEMBER = Leaf("member", ("rabbitmq1", "Rabbitmq", "10.0.0.1", "::1"), is_client=True)
 REDIS = Leaf("redis", ("redis",))

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 from support import ENDLESS_SECONDS, PATIENCE_SECONDS, wait_until
 
+from rmqcluster.base.process.children import Children
+from rmqcluster.base.process.procfs import identify
 from rmqcluster.errors import CommandFailed
-from rmqcluster.process.children import Children
-from rmqcluster.process.procfs import identify
 
 ENV = {"PATH": os.environ["PATH"]}
 ROOT = Path(__file__).parents[2]

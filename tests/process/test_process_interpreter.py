@@ -5,7 +5,7 @@ import pwd
 import subprocess
 from contextlib import closing
 
-from rmqcluster.process.interpreter import Interpreter
+from rmqcluster.base.process.interpreter import Interpreter
 
 
 def test_a_package_below_a_private_directory_is_imported(tmp_path, monkeypatch):

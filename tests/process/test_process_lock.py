@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 from support import PATIENCE_SECONDS, stop_clock, wait_until
 
+from rmqcluster.base.process import lock as locking
+from rmqcluster.base.process.lock import FILE_NAME, DirectoryLock, read_holder
+from rmqcluster.base.process.procfs import ProcessId, identify
 from rmqcluster.errors import ConfigurationError, ExitCode, IdentityRefused
-from rmqcluster.process import lock as locking
-from rmqcluster.process.lock import FILE_NAME, DirectoryLock, read_holder
-from rmqcluster.process.procfs import ProcessId, identify
 
 ROOT = Path(__file__).parents[2]
 

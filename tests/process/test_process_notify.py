@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from support import PATIENCE_SECONDS
 
-from rmqcluster.process.notify import DATAGRAMS_PER_READ_MAX, NotifySocket, ServiceManager
+from rmqcluster.base.process.notify import DATAGRAMS_PER_READ_MAX, NotifySocket, ServiceManager
 
 
 @pytest.fixture

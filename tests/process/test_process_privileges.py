@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from support import PATIENCE_SECONDS
 
+from rmqcluster.base.process.privileges import step_down
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.process.privileges import step_down
 
 ROOT = Path(__file__).parents[2]
 USER = "nobody"

@@ -4,8 +4,8 @@ import os
 
 import pytest
 
-from rmqcluster.process import programs
-from rmqcluster.process.programs import Completed
+from rmqcluster.base.process import programs
+from rmqcluster.base.process.programs import Completed
 
 
 def test_a_program_gets_its_input_place_and_environment(tmp_path):

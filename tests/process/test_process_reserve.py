@@ -8,8 +8,8 @@ from contextlib import ExitStack, closing, suppress
 
 import pytest
 
-from rmqcluster.process import reserve as descriptors
-from rmqcluster.process.reserve import Reserve, shortage_in_words
+from rmqcluster.base.process import reserve as descriptors
+from rmqcluster.base.process.reserve import Reserve, shortage_in_words
 
 
 @pytest.fixture

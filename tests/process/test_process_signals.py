@@ -8,7 +8,7 @@ import threading
 import pytest
 from support import PATIENCE_SECONDS
 
-from rmqcluster.process.signals import Wakeup
+from rmqcluster.base.process.signals import Wakeup
 
 
 @pytest.fixture

@@ -7,8 +7,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from rmqcluster.process import syscalls
-from rmqcluster.process.pipes import Pipes
+from rmqcluster.base.process import syscalls
+from rmqcluster.base.process.pipes import Pipes
 
 
 def test_a_child_is_watched_and_signalled_without_pythons_wrappers(monkeypatch):

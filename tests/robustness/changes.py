@@ -15,9 +15,9 @@ from releases import install_this_code
 from support import PATIENCE_SECONDS, rabbitmq_of, wait_until
 
 from rmqcluster import __version__
-from rmqcluster.demo import tasks
+from rmqcluster.deploy.demo import tasks
+from rmqcluster.operate.transfer.mover import Mover
 from rmqcluster.tasks import Tasks
-from rmqcluster.transfer.mover import Mover
 
 from .life import EARLIER_RELEASE, PUBLISH_SECONDS, Life
 from .observer import REPLICAS, Observer, Row

@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Any
 
 import redis
 
+from rmqcluster.base.timed_http import login
 from rmqcluster.client import Server, Servers
-from rmqcluster.core.model import Policy
-from rmqcluster.timed_http import login
+from rmqcluster.cluster.core.model import Policy
 
 if TYPE_CHECKING:
     from hosts import Host

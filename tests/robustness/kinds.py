@@ -8,7 +8,7 @@ import lived_in
 import pytest
 from support import series_with_khepri, series_with_mnesia
 
-from rmqcluster.demo import setups
+from rmqcluster.deploy.demo import setups
 
 from .driver import Driver, Hosts, Links, Processes, SwarmHosts
 from .faults import FAULTS, coordinator, damage, disks, members, monitor, network, swarm

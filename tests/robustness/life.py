@@ -23,9 +23,9 @@ from releases import ROOT, checked_out, python
 from support import PATIENCE_SECONDS, rabbitmq_of, wait_until
 
 from rmqcluster import __version__
-from rmqcluster.config.settings import TlsMode
-from rmqcluster.demo import acts, tasks, tcp_ports
-from rmqcluster.demo.state import APP_ROLE
+from rmqcluster.base.config.settings import TlsMode
+from rmqcluster.deploy.demo import acts, tasks, tcp_ports
+from rmqcluster.deploy.demo.state import APP_ROLE
 
 from . import traffic
 from .greetings import Greetings

@@ -17,11 +17,11 @@ from typing import Any, Self
 import redis
 from support import broker_of, wait_until
 
+from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.client import Servers
-from rmqcluster.config.settings import TlsMode
-from rmqcluster.demo import acts, clients, layout, node, proc, services, state, watch
-from rmqcluster.demo.state import HOST, DemoState, NodeState
+from rmqcluster.deploy.demo import acts, clients, layout, node, proc, services, state, watch
+from rmqcluster.deploy.demo.state import HOST, DemoState, NodeState
 
 from .driver import ANSWER_SECONDS, Finished, Processes
 

@@ -15,7 +15,7 @@ from network import why_impossible
 from support import broker_of
 
 from rmqcluster.client import Server, Servers
-from rmqcluster.demo import layout, node, setups
+from rmqcluster.deploy.demo import layout, node, setups
 
 from .driver import ANSWER_SECONDS, REDIS, Finished, Links, Processes
 

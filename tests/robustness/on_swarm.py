@@ -19,16 +19,16 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry as RedisRetry
 
+from rmqcluster.base.retry import Retry, changes
 from rmqcluster.client import Server, Servers
+from rmqcluster.deploy.swarm.deploy import tls
+from rmqcluster.deploy.swarm.deploy.inside import BROKERS, Inside
+from rmqcluster.deploy.swarm.engine import containers
+from rmqcluster.deploy.swarm.engine.client import Engine, docker_errors
+from rmqcluster.deploy.swarm.facts import MEMBERS, EngineUnavailable, Service, SwarmTask
+from rmqcluster.deploy.swarm.project import wanted
+from rmqcluster.deploy.swarm.project.ports import REDIS_PORTS
 from rmqcluster.errors import OperationRefused
-from rmqcluster.retry import Retry, changes
-from rmqcluster.swarm.deploy import tls
-from rmqcluster.swarm.deploy.inside import BROKERS, Inside
-from rmqcluster.swarm.engine import containers
-from rmqcluster.swarm.engine.client import Engine, docker_errors
-from rmqcluster.swarm.facts import MEMBERS, EngineUnavailable, Service, SwarmTask
-from rmqcluster.swarm.project import wanted
-from rmqcluster.swarm.project.ports import REDIS_PORTS
 
 from . import gate
 from .driver import ANSWER_SECONDS, REDIS, Driver, Finished

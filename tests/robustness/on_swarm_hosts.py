@@ -18,9 +18,9 @@ from stack import Stack
 from support import wait_until
 from swarms import Swarm
 
-from rmqcluster.retry import Retry
-from rmqcluster.swarm.deploy.inside import BROKERS
-from rmqcluster.swarm.engine.client import Engine
+from rmqcluster.base.retry import Retry
+from rmqcluster.deploy.swarm.deploy.inside import BROKERS
+from rmqcluster.deploy.swarm.engine.client import Engine
 
 from . import gate
 from .driver import REDIS, SwarmHosts

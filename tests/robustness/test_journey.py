@@ -7,7 +7,7 @@ from contextlib import closing
 
 import pytest
 
-from rmqcluster.config.settings import TlsMode
+from rmqcluster.base.config.settings import TlsMode
 
 from . import changes
 from .life import EARLIER_RELEASE, Lives, Stage

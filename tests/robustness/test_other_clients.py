@@ -15,9 +15,9 @@ from other_clients.fleet import BESIDE, SIDES
 from proxy_rig import proxy_of
 from support import series_with_khepri, wait_until
 
+from rmqcluster.base.retry import Retry
 from rmqcluster.client.topology import through_any
-from rmqcluster.demo import layout, setups
-from rmqcluster.retry import Retry
+from rmqcluster.deploy.demo import layout, setups
 
 from .on_hosts import HostsDriver
 from .scene import SOON_SECONDS, Scene

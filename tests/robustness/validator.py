@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 
 from support import PATIENCE_SECONDS, wait_until
 
+from rmqcluster.base.retry import Retry
 from rmqcluster.cli.applications.drill import account_lines
 from rmqcluster.client.ledger import Ledger
-from rmqcluster.retry import Retry
 
 from .driver import Driver, Processes
 from .observer import Observer, members_in

@@ -9,13 +9,13 @@ from dataclasses import dataclass, replace
 
 from flags_by_series import FLAGS
 
-from rmqcluster.core.versions import series
+from rmqcluster.base.process.programs import Completed
+from rmqcluster.cluster.core.versions import series
+from rmqcluster.deploy.rollout.loop import Rollout, Timer
+from rmqcluster.deploy.rollout.model import Companion, Deployment, Intent, Seat
+from rmqcluster.deploy.rollout.questions import Observer
+from rmqcluster.deploy.rollout.survey import Survey, SurveyedMember, unanswered
 from rmqcluster.errors import OperationRefused, PlatformUnavailable
-from rmqcluster.process.programs import Completed
-from rmqcluster.rollout.loop import Rollout, Timer
-from rmqcluster.rollout.model import Companion, Deployment, Intent, Seat
-from rmqcluster.rollout.questions import Observer
-from rmqcluster.rollout.survey import Survey, SurveyedMember, unanswered
 
 NAMES = [f"m{number}" for number in range(1, 8)]
 BROKEN = "broken"  # a configuration with which no broker boots

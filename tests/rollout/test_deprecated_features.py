@@ -2,8 +2,8 @@
 
 import pytest
 
-from rmqcluster.demo import passed_on
-from rmqcluster.rollout.files import file_differences, permitted_features
+from rmqcluster.deploy.demo import passed_on
+from rmqcluster.deploy.rollout.files import file_differences, permitted_features
 
 TRANSIENT = "deprecated_features.permit.transient_nonexcl_queues"
 

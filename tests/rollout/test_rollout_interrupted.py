@@ -9,9 +9,9 @@ import pytest
 from rollout_world import BROKEN, Killed, Spec, World
 from support import release_after
 
+from rmqcluster.deploy.rollout.loop import request_restart
+from rmqcluster.deploy.rollout.model import SIZES
 from rmqcluster.errors import NotRunning, OperationRefused, PlatformUnavailable
-from rmqcluster.rollout.loop import request_restart
-from rmqcluster.rollout.model import SIZES
 
 pytestmark = pytest.mark.ci
 

@@ -7,16 +7,16 @@ from dataclasses import replace
 import pytest
 from rollout_world import BROKEN, Killed, Spec, World
 
+from rmqcluster.base.process.programs import Completed
 from rmqcluster.broker.conf.failure_detector import POLL_INTERVAL
+from rmqcluster.deploy.rollout import planner
+from rmqcluster.deploy.rollout.files import file_differences
+from rmqcluster.deploy.rollout.loop import NotReplicated, Rollout, Timer
+from rmqcluster.deploy.rollout.model import Consent, Intent, RolloutPlan, Underway
+from rmqcluster.deploy.rollout.moves import Await, next_move
+from rmqcluster.deploy.rollout.questions import Observer
+from rmqcluster.deploy.rollout.text import LINE_MAX, LINES_MAX, plan_text
 from rmqcluster.errors import ExitCode, NotRunning, OperationRefused
-from rmqcluster.process.programs import Completed
-from rmqcluster.rollout import planner
-from rmqcluster.rollout.files import file_differences
-from rmqcluster.rollout.loop import NotReplicated, Rollout, Timer
-from rmqcluster.rollout.model import Consent, Intent, RolloutPlan, Underway
-from rmqcluster.rollout.moves import Await, next_move
-from rmqcluster.rollout.questions import Observer
-from rmqcluster.rollout.text import LINE_MAX, LINES_MAX, plan_text
 
 
 def outline(world):

@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 from rollout_world import World
 
-from rmqcluster.process.programs import Completed
-from rmqcluster.rollout.files import plugin_change
+from rmqcluster.base.process.programs import Completed
+from rmqcluster.deploy.rollout.files import plugin_change
 
 KEEPER = {"name": "keeper", "brought_by": ["keeper", "keeper_ui"], "exchanges": {}, "holds_data": False}
 TABLES = [{"node": "rabbit@m1", "table": "kept", "rows": 50}]

@@ -6,11 +6,11 @@ from itertools import count
 import pytest
 from rollout_world import BROKEN, OK, Completed, Killed, World
 
+from rmqcluster.deploy.rollout import moves, rotation, survey
+from rmqcluster.deploy.rollout.model import COOKIE, Companion, Consent, Intent, Step, StepKind
+from rmqcluster.deploy.rollout.questions import Observer
+from rmqcluster.deploy.rollout.rotation import CREDENTIALS, POSTGRES_PASS, REDIS_PASS
 from rmqcluster.errors import NotRunning, OperationRefused, WrongArgument
-from rmqcluster.rollout import moves, rotation, survey
-from rmqcluster.rollout.model import COOKIE, Companion, Consent, Intent, Step, StepKind
-from rmqcluster.rollout.questions import Observer
-from rmqcluster.rollout.rotation import CREDENTIALS, POSTGRES_PASS, REDIS_PASS
 
 
 class Rotating(World):

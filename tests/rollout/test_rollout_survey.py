@@ -3,9 +3,9 @@
 import pytest
 from status_builder import BOOTING, A, B, C, said, store, view
 
-from rmqcluster.core.model import Policy
-from rmqcluster.rollout.survey import survey_of
-from rmqcluster.status.model import Sources
+from rmqcluster.cluster.core.model import Policy
+from rmqcluster.cluster.status.model import Sources
+from rmqcluster.deploy.rollout.survey import survey_of
 
 LOOP = "its broker exited 2 times, last: port 5672 is in use by another process"
 

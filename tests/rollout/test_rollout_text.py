@@ -2,8 +2,8 @@
 
 import pytest
 
-from rmqcluster.rollout.model import DefinitionsPlan
-from rmqcluster.rollout.text import LINES_MAX, definitions_text
+from rmqcluster.deploy.rollout.model import DefinitionsPlan
+from rmqcluster.deploy.rollout.text import LINES_MAX, definitions_text
 
 ROWS = tuple({"action": "remove", "cause": "leftover", "text": f"leftover: q{n}"} for n in range(LINES_MAX + 2))
 

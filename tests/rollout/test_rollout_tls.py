@@ -2,7 +2,7 @@
 
 import pytest
 
-from rmqcluster.rollout.tls import TlsStage, next_stage, parse_stage, together
+from rmqcluster.deploy.rollout.tls import TlsStage, next_stage, parse_stage, together
 
 
 @pytest.mark.parametrize(

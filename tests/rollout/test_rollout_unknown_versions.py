@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 from rollout_world import Spec, World
 
-from rmqcluster.rollout import planner
-from rmqcluster.rollout.model import Consent
-from rmqcluster.rollout.questions import Observer
+from rmqcluster.deploy.rollout import planner
+from rmqcluster.deploy.rollout.model import Consent
+from rmqcluster.deploy.rollout.questions import Observer
 
 
 def all_down(deployed, wanted):

@@ -6,13 +6,13 @@ from dataclasses import replace
 import pytest
 from rollout_world import Spec, World
 
-from rmqcluster.core.operations import NO_KEYRING, TOO_FEW_REPLICAS
+from rmqcluster.base.process.programs import Completed
+from rmqcluster.cluster.core.operations import NO_KEYRING, TOO_FEW_REPLICAS
+from rmqcluster.deploy.rollout import model
+from rmqcluster.deploy.rollout.loop import NotReplicated
+from rmqcluster.deploy.rollout.model import Consent, RolloutPlan, Step, StepKind
+from rmqcluster.deploy.rollout.results import check_switched, last_words
 from rmqcluster.errors import OperationRefused, PlatformUnavailable
-from rmqcluster.process.programs import Completed
-from rmqcluster.rollout import model
-from rmqcluster.rollout.loop import NotReplicated
-from rmqcluster.rollout.model import Consent, RolloutPlan, Step, StepKind
-from rmqcluster.rollout.results import check_switched, last_words
 
 NONSENSE = "xyzzy"
 BUSY = Completed(75, b"", b"rmqcluster: busy: rebalance since 03:11:20Z (4s ago)")

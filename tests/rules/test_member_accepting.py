@@ -6,11 +6,11 @@ import pytest
 from rule_builder import ALL, DOWN, ID, KNOWS_ALL, STARTING, A, B, C, observe, operation, says, stored
 from rule_checks import fires
 
-from rmqcluster.control import plans
-from rmqcluster.core import actions as act
-from rmqcluster.core.generations import NEW_DISK_STEP
-from rmqcluster.core.model import DiskKind
-from rmqcluster.core.operations import OperationKind
+from rmqcluster.cluster.control import plans
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core.generations import NEW_DISK_STEP
+from rmqcluster.cluster.core.model import DiskKind
+from rmqcluster.cluster.core.operations import OperationKind
 
 HINTS = dict.fromkeys(ALL, 50)
 COPY = replace(KNOWS_ALL, generation=5)

@@ -27,12 +27,12 @@ from rule_builder import (
 )
 from rule_checks import fires
 
-from rmqcluster.core import actions as act
-from rmqcluster.core.model import DiskKind, Purpose
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.rules.announcement import brokers_to_ask, marker_due
-from rmqcluster.rules.engine import decide
-from rmqcluster.rules.tables import MEMBER_RULES
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core.model import DiskKind, Purpose
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.rules.announcement import brokers_to_ask, marker_due
+from rmqcluster.cluster.rules.engine import decide
+from rmqcluster.cluster.rules.tables import MEMBER_RULES
 
 UP = broker(READY, Purpose.DATA, broker_cluster_id="rabbitmq's own id")
 AWAITING = committed(converted(B), converted(C))

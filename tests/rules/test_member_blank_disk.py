@@ -27,11 +27,11 @@ from rule_builder import (
 )
 from rule_checks import fires
 
-from rmqcluster.core import actions as act
-from rmqcluster.core import evidence as e
-from rmqcluster.core.founding_facts import Founding
-from rmqcluster.core.model import Disk, DiskKind, Observation, Policy, Purpose, Record
-from rmqcluster.core.operations import OperationKind
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core import evidence as e
+from rmqcluster.cluster.core.founding_facts import Founding
+from rmqcluster.cluster.core.model import Disk, DiskKind, Observation, Policy, Purpose, Record
+from rmqcluster.cluster.core.operations import OperationKind
 
 
 def test_405_ends_when_redis_refuses() -> None:

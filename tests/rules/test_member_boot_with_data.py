@@ -27,11 +27,11 @@ from rule_builder import (
 )
 from rule_checks import fires
 
-from rmqcluster.core import actions as act
-from rmqcluster.core.model import Disk, DiskReport, Exit, Purpose, Record
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.rules.engine import decide
-from rmqcluster.rules.tables import MEMBER_RULES
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core.model import Disk, DiskReport, Exit, Purpose, Record
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.rules.engine import decide
+from rmqcluster.cluster.rules.tables import MEMBER_RULES
 
 
 def test_310_asks_redis_for_objections_first() -> None:

@@ -6,13 +6,13 @@ import pytest
 from rule_builder import DATA, NOW, POLICY, READY, TOGETHER, A, B, C, broker, committed, member, observe
 from rule_checks import fires
 
-from rmqcluster.agent.disk_news import CALM_SECONDS, DiskNews
-from rmqcluster.core.actions import AbortBroker, KillBroker, Leave
-from rmqcluster.core.disk import Damage, DiskHealth, DiskState, FileCheck
-from rmqcluster.core.model import BrokerPhase, Purpose
-from rmqcluster.rules.damage import diagnose
-from rmqcluster.rules.engine import decide
-from rmqcluster.rules.tables import MEMBER_RULES
+from rmqcluster.cluster.core.actions import AbortBroker, KillBroker, Leave
+from rmqcluster.cluster.core.disk import Damage, DiskHealth, DiskState, FileCheck
+from rmqcluster.cluster.core.model import BrokerPhase, Purpose
+from rmqcluster.cluster.rules.damage import diagnose
+from rmqcluster.cluster.rules.engine import decide
+from rmqcluster.cluster.rules.tables import MEMBER_RULES
+from rmqcluster.supervisor.agent.disk_news import CALM_SECONDS, DiskNews
 
 OF_THREE = replace(DATA, marker=replace(DATA.marker, members=(A, B, C)))
 SOUND = DiskHealth(DiskState.OK, "/data")

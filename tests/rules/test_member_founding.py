@@ -29,11 +29,11 @@ from rule_builder import (
 )
 from rule_checks import fires
 
-from rmqcluster.core import actions as act
-from rmqcluster.core.founding_facts import BrokerContents
-from rmqcluster.core.model import BrokerPhase, DiskKind, Marker, Observation, Policy, Record, Stage, View
-from rmqcluster.rules.engine import decide
-from rmqcluster.rules.tables import MEMBER_RULES
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core.founding_facts import BrokerContents
+from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Marker, Observation, Policy, Record, Stage, View
+from rmqcluster.cluster.rules.engine import decide
+from rmqcluster.cluster.rules.tables import MEMBER_RULES
 
 
 def test_510_gives_up_for_data() -> None:

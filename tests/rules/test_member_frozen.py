@@ -6,15 +6,15 @@ import pytest
 from rule_builder import ALL, KNOWS_ALL, NOW, OTHER_ID, POLICY, A, B, C, committed, member, serving
 from rule_checks import fires
 
-from rmqcluster.agent.memory import Memory, observe
-from rmqcluster.agent.prober import ProbeAnswers
-from rmqcluster.agent.store_worker import Reading
-from rmqcluster.core.actions import KillBroker
-from rmqcluster.core.model import View
-from rmqcluster.core.records import FROZEN, Identity
-from rmqcluster.rules.announcement import announcement, troubles
-from rmqcluster.rules.engine import decide
-from rmqcluster.rules.tables import MEMBER_RULES
+from rmqcluster.cluster.core.actions import KillBroker
+from rmqcluster.cluster.core.model import View
+from rmqcluster.cluster.core.records import FROZEN, Identity
+from rmqcluster.cluster.rules.announcement import announcement, troubles
+from rmqcluster.cluster.rules.engine import decide
+from rmqcluster.cluster.rules.tables import MEMBER_RULES
+from rmqcluster.supervisor.agent.memory import Memory, observe
+from rmqcluster.supervisor.agent.prober import ProbeAnswers
+from rmqcluster.supervisor.agent.store_worker import Reading
 
 WITHOUT_ME = View(ALL, frozenset({B, C}))
 GAVE_UP = committed(member(B, view=WITHOUT_ME), member(C, view=WITHOUT_ME))

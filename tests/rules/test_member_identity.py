@@ -22,9 +22,9 @@ from rule_builder import (
 )
 from rule_checks import fires
 
-from rmqcluster.core import actions as act
-from rmqcluster.core.model import Marker, NameOwner, Observation, Record, Stage
-from rmqcluster.core.operations import OperationKind
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core.model import Marker, NameOwner, Observation, Record, Stage
+from rmqcluster.cluster.core.operations import OperationKind
 
 
 def owned(disk: Any = BLANK, **changes: Any) -> Observation:

@@ -26,10 +26,10 @@ from rule_builder import (
 )
 from rule_checks import fires
 
-from rmqcluster.core import actions as act
-from rmqcluster.core.model import JoinMode, Marker, Policy, Purpose, Stage, View
-from rmqcluster.rules.engine import decide
-from rmqcluster.rules.tables import MEMBER_RULES
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core.model import JoinMode, Marker, Policy, Purpose, Stage, View
+from rmqcluster.cluster.rules.engine import decide
+from rmqcluster.cluster.rules.tables import MEMBER_RULES
 
 
 def test_570_kills_who_was_misled() -> None:

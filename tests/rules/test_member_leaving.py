@@ -7,9 +7,9 @@ import pytest
 from rule_builder import ALL, DATA, NOW, STOPPING, A, B, C, broker, committed, member, observe, serving, stopping
 from rule_checks import fires
 
-from rmqcluster.core import actions as act
-from rmqcluster.core.model import View
-from rmqcluster.core.operations import OperationKind
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core.model import View
+from rmqcluster.cluster.core.operations import OperationKind
 
 
 def test_110_exits_when_the_broker_has_ended() -> None:

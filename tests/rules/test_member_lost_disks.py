@@ -33,12 +33,12 @@ from rule_builder import (
 )
 from rule_checks import fires
 
-from rmqcluster.core import actions as act
-from rmqcluster.core.model import Disk, DiskKind, DiskReport, Marker, Purpose, Stage
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.rules.announcement import announced_disk
-from rmqcluster.rules.engine import decide
-from rmqcluster.rules.tables import MEMBER_RULES
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core.model import Disk, DiskKind, DiskReport, Marker, Purpose, Stage
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.rules.announcement import announced_disk
+from rmqcluster.cluster.rules.engine import decide
+from rmqcluster.cluster.rules.tables import MEMBER_RULES
 
 OLD = replace(DATA, generation=5, went_back=True)
 

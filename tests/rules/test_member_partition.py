@@ -6,9 +6,9 @@ import pytest
 from rule_builder import ALL, NOW, A, B, C, committed, member, serving
 from rule_checks import fires
 
-from rmqcluster.core import actions as act
-from rmqcluster.core.mnesia import PARTITIONED, STANDING
-from rmqcluster.core.model import Observation, Policy, TablesCheck, View
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core.mnesia import PARTITIONED, STANDING
+from rmqcluster.cluster.core.model import Observation, Policy, TablesCheck, View
 
 
 def test_634_restarts_the_smaller_side() -> None:

@@ -32,9 +32,9 @@ from rule_builder import (
 )
 from rule_checks import fires
 
-from rmqcluster.core import actions as act
-from rmqcluster.core.mnesia import APART, STANDING
-from rmqcluster.core.model import (
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core.mnesia import APART, STANDING
+from rmqcluster.cluster.core.model import (
     Announcement,
     Disk,
     DiskKind,
@@ -47,9 +47,9 @@ from rmqcluster.core.model import (
     TablesCheck,
     View,
 )
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.rules.engine import decide
-from rmqcluster.rules.tables import MEMBER_RULES
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.rules.engine import decide
+from rmqcluster.cluster.rules.tables import MEMBER_RULES
 
 
 def test_602_takes_the_name_while_running() -> None:

@@ -27,9 +27,9 @@ from rule_builder import (
 )
 from rule_checks import fires
 
-from rmqcluster.core import actions as act
-from rmqcluster.core.model import BrokerPhase, DiskKind, Marker, Silence, Stage, View
-from rmqcluster.core.operations import OperationKind, recovered_id
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Marker, Silence, Stage, View
+from rmqcluster.cluster.core.operations import OperationKind, recovered_id
 
 
 def test_105_goes_on_alone_once() -> None:

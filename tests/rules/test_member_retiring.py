@@ -29,13 +29,13 @@ from rule_builder import (
 )
 from rule_checks import fires
 
-from rmqcluster.core import actions as act
-from rmqcluster.core import evidence as e
-from rmqcluster.core.model import DiskKind, Purpose
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.remarks import HoldKind
-from rmqcluster.core.retirement import retired, retiring
-from rmqcluster.rules.announcement import marker_due
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core import evidence as e
+from rmqcluster.cluster.core.model import DiskKind, Purpose
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.remarks import HoldKind
+from rmqcluster.cluster.core.retirement import retired, retiring
+from rmqcluster.cluster.rules.announcement import marker_due
 
 RETIRED = replace(KNOWS_ALL, marker=retiring(KNOWS_ALL.marker, A, ALL))
 LONG_DOWN = {"broker": broker(DOWN, since=NOW - 31.0), "started_at": NOW - 31.0}

@@ -41,11 +41,11 @@ from rule_builder import (
 )
 from rule_checks import rows_tested
 
-from rmqcluster.core import actions as act
-from rmqcluster.core import evidence as e
-from rmqcluster.core.model import BrokerPhase, DiskKind, JoinMode, NameOwner, Observation, Purpose, Record, View
-from rmqcluster.rules.engine import check, decide, render
-from rmqcluster.rules.tables import MEMBER_RULES
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core import evidence as e
+from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, JoinMode, NameOwner, Observation, Purpose, Record, View
+from rmqcluster.cluster.rules.engine import check, decide, render
+from rmqcluster.cluster.rules.tables import MEMBER_RULES
 
 
 def test_every_row_has_a_test() -> None:

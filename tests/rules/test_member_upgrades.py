@@ -30,11 +30,11 @@ from rule_builder import (
 )
 from rule_checks import fires
 
-from rmqcluster.control import guards
-from rmqcluster.core import actions as act
-from rmqcluster.core import upkeep as u
-from rmqcluster.core.model import View
-from rmqcluster.rules.announcement import marker_due
+from rmqcluster.cluster.control import guards
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core import upkeep as u
+from rmqcluster.cluster.core.model import View
+from rmqcluster.cluster.rules.announcement import marker_due
 
 V41, V42, V43 = (broker(DOWN, version=version) for version in ("4.1.3", "4.2.5", "4.3.6"))
 ON_41 = {"version": "4.1.3", "flags": FLAGS["4.1"]}

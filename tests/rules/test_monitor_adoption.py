@@ -8,10 +8,10 @@ from monitor_builder import LEANING, MY_LEASE, c_silent, c_wiped, holder, under_
 from rule_builder import ALL, LEASE_OF_B, NOW, TOGETHER, A, B, C, committed, operation, queue, report, serving
 from rule_checks import fires
 
-from rmqcluster.core import actions as act
-from rmqcluster.core import upkeep
-from rmqcluster.core.adoption import BEFORE_CONSENT, as_found
-from rmqcluster.core.operations import OperationKind
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core import upkeep
+from rmqcluster.cluster.core.adoption import BEFORE_CONSENT, as_found
+from rmqcluster.cluster.core.operations import OperationKind
 
 SHORT = report(queue(members=ALL - {C}))
 

@@ -6,13 +6,13 @@ from monitor_builder import holder, under_way, unprovisioned
 from rule_builder import NOW, operation, queue, report
 from rule_checks import fires
 
-from rmqcluster.core import actions as act
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.queues import notes
-from rmqcluster.core.queues.helpers import helper_name
-from rmqcluster.core.remarks import NoteKind
-from rmqcluster.rules.engine import decide
-from rmqcluster.rules.tables import MONITOR_RULES
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.queues import notes
+from rmqcluster.cluster.core.queues.helpers import helper_name
+from rmqcluster.cluster.core.remarks import NoteKind
+from rmqcluster.cluster.rules.engine import decide
+from rmqcluster.cluster.rules.tables import MONITOR_RULES
 
 LEFT = report(queue(helper_name("mail.out"), messages=7), queue(helper_name("idle")), queue("mail.out"))
 

@@ -24,12 +24,12 @@ from rule_builder import (
 )
 from rule_checks import fires
 
-from rmqcluster.core import actions as act
-from rmqcluster.core.model import BrokerPhase, ChangeNote, DiskKind, Purpose, Record, View
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.queues.facts import QueueFacts, QueueKind
-from rmqcluster.rules.engine import decide
-from rmqcluster.rules.tables import MONITOR_RULES
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core.model import BrokerPhase, ChangeNote, DiskKind, Purpose, Record, View
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind
+from rmqcluster.cluster.rules.engine import decide
+from rmqcluster.cluster.rules.tables import MONITOR_RULES
 
 
 @pytest.mark.parametrize("record", [None, Record(OTHER_ID, 9, C)])

@@ -8,11 +8,11 @@ from monitor_builder import MY_LEASE, WITHOUT_C, c_silent, c_wiped, holder, unde
 from rule_builder import ALL, ID, LEASE_OF_B, NOW, SEES_NOBODY, A, B, C, member, operation, queue, report, serving
 from rule_checks import fires
 
-from rmqcluster.core import actions as act
-from rmqcluster.core.model import Observation, View
-from rmqcluster.core.operations import KINDS, Operation, OperationKind
-from rmqcluster.rules.engine import decide
-from rmqcluster.rules.tables import MONITOR_RULES
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core.model import Observation, View
+from rmqcluster.cluster.core.operations import KINDS, Operation, OperationKind
+from rmqcluster.cluster.rules.engine import decide
+from rmqcluster.cluster.rules.tables import MONITOR_RULES
 
 
 def test_705_ends_what_it_will_not_go_on_with() -> None:

@@ -9,14 +9,14 @@ from rule_builder import ALL, DATA, NOW, A, B, C, member, operation, queue, repo
 from rule_checks import fires
 from status_builder import said, status, store
 
-from rmqcluster.core import actions as act
-from rmqcluster.core import older_releases, repairs
-from rmqcluster.core.model import ChangeNote
-from rmqcluster.core.operations import KINDS, OperationKind
-from rmqcluster.core.queues import notes
-from rmqcluster.core.queues.facts import STUCK_SECONDS, QueueHistory, QueueKind
-from rmqcluster.core.remarks import NoteKind
-from rmqcluster.store.fields import REMARK_LIMIT
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core import older_releases, repairs
+from rmqcluster.cluster.core.model import ChangeNote
+from rmqcluster.cluster.core.operations import KINDS, OperationKind
+from rmqcluster.cluster.core.queues import notes
+from rmqcluster.cluster.core.queues.facts import STUCK_SECONDS, QueueHistory, QueueKind
+from rmqcluster.cluster.core.remarks import NoteKind
+from rmqcluster.cluster.store.fields import REMARK_LIMIT
 
 KIND = OperationKind.REPAIR_STREAMS
 KNOWN = frozenset(OperationKind)

@@ -5,10 +5,10 @@ from dataclasses import replace
 from rule_builder import ID, NOW, POLICY, STARTING, A, B, C, committed, member, operation, queue, report, says, serving
 from rule_checks import fires
 
-from rmqcluster.core import actions as act
-from rmqcluster.core.model import DiskKind, Lease, View
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.rules.monitor_labels_and_queues import differing_members
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core.model import DiskKind, Lease, View
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.rules.monitor_labels_and_queues import differing_members
 
 MINE = {"lease": Lease(A, "instance of a", 1), "master": A}
 TWO = frozenset({A, B})

@@ -10,15 +10,21 @@ from rule_checks import fires
 from status_builder import said, status, store
 from test_monitor_repairs import KNOWN, UNTRACKED, USED_UP, notes_of, status_of
 
-from rmqcluster.core import actions as act
-from rmqcluster.core import repairs
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.queues.facts import STREAM_START_SECONDS, STUCK_SECONDS, MemberDisk, QueueHistory, QueueKind
-from rmqcluster.core.queues.parts import DownPart, PartKind, PartState
-from rmqcluster.core.queues.temporary import StrandedQueues
-from rmqcluster.core.remarks import NoteKind
-from rmqcluster.status.model import Verdict
-from rmqcluster.store.fields import REMARK_LIMIT
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core import repairs
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.queues.facts import (
+    STREAM_START_SECONDS,
+    STUCK_SECONDS,
+    MemberDisk,
+    QueueHistory,
+    QueueKind,
+)
+from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
+from rmqcluster.cluster.core.queues.temporary import StrandedQueues
+from rmqcluster.cluster.core.remarks import NoteKind
+from rmqcluster.cluster.status.model import Verdict
+from rmqcluster.cluster.store.fields import REMARK_LIMIT
 
 GIB = 2**30
 WHOLE = queue("tasks")

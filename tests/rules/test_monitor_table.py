@@ -23,11 +23,11 @@ from rule_builder import (
 )
 from rule_checks import rows_tested
 
-from rmqcluster.core import actions as act
-from rmqcluster.core.model import Disk, Observation, Record, View
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.rules.engine import check, decide, render
-from rmqcluster.rules.tables import MONITOR_RULES
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core.model import Disk, Observation, Record, View
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.rules.engine import check, decide, render
+from rmqcluster.cluster.rules.tables import MONITOR_RULES
 
 
 def test_every_row_has_a_test() -> None:

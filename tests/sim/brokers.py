@@ -10,8 +10,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from rmqcluster.core.model import BrokerPhase, BrokerState, Exit, Marker, Purpose, Stage, View
-from rmqcluster.core.records import Boot
+from rmqcluster.cluster.core.model import BrokerPhase, BrokerState, Exit, Marker, Purpose, Stage, View
+from rmqcluster.cluster.core.records import Boot
 
 from .queues import Log, SimQueue
 from .tables import FAILS_TO_RESUME

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from rmqcluster.core.actions import (
+from rmqcluster.cluster.core.actions import (
     CommitFounding,
     EndOperation,
     RemoveMember,
@@ -12,8 +12,8 @@ from rmqcluster.core.actions import (
     StoreAction,
     TakeLease,
 )
-from rmqcluster.core.model import BrokerPhase, DiskKind, Lease, Marker, Purpose, Record, Stage
-from rmqcluster.core.records import Boot, Snapshot
+from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Lease, Marker, Purpose, Record, Stage
+from rmqcluster.cluster.core.records import Boot, Snapshot
 
 from .brokers import Cluster
 from .kernel import Violation

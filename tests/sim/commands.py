@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import TYPE_CHECKING
 
-from rmqcluster.core.model import BrokerPhase
-from rmqcluster.core.queues import facts as q
-from rmqcluster.core.queues import growth
-from rmqcluster.core.queues.facts import Move, QueueKind, QueueReport
+from rmqcluster.cluster.core.model import BrokerPhase
+from rmqcluster.cluster.core.queues import facts as q
+from rmqcluster.cluster.core.queues import growth
+from rmqcluster.cluster.core.queues.facts import Move, QueueKind, QueueReport
 from rmqcluster.errors import CommandFailed
 
 from .brokers import Cluster

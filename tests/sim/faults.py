@@ -3,7 +3,7 @@
 import random
 from dataclasses import dataclass, replace
 
-from rmqcluster.core.model import Policy
+from rmqcluster.cluster.core.model import Policy
 
 KINDS = {
     "kill": 6,  # SIGKILL of supervisor and broker; the disk stays

@@ -7,10 +7,10 @@ command that did not answer in time is still running here until it really ends.
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from rmqcluster.core import evidence as e
-from rmqcluster.core.actions import EndOperation
-from rmqcluster.core.model import BrokerPhase, Observation, Stage
-from rmqcluster.core.operations import STOPPING_TAKES_SECONDS, Operation, OperationKind
+from rmqcluster.cluster.core import evidence as e
+from rmqcluster.cluster.core.actions import EndOperation
+from rmqcluster.cluster.core.model import BrokerPhase, Observation, Stage
+from rmqcluster.cluster.core.operations import STOPPING_TAKES_SECONDS, Operation, OperationKind
 
 from .kernel import Violation
 

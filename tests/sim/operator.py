@@ -5,10 +5,10 @@ from typing import TYPE_CHECKING
 
 from fakes.memory_store import MemoryStore
 
-from rmqcluster.control import guards
-from rmqcluster.core.actions import StartOperation
-from rmqcluster.core.model import BrokerPhase, StoreView
-from rmqcluster.core.operations import KINDS, OperationKind, deadline_seconds, executor_of
+from rmqcluster.cluster.control import guards
+from rmqcluster.cluster.core.actions import StartOperation
+from rmqcluster.cluster.core.model import BrokerPhase, StoreView
+from rmqcluster.cluster.core.operations import KINDS, OperationKind, deadline_seconds, executor_of
 from rmqcluster.errors import StoreUnavailable
 
 if TYPE_CHECKING:

@@ -6,10 +6,9 @@ from dataclasses import dataclass, replace
 
 from fakes.memory_store import MemoryState, MemoryStore
 
-from rmqcluster.agent.operation_runner import OperationRunner
-from rmqcluster.core import evidence as e
-from rmqcluster.core import upkeep as u
-from rmqcluster.core.actions import (
+from rmqcluster.cluster.core import evidence as e
+from rmqcluster.cluster.core import upkeep as u
+from rmqcluster.cluster.core.actions import (
     ClaimFounding,
     CommitFounding,
     LoadTables,
@@ -19,26 +18,27 @@ from rmqcluster.core.actions import (
     StartOver,
     StoreAction,
 )
-from rmqcluster.core.model import Claim, Lease, Observation, Policy, Record, StoreView
-from rmqcluster.core.operations import Operation, OperationKind
-from rmqcluster.core.queues import facts as q
-from rmqcluster.core.queues import growth
-from rmqcluster.core.records import Heartbeat
-from rmqcluster.rules.engine import Condition, Outcome, Rule
-from rmqcluster.rules.failing_disk import disk_unusable
-from rmqcluster.rules.founding import founding_boot, not_committed
-from rmqcluster.rules.lost_disks import data_lost
-from rmqcluster.rules.monitor_labels_and_queues import _begin
-from rmqcluster.rules.monitor_labels_and_queues import no_operation as nothing_under_way
-from rmqcluster.rules.shared import (
+from rmqcluster.cluster.core.model import Claim, Lease, Observation, Policy, Record, StoreView
+from rmqcluster.cluster.core.operations import Operation, OperationKind
+from rmqcluster.cluster.core.queues import facts as q
+from rmqcluster.cluster.core.queues import growth
+from rmqcluster.cluster.core.records import Heartbeat
+from rmqcluster.cluster.rules.engine import Condition, Outcome, Rule
+from rmqcluster.cluster.rules.failing_disk import disk_unusable
+from rmqcluster.cluster.rules.founding import founding_boot, not_committed
+from rmqcluster.cluster.rules.lost_disks import data_lost
+from rmqcluster.cluster.rules.monitor_labels_and_queues import _begin
+from rmqcluster.cluster.rules.monitor_labels_and_queues import no_operation as nothing_under_way
+from rmqcluster.cluster.rules.shared import (
     broker_down,
     broker_ready,
     join_is_granted,
     lease_is_mine,
     target_known,
 )
-from rmqcluster.rules.tables import MEMBER_RULES, MONITOR_RULES
-from rmqcluster.store.actor import holds_claim, next_epoch
+from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
+from rmqcluster.cluster.store.actor import holds_claim, next_epoch
+from rmqcluster.supervisor.agent.operation_runner import OperationRunner
 
 Missing = Callable[[q.QueueReport, frozenset[str], int], tuple[q.Growth, ...]]
 StoreMaker = Callable[[MemoryState, str, str, Policy], MemoryStore]

@@ -8,18 +8,18 @@ from unittest.mock import patch
 
 from fakes.memory_store import MemoryStore
 
-from rmqcluster.agent import act
-from rmqcluster.agent.act import Parts
-from rmqcluster.agent.agent import Agent
-from rmqcluster.agent.file_watch import FileWatch
-from rmqcluster.agent.prober import Prober
-from rmqcluster.agent.store_worker import StoreWorker
-from rmqcluster.core.actions import StoreAction
-from rmqcluster.core.disk import HANG_SECONDS, DiskHealth, DiskState, FileCheck
-from rmqcluster.core.model import BrokerPhase, Disk, DiskReport, Lease, Marker, Stage, StoreView, View
-from rmqcluster.core.operations import Operation
-from rmqcluster.core.records import BrokerFacts, Event, Heartbeat, Identity
+from rmqcluster.cluster.core.actions import StoreAction
+from rmqcluster.cluster.core.disk import HANG_SECONDS, DiskHealth, DiskState, FileCheck
+from rmqcluster.cluster.core.model import BrokerPhase, Disk, DiskReport, Lease, Marker, Stage, StoreView, View
+from rmqcluster.cluster.core.operations import Operation
+from rmqcluster.cluster.core.records import BrokerFacts, Event, Heartbeat, Identity
 from rmqcluster.errors import BrokerUnavailable, DiskUnavailable, IdentityRefused, RmqclusterError, StoreUnavailable
+from rmqcluster.supervisor.agent import act
+from rmqcluster.supervisor.agent.act import Parts
+from rmqcluster.supervisor.agent.agent import Agent
+from rmqcluster.supervisor.agent.file_watch import FileWatch
+from rmqcluster.supervisor.agent.prober import Prober
+from rmqcluster.supervisor.agent.store_worker import StoreWorker
 
 from .brokers import SimBroker, SimDisk
 from .commands import WANTED_STAMP, SimCommands, SimLongActs

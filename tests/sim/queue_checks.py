@@ -3,7 +3,7 @@
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from rmqcluster.core.queues.facts import QueueKind
+from rmqcluster.cluster.core.queues.facts import QueueKind
 
 from .kernel import Violation
 from .queues import Log, SimQueue

@@ -8,7 +8,7 @@ that is how a member that comes back empty under a listed name loses what was co
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from rmqcluster.core.queues.facts import MemberDisk, QueueFacts, QueueKind, QueueReport
+from rmqcluster.cluster.core.queues.facts import MemberDisk, QueueFacts, QueueKind, QueueReport
 
 if TYPE_CHECKING:
     from .brokers import Cluster, SimBroker

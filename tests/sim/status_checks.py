@@ -6,12 +6,12 @@ The truth is set beside what each supervisor would show.
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from rmqcluster.agent.prober import ANSWER_SECONDS_MIN
-from rmqcluster.api.document import believed_seconds, status_of
-from rmqcluster.config.settings import Secret, Settings
-from rmqcluster.core.model import BrokerPhase
-from rmqcluster.core.records import Snapshot
-from rmqcluster.status.model import Status, Verdict
+from rmqcluster.base.config.settings import Secret, Settings
+from rmqcluster.cluster.core.model import BrokerPhase
+from rmqcluster.cluster.core.records import Snapshot
+from rmqcluster.cluster.status.model import Status, Verdict
+from rmqcluster.supervisor.agent.prober import ANSWER_SECONDS_MIN
+from rmqcluster.supervisor.api.document import believed_seconds, status_of
 
 from .brokers import SILENT_SECONDS
 from .kernel import Violation

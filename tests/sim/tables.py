@@ -7,8 +7,8 @@ waits, until its supervisor loads them. What was committed by a majority must no
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from rmqcluster.core.mnesia import Missed, TableFacts, why_not_load
-from rmqcluster.core.model import BrokerPhase
+from rmqcluster.cluster.core.mnesia import Missed, TableFacts, why_not_load
+from rmqcluster.cluster.core.model import BrokerPhase
 
 from .kernel import Violation
 

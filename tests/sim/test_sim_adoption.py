@@ -5,10 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from rmqcluster.api.document import status_of
-from rmqcluster.core.model import BrokerPhase, Purpose
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.records import Boot
+from rmqcluster.cluster.core.model import BrokerPhase, Purpose
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.records import Boot
+from rmqcluster.supervisor.api.document import status_of
 
 from .brokers import Db
 from .commands import WANTED_STAMP

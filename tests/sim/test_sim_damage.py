@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from rmqcluster.control import guards
-from rmqcluster.core.operations import OperationKind
+from rmqcluster.cluster.control import guards
+from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.operate.losses import losses
 
 from .run import converge

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from rmqcluster.core.model import BrokerPhase, DiskKind, Marker, Stage
-from rmqcluster.core.operations import OperationKind
+from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Marker, Stage
+from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.errors import ConfigurationError
 
 from .brokers import Cluster, Db

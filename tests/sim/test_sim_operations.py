@@ -4,8 +4,8 @@ from collections.abc import Callable
 
 import pytest
 
-from rmqcluster.core.model import BrokerPhase
-from rmqcluster.core.operations import OperationKind
+from rmqcluster.cluster.core.model import BrokerPhase
+from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.errors import CommandFailed
 
 from .commands import SimCommands

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from rmqcluster.core.model import BrokerPhase
+from rmqcluster.cluster.core.model import BrokerPhase
 
 from . import plants as p
 from .faults import Fault, Options

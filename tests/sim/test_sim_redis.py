@@ -12,15 +12,15 @@ import pytest
 from fakes.memory_store import MemoryState, MemoryStore
 from support import release_after
 
-from rmqcluster.config.settings import Secret, Settings
-from rmqcluster.core.actions import StoreAction
-from rmqcluster.core.model import Policy, StoreView
-from rmqcluster.core.records import Heartbeat
-from rmqcluster.store import lua
-from rmqcluster.store.contents import Add, Put
-from rmqcluster.store.heartbeat import write_heartbeat
-from rmqcluster.store.redis_store import RedisStore
-from rmqcluster.store.write_arguments import arguments
+from rmqcluster.base.config.settings import Secret, Settings
+from rmqcluster.cluster.core.actions import StoreAction
+from rmqcluster.cluster.core.model import Policy, StoreView
+from rmqcluster.cluster.core.records import Heartbeat
+from rmqcluster.cluster.store import lua
+from rmqcluster.cluster.store.contents import Add, Put
+from rmqcluster.cluster.store.heartbeat import write_heartbeat
+from rmqcluster.cluster.store.redis_store import RedisStore
+from rmqcluster.cluster.store.write_arguments import arguments
 
 from . import operator
 from .plants import Plant

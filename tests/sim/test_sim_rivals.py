@@ -5,7 +5,7 @@ from unittest.mock import patch
 import pytest
 from fakes.memory_store import MemoryStore
 
-from rmqcluster.core.model import BrokerPhase
+from rmqcluster.cluster.core.model import BrokerPhase
 
 from .run import converge
 from .test_sim_scenarios import COLD_START_SECONDS, new_world, running_cluster

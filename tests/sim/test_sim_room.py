@@ -2,8 +2,8 @@
 
 import pytest
 
-from rmqcluster.api.document import status_of
-from rmqcluster.status.model import Status, Verdict
+from rmqcluster.cluster.status.model import Status, Verdict
+from rmqcluster.supervisor.api.document import status_of
 
 from .status_checks import SETTINGS
 from .test_sim_operations import follower, holder, is_back, lose_disk, run, run_until, running_cluster

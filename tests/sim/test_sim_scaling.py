@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from rmqcluster.core.model import Stage
+from rmqcluster.cluster.core.model import Stage
 
 from .faults import Options
 from .world import World

@@ -6,7 +6,7 @@ from unittest.mock import patch
 
 import pytest
 
-from rmqcluster.core.model import BrokerPhase, Policy, Stage
+from rmqcluster.cluster.core.model import BrokerPhase, Policy, Stage
 
 from .brokers import Cluster, Db, SimDisk
 from .faults import Options

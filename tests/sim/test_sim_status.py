@@ -2,8 +2,8 @@
 
 import pytest
 
-from rmqcluster.api.document import status_of
-from rmqcluster.status.model import Verdict
+from rmqcluster.cluster.status.model import Verdict
+from rmqcluster.supervisor.api.document import status_of
 
 from .run import converge
 from .status_checks import SETTINGS

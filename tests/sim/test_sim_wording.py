@@ -6,12 +6,12 @@ import pytest
 from remark_builder import NONSENSE, TEXTS, without_words
 from wording_checks import judgement
 
-from rmqcluster.agent import agent
-from rmqcluster.core import older_releases
-from rmqcluster.core.model import Decision
-from rmqcluster.core.remarks import BlockerKind, Code, HoldKind
-from rmqcluster.status.history import read_past
-from rmqcluster.status.model import Sources
+from rmqcluster.cluster.core import older_releases
+from rmqcluster.cluster.core.model import Decision
+from rmqcluster.cluster.core.remarks import BlockerKind, Code, HoldKind
+from rmqcluster.cluster.status.history import read_past
+from rmqcluster.cluster.status.model import Sources
+from rmqcluster.supervisor.agent import agent
 
 from . import test_sim_disks as disks
 from . import test_sim_operations as operations

@@ -6,9 +6,16 @@ from dataclasses import dataclass, replace
 
 from fakes.memory_store import MemoryState
 
-from rmqcluster.core.actions import CommitFounding, RemoveMember, RestoreRecord, SetMaster, StoreAction, TakeLease
-from rmqcluster.core.model import BrokerPhase, JoinMode, Policy, Stage
-from rmqcluster.core.operations import OperationKind
+from rmqcluster.cluster.core.actions import (
+    CommitFounding,
+    RemoveMember,
+    RestoreRecord,
+    SetMaster,
+    StoreAction,
+    TakeLease,
+)
+from rmqcluster.cluster.core.model import BrokerPhase, JoinMode, Policy, Stage
+from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.errors import ExitCode
 
 from .brokers import Cluster, Db, SimBroker, SimDisk

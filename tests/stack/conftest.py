@@ -9,8 +9,8 @@ import pytest
 from engine_server import HERE, TEMPLATE, EngineServer, Run, engine_server
 
 from rmqcluster.cli.main import run as run_command
-from rmqcluster.swarm.deploy import up
-from rmqcluster.swarm.engine.client import Engine
+from rmqcluster.deploy.swarm.deploy import up
+from rmqcluster.deploy.swarm.engine.client import Engine
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from rmqcluster.swarm.facts import Node, Service, SwarmTask
+from rmqcluster.deploy.swarm.facts import Node, Service, SwarmTask
 
 STACK = "fog"
 MANAGERS = ("manager1", "manager2", "manager3")

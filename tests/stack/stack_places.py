@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from rmqcluster.swarm.compose import stack_file
-from rmqcluster.swarm.project import directory, settings
+from rmqcluster.deploy.swarm.compose import stack_file
+from rmqcluster.deploy.swarm.project import directory, settings
 
 RELEASED = Path(__file__).with_name("released")  # the files of 8181eb3, and the labels that it wrote for them
 ACCOUNTS = {

@@ -7,13 +7,13 @@ from dataclasses import asdict, dataclass, field, replace
 
 from stack_fakes import FakeEngine, service, task
 
-from rmqcluster.process.programs import Completed
-from rmqcluster.rollout.survey import Survey, SurveyedMember
-from rmqcluster.swarm.compose import compose_yaml, stack_contents, stack_file, stack_label
-from rmqcluster.swarm.engine import volume_files
-from rmqcluster.swarm.facts import MEMBERS, STACK_LABEL, Missing
-from rmqcluster.swarm.project import wanted
-from rmqcluster.swarm.project.preflight import fulfils
+from rmqcluster.base.process.programs import Completed
+from rmqcluster.deploy.rollout.survey import Survey, SurveyedMember
+from rmqcluster.deploy.swarm.compose import compose_yaml, stack_contents, stack_file, stack_label
+from rmqcluster.deploy.swarm.engine import volume_files
+from rmqcluster.deploy.swarm.facts import MEMBERS, STACK_LABEL, Missing
+from rmqcluster.deploy.swarm.project import wanted
+from rmqcluster.deploy.swarm.project.preflight import fulfils
 
 
 def deploy_quickly(monkeypatch):

@@ -8,8 +8,8 @@ import pytest
 from engine_server import EngineServer
 
 from rmqcluster.cli import main
-from rmqcluster.demo import state
-from rmqcluster.demo.state import DemoState, NodeState, ServiceState
+from rmqcluster.deploy.demo import state
+from rmqcluster.deploy.demo.state import DemoState, NodeState, ServiceState
 
 
 @pytest.fixture

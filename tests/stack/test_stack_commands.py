@@ -12,10 +12,10 @@ from stack_places import made
 from terminal import Terminal
 
 from rmqcluster.cli.swarm.group import place
-from rmqcluster.swarm.deploy import acts
-from rmqcluster.swarm.project import environment
-from rmqcluster.targets.choice import TheStack
-from rmqcluster.targets.stack import StackTarget
+from rmqcluster.deploy.swarm.deploy import acts
+from rmqcluster.deploy.swarm.project import environment
+from rmqcluster.operate.targets.choice import TheStack
+from rmqcluster.operate.targets.stack import StackTarget
 
 TOP = Path(__file__).parent.parent.parent
 CHANGING = ("down", "restart", "purge", "redis-flush", "redis-clear-cluster", "postgres-drop-db")

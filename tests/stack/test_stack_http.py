@@ -13,7 +13,7 @@ import pytest
 from engine_server import EngineServer
 from support import PATIENCE_SECONDS
 
-from rmqcluster.swarm import contents, purge, volumes
+from rmqcluster.deploy.swarm import contents, purge, volumes
 
 LOGIN = f"Basic {base64.b64encode(b'admin:the-password ').decode()}"  # a space at its end is part of it
 

@@ -7,7 +7,7 @@ import pytest
 from engine_server import TEMPLATE, EngineServer, Run, frame
 from support import PATIENCE_SECONDS
 
-from rmqcluster.swarm.deploy import inside
+from rmqcluster.deploy.swarm.deploy import inside
 
 
 def test_with_yes_it_is_done(deployed: EngineServer, run: Run) -> None:

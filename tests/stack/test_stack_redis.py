@@ -14,10 +14,10 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.config.settings import RedisSettings, Secret, Settings
-from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind
-from rmqcluster.core.records import Heartbeat
-from rmqcluster.store.redis_store import RedisStore
+from rmqcluster.base.config.settings import RedisSettings, Secret, Settings
+from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind
+from rmqcluster.cluster.core.records import Heartbeat
+from rmqcluster.cluster.store.redis_store import RedisStore
 
 TOP = Path(__file__).parents[2]
 PASSWORDS = {"REDIS_PASS": 'mem"bers \\ pass', "REDIS_ADMIN_PASS": "canary-admin"}

@@ -7,16 +7,16 @@ from types import SimpleNamespace
 import pytest
 from backup_rig import memory_broker
 
-from rmqcluster.commands import Here, Shell
+from rmqcluster.base.commands import Here, Shell
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError
 from rmqcluster.operate import framing
 from rmqcluster.operate.backup.brokers import BackupRequest
 from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.operate.messages.requests import MessageRequest
 from rmqcluster.operate.migration.run import MigrationRequest
-from rmqcluster.targets import requests
-from rmqcluster.targets.request_container import MemberContainer
-from rmqcluster.targets.requests import NO_OPERATOR, ContentsRequest, PurgeRequest
+from rmqcluster.operate.targets import requests
+from rmqcluster.operate.targets.request_container import MemberContainer
+from rmqcluster.operate.targets.requests import NO_OPERATOR, ContentsRequest, PurgeRequest
 
 
 def container(place, script):
@@ -32,7 +32,7 @@ def earlier_release(place, version, **scripts):
     (place / "rmqcluster/swarm").mkdir(parents=True)
     (place / "rmqcluster/__init__.py").write_text(f"__version__ = {version!r}")
     for name, source in scripts.items():
-        (place / f"rmqcluster/swarm/{name}.py").write_text(source)
+        (place / f"rmqcluster/deploy/swarm/{name}.py").write_text(source)
     return container(place, f'cd {place}; shift; exec {sys.executable} -S -E "$@"')
 
 

@@ -11,13 +11,13 @@ import pytest
 from engine_server import EngineServer, Run
 from support import PATIENCE_SECONDS
 
+from rmqcluster.base.commands import Command
 from rmqcluster.cli import main
 from rmqcluster.cli.main import cli
 from rmqcluster.cli.swarm import changes
-from rmqcluster.commands import Command
+from rmqcluster.deploy.swarm.deploy.inside import Inside
 from rmqcluster.operate.session import Session
-from rmqcluster.swarm.deploy.inside import Inside
-from rmqcluster.targets import stack_commands
+from rmqcluster.operate.targets import stack_commands
 
 TOP = Path(__file__).parent.parent.parent
 TARGETS = re.findall(r"^([a-z][a-z-]*):(?!=)", (TOP / "Makefile").read_text(), re.M)

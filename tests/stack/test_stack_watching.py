@@ -13,15 +13,15 @@ import pytest
 from engine_server import TEMPLATE, EngineServer, Run, frame
 from support import PATIENCE_SECONDS
 
+from rmqcluster.base.process import programs
 from rmqcluster.cli import main, terminal
 from rmqcluster.cli.watch import monitor as watching
-from rmqcluster.core.hosts import COMMAND_VARIABLE
-from rmqcluster.process import programs
-from rmqcluster.swarm.deploy import drill
-from rmqcluster.swarm.deploy.inside import Inside
-from rmqcluster.swarm.engine import containers
-from rmqcluster.swarm.engine.client import Engine
-from rmqcluster.swarm.facts import ROLE_LABEL, EngineUnavailable
+from rmqcluster.cluster.core.hosts import COMMAND_VARIABLE
+from rmqcluster.deploy.swarm.deploy import drill
+from rmqcluster.deploy.swarm.deploy.inside import Inside
+from rmqcluster.deploy.swarm.engine import containers
+from rmqcluster.deploy.swarm.engine.client import Engine
+from rmqcluster.deploy.swarm.facts import ROLE_LABEL, EngineUnavailable
 
 # In place of `docker exec`: it runs the copying on this machine, and records a command with the files that it names.
 DOCKER = """
@@ -127,7 +127,7 @@ def test_a_bundle_ends_up_on_this_host(typed: Run, deployed: EngineServer) -> No
 def test_a_bundle_without_a_member_has_swarms_view(typed: Run) -> None:
     code, _, err = typed("bundle", "b.tar.gz")
 
-    assert (code, names_in("b.tar.gz")) == (0, ["rmqcluster/services.txt", "rmqcluster/status.txt"])
+    assert (code, names_in("b.tar.gz")) == (0, ["rmqcluster/services.txt", "rmqcluster/cluster/status.txt"])
     assert "only Swarm's view" in err
 
 

@@ -6,11 +6,11 @@ import pytest
 from remark_builder import older_event
 from status_builder import ALL, BOOTING, A, B, C, coordinator, said, status, store, view, without_c
 
-from rmqcluster.core.model import BrokerPhase, DiskKind
-from rmqcluster.core.records import Past
-from rmqcluster.status.history import read_past
-from rmqcluster.status.queue_problems import queues_of
-from rmqcluster.status.text import status_text
+from rmqcluster.cluster.core.model import BrokerPhase, DiskKind
+from rmqcluster.cluster.core.records import Past
+from rmqcluster.cluster.status.history import read_past
+from rmqcluster.cluster.status.queue_problems import queues_of
+from rmqcluster.cluster.status.text import status_text
 
 NOW = 10_000.0
 CAUSE = "broker configuration: there is no setting named vm_memory_high"

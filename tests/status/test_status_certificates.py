@@ -6,12 +6,12 @@ from dataclasses import asdict, replace
 import pytest
 from status_builder import ALL, C, coordinator, status, store
 
-from rmqcluster.api.metrics import metrics_text
-from rmqcluster.core.certificates import TlsState
+from rmqcluster.cluster.core.certificates import TlsState
+from rmqcluster.cluster.status.model import Verdict
+from rmqcluster.cluster.status.text import status_text
+from rmqcluster.cluster.store import fields
 from rmqcluster.operate import doctor_checks
-from rmqcluster.status.model import Verdict
-from rmqcluster.status.text import status_text
-from rmqcluster.store import fields
+from rmqcluster.supervisor.api.metrics import metrics_text
 
 
 def with_tls(of_c):

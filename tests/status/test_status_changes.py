@@ -6,13 +6,13 @@ import pytest
 from flags_by_series import FLAGS
 from status_builder import ALL, BLANKS, BOOTING, REPLACE, A, B, C, said, status, store, view, without_c
 
-from rmqcluster.api.metrics import metrics_text
-from rmqcluster.core.differences import differences
-from rmqcluster.core.model import BrokerPhase, ChangeNote, Policy
-from rmqcluster.core.records import Past
-from rmqcluster.status.model import Sources, Verdict
-from rmqcluster.status.summary import summarise
-from rmqcluster.status.text import status_text
+from rmqcluster.cluster.core.differences import differences
+from rmqcluster.cluster.core.model import BrokerPhase, ChangeNote, Policy
+from rmqcluster.cluster.core.records import Past
+from rmqcluster.cluster.status.model import Sources, Verdict
+from rmqcluster.cluster.status.summary import summarise
+from rmqcluster.cluster.status.text import status_text
+from rmqcluster.supervisor.api.metrics import metrics_text
 
 TEXT = "up: RabbitMQ 4.1.3 -> 4.2.5, step 2 of 4: restart c"
 D, E = "rabbit@d", "rabbit@e"

@@ -4,9 +4,9 @@ from dataclasses import replace
 
 from status_builder import REBALANCE, A, B, C, said, status, store
 
-from rmqcluster.agent.conversion_watch import UNINSPECTED
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.status.model import Verdict
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.status.model import Verdict
+from rmqcluster.supervisor.agent.conversion_watch import UNINSPECTED
 
 
 def verdict(*notes, **changes):

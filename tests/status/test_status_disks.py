@@ -6,10 +6,10 @@ from dataclasses import asdict, replace
 import pytest
 from status_builder import ALL, C, coordinator, status, store
 
-from rmqcluster.api.metrics import metrics_text
-from rmqcluster.core.disk import DiskHealth
-from rmqcluster.status.model import Verdict
-from rmqcluster.store import fields
+from rmqcluster.cluster.core.disk import DiskHealth
+from rmqcluster.cluster.status.model import Verdict
+from rmqcluster.cluster.store import fields
+from rmqcluster.supervisor.api.metrics import metrics_text
 
 
 def with_disks(state, *nodes):

@@ -1,11 +1,11 @@
 """`status` and `up` say when a founding starts over."""
 
-from rmqcluster.core.model import Policy, StoreView
-from rmqcluster.core.records import Event
-from rmqcluster.rollout.survey import survey_of
-from rmqcluster.status.history import read_past
-from rmqcluster.status.model import Sources
-from rmqcluster.status.summary import summarise
+from rmqcluster.cluster.core.model import Policy, StoreView
+from rmqcluster.cluster.core.records import Event
+from rmqcluster.cluster.status.history import read_past
+from rmqcluster.cluster.status.model import Sources
+from rmqcluster.cluster.status.summary import summarise
+from rmqcluster.deploy.rollout.survey import survey_of
 
 CLAIM = Event("rabbit@a", "ClaimFounding", "")
 ENDS = (Event("rabbit@a", "kill", "the founding claim was lost"), Event("rabbit@b", "kill", "its target is gone"))

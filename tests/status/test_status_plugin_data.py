@@ -6,11 +6,11 @@ import pytest
 from flags_by_series import FLAGS
 from status_builder import A, B, C, said, status, store
 
-from rmqcluster.api.page.document import page_html
-from rmqcluster.config.settings import Secret
-from rmqcluster.core.queues.plugin_data import MnesiaPlugin, PluginData, PluginTable
-from rmqcluster.status.model import Verdict
-from rmqcluster.store import codec, fields
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.cluster.core.queues.plugin_data import MnesiaPlugin, PluginData, PluginTable
+from rmqcluster.cluster.status.model import Verdict
+from rmqcluster.cluster.store import codec, fields
+from rmqcluster.supervisor.api.page.document import page_html
 
 TABLE = PluginTable(C, "kept", 50, frozenset({C}))
 FILLED = PluginData((TABLE,), (MnesiaPlugin(C, "keeper", True),))

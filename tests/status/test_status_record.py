@@ -7,15 +7,15 @@ import pytest
 from status_builder import ALL, REPLACE, A, B, C, said, status, store, view, without_c
 from test_status_situations import SITUATIONS
 
-from rmqcluster.core.model import BrokerPhase, Lease, Policy, StoreView
-from rmqcluster.core.records import Moved, Past
-from rmqcluster.core.workload.report import WarningKind
-from rmqcluster.status.format import clock, shown, utc
-from rmqcluster.status.members import is_running, membership_confirmed
-from rmqcluster.status.model import Sources, Verdict
-from rmqcluster.status.summary import summarise
-from rmqcluster.status.text import health_text, status_text
-from rmqcluster.status.warnings import NO_REPORT
+from rmqcluster.cluster.core.model import BrokerPhase, Lease, Policy, StoreView
+from rmqcluster.cluster.core.records import Moved, Past
+from rmqcluster.cluster.core.workload.report import WarningKind
+from rmqcluster.cluster.status.format import clock, shown, utc
+from rmqcluster.cluster.status.members import is_running, membership_confirmed
+from rmqcluster.cluster.status.model import Sources, Verdict
+from rmqcluster.cluster.status.summary import summarise
+from rmqcluster.cluster.status.text import health_text, status_text
+from rmqcluster.cluster.status.warnings import NO_REPORT
 
 KEYS = ["verdict", "reasons", "next", "do", "cluster_id", "size", "epoch", "master", "paused", "members", "redis"]
 WARNING_KEYS = ["warnings", "warnings_omitted", "unchecked"]

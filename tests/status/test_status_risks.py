@@ -6,14 +6,14 @@ from dataclasses import asdict, replace
 import pytest
 from status_builder import ALL, C, coordinator, status
 
-from rmqcluster.api.metrics import metrics_text
-from rmqcluster.config.settings import Secret, Settings
-from rmqcluster.core.certificates import TlsState, is_near_end
-from rmqcluster.core.model import Policy
-from rmqcluster.core.risks import LastBackup, RiskKind
+from rmqcluster.base.config.settings import Secret, Settings
+from rmqcluster.cluster.core.certificates import TlsState, is_near_end
+from rmqcluster.cluster.core.model import Policy
+from rmqcluster.cluster.core.risks import LastBackup, RiskKind
+from rmqcluster.cluster.status.model import Verdict
+from rmqcluster.cluster.store import fields
 from rmqcluster.operate import doctor_checks, status_sources
-from rmqcluster.status.model import Verdict
-from rmqcluster.store import fields
+from rmqcluster.supervisor.api.metrics import metrics_text
 
 HOUR = 3600
 NOW = 1_800_000_000

@@ -5,13 +5,13 @@ from dataclasses import replace
 import pytest
 from status_builder import ALL, A, B, C, said, status, store, without_c
 
-from rmqcluster.api.metrics import metrics_text
-from rmqcluster.core.model import ChangeNote, Policy
-from rmqcluster.core.records import Past
+from rmqcluster.cluster.core.model import ChangeNote, Policy
+from rmqcluster.cluster.core.records import Past
+from rmqcluster.cluster.status.model import Sources, Verdict
+from rmqcluster.cluster.status.text import health_text, status_text
+from rmqcluster.deploy.rollout.survey import survey_of
 from rmqcluster.operate.status_sources import _report
-from rmqcluster.rollout.survey import survey_of
-from rmqcluster.status.model import Sources, Verdict
-from rmqcluster.status.text import health_text, status_text
+from rmqcluster.supervisor.api.metrics import metrics_text
 
 START = {C: "make demo-start NODE=3"}
 

@@ -9,21 +9,21 @@ from pathlib import Path
 import pytest
 from status_builder import ALL, REBALANCE, A, B, C, said, status, store, view, without_c
 
-from rmqcluster.api.metrics import metrics_text
-from rmqcluster.api.page.document import page_html
+from rmqcluster.base.config.settings import Secret
 from rmqcluster.broker.definitions.mistakes import mistakes
-from rmqcluster.config.settings import Secret
-from rmqcluster.core.model import Policy
-from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
-from rmqcluster.core.queues.notes import in_words
-from rmqcluster.core.queues.on_purpose import PARAMETER, is_classic_on_purpose
-from rmqcluster.core.queues.single_copies import SingleCopies, count
-from rmqcluster.rollout.survey import from_json, survey_of
-from rmqcluster.status.model import Sources, Verdict
-from rmqcluster.status.queue_problems import queues_of
-from rmqcluster.status.summary import summarise
-from rmqcluster.status.text import status_text
-from rmqcluster.store import codec, fields
+from rmqcluster.cluster.core.model import Policy
+from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
+from rmqcluster.cluster.core.queues.notes import in_words
+from rmqcluster.cluster.core.queues.on_purpose import PARAMETER, is_classic_on_purpose
+from rmqcluster.cluster.core.queues.single_copies import SingleCopies, count
+from rmqcluster.cluster.status.model import Sources, Verdict
+from rmqcluster.cluster.status.queue_problems import queues_of
+from rmqcluster.cluster.status.summary import summarise
+from rmqcluster.cluster.status.text import status_text
+from rmqcluster.cluster.store import codec, fields
+from rmqcluster.deploy.rollout.survey import from_json, survey_of
+from rmqcluster.supervisor.api.metrics import metrics_text
+from rmqcluster.supervisor.api.page.document import page_html
 
 COOKIE, CONVERT = Secret("c"), "rmqcluster convert --all --plan"
 

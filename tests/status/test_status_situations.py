@@ -22,11 +22,11 @@ from status_builder import (
     without_c,
 )
 
-from rmqcluster.core.model import BrokerPhase, Claim, Policy, StoreView
-from rmqcluster.core.records import Past
+from rmqcluster.cluster.core.model import BrokerPhase, Claim, Policy, StoreView
+from rmqcluster.cluster.core.records import Past
+from rmqcluster.cluster.status.model import Sources, Status, Verdict
+from rmqcluster.cluster.status.summary import summarise
 from rmqcluster.errors import ExitCode
-from rmqcluster.status.model import Sources, Status, Verdict
-from rmqcluster.status.summary import summarise
 
 ONLY_A = store({A: said(A, view(A))}, members=frozenset({A}))
 SPLIT = store({A: said(A, view(A, B)), B: said(B, view(A, B)), C: said(C, view(B, C))})

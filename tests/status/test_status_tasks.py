@@ -8,13 +8,13 @@ from unittest.mock import Mock
 import pytest
 from status_builder import status, store
 
-from rmqcluster.api import task_health
-from rmqcluster.api.answers import TEXT, Answer, as_json
-from rmqcluster.api.http_server import HttpServer
-from rmqcluster.api.task_health import NOTIFY_AFTER_SECONDS, TaskWatch, conclude, read_task_health
-from rmqcluster.core.task_health import SchedulerReport, TaskHealth, TaskState
-from rmqcluster.notify.conditions import Condition, condition_of
-from rmqcluster.status.tasks import database_word
+from rmqcluster.cluster.core.task_health import SchedulerReport, TaskHealth, TaskState
+from rmqcluster.cluster.status.tasks import database_word
+from rmqcluster.supervisor.api import task_health
+from rmqcluster.supervisor.api.answers import TEXT, Answer, as_json
+from rmqcluster.supervisor.api.http_server import HttpServer
+from rmqcluster.supervisor.api.task_health import NOTIFY_AFTER_SECONDS, TaskWatch, conclude, read_task_health
+from rmqcluster.supervisor.notify.conditions import Condition, condition_of
 
 WORKING = SchedulerReport(TaskState.WORKING, leads=True)
 NO_DATABASE = SchedulerReport(TaskState.NO_DATABASE, "wrong password")

@@ -22,10 +22,10 @@ from status_builder import (
     without_c,
 )
 
-from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView
-from rmqcluster.core.records import NO_MAJORITY, Past
-from rmqcluster.core.task_health import TaskHealth
-from rmqcluster.status.model import Status, Verdict
+from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView
+from rmqcluster.cluster.core.records import NO_MAJORITY, Past
+from rmqcluster.cluster.core.task_health import TaskHealth
+from rmqcluster.cluster.status.model import Status, Verdict
 
 D, E = "rabbit@d", "rabbit@e"
 REDIS = "Redis at redis:6379 "

@@ -14,23 +14,23 @@ from rule_builder import DATA, DOWN, broker, observe, queue, report
 from status_builder import BOOTING, A, B, C, coordinator, said, status, store, wiped
 from wording_checks import judgement
 
-from rmqcluster.config.settings import Secret
-from rmqcluster.control import guards, pauses
-from rmqcluster.core import older_releases
-from rmqcluster.core.model import ChangeNote, Exit, Policy
-from rmqcluster.core.queues.helpers import helper_name
-from rmqcluster.core.queues.migration import MigrationFacts
-from rmqcluster.core.queues.notes import in_words
-from rmqcluster.core.records import Event, Identity
-from rmqcluster.core.remarks import LATER_NOTES, Blocker, BlockerKind, Code, Hold, HoldKind, NoteKind, QueueNote
-from rmqcluster.rollout.survey import from_json, survey_of
-from rmqcluster.rules.announcement import announcement as announce
-from rmqcluster.rules.announcement import troubles
-from rmqcluster.rules.engine import decide
-from rmqcluster.rules.tables import MEMBER_RULES
-from rmqcluster.status.model import Sources, Verdict
-from rmqcluster.status.summary import summarise
-from rmqcluster.store import codec, events, fields
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.cluster.control import guards, pauses
+from rmqcluster.cluster.core import older_releases
+from rmqcluster.cluster.core.model import ChangeNote, Exit, Policy
+from rmqcluster.cluster.core.queues.helpers import helper_name
+from rmqcluster.cluster.core.queues.migration import MigrationFacts
+from rmqcluster.cluster.core.queues.notes import in_words
+from rmqcluster.cluster.core.records import Event, Identity
+from rmqcluster.cluster.core.remarks import LATER_NOTES, Blocker, BlockerKind, Code, Hold, HoldKind, NoteKind, QueueNote
+from rmqcluster.cluster.rules.announcement import announcement as announce
+from rmqcluster.cluster.rules.announcement import troubles
+from rmqcluster.cluster.rules.engine import decide
+from rmqcluster.cluster.rules.tables import MEMBER_RULES
+from rmqcluster.cluster.status.model import Sources, Verdict
+from rmqcluster.cluster.status.summary import summarise
+from rmqcluster.cluster.store import codec, events, fields
+from rmqcluster.deploy.rollout.survey import from_json, survey_of
 
 COOKIE, CODES = Secret("c"), ("held_kind", "notes_kinds", "findings_kinds", "crash_loop")
 EXIT = Exit(1, "no space left on the volume: /data")

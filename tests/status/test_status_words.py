@@ -6,10 +6,10 @@ from typing import Any
 import pytest
 from status_builder import ALL, BOOTING, REPLACE, SINGLE, A, B, C, coordinator, said, status, store, view, wiped
 
-from rmqcluster.core.model import BrokerPhase, DiskKind, Lease, Policy, StoreView
-from rmqcluster.status.format import duration
-from rmqcluster.status.model import Sources, Verdict
-from rmqcluster.status.summary import summarise
+from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Lease, Policy, StoreView
+from rmqcluster.cluster.status.format import duration
+from rmqcluster.cluster.status.model import Sources, Verdict
+from rmqcluster.cluster.status.summary import summarise
 
 
 @pytest.mark.parametrize(

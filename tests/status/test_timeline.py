@@ -2,8 +2,8 @@
 
 from remark_builder import older_event
 
-from rmqcluster.core.records import Event
-from rmqcluster.status.timeline import CLUSTER, Mark, Span, timeline
+from rmqcluster.cluster.core.records import Event
+from rmqcluster.cluster.status.timeline import CLUSTER, Mark, Span, timeline
 
 A, B = "rabbit@a", "rabbit@b"
 NOW = 1_769_829_241.0  # 2026-01-31 03:14:01Z

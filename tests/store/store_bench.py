@@ -10,15 +10,15 @@ import pytest
 from fakes.memory_store import MemoryState, MemoryStore, Saved
 from remark_builder import as_read
 
-from rmqcluster.config.settings import RedisSettings, Secret, Settings
-from rmqcluster.core.actions import StartOperation
-from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, Policy
-from rmqcluster.core.operations import Operation
-from rmqcluster.core.records import Heartbeat
-from rmqcluster.store import codec
-from rmqcluster.store.keys import Keys
-from rmqcluster.store.reader import DECODERS
-from rmqcluster.store.redis_store import RedisStore
+from rmqcluster.base.config.settings import RedisSettings, Secret, Settings
+from rmqcluster.cluster.core.actions import StartOperation
+from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, Policy
+from rmqcluster.cluster.core.operations import Operation
+from rmqcluster.cluster.core.records import Heartbeat
+from rmqcluster.cluster.store import codec
+from rmqcluster.cluster.store.keys import Keys
+from rmqcluster.cluster.store.reader import DECODERS
+from rmqcluster.cluster.store.redis_store import RedisStore
 
 POLICY = Policy(heartbeat_seconds=5, ttl_seconds=15)  # no test waits for them
 SHORTENED_SECONDS = 10

@@ -3,8 +3,8 @@
 import pytest
 
 from rmqcluster.cli.watch.history import event_line
-from rmqcluster.core.actions import RenewOperation, StartOperation
-from rmqcluster.core.operations import OperationKind
+from rmqcluster.cluster.core.actions import RenewOperation, StartOperation
+from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.errors import Busy, CommandFailed
 from rmqcluster.operate.command_record import SECONDS, SILENT_SECONDS, CommandRecord
 

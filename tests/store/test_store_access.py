@@ -9,13 +9,13 @@ from redis_server import RedisServer, redis_server
 from store_bench import POLICY, announcement, settings_for
 from support import PATIENCE_SECONDS
 
-from rmqcluster.config.settings import Secret, Settings
-from rmqcluster.core import actions as a
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.records import Event, Heartbeat
+from rmqcluster.base.config.settings import Secret, Settings
+from rmqcluster.cluster.core import actions as a
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.records import Event, Heartbeat
+from rmqcluster.cluster.store.keys import CHANNELS, COMMANDS
+from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.errors import StoreRefused, StoreUnavailable
-from rmqcluster.store.keys import CHANNELS, COMMANDS
-from rmqcluster.store.redis_store import RedisStore
 
 pytestmark = pytest.mark.redis
 PASSWORD = "node-password"

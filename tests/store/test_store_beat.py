@@ -4,10 +4,10 @@ import pytest
 from fakes.memory_store import MemoryState, MemoryStore
 from store_bench import POLICY, Bench, Member, about, announcement
 
-from rmqcluster.core.actions import StartOperation, TakeLease, TakeOwnership
-from rmqcluster.core.model import DiskKind, NameOwner, StoreView, View
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.records import Heartbeat
+from rmqcluster.cluster.core.actions import StartOperation, TakeLease, TakeOwnership
+from rmqcluster.cluster.core.model import DiskKind, NameOwner, StoreView, View
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.records import Heartbeat
 
 
 def test_an_empty_store_reads_as_empty(a: Member):

@@ -5,8 +5,8 @@ import time
 import pytest
 from store_bench import settings_for
 
-from rmqcluster.core.model import ChangeNote
-from rmqcluster.store.redis_store import RedisStore
+from rmqcluster.cluster.core.model import ChangeNote
+from rmqcluster.cluster.store.redis_store import RedisStore
 
 pytestmark = pytest.mark.redis
 

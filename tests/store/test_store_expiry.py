@@ -10,13 +10,13 @@ from redis_server import RedisServer, free_port, redis_server
 from store_bench import announcement, settings_for
 from support import ENDLESS_SECONDS, PATIENCE_SECONDS, wait_until
 
-from rmqcluster.config.settings import Secret, Settings
-from rmqcluster.core.actions import StartOperation
-from rmqcluster.core.model import Policy
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.records import Heartbeat
+from rmqcluster.base.config.settings import Secret, Settings
+from rmqcluster.cluster.core.actions import StartOperation
+from rmqcluster.cluster.core.model import Policy
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.records import Heartbeat
+from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.errors import StoreRefused, StoreUnavailable
-from rmqcluster.store.redis_store import RedisStore
 
 pytestmark = pytest.mark.redis
 PASSWORD = "canary-7Zq"

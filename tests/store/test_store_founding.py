@@ -3,7 +3,7 @@
 import pytest
 from store_bench import Bench, Member
 
-from rmqcluster.core.actions import (
+from rmqcluster.cluster.core.actions import (
     AbandonClaim,
     ClaimFounding,
     CommitFounding,
@@ -12,7 +12,7 @@ from rmqcluster.core.actions import (
     RestoreRecord,
     TakeLease,
 )
-from rmqcluster.core.model import Claim, DiskKind, Record
+from rmqcluster.cluster.core.model import Claim, DiskKind, Record
 
 
 @pytest.fixture

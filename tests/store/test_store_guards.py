@@ -2,7 +2,7 @@
 
 from store_bench import POLICY, SHORTENED_SECONDS, Bench, Member, about
 
-from rmqcluster.core.actions import (
+from rmqcluster.cluster.core.actions import (
     ClaimFounding,
     ClaimOperation,
     CommitFounding,
@@ -12,7 +12,7 @@ from rmqcluster.core.actions import (
     StartOperation,
     TakeLease,
 )
-from rmqcluster.core.operations import OperationKind
+from rmqcluster.cluster.core.operations import OperationKind
 
 
 def test_nobody_keeps_the_lease_of_another_alive(bench: Bench, a: Member, b: Member):

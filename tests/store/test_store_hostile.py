@@ -8,9 +8,10 @@ import pytest
 from remark_builder import as_read
 from store_bench import Member, RedisBench, announcement, fake_bench
 
-from rmqcluster.config.derived import keyed_hash
-from rmqcluster.config.settings import Secret
-from rmqcluster.core.actions import (
+from rmqcluster.base.config.derived import keyed_hash
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.base.text import is_node_name, printable
+from rmqcluster.cluster.core.actions import (
     ClaimFounding,
     CommitFounding,
     RemoveMember,
@@ -18,13 +19,12 @@ from rmqcluster.core.actions import (
     StartOperation,
     TakeLease,
 )
-from rmqcluster.core.model import Announcement, Claim, DiskKind, Lease, NameOwner, Record, View
-from rmqcluster.core.operations import Operation, OperationKind
-from rmqcluster.core.records import Event
-from rmqcluster.store import codec
-from rmqcluster.store import fields as f
-from rmqcluster.store.keys import KEYS, Keys
-from rmqcluster.text import is_node_name, printable
+from rmqcluster.cluster.core.model import Announcement, Claim, DiskKind, Lease, NameOwner, Record, View
+from rmqcluster.cluster.core.operations import Operation, OperationKind
+from rmqcluster.cluster.core.records import Event
+from rmqcluster.cluster.store import codec
+from rmqcluster.cluster.store import fields as f
+from rmqcluster.cluster.store.keys import KEYS, Keys
 
 COOKIE = Secret("c")  # of the bench
 GOOD = announcement("rabbit@a", "i", listed=frozenset({"rabbit@a"}), view=View(frozenset({"rabbit@a"}), frozenset()))

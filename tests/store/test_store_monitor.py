@@ -3,7 +3,7 @@
 import pytest
 from store_bench import Bench, Member, RedisBench
 
-from rmqcluster.core.actions import (
+from rmqcluster.cluster.core.actions import (
     Leave,
     ReleaseLease,
     RemoveMember,
@@ -13,9 +13,9 @@ from rmqcluster.core.actions import (
     TakeLease,
     TakeOwnership,
 )
-from rmqcluster.core.model import DiskKind
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.records import Event
+from rmqcluster.cluster.core.model import DiskKind
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.records import Event
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 from store_bench import Bench, Member, about
 
-from rmqcluster.core.actions import (
+from rmqcluster.cluster.core.actions import (
     ClaimOperation,
     EndOperation,
     ForgetName,
@@ -18,7 +18,7 @@ from rmqcluster.core.actions import (
     TakeLease,
     TakeOwnership,
 )
-from rmqcluster.core.operations import Operation, OperationKind
+from rmqcluster.cluster.core.operations import Operation, OperationKind
 
 BY = "operator ann@host"
 FORGET = StartOperation(OperationKind.FORGET, "rabbit@b", 120.0, BY)

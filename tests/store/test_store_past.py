@@ -3,10 +3,10 @@
 import pytest
 from store_bench import Bench, Member, about, announcement
 
-from rmqcluster.core.actions import ClaimOperation, EndOperation, StartOperation, StartOver, TakeLease
-from rmqcluster.core.model import DiskKind
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.records import Heartbeat
+from rmqcluster.cluster.core.actions import ClaimOperation, EndOperation, StartOperation, StartOver, TakeLease
+from rmqcluster.cluster.core.model import DiskKind
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.records import Heartbeat
 
 FORGET = StartOperation(OperationKind.FORGET, "rabbit@c", 300.0, "operator", id="f1")
 

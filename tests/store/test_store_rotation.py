@@ -6,15 +6,15 @@ from dataclasses import replace
 import pytest
 from store_bench import settings_for
 
-from rmqcluster.agent.journal import Journal
-from rmqcluster.config.keyring import COOKIE_FILE, KEYRING_FILE, Keyring, keyring
-from rmqcluster.config.settings import Paths, Secret
-from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, Marker, Stage
-from rmqcluster.core.records import Event, Heartbeat
+from rmqcluster.base.config.keyring import COOKIE_FILE, KEYRING_FILE, Keyring, keyring
+from rmqcluster.base.config.settings import Paths, Secret
+from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, Marker, Stage
+from rmqcluster.cluster.core.records import Event, Heartbeat
+from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.operate.cookie_rotation import unreachable
-from rmqcluster.run.start import settle_cookie
-from rmqcluster.store.redis_store import RedisStore
+from rmqcluster.supervisor.agent.journal import Journal
+from rmqcluster.supervisor.run.start import settle_cookie
 
 pytestmark = pytest.mark.redis
 OLD, NEW, OTHER = Secret("old"), Secret("new"), Secret("other")

@@ -6,9 +6,9 @@ from types import SimpleNamespace
 import pytest
 from store_bench import POLICY, Member, announcement
 
-from rmqcluster.agent.store_worker import StoreWorker
-from rmqcluster.core.actions import TakeLease
-from rmqcluster.core.records import Heartbeat
+from rmqcluster.cluster.core.actions import TakeLease
+from rmqcluster.cluster.core.records import Heartbeat
+from rmqcluster.supervisor.agent.store_worker import StoreWorker
 
 pytestmark = pytest.mark.redis
 HEARTBEAT = Heartbeat(announcement("rabbit@a", "i", generation=3), registered=True, keep_lease=True, keep_claim=False)

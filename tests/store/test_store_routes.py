@@ -10,12 +10,12 @@ from redis_server import RedisServer, free_port, redis_server
 from store_bench import settings_for
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.config.load import load
-from rmqcluster.config.settings import RedisSettings, Secret, Settings
-from rmqcluster.core.actions import ReleaseLease, TakeLease
+from rmqcluster.base.config.load import load
+from rmqcluster.base.config.settings import RedisSettings, Secret, Settings
+from rmqcluster.cluster.core.actions import ReleaseLease, TakeLease
+from rmqcluster.cluster.store.address import Login, read_address
+from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.errors import ConfigurationError, StoreUnavailable
-from rmqcluster.store.address import Login, read_address
-from rmqcluster.store.redis_store import RedisStore
 
 
 def by_url(url: str) -> Settings:

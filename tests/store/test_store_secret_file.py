@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 from redis_server import redis_server
 
-from rmqcluster.config.load import load
+from rmqcluster.base.config.load import load
+from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.errors import StoreRefused
-from rmqcluster.store.redis_store import RedisStore
 
 pytestmark = pytest.mark.redis
 

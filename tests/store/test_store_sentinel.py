@@ -8,11 +8,11 @@ from redis_server import redis_server
 from store_bench import settings_for
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.config.settings import RedisSettings, Secret
-from rmqcluster.core.actions import TakeLease
-from rmqcluster.core.records import Event
+from rmqcluster.base.config.settings import RedisSettings, Secret
+from rmqcluster.cluster.core.actions import TakeLease
+from rmqcluster.cluster.core.records import Event
+from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.errors import StoreUnavailable
-from rmqcluster.store.redis_store import RedisStore
 
 pytestmark = [pytest.mark.redis, pytest.mark.slow]
 LOGIN = ("--requirepass", "secret", "--masterauth", "secret", "--repl-diskless-sync-delay", "0")

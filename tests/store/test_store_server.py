@@ -12,12 +12,12 @@ from redis_server import RedisServer, free_port, redis_server
 from store_bench import POLICY, Member, RedisBench, about, settings_for
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.config.settings import Secret, Settings
-from rmqcluster.core.actions import TakeLease
-from rmqcluster.core.model import Policy
-from rmqcluster.core.records import Event
+from rmqcluster.base.config.settings import Secret, Settings
+from rmqcluster.cluster.core.actions import TakeLease
+from rmqcluster.cluster.core.model import Policy
+from rmqcluster.cluster.core.records import Event
+from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.errors import StoreRefused, StoreUnavailable
-from rmqcluster.store.redis_store import RedisStore
 
 pytestmark = pytest.mark.redis
 PASSWORD = "canary-7Zq"

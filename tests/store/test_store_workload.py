@@ -8,11 +8,10 @@ import pytest
 from monitor_builder import holder
 from rule_builder import A, B
 
-from rmqcluster.agent.workload_watch import WorkloadWatch
-from rmqcluster.core.model import ChangeNote, Lease
-from rmqcluster.core.operations import Operation, OperationKind
-from rmqcluster.core.workload.report import Client, WarningKind
-from rmqcluster.core.workload.sample import (
+from rmqcluster.cluster.core.model import ChangeNote, Lease
+from rmqcluster.cluster.core.operations import Operation, OperationKind
+from rmqcluster.cluster.core.workload.report import Client, WarningKind
+from rmqcluster.cluster.core.workload.sample import (
     ClientRefusal,
     ClientShare,
     DroppingExchange,
@@ -20,8 +19,9 @@ from rmqcluster.core.workload.sample import (
     RefusalCause,
     Sample,
 )
+from rmqcluster.cluster.workload.judge import Moment
 from rmqcluster.errors import CommandFailed
-from rmqcluster.workload.judge import Moment
+from rmqcluster.supervisor.agent.workload_watch import WorkloadWatch
 
 pytestmark = pytest.mark.redis
 CALM = Sample((MemberSample(A, 15),))

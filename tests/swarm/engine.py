@@ -18,8 +18,8 @@ from pathlib import Path
 import engine_suite
 from support import wait_until
 
-from rmqcluster.demo import proc
-from rmqcluster.process.procfs import ProcessId, identify
+from rmqcluster.base.process.procfs import ProcessId, identify
+from rmqcluster.deploy.demo import proc
 
 START_SECONDS = 120.0
 ANSWER_SECONDS = 10.0

@@ -20,7 +20,7 @@ import engine_suite
 from engine import Engine, end_leftover
 from engine_suite import SHARED
 
-from rmqcluster.demo import rabbitmq
+from rmqcluster.deploy.demo import rabbitmq
 
 PROJECT = Path(__file__).parents[2]
 CACHE = PROJECT / ".swarm-test"

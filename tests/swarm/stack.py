@@ -29,8 +29,8 @@ from support import wait_until
 from swarms import Swarm
 
 from rmqcluster.client.ledger import Ledger
-from rmqcluster.swarm.deploy.inside import BROKERS, POSTGRES, REDIS, postgres_tool, redis_cli
-from rmqcluster.swarm.facts import MEMBERS
+from rmqcluster.deploy.swarm.deploy.inside import BROKERS, POSTGRES, REDIS, postgres_tool, redis_cli
+from rmqcluster.deploy.swarm.facts import MEMBERS
 
 NAME = "fog"
 SERVICES = (*BROKERS, REDIS, POSTGRES)

@@ -32,7 +32,7 @@ from hosts import Host, HostNetwork, remove_rules
 from images import CACHE, Images
 from support import wait_until
 
-from rmqcluster.process.procfs import ProcessId, identify, myself
+from rmqcluster.base.process.procfs import ProcessId, identify, myself
 
 # A manager that was cut off for long comes back with a higher term and unseats the leader: an election or several.
 STATE_SECONDS = 120.0

@@ -16,8 +16,8 @@ from stack import MAKE_SECONDS, SERVE_SECONDS, WHOLE_SECONDS, Stack
 from support import wait_until
 from swarms import Swarm
 
-from rmqcluster.swarm.deploy.inside import postgres_tool
-from rmqcluster.swarm.images.app_context import TASKS_EXTRA
+from rmqcluster.deploy.swarm.deploy.inside import postgres_tool
+from rmqcluster.deploy.swarm.images.app_context import TASKS_EXTRA
 
 KEY = "canary-of-the-task"
 DRAINED_SECONDS = 25  # longer than any worker of a release was given

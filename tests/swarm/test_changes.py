@@ -8,7 +8,7 @@ from robustness.traffic import goes_on
 from stack import BROKERS, NAME, Stack
 from swarms import Swarm
 
-from rmqcluster.swarm.facts import MEMBERS, ONE_SHOT_LABEL
+from rmqcluster.deploy.swarm.facts import MEMBERS, ONE_SHOT_LABEL
 
 pytestmark = [pytest.mark.timeout(2400), pytest.mark.alone]
 

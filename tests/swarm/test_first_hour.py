@@ -11,7 +11,7 @@ from stack import POSTGRES, SERVE_SECONDS, SERVICES, Stack
 from support import wait_until
 from swarms import Swarm
 
-from rmqcluster.config.settings import MONITOR_USER
+from rmqcluster.base.config.settings import MONITOR_USER
 
 BY_HAND = """\
 PG_USER=fog

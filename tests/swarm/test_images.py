@@ -12,13 +12,13 @@ from images import IMAGE, OFFICIAL, PROJECT, Images
 from support import wait_until
 from swarms import Swarm
 
-from rmqcluster.swarm.compose import stack_file
-from rmqcluster.swarm.engine.client import Engine
-from rmqcluster.swarm.images import image_facts
-from rmqcluster.swarm.images import names as images
-from rmqcluster.swarm.project import environment
-from rmqcluster.swarm.project import wanted as project
-from rmqcluster.swarm.project.wanted import Project
+from rmqcluster.deploy.swarm.compose import stack_file
+from rmqcluster.deploy.swarm.engine.client import Engine
+from rmqcluster.deploy.swarm.images import image_facts
+from rmqcluster.deploy.swarm.images import names as images
+from rmqcluster.deploy.swarm.project import environment
+from rmqcluster.deploy.swarm.project import wanted as project
+from rmqcluster.deploy.swarm.project.wanted import Project
 
 SERVICE = "fog_postgres"
 ELSEWHERE = "/var/lib/postgresql/elsewhere"  # as another major version of the official image has it

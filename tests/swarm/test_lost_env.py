@@ -13,9 +13,9 @@ from images import PROJECT, Images
 from swarms import Swarm
 from typed import Terminal
 
-from rmqcluster.swarm.deploy.inside import postgres_tool
-from rmqcluster.swarm.facts import SERVICE_LABEL
-from rmqcluster.swarm.project import environment
+from rmqcluster.deploy.swarm.deploy.inside import postgres_tool
+from rmqcluster.deploy.swarm.facts import SERVICE_LABEL
+from rmqcluster.deploy.swarm.project import environment
 
 pytestmark = [pytest.mark.timeout(1500), pytest.mark.release]
 

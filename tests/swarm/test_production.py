@@ -13,8 +13,8 @@ from stack import BROKERS, NAME, POSTGRES, Stack
 from support import wait_until
 from swarms import Swarm
 
-from rmqcluster.swarm.deploy.inside import postgres_tool
-from rmqcluster.timed_http import TimedConnection, ask, login
+from rmqcluster.base.timed_http import TimedConnection, ask, login
+from rmqcluster.deploy.swarm.deploy.inside import postgres_tool
 
 pytestmark = [pytest.mark.timeout(3000), pytest.mark.alone]
 TASK_SECONDS = 180.0

@@ -16,7 +16,7 @@ from stack import BROKERS, COMES_BACK_SECONDS, NAME, SERVE_SECONDS, Stack
 from support import wait_until
 from swarms import Swarm
 
-from rmqcluster.swarm.facts import PROXY
+from rmqcluster.deploy.swarm.facts import PROXY
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.alone, pytest.mark.release]
 

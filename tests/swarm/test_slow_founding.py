@@ -8,7 +8,7 @@ from stack import BROKERS, NAME, REDIS, WHOLE_SECONDS, Stack
 from support import wait_until
 from swarms import Swarm
 
-from rmqcluster.core.model import Policy
+from rmqcluster.cluster.core.model import Policy
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.release]
 

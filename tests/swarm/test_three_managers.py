@@ -8,8 +8,8 @@ from stack import BROKERS, NAME, POSTGRES, REDIS, SERVICES, Stack, member, resta
 from support import wait_until
 from swarms import Swarm
 
+from rmqcluster.deploy.swarm.facts import ONE_SHOT_LABEL, STACK_LABEL
 from rmqcluster.errors import ExitCode
-from rmqcluster.swarm.facts import ONE_SHOT_LABEL, STACK_LABEL
 
 MEMBER_SECONDS = 120.0
 

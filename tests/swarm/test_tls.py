@@ -15,9 +15,9 @@ from stack import NAME, Stack
 from support import wait_until
 from swarms import Swarm
 
-from rmqcluster.swarm.deploy.inside import BROKERS
-from rmqcluster.swarm.engine import containers
-from rmqcluster.timed_http import login
+from rmqcluster.base.timed_http import login
+from rmqcluster.deploy.swarm.deploy.inside import BROKERS
+from rmqcluster.deploy.swarm.engine import containers
 
 pytestmark = pytest.mark.timeout(1500)
 PUBLIC_NAME = "mq.example.org"

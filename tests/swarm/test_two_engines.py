@@ -13,7 +13,7 @@ from support import PATIENCE_SECONDS
 from swarms import Swarm
 from typed import Terminal
 
-from rmqcluster.swarm.facts import STACK_LABEL
+from rmqcluster.deploy.swarm.facts import STACK_LABEL
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.release]
 

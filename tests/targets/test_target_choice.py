@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from rmqcluster.core.hosts import STACK_VARIABLE
+from rmqcluster.cluster.core.hosts import STACK_VARIABLE
 from rmqcluster.errors import WrongArgument
-from rmqcluster.targets.choice import Endpoint, Named, TheDemo, TheSettings, TheStack, chosen
+from rmqcluster.operate.targets.choice import Endpoint, Named, TheDemo, TheSettings, TheStack, chosen
 
 COMPOSE = Path(__file__).parents[2] / "compose.yml"
 COOKIE = "RABBITMQ_ERLANG_COOKIE=secret\n"

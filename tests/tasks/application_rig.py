@@ -9,9 +9,9 @@ from backup_rig import PASSWORD, postgres
 from support import wait_until
 
 from rmqcluster.cli.main import run
-from rmqcluster.protocol import functions
 from rmqcluster.tasks import Tasks, task
 from rmqcluster.tasks.definition import of_tables
+from rmqcluster.tasks.protocol import functions
 from rmqcluster.tasks.storage.database import connect, migrate
 
 SECONDS = 60

@@ -25,7 +25,10 @@ from task_world_workers import (
 )
 
 from rmqcluster.errors import StoreUnavailable
-from rmqcluster.protocol.messages import (
+from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.losses import FIRST_LOSS_RULE, FREE_LOSS_RULE, FREE_LOSSES_MAX
+from rmqcluster.tasks.model import State, Task
+from rmqcluster.tasks.protocol.messages import (
     IDEMPOTENT,
     RESERVED_OFFERS,
     VALUES,
@@ -37,9 +40,6 @@ from rmqcluster.protocol.messages import (
     Ticket,
     WorkerReport,
 )
-from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.losses import FIRST_LOSS_RULE, FREE_LOSS_RULE, FREE_LOSSES_MAX
-from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.scheduling.leader import LEASE_SECONDS, Leader
 from rmqcluster.tasks.scheduling.rounds import Change, Dispatch, Heard, Reply, RowsLocked
 from rmqcluster.tasks.scheduling.rules import Cancelled, TimeOver, Undelivered

@@ -4,7 +4,9 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace
 
-from rmqcluster.protocol.messages import (
+from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.model import Task
+from rmqcluster.tasks.protocol.messages import (
     CONCURRENCY,
     IDEMPOTENT,
     RESERVED_OFFERS,
@@ -18,11 +20,18 @@ from rmqcluster.protocol.messages import (
     Ticket,
     WorkerReport,
 )
-from rmqcluster.protocol.pace import WAIT_SECONDS, ahead
-from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.model import Task
+from rmqcluster.tasks.protocol.pace import WAIT_SECONDS, ahead
 from rmqcluster.tasks.scheduling.rounds import Dispatch, Heard, Reply
-from rmqcluster.worker.assignments import UNCONFIRMED_MAX, Act, Assignments, AssignmentStage, End, Send, Settle, Start
+from rmqcluster.tasks.worker.assignments import (
+    UNCONFIRMED_MAX,
+    Act,
+    Assignments,
+    AssignmentStage,
+    End,
+    Send,
+    Settle,
+    Start,
+)
 
 SLOTS = 2
 WORKER_FAULTS = "kill", "stop", "pause", "pause after claim", "cut off", "cut off and kill"

@@ -32,7 +32,7 @@ from application_rig import (  # noqa: F401
 )
 from psycopg.rows import dict_row
 
-from rmqcluster.config import parse
+from rmqcluster.base.config import parse
 from rmqcluster.tasks import (
     AsyncTasks,
     ConfigurationError,

@@ -8,12 +8,12 @@ from contextlib import closing
 import django
 import pytest
 
-from rmqcluster.config import app_modules
-from rmqcluster.config.app_modules import SETTINGS_VARIABLE
+from rmqcluster.deploy.swarm.images import app_context
+from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.errors import ConfigurationError, WrongArgument
-from rmqcluster.swarm.images import app_context
-from rmqcluster.swarm.project.wanted import Project
-from rmqcluster.worker.slots import Slots
+from rmqcluster.tasks.application import app_modules
+from rmqcluster.tasks.application.app_modules import SETTINGS_VARIABLE
+from rmqcluster.tasks.worker.slots import Slots
 
 pytestmark = pytest.mark.ci
 

@@ -29,8 +29,8 @@ from application_rig import (  # noqa: F401
 from backup_rig import PASSWORD, postgres
 from support import wait_until
 
-from rmqcluster.demo import layout
-from rmqcluster.demo.tcp_ports import free_ports
+from rmqcluster.deploy.demo import layout
+from rmqcluster.deploy.demo.tcp_ports import free_ports
 from rmqcluster.operate.backup.site import local_database
 from rmqcluster.operate.session import Session
 from rmqcluster.tasks import AsyncTasks, DatabaseUnavailable, StillRunning, Tasks, pooling, waiting

@@ -9,9 +9,9 @@ import pytest
 from application_rig import SECONDS, add, filled, finish, server, tasks, typed  # noqa: F401
 from test_task_doubles import ID, Invoice, bill, zone  # noqa: F401
 
-from rmqcluster.protocol import functions, values
 from rmqcluster.tasks import AsyncTasks, OperationRefused
 from rmqcluster.tasks.definition import of_tables
+from rmqcluster.tasks.protocol import functions, values
 
 
 @pytest.mark.ci

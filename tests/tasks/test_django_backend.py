@@ -18,10 +18,10 @@ from django.core.exceptions import ImproperlyConfigured
 from django.test import override_settings
 
 from rmqcluster.errors import WrongArgument
-from rmqcluster.protocol import functions, lifecycle
-from rmqcluster.protocol.control import CurrentTask
 from rmqcluster.tasks import DoNotRetry, TaskFailed, Tasks
 from rmqcluster.tasks.definition import NAME, of_tables
+from rmqcluster.tasks.protocol import functions, lifecycle
+from rmqcluster.tasks.protocol.control import CurrentTask
 from rmqcluster.tasks.storage.database import connect, migrate
 
 PACKAGE = "django_tasks" if django.VERSION < (6,) else "django.tasks"

@@ -11,11 +11,11 @@ import pytest
 from application_rig import SECONDS, filled, finish, server, tasks, url_of  # noqa: F401
 from support import wait_until
 
-from rmqcluster.protocol.control import RUNNING, CurrentTask
 from rmqcluster.tasks import AsyncTasks, Deadlock, StillRunning, Tasks, subtasks
 from rmqcluster.tasks.deadlocks import WaitingTask, WorkerSlots, deadlocked
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import Abilities
+from rmqcluster.tasks.protocol.control import RUNNING, CurrentTask
 from rmqcluster.tasks.scheduling.housekeeping import Upkeep
 from rmqcluster.tasks.storage.database import connect
 from rmqcluster.tasks.storage.roles import ApplicationRole, provide

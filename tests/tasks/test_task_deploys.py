@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 from application_rig import filled, server, tasks, typed  # noqa: F401
 
-from rmqcluster.swarm.deploy import app_definitions
+from rmqcluster.deploy.swarm.deploy import app_definitions
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.project_name import project_name
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from rmqcluster.errors import ConfigurationError, OperationRefused
-from rmqcluster.protocol.functions import TaskOptions
 from rmqcluster.tasks.definition import Definition, of_tables
+from rmqcluster.tasks.protocol.functions import TaskOptions
 from rmqcluster.tasks.storage import compatibility
 
 KNOWN_TO_8181EB3 = {

@@ -8,8 +8,8 @@ from types import ModuleType
 import pytest
 
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.protocol.functions import load, payload_of, secret, tables, task
 from rmqcluster.tasks.modules import tables_of
+from rmqcluster.tasks.protocol.functions import load, payload_of, secret, tables, task
 
 
 @task(name="shrink", memory="64MB", retries=1)

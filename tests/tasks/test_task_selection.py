@@ -9,8 +9,8 @@ import pytest
 from application_rig import add, filled, finish, server, tasks, typed, url_of  # noqa: F401
 
 from rmqcluster.cli import questions
-from rmqcluster.protocol.task_ids import positional_of
 from rmqcluster.tasks import Tasks
+from rmqcluster.tasks.protocol.task_ids import positional_of
 from rmqcluster.tasks.storage import listings, selection
 from rmqcluster.tasks.storage.selection import TaskFilter
 

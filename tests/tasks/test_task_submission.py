@@ -15,11 +15,11 @@ import psycopg
 import pytest
 from application_rig import SECONDS, add, filled, finish, server, tasks, typed, url_of  # noqa: F401
 
-from rmqcluster.protocol import functions, lifecycle, values
-from rmqcluster.protocol.control import CurrentTask
 from rmqcluster.tasks import AsyncTasks, ConfigurationError, OperationRefused, Tasks, WrongArgument, task
 from rmqcluster.tasks.calls import LATER_OPTIONS, call_of_map
 from rmqcluster.tasks.definition import of_tables
+from rmqcluster.tasks.protocol import functions, lifecycle, values
+from rmqcluster.tasks.protocol.control import CurrentTask
 from rmqcluster.tasks.scheduling.housekeeping import Upkeep
 from rmqcluster.tasks.storage.database import connect
 from rmqcluster.tasks.storage.selection import TaskFilter

@@ -11,14 +11,14 @@ from slot_rig import project
 from support import wait_until
 from test_slot_shared import Sharers
 
-from rmqcluster.protocol.messages import Offer, Release, TaskClaim, WorkerReport, decode, encode
 from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.protocol.messages import Offer, Release, TaskClaim, WorkerReport, decode, encode
 from rmqcluster.tasks.scheduling.leader import Dispatch, Heard, Leader
 from rmqcluster.tasks.scheduling.scheduler import _offer_of
 from rmqcluster.tasks.scheduling.store import PostgresStore
 from rmqcluster.tasks.storage.database import connect
-from rmqcluster.worker.seats import SharedSlot
-from rmqcluster.worker.worker import ABILITIES
+from rmqcluster.tasks.worker.seats import SharedSlot
+from rmqcluster.tasks.worker.worker import ABILITIES
 
 FUNCTION = "shared_jobs:third_time"
 REPORT = WorkerReport("me", "me", "small", 1, (), (), 0.0, "", "scheduler", (FUNCTION,), abilities=ABILITIES)

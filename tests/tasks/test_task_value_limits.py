@@ -20,8 +20,8 @@ from test_task_values import ID, Page, Size, arrivals, taking
 from typing_extensions import TypedDict
 
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.protocol.functions import payload_of
-from rmqcluster.protocol.values import PREFIX, UnfitValue, arguments_of, result_of, value_of
+from rmqcluster.tasks.protocol.functions import payload_of
+from rmqcluster.tasks.protocol.values import PREFIX, UnfitValue, arguments_of, result_of, value_of
 
 HUGE = Decimal("1e999999999")
 COLLIDING = [number * sys.hash_info.modulus for number in range(3000)]

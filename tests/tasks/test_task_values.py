@@ -17,9 +17,17 @@ from zoneinfo import ZoneInfo
 import pydantic
 import pytest
 
-from rmqcluster.protocol.functions import payload_of, task
-from rmqcluster.protocol.values import PREFIX, UnfitValue, arguments_of, as_plain_json, is_extended, result_of, value_of
 from rmqcluster.tasks.modules import tables_of
+from rmqcluster.tasks.protocol.functions import payload_of, task
+from rmqcluster.tasks.protocol.values import (
+    PREFIX,
+    UnfitValue,
+    arguments_of,
+    as_plain_json,
+    is_extended,
+    result_of,
+    value_of,
+)
 
 if TYPE_CHECKING:
     from fractions import Fraction

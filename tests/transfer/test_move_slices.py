@@ -7,7 +7,7 @@ import pytest
 from rmqcluster.broker.node.mover import MoveSlice
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.messages import broker_mover
-from rmqcluster.transfer.link import TransferFailed
+from rmqcluster.operate.transfer.link import TransferFailed
 
 
 def slices(*answers):

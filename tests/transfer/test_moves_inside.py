@@ -11,16 +11,16 @@ import pytest
 from support import PATIENCE_SECONDS, wait_until
 from transfer_rig import QUORUM, numbered
 
-from rmqcluster.broker.definitions import conversion_facts
-from rmqcluster.broker.definitions.conversion_planner import decide
+from rmqcluster.base.config.load import load
 from rmqcluster.broker.http import api_path
 from rmqcluster.broker.node.remote import Remote
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.cli.main import run
-from rmqcluster.config.load import load
-from rmqcluster.core.queues.room import ALLOW_UNKNOWN_DISK
-from rmqcluster.core.versions import is_older
+from rmqcluster.cluster.core.queues.room import ALLOW_UNKNOWN_DISK
+from rmqcluster.cluster.core.versions import is_older
+from rmqcluster.operate.conversion import facts as conversion_facts
 from rmqcluster.operate.conversion import running
+from rmqcluster.operate.conversion.planner import decide
 
 pytestmark = pytest.mark.broker
 PERSISTENT = {"delivery_mode": 2}

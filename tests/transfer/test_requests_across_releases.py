@@ -21,8 +21,8 @@ from engine_server import HERE, TEMPLATE, engine_server
 
 from rmqcluster.broker.http import api_path
 from rmqcluster.cli import main
-from rmqcluster.targets.local import HostsTarget
-from rmqcluster.targets.requests import ContentsRequest
+from rmqcluster.operate.targets.local import HostsTarget
+from rmqcluster.operate.targets.requests import ContentsRequest
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow]
 THIS, UNSIGNED, SIGNED = "this", "a4d8dd7a", "c3048f25"
@@ -34,7 +34,7 @@ PAIRS = [*((THIS, stack) for stack in RELEASES), (UNSIGNED, THIS), (SIGNED, THIS
 def sources(tmp_path_factory):
     unpacked = {commit: releases.unpack(commit, tmp_path_factory.mktemp(commit)) for commit in (UNSIGNED, SIGNED)}
     for source in unpacked.values():  # their scripts ask the members by their names in a stack
-        script = source / "rmqcluster/swarm/purge.py"
+        script = source / "rmqcluster/deploy/swarm/purge.py"
         assert "in MEMBERS[" in script.read_text()
         script.write_text(script.read_text().replace("in MEMBERS[", 'in ["127.0.0.1"]['))
     return {THIS: releases.ROOT, **unpacked}

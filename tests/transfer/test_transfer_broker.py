@@ -24,12 +24,12 @@ from rmqcluster.operate import framing, vhost_access
 from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.operate.messages import files
 from rmqcluster.operate.messages.requests import MessageRequest
-from rmqcluster.targets import requests
-from rmqcluster.transfer import forwarding, link, reading
-from rmqcluster.transfer.forwarding import ForwardedQueue, Forwarder
-from rmqcluster.transfer.link import TransferFailed
-from rmqcluster.transfer.mover import Mover
-from rmqcluster.transfer.returning import return_exchange
+from rmqcluster.operate.targets import requests
+from rmqcluster.operate.transfer import forwarding, link, reading
+from rmqcluster.operate.transfer.forwarding import ForwardedQueue, Forwarder
+from rmqcluster.operate.transfer.link import TransferFailed
+from rmqcluster.operate.transfer.mover import Mover
+from rmqcluster.operate.transfer.returning import return_exchange
 
 pytestmark = pytest.mark.broker
 MOVE_OVER_AMQP = [sys.executable, "-m", "rmqcluster", "messages", "move", "a", "b", "--return-exchange"]

@@ -9,7 +9,7 @@ import pytest
 from transfer_rig import ODD, QUORUM, essence
 
 from rmqcluster.broker.version import find_scripts
-from rmqcluster.core.versions import is_older
+from rmqcluster.cluster.core.versions import is_older
 
 pytestmark = pytest.mark.broker
 

@@ -18,12 +18,12 @@ from transfer_rig import ODD, essence
 
 from rmqcluster.client import Server, Servers
 from rmqcluster.errors import BrokerUnavailable, OperationRefused
-from rmqcluster.transfer import export_format, link, reading
-from rmqcluster.transfer.content import FIELD_TYPES, RawMessage, join_field, join_properties, without_headers
-from rmqcluster.transfer.export_format import first_line, message_line, read_export
-from rmqcluster.transfer.limits import drop_limits
-from rmqcluster.transfer.link import Arrival
-from rmqcluster.transfer.reading import QueueReader
+from rmqcluster.operate.transfer import export_format, link, reading
+from rmqcluster.operate.transfer.content import FIELD_TYPES, RawMessage, join_field, join_properties, without_headers
+from rmqcluster.operate.transfer.export_format import first_line, message_line, read_export
+from rmqcluster.operate.transfer.limits import drop_limits
+from rmqcluster.operate.transfer.link import Arrival
+from rmqcluster.operate.transfer.reading import QueueReader
 
 FIRST = first_line("/", "q")
 

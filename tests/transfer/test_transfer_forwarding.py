@@ -10,11 +10,11 @@ from transfer_rig import numbered
 
 from rmqcluster.broker.http import api_path
 from rmqcluster.client import Servers
-from rmqcluster.transfer import forwarding
-from rmqcluster.transfer.forwarding import ForwardedQueue, Forwarder
-from rmqcluster.transfer.holding import HeldMessages
-from rmqcluster.transfer.mover import Mover
-from rmqcluster.transfer.room import MemberRoom, RoomWatch
+from rmqcluster.operate.transfer import forwarding
+from rmqcluster.operate.transfer.forwarding import ForwardedQueue, Forwarder
+from rmqcluster.operate.transfer.holding import HeldMessages
+from rmqcluster.operate.transfer.mover import Mover
+from rmqcluster.operate.transfer.room import MemberRoom, RoomWatch
 
 pytestmark = pytest.mark.broker
 TOTAL, ROOM = 12, 4

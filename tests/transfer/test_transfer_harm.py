@@ -9,8 +9,8 @@ import pytest
 from transfer_rig import numbered
 
 from rmqcluster.client.dead_letters import QUEUE_HEADER
-from rmqcluster.transfer.returning import return_exchange
-from rmqcluster.transfer.traits import arrival_hazards, holding_hazards, queue_traits
+from rmqcluster.operate.transfer.returning import return_exchange
+from rmqcluster.operate.transfer.traits import arrival_hazards, holding_hazards, queue_traits
 
 DEAD = {"x-dead-letter-exchange": "dlx"}
 

@@ -13,10 +13,10 @@ from transfer_rig import QUORUM, numbered
 
 from rmqcluster.operate.messages import room as readings
 from rmqcluster.operate.messages.room import MemberRooms
-from rmqcluster.transfer import room
-from rmqcluster.transfer.export_format import first_line, message_line
-from rmqcluster.transfer.link import TransferFailed
-from rmqcluster.transfer.room import MIB, MemberRoom, RoomWatch
+from rmqcluster.operate.transfer import room
+from rmqcluster.operate.transfer.export_format import first_line, message_line
+from rmqcluster.operate.transfer.link import TransferFailed
+from rmqcluster.operate.transfer.room import MIB, MemberRoom, RoomWatch
 
 ROOMY = MemberRoom("a", 200 * MIB, 1000 * MIB, 10_000 * MIB, 1000 * MIB)
 

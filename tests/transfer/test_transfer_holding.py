@@ -4,8 +4,8 @@ from types import SimpleNamespace as Seen
 
 import pytest
 
-from rmqcluster.transfer import holding
-from rmqcluster.transfer.content import join_field, join_properties
+from rmqcluster.operate.transfer import holding
+from rmqcluster.operate.transfer.content import join_field, join_properties
 
 
 @pytest.mark.parametrize(

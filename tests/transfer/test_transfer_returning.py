@@ -11,11 +11,11 @@ from transfer_rig import QUORUM
 
 from rmqcluster.broker.definitions.export import without_helpers
 from rmqcluster.broker.http import api_path
-from rmqcluster.transfer import writing
-from rmqcluster.transfer.content import RawMessage, join_field, join_properties
-from rmqcluster.transfer.export_format import first_line, message_line
-from rmqcluster.transfer.link import TransferFailed
-from rmqcluster.transfer.returning import exchange_changes, exchange_for, is_return_exchange, return_exchange
+from rmqcluster.operate.transfer import writing
+from rmqcluster.operate.transfer.content import RawMessage, join_field, join_properties
+from rmqcluster.operate.transfer.export_format import first_line, message_line
+from rmqcluster.operate.transfer.link import TransferFailed
+from rmqcluster.operate.transfer.returning import exchange_changes, exchange_for, is_return_exchange, return_exchange
 
 OLD_MOVER = "rmqcluster.mover.rmqcluster-mover-1-0a1b2c3d.0123456789ab"
 START_FEDERATION = """{ok, Directory} = application:get_env(rabbit, plugins_dir),

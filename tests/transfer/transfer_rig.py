@@ -7,13 +7,13 @@ from contextlib import closing, suppress
 import pika
 from support import PATIENCE_SECONDS, wait_until
 
+from rmqcluster.base.config.settings import Secret
 from rmqcluster.broker.http import ManagementClient, api_path
 from rmqcluster.cli.main import run
 from rmqcluster.client import Server, Servers
-from rmqcluster.config.settings import Secret
-from rmqcluster.transfer.content import RawMessage, join_field, join_properties
-from rmqcluster.transfer.link import RawLink
-from rmqcluster.transfer.mover import Mover
+from rmqcluster.operate.transfer.content import RawMessage, join_field, join_properties
+from rmqcluster.operate.transfer.link import RawLink
+from rmqcluster.operate.transfer.mover import Mover
 
 NO_LIMIT = {"x-delivery-limit": 10**9}
 QUORUM = {"x-queue-type": "quorum", **NO_LIMIT}

@@ -9,7 +9,7 @@ from cluster import Cluster
 from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.client import Consumer, Publisher, declare_queue
-from rmqcluster.demo import rabbitmq, tasks
+from rmqcluster.deploy.demo import rabbitmq, tasks
 from rmqcluster.tasks.client import Tasks
 
 SERIES = (os.environ.get("VERSIONS") or "3.10 3.13 4.1 4.2").split()

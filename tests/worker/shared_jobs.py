@@ -6,8 +6,8 @@ import os
 import time
 from pathlib import Path
 
-from rmqcluster.protocol.control import SLOT_ID
 from rmqcluster.tasks import DoNotRetry, Postpone, RetryIn, current_task, on_process_start, secret, task
+from rmqcluster.tasks.protocol.control import SLOT_ID
 
 ARRIVED, STARTS, HELD = [], [], []
 

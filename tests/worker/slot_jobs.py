@@ -19,7 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
-from rmqcluster.protocol.functions import Postpone, secret, task
+from rmqcluster.tasks.protocol.functions import Postpone, secret, task
 
 MIB = 1024 * 1024
 IMPORTED_BY, MODEL, SEEN = os.getpid(), b"x" * (48 * MIB), []

@@ -8,8 +8,8 @@ from contextlib import chdir, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from rmqcluster.protocol.messages import Limits, Offer, Result, Ticket
-from rmqcluster.worker.slots import Slots
+from rmqcluster.tasks.protocol.messages import Limits, Offer, Result, Ticket
+from rmqcluster.tasks.worker.slots import Slots
 
 MIB = 1024 * 1024
 

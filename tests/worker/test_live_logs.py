@@ -8,9 +8,9 @@ from slot_rig import Caller, project
 from support import PATIENCE_SECONDS, wait_until
 from test_slot_shared import Sharers
 
-from rmqcluster.protocol.messages import RunLog, Ticket
-from rmqcluster.worker.live_logs import AGAIN_SECONDS, LiveLogs
-from rmqcluster.worker.masking import Masker
+from rmqcluster.tasks.protocol.messages import RunLog, Ticket
+from rmqcluster.tasks.worker.live_logs import AGAIN_SECONDS, LiveLogs
+from rmqcluster.tasks.worker.masking import Masker
 
 pytestmark = pytest.mark.ci
 

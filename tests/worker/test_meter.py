@@ -6,9 +6,9 @@ import time
 from pathlib import Path
 from types import SimpleNamespace
 
-from rmqcluster.process.memory import proportional_bytes
-from rmqcluster.protocol.messages import Limits
-from rmqcluster.worker import watch
+from rmqcluster.base.process.memory import proportional_bytes
+from rmqcluster.tasks.protocol.messages import Limits
+from rmqcluster.tasks.worker import watch
 
 WARM = """
 import os

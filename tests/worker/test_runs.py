@@ -5,9 +5,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from rmqcluster.config.app_env import with_database
-from rmqcluster.worker.home import Home
-from rmqcluster.worker.runs import variables_of
+from rmqcluster.tasks.application.app_env import with_database
+from rmqcluster.tasks.worker.home import Home
+from rmqcluster.tasks.worker.runs import variables_of
 
 
 @pytest.mark.parametrize(

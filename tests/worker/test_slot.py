@@ -12,10 +12,10 @@ from tempfile import TemporaryDirectory
 import pytest
 from support import PATIENCE_SECONDS, doubling, wait_until
 
-from rmqcluster.process.procfs import identify, marked
-from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX, Limits, Offer, Result, Ticket
-from rmqcluster.worker.runs import LOG_CHARACTERS, SPARE_THREADS
-from rmqcluster.worker.slots import Slots
+from rmqcluster.base.process.procfs import identify, marked
+from rmqcluster.tasks.protocol.messages import PAYLOAD_BYTES_MAX, Limits, Offer, Result, Ticket
+from rmqcluster.tasks.worker.runs import LOG_CHARACTERS, SPARE_THREADS
+from rmqcluster.tasks.worker.slots import Slots
 
 pytestmark = pytest.mark.ci
 

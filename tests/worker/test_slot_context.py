@@ -6,8 +6,8 @@ from contextlib import closing
 import pytest
 from slot_rig import Caller, project
 
-from rmqcluster.protocol.messages import Limits, Offer, Ticket
-from rmqcluster.worker.seats import SharedSlot
+from rmqcluster.tasks.protocol.messages import Limits, Offer, Ticket
+from rmqcluster.tasks.worker.seats import SharedSlot
 
 SETTINGS = 'TIME_ZONE, FORCE_SCRIPT_NAME = "UTC", "/shop/"'
 JOBS = """

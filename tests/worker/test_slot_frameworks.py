@@ -14,7 +14,7 @@ import pytest
 from backup_rig import PASSWORD, postgres
 from slot_rig import Caller, project
 
-from rmqcluster.config.app_files import print_command
+from rmqcluster.tasks.application.app_files import print_command
 
 SETTINGS = f"""
 import os

@@ -14,10 +14,10 @@ import pytest
 from slot_rig import MIB, Caller, project
 from support import PATIENCE_SECONDS, doubling, wait_until
 
+from rmqcluster.base.process.procfs import identify
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.process.procfs import identify
-from rmqcluster.protocol.messages import Limits
-from rmqcluster.worker.runs import LOG_CHARACTERS
+from rmqcluster.tasks.protocol.messages import Limits
+from rmqcluster.tasks.worker.runs import LOG_CHARACTERS
 
 pytestmark = pytest.mark.ci
 

@@ -10,9 +10,9 @@ import pytest
 from slot_rig import Caller, project
 from support import PATIENCE_SECONDS, doubling, wait_until
 
-from rmqcluster.protocol.messages import Limits
 from rmqcluster.tasks import RetryIn, current_task, on_task_failure, on_task_start
-from rmqcluster.worker.home import IDLE_SECONDS
+from rmqcluster.tasks.protocol.messages import Limits
+from rmqcluster.tasks.worker.home import IDLE_SECONDS
 
 TOKEN = "canary-of-the-env-file"
 

@@ -11,9 +11,9 @@ import pytest
 from slot_rig import MIB, Caller, project
 from support import ENDLESS_SECONDS, PATIENCE_SECONDS, wait_until
 
-from rmqcluster.process.procfs import identify
-from rmqcluster.protocol.messages import Limits
-from rmqcluster.worker.home import IDLE_SECONDS
+from rmqcluster.base.process.procfs import identify
+from rmqcluster.tasks.protocol.messages import Limits
+from rmqcluster.tasks.worker.home import IDLE_SECONDS
 
 pytestmark = pytest.mark.ci
 

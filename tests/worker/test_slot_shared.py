@@ -13,13 +13,13 @@ import pytest
 from slot_rig import MIB, project
 from support import PATIENCE_SECONDS, doubling, wait_until
 
-from rmqcluster.process.procfs import identify
-from rmqcluster.protocol.lifecycle import overdue
-from rmqcluster.protocol.messages import Limits, Offer, Ticket
+from rmqcluster.base.process.procfs import identify
 from rmqcluster.tasks import task
-from rmqcluster.worker.seats import SharedSlot
-from rmqcluster.worker.slots import Slots
-from rmqcluster.worker.watch import CLEANUP_SECONDS
+from rmqcluster.tasks.protocol.lifecycle import overdue
+from rmqcluster.tasks.protocol.messages import Limits, Offer, Ticket
+from rmqcluster.tasks.worker.seats import SharedSlot
+from rmqcluster.tasks.worker.slots import Slots
+from rmqcluster.tasks.worker.watch import CLEANUP_SECONDS
 
 pytestmark = pytest.mark.ci
 

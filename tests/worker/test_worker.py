@@ -17,10 +17,10 @@ import pytest
 from slot_rig import project
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.protocol.bundles import BUNDLE, packed, unpacked
-from rmqcluster.protocol.messages import Grant, Limits, Offer, Release, Result, TaskClaim, Ticket, encode
-from rmqcluster.worker import worker as module
-from rmqcluster.worker.worker import Worker, WorkerSettings
+from rmqcluster.tasks.protocol.bundles import BUNDLE, packed, unpacked
+from rmqcluster.tasks.protocol.messages import Grant, Limits, Offer, Release, Result, TaskClaim, Ticket, encode
+from rmqcluster.tasks.worker import worker as module
+from rmqcluster.tasks.worker.worker import Worker, WorkerSettings
 
 pytestmark = pytest.mark.ci
 

@@ -2,10 +2,10 @@
 
 from dataclasses import replace
 
-from rmqcluster.core.workload.report import Client, LimitUsage
-from rmqcluster.core.workload.sample import ClientShare, MemberSample, QueueSample, Sample
-from rmqcluster.workload.judge import Author, Moment, judge
-from rmqcluster.workload.series import Series
+from rmqcluster.cluster.core.workload.report import Client, LimitUsage
+from rmqcluster.cluster.core.workload.sample import ClientShare, MemberSample, QueueSample, Sample
+from rmqcluster.cluster.workload.judge import Author, Moment, judge
+from rmqcluster.cluster.workload.series import Series
 
 MINUTE, HOUR, DAY = 60, 3600, 86400
 MIB, GIB = 1024**2, 1024**3

@@ -23,14 +23,14 @@ from simulated_workload import (
     with_queue,
 )
 
+from rmqcluster.base.config.settings import Secret
 from rmqcluster.broker.definitions import reading
 from rmqcluster.broker.definitions.mistakes import mistakes
-from rmqcluster.config.settings import Secret
-from rmqcluster.core.hosts import ClusterKind
-from rmqcluster.core.queues.helpers import helper_name
-from rmqcluster.core.workload import intended
-from rmqcluster.core.workload.report import LimitUsage, SubjectType, WarningKind
-from rmqcluster.core.workload.sample import (
+from rmqcluster.cluster.core.hosts import ClusterKind
+from rmqcluster.cluster.core.queues.helpers import helper_name
+from rmqcluster.cluster.core.workload import intended
+from rmqcluster.cluster.core.workload.report import LimitUsage, SubjectType, WarningKind
+from rmqcluster.cluster.core.workload.sample import (
     ClientRefusal,
     ClientSample,
     ClientShare,
@@ -43,11 +43,11 @@ from rmqcluster.core.workload.sample import (
     PolicySample,
     RefusalCause,
 )
-from rmqcluster.status.format import clock
-from rmqcluster.status.warnings import since_words
-from rmqcluster.store import codec, workload
-from rmqcluster.workload.judge import WARNINGS_OF_A_KIND, Author
-from rmqcluster.workload.series import Series
+from rmqcluster.cluster.status.format import clock
+from rmqcluster.cluster.status.warnings import since_words
+from rmqcluster.cluster.store import codec, workload
+from rmqcluster.cluster.workload.judge import WARNINGS_OF_A_KIND, Author
+from rmqcluster.cluster.workload.series import Series
 
 K = WarningKind
 

@@ -7,9 +7,9 @@ import random
 import pytest
 from simulated_workload import CLIENT, DAY, GIB, HOUR, LOG_LIMIT, MIB, MINUTE, Watched, queue, sample
 
-from rmqcluster.core.queues.helpers import MOVER_ACCOUNT, helper_name
-from rmqcluster.core.workload.report import Client, LimitUsage, SubjectType
-from rmqcluster.core.workload.sample import ClientSample, ClientShare, DownLink, DroppingExchange, MessageHolder
+from rmqcluster.cluster.core.queues.helpers import MOVER_ACCOUNT, helper_name
+from rmqcluster.cluster.core.workload.report import Client, LimitUsage, SubjectType
+from rmqcluster.cluster.core.workload.sample import ClientSample, ClientShare, DownLink, DroppingExchange, MessageHolder
 
 MOVER = Client(f"{MOVER_ACCOUNT}1-abcdef01")
 

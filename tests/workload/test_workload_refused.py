@@ -6,12 +6,12 @@ from dataclasses import replace
 import pytest
 from simulated_workload import CLIENT, HOUR, MINUTE, Watched, idle, sample
 
-from rmqcluster.config.settings import Secret
-from rmqcluster.core.queues.helpers import MOVER_ACCOUNT
-from rmqcluster.core.workload.report import Client, WarningKind
-from rmqcluster.core.workload.sample import ClientRefusal, RefusalCause
-from rmqcluster.status.warnings import covers_queues, needs_attention
-from rmqcluster.store import codec, workload
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.cluster.core.queues.helpers import MOVER_ACCOUNT
+from rmqcluster.cluster.core.workload.report import Client, WarningKind
+from rmqcluster.cluster.core.workload.sample import ClientRefusal, RefusalCause
+from rmqcluster.cluster.status.warnings import covers_queues, needs_attention
+from rmqcluster.cluster.store import codec, workload
 
 C = RefusalCause
 REFUSED = WarningKind.REFUSED

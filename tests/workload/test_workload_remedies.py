@@ -5,7 +5,7 @@ import json
 import pytest
 from simulated_workload import GIB, MINUTE, Watched, queue, sample, with_queue
 
-from rmqcluster.core.workload.sample import Footprint
+from rmqcluster.cluster.core.workload.sample import Footprint
 
 
 def remedy(workload, seconds=17 * MINUTE):

@@ -5,13 +5,13 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any
 
+from rmqcluster.base.config.settings import Settings
+from rmqcluster.base.text import printable
 from rmqcluster.broker.admin.logins import administrator_logins
 from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.definitions.export import BYTES_MAX, VALUES_MAX, completed
 from rmqcluster.broker.http import DENIED, ManagementClient, StatusError, api_path
-from rmqcluster.config.settings import Settings
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed, ConfigurationError
-from rmqcluster.text import printable
 
 NODES_SECONDS = 20.0
 REPLY_SECONDS = 120.0

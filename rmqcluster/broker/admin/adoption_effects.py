@@ -9,7 +9,7 @@ from rmqcluster.broker.definitions.exchange_types import DELAYED, Routing, routi
 from rmqcluster.broker.definitions.reading import identity, lacking_plugin
 from rmqcluster.broker.definitions.rows import essence, label
 from rmqcluster.broker.node.existing import ExistingCluster
-from rmqcluster.core.upkeep import listed
+from rmqcluster.cluster.core.upkeep import listed
 
 CHECK, CHANGE, REFUSE = "check", "change", "refuse"
 

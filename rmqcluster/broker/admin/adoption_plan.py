@@ -5,14 +5,14 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from rmqcluster.base.config.settings import Secret, Settings
 from rmqcluster.broker.account import HASHING_ALGORITHM, MONITOR_USER, monitor_password, password_hash
 from rmqcluster.broker.admin import adoption_effects
 from rmqcluster.broker.definitions.desired import document
 from rmqcluster.broker.definitions.reading import Definitions, identity
 from rmqcluster.broker.node.existing import ExistingCluster
-from rmqcluster.config.settings import Secret, Settings
-from rmqcluster.core.queues import facts as q
-from rmqcluster.core.versions import series
+from rmqcluster.cluster.core.queues import facts as q
+from rmqcluster.cluster.core.versions import series
 
 Row = Mapping[str, Any]
 CONVERSION, CONSENT = "conversion", "consent"

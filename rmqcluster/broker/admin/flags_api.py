@@ -4,14 +4,14 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
+from rmqcluster.base.config.settings import Settings
+from rmqcluster.base.text import printable
 from rmqcluster.broker.admin.admin_api import as_administrator, explained
 from rmqcluster.broker.admin.logins import administrator_logins, get_with, monitor_logins
 from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.http import ManagementClient, ReplyLost, api_path
-from rmqcluster.config.settings import Settings
-from rmqcluster.core.versions import series
+from rmqcluster.cluster.core.versions import series
 from rmqcluster.errors import BrokerUnavailable
-from rmqcluster.text import printable
 
 READ_SECONDS = 15.0
 REPLY_SECONDS = 45.0  # RabbitMQ closes a connection that is idle for 60 s

@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from itertools import chain
 
+from rmqcluster.base.timed_http import connect
 from rmqcluster.errors import BrokerUnavailable
-from rmqcluster.timed_http import connect
 
 ANSWER_SECONDS = 2.0
 NOT_ASKED = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.EACCES, errno.EPERM}  # local trouble

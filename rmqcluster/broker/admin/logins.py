@@ -4,9 +4,9 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
+from rmqcluster.base.config.settings import Rights, Secret, Settings
 from rmqcluster.broker.account import MONITOR_USER, monitor_passwords
 from rmqcluster.broker.http import ManagementClient
-from rmqcluster.config.settings import Rights, Secret, Settings
 from rmqcluster.errors import BrokerRefused
 
 Logins = Sequence[tuple[str, Secret]]  # each a user and a password

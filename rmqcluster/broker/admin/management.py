@@ -9,14 +9,14 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 
+from rmqcluster.base.config.settings import Secret, Settings
 from rmqcluster.broker.account import MONITOR_USER, monitor_password, monitor_passwords
 from rmqcluster.broker.admin.life import signs_of_life
 from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.http import LOOPBACK, ManagementClient
-from rmqcluster.config.settings import Secret, Settings
-from rmqcluster.core.hosts import own_address
-from rmqcluster.core.model import DiskReport, View
-from rmqcluster.core.records import BrokerFacts
+from rmqcluster.cluster.core.hosts import own_address
+from rmqcluster.cluster.core.model import DiskReport, View
+from rmqcluster.cluster.core.records import BrokerFacts
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable
 
 OWN_VIEW_SECONDS = 20.0

@@ -9,7 +9,7 @@ from typing import Any
 
 from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
 from rmqcluster.broker.definitions.policy_resolver import PolicyRule, policy_rule, possible_policies
-from rmqcluster.core.versions import is_older
+from rmqcluster.cluster.core.versions import is_older
 
 Row = Mapping[str, Any]
 Sections = Mapping[str, Any]

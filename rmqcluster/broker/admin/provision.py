@@ -18,6 +18,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from rmqcluster.base.config.secrets import verbatim
+from rmqcluster.base.config.settings import Account, Secret, Settings
+from rmqcluster.base.config.signatures import signer
+from rmqcluster.base.retry import Retry
 from rmqcluster.broker.account import password_hash
 from rmqcluster.broker.conf import operator_files
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST, default_vhost
@@ -32,13 +36,9 @@ from rmqcluster.broker.definitions.reading import Definitions
 from rmqcluster.broker.definitions.wanted_rows import History, Wanted
 from rmqcluster.broker.erlang import as_json
 from rmqcluster.broker.node.ctl import Ctl
-from rmqcluster.config.secrets import verbatim
-from rmqcluster.config.settings import Account, Secret, Settings
-from rmqcluster.config.signatures import signer
-from rmqcluster.core.differences import MemberFiles, stamp_wanted
-from rmqcluster.core.queues.facts import QueueReport
+from rmqcluster.cluster.core.differences import MemberFiles, stamp_wanted
+from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.errors import CommandFailed, ConfigurationError, OperationRefused
-from rmqcluster.retry import Retry
 
 SETTLE_SECONDS = 30.0  # an import on 3.10 continues after its command has ended
 COMPARE_SECONDS = 25.0  # queues are inspected far more often while members change

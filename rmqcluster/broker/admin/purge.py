@@ -3,9 +3,9 @@
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from rmqcluster.base.text import printable
 from rmqcluster.broker.http import ManagementClient, StatusError, api_path
 from rmqcluster.errors import CommandFailed, RmqclusterError
-from rmqcluster.text import printable
 
 PLANNED, PURGED, FAILED, LEFT_ALONE = "planned", "purged", "failed", "left_alone"  # the outcome for a queue
 Entry = dict[str, Any]

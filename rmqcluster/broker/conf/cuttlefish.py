@@ -4,13 +4,13 @@ import difflib
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
+from rmqcluster.base.process.children import Children
+from rmqcluster.base.text import printable
 from rmqcluster.broker.conf import generated as conf
 from rmqcluster.broker.conf.installation import Installation
 from rmqcluster.broker.conf.operator_conf import ConfSetting, find
 from rmqcluster.broker.erlang import SMALL_VM
 from rmqcluster.errors import CommandFailed
-from rmqcluster.process.children import Children
-from rmqcluster.text import printable
 
 _SECONDS = 120.0  # it takes two on an idle machine
 # Prints kind, key and reason of each error. Cuttlefish stops at the first phase that fails, so it is asked again

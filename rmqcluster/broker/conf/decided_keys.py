@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from rmqcluster.base.config.settings import Paths
 from rmqcluster.broker.conf.operator_conf import ConfSetting, advanced_file, read, read_text
-from rmqcluster.config.settings import Paths
 from rmqcluster.errors import ConfigurationError
 
 

@@ -7,12 +7,12 @@ RabbitMQ 4.3 garbles such flags when it looks for its peers.
 import re
 from pathlib import Path
 
-from rmqcluster.atomic import write_file
+from rmqcluster.base.atomic import write_file
+from rmqcluster.base.config import table
+from rmqcluster.base.config.settings import Settings, TlsSettings
+from rmqcluster.base.config.variables import ARGUMENTS, ENV_FILE
 from rmqcluster.broker.conf.operator_conf import read_text
 from rmqcluster.broker.erlang import quoted
-from rmqcluster.config import table
-from rmqcluster.config.settings import Settings, TlsSettings
-from rmqcluster.config.variables import ARGUMENTS, ENV_FILE
 from rmqcluster.errors import ConfigurationError
 
 TOOL_ARGUMENTS = "RABBITMQ_CTL_ERL_ARGS"

@@ -6,12 +6,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from rmqcluster.base.config import parse
+from rmqcluster.base.config.settings import Settings, TlsSettings
+from rmqcluster.base.config.tls_context import ReloadingContext, client_context
 from rmqcluster.broker.conf import operator_conf
 from rmqcluster.broker.conf.operator_conf import ConfSetting, find
 from rmqcluster.broker.http import Https
-from rmqcluster.config import parse
-from rmqcluster.config.settings import Settings, TlsSettings
-from rmqcluster.config.tls_context import ReloadingContext, client_context
 from rmqcluster.errors import ConfigurationError
 
 

@@ -7,11 +7,11 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
+from rmqcluster.base.config.keyring import KEYRING_FILE, KEYRING_VARIABLE
+from rmqcluster.base.config.settings import Settings
+from rmqcluster.base.config.variables import HARMLESS, SERVER_ONLY
 from rmqcluster.broker.conf import distribution
 from rmqcluster.broker.conf import generated as conf
-from rmqcluster.config.keyring import KEYRING_FILE, KEYRING_VARIABLE
-from rmqcluster.config.settings import Settings
-from rmqcluster.config.variables import HARMLESS, SERVER_ONLY
 
 _TCP, _TCP_USER_TIMEOUT = 6, 18  # as Linux numbers them
 _OF_EVERY_PROGRAM = re.compile(r"^(PATH|LANG|LC_[A-Z]+|TZ|TMPDIR|SSL_CERT_(FILE|DIR))$")

@@ -6,8 +6,8 @@ before it calls an election. RabbitMQ's interval is 5 s; `python -m bench --only
 
 import re
 
-from rmqcluster.config.settings import Settings
-from rmqcluster.core import versions
+from rmqcluster.base.config.settings import Settings
+from rmqcluster.cluster.core import versions
 
 POLL_INTERVAL = "raft.adaptive_failure_detector.poll_interval"
 POLL_MILLISECONDS = 1000

@@ -10,7 +10,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from rmqcluster.atomic import write_file
+from rmqcluster.base.atomic import write_file
+from rmqcluster.base.config.settings import Secret, Settings
 from rmqcluster.broker.account import MONITOR_TAGS, MONITOR_USER
 from rmqcluster.broker.conf import failure_detector, limits, listeners, overrides, plugins
 from rmqcluster.broker.conf.decided_keys import sift
@@ -18,9 +19,8 @@ from rmqcluster.broker.conf.endpoints import is_tls_alone
 from rmqcluster.broker.conf.operator_conf import ENCODING, ConfSetting, advanced_file, find, needs_cleaning, read_text
 from rmqcluster.broker.definitions.reading import SHIPPED_VHOST
 from rmqcluster.broker.version import as_numbers
-from rmqcluster.config.settings import Secret, Settings
-from rmqcluster.core.model import JoinMode, Purpose
-from rmqcluster.core.records import Boot
+from rmqcluster.cluster.core.model import JoinMode, Purpose
+from rmqcluster.cluster.core.records import Boot
 
 OPERATORS, GENERATED = "10-operator.conf", "90-rmqcluster.conf"
 _PLUGINS, _ADVANCED = "enabled_plugins", "advanced.config"

@@ -3,10 +3,10 @@
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.broker.conf.operator_conf import ConfSetting
 from rmqcluster.broker.conf.plugin_listeners import MQTT, STOMP
-from rmqcluster.config.settings import TlsMode
-from rmqcluster.core.admission import AGENT_REQUEST
+from rmqcluster.cluster.core.admission import AGENT_REQUEST
 
 PLUGINS = (MQTT, STOMP)
 AMQP = "amqp"

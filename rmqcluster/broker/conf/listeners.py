@@ -6,13 +6,13 @@ Every bundled plugin is configured, enabled or not: one may be enabled at run ti
 import re
 from collections.abc import Iterator, Sequence
 
+from rmqcluster.base.config.settings import Settings
 from rmqcluster.broker.conf import plugins
 from rmqcluster.broker.conf.decided_keys import terms
 from rmqcluster.broker.conf.findings import Findings
 from rmqcluster.broker.conf.operator_conf import ConfSetting, advanced_file, find
 from rmqcluster.broker.conf.plugin_listeners import LISTENING_PLUGINS
 from rmqcluster.broker.version import as_numbers
-from rmqcluster.config.settings import Settings
 
 # With their usual TLS ports. Protocols share `ssl_options`; each HTTP server has its own certificate settings.
 PROTOCOLS = {f"{plugin.name}.listeners": plugin.tls_port for plugin in LISTENING_PLUGINS if not plugin.is_http}

@@ -13,10 +13,10 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from pathlib import Path
 
-from rmqcluster.config import files
-from rmqcluster.config.settings import Paths
+from rmqcluster.base.config import files
+from rmqcluster.base.config.settings import Paths
+from rmqcluster.base.text import printable
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.text import printable
 
 _WORD = r"(?:\\\.|[A-Za-z0-9_-])+"
 _MULTILINE = r"'''(?:(?!''').)*'''"

@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
+from rmqcluster.base.config.settings import Settings
+from rmqcluster.base.process.children import Children
 from rmqcluster.broker.account import MONITOR_USER
 from rmqcluster.broker.conf import plugins
 from rmqcluster.broker.conf.operator_conf import ENCODING, advanced_file, needs_cleaning, read_text
@@ -14,9 +16,7 @@ from rmqcluster.broker.definitions.desired import with_own_vhosts, with_policies
 from rmqcluster.broker.definitions.reading import Definitions
 from rmqcluster.broker.definitions.task_topology import with_tasks
 from rmqcluster.broker.version import Scripts
-from rmqcluster.config.settings import Settings
 from rmqcluster.errors import CommandFailed, ConfigurationError
-from rmqcluster.process.children import Children
 
 _ERLANG_SECONDS = 5.0
 _PLAIN = re.compile(r"(\s|%[^\n]*\n)*\[\s*([a-z]\w*\s*(,\s*[a-z]\w*\s*)*)?\]\s*\.\s*")  # it needs no Erlang

@@ -3,10 +3,10 @@
 import re
 from collections.abc import Iterable, Iterator, Mapping
 
+from rmqcluster.base.config.settings import Settings
 from rmqcluster.broker.conf.failure_detector import POLL_INTERVAL, POLL_MILLISECONDS
 from rmqcluster.broker.conf.findings import Findings
 from rmqcluster.broker.conf.operator_conf import ConfSetting
-from rmqcluster.config.settings import Settings
 
 _RECONCILIATION = "quorum_queue.continuous_membership_reconciliation"
 _LEVELS = ("debug", "info", "notice", "warning", "error", "critical", "none")

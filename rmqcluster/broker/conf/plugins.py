@@ -3,12 +3,12 @@
 import re
 from pathlib import Path
 
+from rmqcluster.base.config import parse
+from rmqcluster.base.config.settings import Settings
 from rmqcluster.broker.conf.installation import Installation
 from rmqcluster.broker.conf.operator_conf import read_text
 from rmqcluster.broker.version import Scripts
-from rmqcluster.config import parse
-from rmqcluster.config.settings import Settings
-from rmqcluster.core.versions import is_older, series
+from rmqcluster.cluster.core.versions import is_older, series
 from rmqcluster.errors import ConfigurationError
 
 _DEBIANS_FURTHER = "/usr/lib/rabbitmq/plugins"

@@ -2,6 +2,8 @@
 
 from collections.abc import Iterator
 
+from rmqcluster.base.config import certificates, public_certificate
+from rmqcluster.base.config.settings import Secret, Settings
 from rmqcluster.broker.conf import distribution, listeners, operator_files, overrides, plugins
 from rmqcluster.broker.conf import generated as conf
 from rmqcluster.broker.conf.decided_keys import sift, terms
@@ -13,10 +15,8 @@ from rmqcluster.broker.definitions import reading as definitions
 from rmqcluster.broker.definitions import task_topology
 from rmqcluster.broker.definitions.desired import vhosts
 from rmqcluster.broker.version import Scripts
-from rmqcluster.config import certificates, public_certificate
-from rmqcluster.config.settings import Secret, Settings
-from rmqcluster.core.model import Purpose
-from rmqcluster.core.records import Boot
+from rmqcluster.cluster.core.model import Purpose
+from rmqcluster.cluster.core.records import Boot
 from rmqcluster.errors import ConfigurationError
 
 MANAGEMENT = "rabbitmq_management"

@@ -7,12 +7,12 @@ The application has no code and is never started.
 
 from pathlib import Path
 
-from rmqcluster.atomic import write_file
+from rmqcluster.base.atomic import write_file
+from rmqcluster.base.config.public_certificate import name_pattern, served_names
+from rmqcluster.base.config.settings import Settings
 from rmqcluster.broker.conf import plugins
 from rmqcluster.broker.erlang import quoted
 from rmqcluster.broker.version import Scripts
-from rmqcluster.config.public_certificate import name_pattern, served_names
-from rmqcluster.config.settings import Settings
 
 _APPLICATION = "rmqcluster_sni"
 _RESOURCE = f'{{application, {_APPLICATION}, [{{vsn, "1"}}, {{modules, []}}, {{applications, []}}]}}.\n'

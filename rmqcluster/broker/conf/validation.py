@@ -9,6 +9,10 @@ from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
+from rmqcluster.base.config.files import read_bytes
+from rmqcluster.base.config.settings import Paths, Secret, Settings, TlsSettings
+from rmqcluster.base.config.variables import ARGUMENTS
+from rmqcluster.base.process.children import Children
 from rmqcluster.broker.conf import cuttlefish, operator_files, review
 from rmqcluster.broker.conf import generated as conf
 from rmqcluster.broker.conf import plugins as plugin_list
@@ -17,11 +21,7 @@ from rmqcluster.broker.conf.findings import Findings
 from rmqcluster.broker.conf.installation import Installation
 from rmqcluster.broker.definitions.reading import SHIPPED_VHOST
 from rmqcluster.broker.version import Scripts
-from rmqcluster.config.files import read_bytes
-from rmqcluster.config.settings import Paths, Secret, Settings, TlsSettings
-from rmqcluster.config.variables import ARGUMENTS
 from rmqcluster.errors import CommandFailed, ConfigurationError
-from rmqcluster.process.children import Children
 
 _ERLANG_SECONDS = 60.0
 

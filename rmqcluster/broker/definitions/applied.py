@@ -13,13 +13,13 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
+from rmqcluster.base.config.derived import keyed_hash
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.base.config.signatures import SIGNATURE, Signer
+from rmqcluster.base.strict_json import parse_json
 from rmqcluster.broker.definitions import rows
 from rmqcluster.broker.definitions.reading import Definitions
-from rmqcluster.config.derived import keyed_hash
-from rmqcluster.config.settings import Secret
-from rmqcluster.config.signatures import SIGNATURE, Signer
-from rmqcluster.core.differences import MemberFiles
-from rmqcluster.strict_json import parse_json
+from rmqcluster.cluster.core.differences import MemberFiles
 
 FILES_MAX = 16
 _BYTES_MAX = 32 * 1024 * 1024  # unpacked; a definitions file has at most 1 MiB

@@ -11,6 +11,8 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Any
 
+from rmqcluster.base.config.settings import MONITOR_USER, Secret
+from rmqcluster.base.text import printable
 from rmqcluster.broker.account import HASHING_ALGORITHM, password_hash
 from rmqcluster.broker.definitions import policy_copies, rows
 from rmqcluster.broker.definitions.applied import PASSWORD_DIGEST
@@ -20,8 +22,6 @@ from rmqcluster.broker.definitions.live import Live
 from rmqcluster.broker.definitions.rows import SEALED, Row
 from rmqcluster.broker.definitions.translation import quorum_arguments
 from rmqcluster.broker.definitions.wanted_rows import DEFAULT_TYPE, QUORUM_VHOSTS, History, Wanted, is_ours
-from rmqcluster.config.settings import MONITOR_USER, Secret
-from rmqcluster.text import printable
 
 _TOPOLOGY = ("exchanges", "queues", "bindings")
 _VALUE_CHARACTERS = 60

@@ -8,7 +8,7 @@ from itertools import groupby
 from operator import itemgetter
 from typing import Any
 
-from rmqcluster.text import printable
+from rmqcluster.base.text import printable
 
 Row = Mapping[str, Any]  # as in a definitions file
 TYPE = "x-queue-type"

@@ -5,14 +5,14 @@ import json
 import re
 from collections.abc import Collection, Mapping
 
+from rmqcluster.base.config.derived import keyed_hash
+from rmqcluster.base.config.secrets import verbatim
+from rmqcluster.base.config.settings import Account, Rights, Secret, Settings
 from rmqcluster.broker.account import HASHING_ALGORITHM, MONITOR_TAGS, MONITOR_USER, monitor_password, password_hash
 from rmqcluster.broker.definitions import leftovers
 from rmqcluster.broker.definitions.reading import SHIPPED_VHOST, Definitions
 from rmqcluster.broker.version import as_numbers
-from rmqcluster.config.derived import keyed_hash
-from rmqcluster.config.secrets import verbatim
-from rmqcluster.config.settings import Account, Rights, Secret, Settings
-from rmqcluster.core.queues.delivery_limit import DELIVERY_LIMIT as DELIVERY_LIMIT
+from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT as DELIVERY_LIMIT
 
 PARAMETER = "rmqcluster"  # our global parameter: "cluster_id", "stamp", "made", "covers" and "applied"
 _NOTHING = "^$"

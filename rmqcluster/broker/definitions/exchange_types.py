@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 from enum import Enum, auto
 
-from rmqcluster.core.versions import is_older
+from rmqcluster.cluster.core.versions import is_older
 
 DELAYED = "x-delayed-message"  # not shipped, but common: it holds messages back, and then routes like another type
 # RabbitMQ publishes to these by itself.

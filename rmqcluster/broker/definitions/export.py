@@ -4,8 +4,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from rmqcluster.broker.definitions.reading import BUILT_IN
-from rmqcluster.core.queues.helpers import JOURNAL, MIGRATION, MOVER_ACCOUNT, MOVER_EXCHANGE, PREFIX
-from rmqcluster.core.versions import is_older, series
+from rmqcluster.cluster.core.queues.helpers import JOURNAL, MIGRATION, MOVER_ACCOUNT, MOVER_EXCHANGE, PREFIX
+from rmqcluster.cluster.core.versions import is_older, series
 
 BYTES_MAX = 256 * 1024 * 1024
 VALUES_MAX = 10_000_000  # over a million rows. Parsed, a value takes some 80 bytes, however short its text

@@ -7,7 +7,7 @@ from typing import Any
 from rmqcluster.broker.argument_types import SHOWN
 from rmqcluster.broker.definitions.reading import Definitions
 from rmqcluster.broker.definitions.rows import SECTIONS, key
-from rmqcluster.core.queues.helpers import JOURNAL
+from rmqcluster.cluster.core.queues.helpers import JOURNAL
 from rmqcluster.errors import CommandFailed
 
 SECONDS = 30.0

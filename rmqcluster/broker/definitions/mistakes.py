@@ -9,13 +9,13 @@ import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 
+from rmqcluster.base.commands import CONVERT_ALL
+from rmqcluster.base.text import printable
 from rmqcluster.broker.definitions.reading import Definitions, identity
 from rmqcluster.broker.definitions.support import MIRRORING
 from rmqcluster.broker.version import as_numbers
-from rmqcluster.commands import CONVERT_ALL
-from rmqcluster.core.queues import on_purpose
-from rmqcluster.core.workload import intended
-from rmqcluster.text import printable
+from rmqcluster.cluster.core.queues import on_purpose
+from rmqcluster.cluster.core.workload import intended
 
 _CLOSE = 0.8  # how alike two names are if one is a typo of the other
 _NAME_BYTES_MAX = 255  # of AMQP's short strings

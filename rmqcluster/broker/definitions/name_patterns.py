@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterator, Sequence
 from itertools import groupby
 from os.path import commonprefix
 
-from rmqcluster.core.versions import is_older
+from rmqcluster.cluster.core.versions import is_older
 
 NAMES_MAX = 100  # in one list
 # RabbitMQ 4.3.5 accepts no longer pattern, and 4.2.5 has no such limit. The releases between them may have it.

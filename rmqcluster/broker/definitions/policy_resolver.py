@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 from rmqcluster.broker.definitions.patterns import pattern_matches
 from rmqcluster.broker.definitions.support import MIRRORING
-from rmqcluster.core.versions import is_older
+from rmqcluster.cluster.core.versions import is_older
 
 Row = Mapping[str, Any]
 

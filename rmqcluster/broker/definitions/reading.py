@@ -9,12 +9,12 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import islice
 from pathlib import Path
 
-from rmqcluster.config import files, parse
-from rmqcluster.config.settings import Paths
-from rmqcluster.core.upkeep import listed as listed_names
+from rmqcluster.base.config import files, parse
+from rmqcluster.base.config.settings import Paths
+from rmqcluster.base.strict_json import parse_json
+from rmqcluster.base.text import printable
+from rmqcluster.cluster.core.upkeep import listed as listed_names
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.strict_json import parse_json
-from rmqcluster.text import printable
 
 SHIPPED_VHOST = "/fog"  # in the shipped files; it stands for the one that RMQCLUSTER_VHOST names
 PROBLEMS_MAX = 200  # of one kind: a generated file may repeat its mistake in every row

@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any
 
+from rmqcluster.base.text import printable
 from rmqcluster.broker.definitions.leftovers import TAG
 from rmqcluster.broker.definitions.reading import identity
-from rmqcluster.text import printable
 
 Row = Mapping[str, Any]
 SECTIONS = (  # each may refer to those before it

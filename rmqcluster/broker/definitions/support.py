@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from rmqcluster.broker.definitions.reading import lacking_plugin
-from rmqcluster.core.versions import is_older, series
+from rmqcluster.cluster.core.versions import is_older, series
 
 MIRRORING = (
     *("ha-mode", "ha-params", "ha-sync-mode", "ha-sync-batch-size"),

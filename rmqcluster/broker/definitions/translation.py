@@ -6,7 +6,7 @@ From `capabilities/0` of the two queue types in RabbitMQ 3.13 to 4.3.
 from collections.abc import Iterator
 
 from rmqcluster.broker.definitions.conversion import QUORUM, TYPE, Concern, ConcernKind, Row
-from rmqcluster.core.versions import is_older
+from rmqcluster.cluster.core.versions import is_older
 
 OLDEST = "3.13.0"  # before it, no client can declare a quorum queue as the classic queue that it was
 REJECT, REJECT_DLX = "reject-publish", "reject-publish-dlx"

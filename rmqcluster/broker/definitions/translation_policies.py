@@ -19,8 +19,8 @@ from rmqcluster.broker.definitions.name_patterns import sparing as sparing
 from rmqcluster.broker.definitions.policy_resolver import PolicyRule, policy_rule, possible_policies, unsupported_keys
 from rmqcluster.broker.definitions.support import MIRRORING
 from rmqcluster.broker.definitions.translation import REJECT, REJECT_DLX
-from rmqcluster.core.upkeep import listed
-from rmqcluster.core.versions import is_older
+from rmqcluster.cluster.core.upkeep import listed
+from rmqcluster.cluster.core.versions import is_older
 
 PREFIX = "rmqcluster-quorum"  # of the names of the policies that are made here
 _LIMIT = "delivery-limit"

@@ -4,15 +4,15 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from rmqcluster.base.config.settings import Settings
 from rmqcluster.broker.definitions import applied, leftovers, rows
 from rmqcluster.broker.definitions.desired import PARAMETER, document
 from rmqcluster.broker.definitions.reading import Definitions
 from rmqcluster.broker.definitions.rows import Row
 from rmqcluster.broker.definitions.translation import OLDEST
 from rmqcluster.broker.definitions.translation_policies import PolicyTranslation, QueuePolicy
-from rmqcluster.config.settings import Settings
-from rmqcluster.core.queues.helpers import JOURNAL
-from rmqcluster.core.versions import is_older
+from rmqcluster.cluster.core.queues.helpers import JOURNAL
+from rmqcluster.cluster.core.versions import is_older
 
 QUORUM_VHOSTS = "quorum_vhosts"  # the section of the setting's entries
 DEFAULT_TYPE = "default_queue_type"

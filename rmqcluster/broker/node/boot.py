@@ -11,6 +11,8 @@ import threading
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+from rmqcluster.base.config.settings import Settings
+from rmqcluster.base.process.children import Child
 from rmqcluster.broker.account import monitor_password
 from rmqcluster.broker.conf import distribution, sni
 from rmqcluster.broker.conf import generated as conf
@@ -20,11 +22,9 @@ from rmqcluster.broker.node.boot_progress import BootProgress
 from rmqcluster.broker.node.output import OutputPipe
 from rmqcluster.broker.node.reason import damaged_file, explain, progress, tells_of_membership
 from rmqcluster.broker.version import Scripts
-from rmqcluster.config.settings import Settings
-from rmqcluster.core.model import BrokerPhase, BrokerState, Exit, Purpose
-from rmqcluster.core.records import Boot
+from rmqcluster.cluster.core.model import BrokerPhase, BrokerState, Exit, Purpose
+from rmqcluster.cluster.core.records import Boot
 from rmqcluster.errors import CommandFailed, ConfigurationError, RmqclusterError
-from rmqcluster.process.children import Child
 
 STABLE_SECONDS = 60.0  # after so long a ready broker's earlier failures are forgotten
 _EXITS_KEPT = 20

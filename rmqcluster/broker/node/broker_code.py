@@ -6,7 +6,7 @@ from importlib.resources import files
 from typing import Any
 
 from rmqcluster.broker.erlang import COMPILE, as_json, quoted
-from rmqcluster.core.queues import room
+from rmqcluster.cluster.core.queues import room
 
 Evaluate = Callable[[str, str, float], Any]  # node, expression, seconds
 

@@ -4,13 +4,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from rmqcluster.base.text import printable
 from rmqcluster.broker.definitions.conversion import QUORUM, TYPE, ConversionPlan
 from rmqcluster.broker.node import broker_code
 from rmqcluster.broker.node.broker_code import Evaluate
 from rmqcluster.broker.node.mover import MoveSlice
-from rmqcluster.core.queues.helpers import helper_name
+from rmqcluster.cluster.core.queues.helpers import helper_name
 from rmqcluster.errors import CommandFailed, OperationRefused
-from rmqcluster.text import printable
 
 STEP_SECONDS = 120.0  # a step has several waits of 10 s, and a write to Khepri gives up after 30 s
 SECONDS_PER_QUEUE = 2.0

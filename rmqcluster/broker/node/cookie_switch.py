@@ -3,12 +3,12 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from rmqcluster.base.config.keyring import COOKIE_FILE, KEYRING_VARIABLE
+from rmqcluster.base.config.settings import Secret, Settings
+from rmqcluster.base.config.signatures import SIGNATURE, signer_with
 from rmqcluster.broker.account import MONITOR_USER, monitor_password
 from rmqcluster.broker.erlang import as_json
 from rmqcluster.broker.node.remote import Remote
-from rmqcluster.config.keyring import COOKIE_FILE, KEYRING_VARIABLE
-from rmqcluster.config.settings import Secret, Settings
-from rmqcluster.config.signatures import SIGNATURE, signer_with
 from rmqcluster.errors import CommandFailed
 
 SECONDS = 45.0  # a write to Khepri gives up after 30 s

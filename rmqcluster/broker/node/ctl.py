@@ -20,6 +20,11 @@ from contextvars import ContextVar
 from pathlib import Path
 from typing import Any
 
+from rmqcluster.base.config.settings import Settings
+from rmqcluster.base.process.children import Children
+from rmqcluster.base.process.programs import Completed
+from rmqcluster.base.strict_json import parse_json
+from rmqcluster.base.text import is_node_name
 from rmqcluster.broker.account import MONITOR_USER
 from rmqcluster.broker.argument_types import TYPED
 from rmqcluster.broker.conf.env import tool_environment
@@ -34,14 +39,9 @@ from rmqcluster.broker.replicas.part_repairs import PartRepairs
 from rmqcluster.broker.replicas.recovery import Recovery
 from rmqcluster.broker.replicas.relocation import Relocation
 from rmqcluster.broker.version import Scripts
-from rmqcluster.config.settings import Settings
-from rmqcluster.core.model import View
-from rmqcluster.core.records import BrokerFacts
+from rmqcluster.cluster.core.model import View
+from rmqcluster.cluster.core.records import BrokerFacts
 from rmqcluster.errors import BrokerUnavailable, CommandFailed
-from rmqcluster.process.children import Children
-from rmqcluster.process.programs import Completed
-from rmqcluster.strict_json import parse_json
-from rmqcluster.text import is_node_name
 
 # The worst cases of the broker's own timeouts: `join_cluster` waits 50 s for a name that does not resolve
 # (3.10), a write in a Khepri minority 30 s whatever --timeout says.

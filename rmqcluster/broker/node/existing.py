@@ -6,7 +6,7 @@ from typing import Any
 
 from rmqcluster.broker.argument_types import SHOWN
 from rmqcluster.broker.node.ctl import Ctl
-from rmqcluster.core.queues.facts import QueueReport
+from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.errors import CommandFailed
 
 READ_SECONDS = 60.0

@@ -11,14 +11,14 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from rmqcluster.atomic import sync_file, write_file
+from rmqcluster.base.atomic import sync_file, write_file
+from rmqcluster.base.strict_json import parse_json
 from rmqcluster.broker.conf.limits import default_free_bytes
 from rmqcluster.broker.node import log_progress, raft_files
 from rmqcluster.broker.node.files import DataVolume, read_flags
 from rmqcluster.broker.node.log_progress import Progress
-from rmqcluster.core.disk import SUSPECT_DAYS, FileCheck
-from rmqcluster.core.versions import KHEPRI
-from rmqcluster.strict_json import parse_json
+from rmqcluster.cluster.core.disk import SUSPECT_DAYS, FileCheck
+from rmqcluster.cluster.core.versions import KHEPRI
 
 FORMAT = 1
 COORDINATION = "coordination"

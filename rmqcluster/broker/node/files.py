@@ -30,12 +30,12 @@ from functools import lru_cache
 from itertools import count
 from pathlib import Path
 
-from rmqcluster.atomic import sync_directory, write_file
-from rmqcluster.commands import DOWN, RECLAIM, shell_word
-from rmqcluster.config.settings import Secret, Settings
-from rmqcluster.core.model import Disk, DiskKind, Marker, Stage
+from rmqcluster.base.atomic import sync_directory, write_file
+from rmqcluster.base.commands import DOWN, RECLAIM, shell_word
+from rmqcluster.base.config.settings import Secret, Settings
+from rmqcluster.base.strict_json import parse_json
+from rmqcluster.cluster.core.model import Disk, DiskKind, Marker, Stage
 from rmqcluster.errors import ConfigurationError, IdentityRefused
-from rmqcluster.strict_json import parse_json
 
 FORMAT = 1
 _MAX_MARKER_BYTES = 64 * 1024

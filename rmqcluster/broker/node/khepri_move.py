@@ -14,11 +14,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from rmqcluster.base.text import printable
 from rmqcluster.broker.erlang import quoted
 from rmqcluster.broker.replicas import plugin_tables
-from rmqcluster.core.queues.plugin_data import PluginData
+from rmqcluster.cluster.core.queues.plugin_data import PluginData
 from rmqcluster.errors import CommandFailed
-from rmqcluster.text import printable
 
 SECONDS = 45.0  # for either expression
 

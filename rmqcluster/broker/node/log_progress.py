@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from rmqcluster.atomic import sync_directory, sync_file
+from rmqcluster.base.atomic import sync_directory, sync_file
 from rmqcluster.broker.node import raft_files
 
 NAMES = "names.dets"  # Ra ignores the files of a replica that this table does not name

@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Self
 
+from rmqcluster.base.text import printable
 from rmqcluster.broker.node import broker_code
-from rmqcluster.text import printable
 
 SLICE_SECONDS = 120.0  # a slice moves for 3 s, and then has several waits of 20 s
 

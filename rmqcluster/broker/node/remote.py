@@ -7,12 +7,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from rmqcluster.base.config.settings import Secret, Settings
+from rmqcluster.base.process.children import Children
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.broker.node.files import write_cookie
 from rmqcluster.broker.version import find_scripts
-from rmqcluster.config.settings import Secret, Settings
 from rmqcluster.errors import CommandFailed
-from rmqcluster.process.children import Children
 
 DIRECT_SECONDS = 2.0  # a direct call does not give up on a silent broker by itself
 DIRECT_CHARACTERS = 65536  # a longer expression may outlast that, and the broker would then work on it twice

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from rmqcluster.broker.erlang import as_json, function_in, quoted
-from rmqcluster.core.queues.parts import DownPart, PartKind, PartState
+from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
 
 CALL_SECONDS = 5.0
 REBUILD_SECONDS = 120.0

@@ -13,15 +13,15 @@ from dataclasses import replace
 from functools import partial
 from typing import Protocol, TypeVar
 
+from rmqcluster.base.retry import Retry
 from rmqcluster.broker.erlang import as_json
 from rmqcluster.broker.replicas import disks, inspection, stream_coordinator
-from rmqcluster.core.placement import Replica, Steps
-from rmqcluster.core.queues import facts as q
-from rmqcluster.core.queues import growth
-from rmqcluster.core.queues.facts import Growth, Move, QueueHistory, QueueKind, QueueReport
-from rmqcluster.core.upkeep import listed
+from rmqcluster.cluster.core.placement import Replica, Steps
+from rmqcluster.cluster.core.queues import facts as q
+from rmqcluster.cluster.core.queues import growth
+from rmqcluster.cluster.core.queues.facts import Growth, Move, QueueHistory, QueueKind, QueueReport
+from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed
-from rmqcluster.retry import Retry
 
 T = TypeVar("T")
 

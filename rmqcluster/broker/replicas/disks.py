@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from rmqcluster.broker.erlang import quoted
-from rmqcluster.core.queues.facts import MemberDisk
+from rmqcluster.cluster.core.queues.facts import MemberDisk
 from rmqcluster.errors import CommandFailed
 
 DEADLINE_SECONDS = 25.0  # 15 s for a member that hangs, and the tool itself

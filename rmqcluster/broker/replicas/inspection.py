@@ -31,11 +31,11 @@ from typing import Any
 from rmqcluster.broker.definitions import leftovers
 from rmqcluster.broker.erlang import function_in, quoted
 from rmqcluster.broker.replicas import broker_parts, plugin_tables
-from rmqcluster.core.queues import on_purpose
-from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
-from rmqcluster.core.queues.helpers import MIGRATION, MIGRATION_REPORT
-from rmqcluster.core.queues.migration import MigrationFacts
-from rmqcluster.core.queues.temporary import StrandedQueues
+from rmqcluster.cluster.core.queues import on_purpose
+from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
+from rmqcluster.cluster.core.queues.helpers import MIGRATION, MIGRATION_REPORT
+from rmqcluster.cluster.core.queues.migration import MigrationFacts
+from rmqcluster.cluster.core.queues.temporary import StrandedQueues
 from rmqcluster.errors import CommandFailed
 
 DEADLINE_SECONDS = 40.0  # two rounds of 10 s for nodes that hang, the tool itself, a long list on a slow machine

@@ -1,7 +1,7 @@
 """Loads the Mnesia tables of a booting member from its own disk, when a majority waits for an absent one."""
 
 from rmqcluster.broker.replicas.commands import Tools
-from rmqcluster.core.mnesia import Missed, TableFacts, why_not_load
+from rmqcluster.cluster.core.mnesia import Missed, TableFacts, why_not_load
 
 FACTS_SECONDS = 15.0
 LOAD_SECONDS = 60.0

@@ -5,10 +5,10 @@ from collections.abc import Callable, Sequence
 
 from rmqcluster.broker.replicas import broker_parts
 from rmqcluster.broker.replicas.commands import Tools
-from rmqcluster.core.queues.facts import QueueReport
-from rmqcluster.core.queues.parts import DownPart, PartState
-from rmqcluster.core.repairs import Diagnosis
-from rmqcluster.core.upkeep import listed
+from rmqcluster.cluster.core.queues.facts import QueueReport
+from rmqcluster.cluster.core.queues.parts import DownPart, PartState
+from rmqcluster.cluster.core.repairs import Diagnosis
+from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed
 
 STAYS_UP_SECONDS = 3.0  # a part that crashes again usually does so at once

@@ -15,9 +15,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
+from rmqcluster.base.text import printable
 from rmqcluster.broker.erlang import quoted
-from rmqcluster.core.queues.plugin_data import MnesiaPlugin, PluginData, PluginTable
-from rmqcluster.text import printable
+from rmqcluster.cluster.core.queues.plugin_data import MnesiaPlugin, PluginData, PluginTable
 
 SECONDS = 8  # for each member
 NAME_CHARACTERS = 120

@@ -14,7 +14,7 @@ confirmed; every step can be repeated.
 from rmqcluster.broker.erlang import as_json
 from rmqcluster.broker.replicas.commands import Replicas, Tools
 from rmqcluster.broker.version import as_numbers
-from rmqcluster.core.queues.facts import leaderless
+from rmqcluster.cluster.core.queues.facts import leaderless
 from rmqcluster.errors import CommandFailed
 
 BOOT_SECONDS = 60.0

@@ -4,17 +4,17 @@ import time
 from collections.abc import Callable
 from typing import Protocol
 
+from rmqcluster.base.retry import Retry
 from rmqcluster.broker.erlang import as_json
 from rmqcluster.broker.replicas import inspection
 from rmqcluster.broker.replicas.commands import DRAIN_SECONDS, RESTART_REPLICAS, Replicas
-from rmqcluster.core import placement
-from rmqcluster.core.operations import RELOCATE_SECONDS
-from rmqcluster.core.placement import Steps
-from rmqcluster.core.queues import facts as q
-from rmqcluster.core.queues.facts import QueueReport
-from rmqcluster.core.upkeep import listed
+from rmqcluster.cluster.core import placement
+from rmqcluster.cluster.core.operations import RELOCATE_SECONDS
+from rmqcluster.cluster.core.placement import Steps
+from rmqcluster.cluster.core.queues import facts as q
+from rmqcluster.cluster.core.queues.facts import QueueReport
+from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed
-from rmqcluster.retry import Retry
 
 STALL_SECONDS = 90.0  # without any change in the queues that have to move
 LATE_SECONDS = 30.0  # for queues that were declared while the others moved

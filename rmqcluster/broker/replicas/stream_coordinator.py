@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from rmqcluster.broker.erlang import as_json, function_in
-from rmqcluster.core.queues.facts import QueueReport
+from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.errors import CommandFailed
 
 DEADLINE_SECONDS = 30.0

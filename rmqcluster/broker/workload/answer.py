@@ -3,8 +3,8 @@
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, TypeVar
 
-from rmqcluster.core.workload import sample as s
-from rmqcluster.core.workload.report import Client, LimitUsage, SubjectType
+from rmqcluster.cluster.core.workload import sample as s
+from rmqcluster.cluster.core.workload.report import Client, LimitUsage, SubjectType
 
 T = TypeVar("T")
 Row = Mapping[str, Any]

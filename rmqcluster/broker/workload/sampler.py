@@ -7,8 +7,8 @@ from typing import Any
 
 from rmqcluster.broker.erlang import COMPILE, as_json
 from rmqcluster.broker.workload.answer import parse
-from rmqcluster.core.workload import intended
-from rmqcluster.core.workload.sample import Sample
+from rmqcluster.cluster.core.workload import intended
+from rmqcluster.cluster.core.workload.sample import Sample
 from rmqcluster.errors import CommandFailed
 
 SAMPLE_SECONDS = 20.0  # 13 s for members that hang, and the tool itself

@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from rmqcluster.base.commands import STATUS
+from rmqcluster.base.strict_json import parse_json
+from rmqcluster.base.text import printable
 from rmqcluster.cli.applications.brokers import bus_of, servers_of
 from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.session import Session, command_options, echo_json
-from rmqcluster.commands import STATUS
 from rmqcluster.errors import BrokerUnavailable, ExitCode
-from rmqcluster.strict_json import parse_json
-from rmqcluster.targets.choice import Endpoint
-from rmqcluster.text import printable
+from rmqcluster.operate.targets.choice import Endpoint
 
 if TYPE_CHECKING:
     from rmqcluster.client import Bus, Message

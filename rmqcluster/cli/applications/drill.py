@@ -8,25 +8,25 @@ from typing import TYPE_CHECKING
 
 import click
 
+from rmqcluster.base.commands import STATUS
 from rmqcluster.cli.applications.brokers import servers_of
 from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.forwarding import command_line, has_terminal
 from rmqcluster.cli.session import Session, command_options, echo_result, warn
 from rmqcluster.cli.terminal import ended_in_order
-from rmqcluster.commands import STATUS
 from rmqcluster.errors import BrokerUnavailable, ExitCode
-from rmqcluster.targets.choice import Endpoint
+from rmqcluster.operate.targets.choice import Endpoint
 
 if TYPE_CHECKING:
     from rmqcluster.client.ledger import Ledger, PublishOutcome, Summary
-    from rmqcluster.targets.stack import StackTarget
+    from rmqcluster.operate.targets.stack import StackTarget
 
 PROGRESS_SECONDS = 5.0
 COUNTS = ("delivered", "lost", "duplicated", "unexpected")  # known only once the queues are read
 
 
 def _drill_of_stack(target: "StackTarget", **_: object) -> int:
-    from rmqcluster.swarm.deploy import drill as in_stack
+    from rmqcluster.deploy.swarm.deploy import drill as in_stack
 
     _verb, *options = map(str, command_line(click.get_current_context()))
     with ended_in_order():

@@ -5,14 +5,14 @@ from shlex import quote
 
 import click
 
+from rmqcluster.base.commands import DemoCommand
+from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.cli.app_environment import AppEnvironment, ReadByShell, echo_environment, say_left_out
 from rmqcluster.cli.rollout import app_options
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
-from rmqcluster.commands import DemoCommand
-from rmqcluster.config.settings import TlsMode
-from rmqcluster.demo import acts, change, layout, state, tasks, upgrade
-from rmqcluster.demo.app import deploy
-from rmqcluster.demo.state import APP_ROLE, DemoState
+from rmqcluster.deploy.demo import acts, change, layout, state, tasks, upgrade
+from rmqcluster.deploy.demo.app import deploy
+from rmqcluster.deploy.demo.state import APP_ROLE, DemoState
 from rmqcluster.errors import OperationRefused
 
 

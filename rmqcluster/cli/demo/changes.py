@@ -6,23 +6,23 @@ from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
+from rmqcluster.base.commands import DEMO, Command
+from rmqcluster.base.process.programs import Completed
 from rmqcluster.cli import rollout
 from rmqcluster.cli.rollout import PlanOptions
 from rmqcluster.cli.session import Session
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
 from rmqcluster.cli.watch.survey import survey, surveyed
-from rmqcluster.commands import DEMO, Command
-from rmqcluster.demo import change, layout, rabbitmq, rotation, state, upgrade
-from rmqcluster.demo.change import DemoRequest
-from rmqcluster.demo.platform import DemoPlatform, WantedDemo
-from rmqcluster.demo.state import DemoState
+from rmqcluster.deploy.demo import change, layout, rabbitmq, rotation, state, upgrade
+from rmqcluster.deploy.demo.change import DemoRequest
+from rmqcluster.deploy.demo.platform import DemoPlatform, WantedDemo
+from rmqcluster.deploy.demo.state import DemoState
+from rmqcluster.deploy.rollout.loop import Rollout
+from rmqcluster.deploy.rollout.model import Consent, RolloutPlan
+from rmqcluster.deploy.rollout.questions import Observer
+from rmqcluster.deploy.rollout.rotation import CERTIFICATES, chosen, is_continued
 from rmqcluster.errors import ExitCode, RmqclusterError
 from rmqcluster.operate.definitions.provisioning import provision_demo
-from rmqcluster.process.programs import Completed
-from rmqcluster.rollout.loop import Rollout
-from rmqcluster.rollout.model import Consent, RolloutPlan
-from rmqcluster.rollout.questions import Observer
-from rmqcluster.rollout.rotation import CERTIFICATES, chosen, is_continued
 
 
 def new(link: Path, request: DemoRequest, options: PlanOptions) -> int:

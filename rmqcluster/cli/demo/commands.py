@@ -8,6 +8,10 @@ from typing import Any
 
 import click
 
+from rmqcluster.base.commands import DEMO, DemoCommand
+from rmqcluster.base.config import parse
+from rmqcluster.base.config.settings import TlsMode
+from rmqcluster.base.config.table import QUORUM_VHOSTS
 from rmqcluster.cli.demo import app as demo_app
 from rmqcluster.cli.demo import changes as demo_rollout
 from rmqcluster.cli.demo.dev import dev
@@ -16,13 +20,9 @@ from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options, 
 from rmqcluster.cli.session import F
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cli.watch.status import status as cluster_status
-from rmqcluster.commands import DEMO, DemoCommand
-from rmqcluster.config import parse
-from rmqcluster.config.settings import TlsMode
-from rmqcluster.config.table import QUORUM_VHOSTS
-from rmqcluster.demo import acts, layout, passed_on, plugin_ports, proxy, state, tasks, tls, upgrade, watch
-from rmqcluster.demo.change import DemoRequest
-from rmqcluster.demo.state import ADMIN_USER, HOST, DemoState, NodeState
+from rmqcluster.deploy.demo import acts, layout, passed_on, plugin_ports, proxy, state, tasks, tls, upgrade, watch
+from rmqcluster.deploy.demo.change import DemoRequest
+from rmqcluster.deploy.demo.state import ADMIN_USER, HOST, DemoState, NodeState
 from rmqcluster.errors import WrongArgument
 
 HEALTHY_SECONDS = 30.0

@@ -9,19 +9,19 @@ from pathlib import Path
 
 import click
 
+from rmqcluster.base.commands import DemoCommand
+from rmqcluster.base.text import printable
 from rmqcluster.cli.demo import changes
 from rmqcluster.cli.rollout import PlanOptions, app_options
 from rmqcluster.cli.session import target_options
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
-from rmqcluster.commands import DemoCommand
-from rmqcluster.demo import acts, app_definitions, layout, rabbitmq, state
-from rmqcluster.demo.app import requested_app
-from rmqcluster.demo.change import DemoRequest
+from rmqcluster.deploy.demo import acts, app_definitions, layout, rabbitmq, state
+from rmqcluster.deploy.demo.app import requested_app
+from rmqcluster.deploy.demo.change import DemoRequest
 from rmqcluster.errors import WrongArgument
-from rmqcluster.protocol.messages import Offer, Result
-from rmqcluster.targets.base import ClusterTarget
-from rmqcluster.targets.local import DemoTarget
-from rmqcluster.text import printable
+from rmqcluster.operate.targets.base import ClusterTarget
+from rmqcluster.operate.targets.local import DemoTarget
+from rmqcluster.tasks.protocol.messages import Offer, Result
 
 
 @click.command()
@@ -40,7 +40,7 @@ def dev(
             "`dev` works only on the demo: elsewhere it would run real tasks on unfinished code. Nothing was done. "
             f"Type:  {DemoCommand('dev')}"
         )
-    from rmqcluster.demo import development
+    from rmqcluster.deploy.demo import development
 
     link = layout.default_directory().absolute()
     earlier = state.load(link).app if acts.is_there(link) else None

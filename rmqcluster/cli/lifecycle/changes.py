@@ -5,15 +5,15 @@ from typing import Any
 
 import click
 
+from rmqcluster.base.commands import BUILD_UP, UP, Command
 from rmqcluster.cli import rollout
 from rmqcluster.cli.demo import app as demo_app
 from rmqcluster.cli.demo import commands as demo
 from rmqcluster.cli.lifecycle.refusals import as_stack, refuse_options
 from rmqcluster.cli.rollout import PlanOptions, plan_options
 from rmqcluster.cli.session import target_options
-from rmqcluster.commands import BUILD_UP, UP, Command
-from rmqcluster.targets.base import ClusterTarget
-from rmqcluster.targets.local import DemoTarget
+from rmqcluster.operate.targets.base import ClusterTarget
+from rmqcluster.operate.targets.local import DemoTarget
 
 
 @click.command()

@@ -3,21 +3,21 @@
 from dataclasses import replace
 from typing import TYPE_CHECKING, cast
 
+from rmqcluster.base.config import table
+from rmqcluster.base.config.settings import Rights
 from rmqcluster.broker.conf import haproxy, operator_conf, plugins
 from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.conf.haproxy import ProxyMember, ProxySetup
 from rmqcluster.cli.app_environment import AppEnvironment, ReadByShell, say_left_out
 from rmqcluster.cli.lifecycle.refusals import refuse_inside_stack
 from rmqcluster.cli.terminal import say
-from rmqcluster.config import table
-from rmqcluster.config.settings import Rights
-from rmqcluster.demo import state
+from rmqcluster.deploy.demo import state
 from rmqcluster.errors import ConfigurationError, WrongArgument
-from rmqcluster.targets.base import ClusterTarget
-from rmqcluster.targets.local import DemoTarget, HostsTarget
+from rmqcluster.operate.targets.base import ClusterTarget
+from rmqcluster.operate.targets.local import DemoTarget, HostsTarget
 
 if TYPE_CHECKING:
-    from rmqcluster.targets.stack import StackTarget
+    from rmqcluster.operate.targets.stack import StackTarget
 
 PORT_MAX = 65535
 
@@ -35,7 +35,7 @@ def _proxy_setup(target: ClusterTarget) -> ProxySetup:
     if isinstance(target, HostsTarget):
         return _proxy_of_hosts(target)
     if isinstance(target, DemoTarget):
-        from rmqcluster.demo import proxy
+        from rmqcluster.deploy.demo import proxy
 
         return proxy.setup(state.load(target.directory))
     stack = cast("StackTarget", target)
@@ -89,9 +89,9 @@ def environment_of_hosts(target: HostsTarget) -> AppEnvironment:
 def environment_of_stack(stack: "StackTarget") -> AppEnvironment:
     """With the published addresses where there are any, as a shell is rarely inside the stack's network."""
     from rmqcluster.cli.swarm.group import project_to_deploy
-    from rmqcluster.swarm.deploy import report, tls
-    from rmqcluster.swarm.project import app_settings, wanted
-    from rmqcluster.swarm.project.ports import AMQP_PORTS
+    from rmqcluster.deploy.swarm.deploy import report, tls
+    from rmqcluster.deploy.swarm.project import app_settings, wanted
+    from rmqcluster.deploy.swarm.project.ports import AMQP_PORTS
 
     project = project_to_deploy(stack.directory)
     scheme, port = ("amqps", AMQP_PORTS.tls) if project.uses_tls else ("amqp", AMQP_PORTS.plain)

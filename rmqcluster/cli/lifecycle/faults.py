@@ -2,13 +2,13 @@
 
 import click
 
+from rmqcluster.base.commands import UP
 from rmqcluster.cli.completing import member_names
 from rmqcluster.cli.demo import commands as demo
 from rmqcluster.cli.lifecycle.refusals import as_stack, not_for
 from rmqcluster.cli.session import target_options
-from rmqcluster.commands import UP
-from rmqcluster.targets.base import ClusterTarget
-from rmqcluster.targets.local import DemoTarget
+from rmqcluster.operate.targets.base import ClusterTarget
+from rmqcluster.operate.targets.local import DemoTarget
 
 
 @click.command()

@@ -6,14 +6,14 @@ from typing import TYPE_CHECKING, cast
 import click
 from click.core import ParameterSource
 
+from rmqcluster.base.commands import DemoCommand
 from rmqcluster.cli.terminal import say
-from rmqcluster.commands import DemoCommand
 from rmqcluster.errors import WrongArgument
-from rmqcluster.targets.base import ClusterTarget
-from rmqcluster.targets.local import HostsTarget
+from rmqcluster.operate.targets.base import ClusterTarget
+from rmqcluster.operate.targets.local import HostsTarget
 
 if TYPE_CHECKING:
-    from rmqcluster.targets.stack import StackTarget
+    from rmqcluster.operate.targets.stack import StackTarget
 
 
 def as_stack(target: ClusterTarget, on_hosts: str) -> "StackTarget":

@@ -2,15 +2,15 @@
 
 import click
 
+from rmqcluster.base.commands import UP
+from rmqcluster.base.text import Say
 from rmqcluster.cli.lifecycle.refusals import as_stack
 from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, TypedName, carry_out, render, run_options
 from rmqcluster.cli.session import json_option, target_options
-from rmqcluster.commands import UP
-from rmqcluster.demo import acts as demo_acts
+from rmqcluster.deploy.demo import acts as demo_acts
 from rmqcluster.errors import ExitCode
-from rmqcluster.targets.base import ClusterTarget
-from rmqcluster.targets.local import DemoTarget
-from rmqcluster.text import Say
+from rmqcluster.operate.targets.base import ClusterTarget
+from rmqcluster.operate.targets.local import DemoTarget
 
 DEMO_NAME = "demo"
 STOP_ON_HOSTS = "type on each host:  systemctl stop rmqcluster"
@@ -74,7 +74,7 @@ def _is_deployed(target: ClusterTarget) -> bool:
     if isinstance(target, DemoTarget):
         return demo_acts.is_there(target.directory)
     stack = as_stack(target, STOP_ON_HOSTS)
-    from rmqcluster.swarm.deploy import acts
+    from rmqcluster.deploy.swarm.deploy import acts
 
     return acts.is_there(stack.inside.engine, stack.stack)
 
@@ -85,7 +85,7 @@ def _stop(target: ClusterTarget, progress: Say) -> None:
             demo_acts.stop(target.directory, progress)
         return
     stack = as_stack(target, STOP_ON_HOSTS)
-    from rmqcluster.swarm.deploy import acts
+    from rmqcluster.deploy.swarm.deploy import acts
 
     acts.down(stack.inside.engine, stack.stack, progress)
 

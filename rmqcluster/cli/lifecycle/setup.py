@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, cast
 
 import click
 
+from rmqcluster.base.commands import Command
 from rmqcluster.cli import validate
 from rmqcluster.cli.app_environment import echo_environment
 from rmqcluster.cli.demo import app as demo_app
@@ -22,15 +23,14 @@ from rmqcluster.cli.named_cluster import named
 from rmqcluster.cli.session import json_option, target_options
 from rmqcluster.cli.terminal import say
 from rmqcluster.cli.validate import CheckResult
-from rmqcluster.commands import Command
-from rmqcluster.demo import change, rabbitmq, state
+from rmqcluster.deploy.demo import change, rabbitmq, state
 from rmqcluster.errors import ConfigurationError, WrongArgument
-from rmqcluster.targets.base import ClusterTarget
-from rmqcluster.targets.choice import observe
-from rmqcluster.targets.local import DemoTarget, HostsTarget, LocalTarget
+from rmqcluster.operate.targets.base import ClusterTarget
+from rmqcluster.operate.targets.choice import observe
+from rmqcluster.operate.targets.local import DemoTarget, HostsTarget, LocalTarget
 
 if TYPE_CHECKING:
-    from rmqcluster.targets.stack import StackTarget
+    from rmqcluster.operate.targets.stack import StackTarget
 
 
 @click.command()
@@ -76,7 +76,7 @@ def build(target: ClusterTarget) -> int:
     if isinstance(target, DemoTarget):
         raise not_for_demo(target, "The demo needs no image")
     stack = as_stack(target, "there is no image: install RabbitMQ, Erlang and rmqcluster on each host")
-    from rmqcluster.swarm.project import directory
+    from rmqcluster.deploy.swarm.project import directory
 
     return directory.build(stack.directory, stack.dotenv)
 

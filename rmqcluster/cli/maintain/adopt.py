@@ -4,22 +4,22 @@ from collections.abc import Iterator, Sequence
 
 import click
 
+from rmqcluster.base.commands import ADOPT
+from rmqcluster.base.text import is_node_name
 from rmqcluster.broker.admin.adoption_plan import CONSENT, CONVERSION, PlanItem
 from rmqcluster.cli.completing import full_member_names
 from rmqcluster.cli.maintain.operation_commands import Mode, nothing_to_do, operation_options, request_operation
 from rmqcluster.cli.runner import Printout, render
 from rmqcluster.cli.session import Session
-from rmqcluster.commands import ADOPT
-from rmqcluster.control import guards
-from rmqcluster.control.plans import Plan
-from rmqcluster.control.request import OperationRequest, refuse
-from rmqcluster.core.adoption import is_pending
-from rmqcluster.core.model import DiskKind
-from rmqcluster.core.operations import OperationKind
+from rmqcluster.cluster.control import guards
+from rmqcluster.cluster.control.plans import Plan
+from rmqcluster.cluster.control.request import OperationRequest, refuse
+from rmqcluster.cluster.core.adoption import is_pending
+from rmqcluster.cluster.core.model import DiskKind
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.status.format import in_full
 from rmqcluster.operate.adoption import plan_adoption
 from rmqcluster.operate.broker_choice import own_first
-from rmqcluster.status.format import in_full
-from rmqcluster.text import is_node_name
 
 
 @click.command()

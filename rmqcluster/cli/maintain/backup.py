@@ -15,11 +15,11 @@ from rmqcluster.operate.backup import archive, reports, restoring, taking
 from rmqcluster.operate.backup.brokers import BackupRequest
 from rmqcluster.operate.backup.restoring import DEFINITIONS, TASKS
 from rmqcluster.operate.backup.site import BackupSite, local_database, stack_database
-from rmqcluster.targets.base import ClusterTarget
-from rmqcluster.targets.local import LocalTarget
+from rmqcluster.operate.targets.base import ClusterTarget
+from rmqcluster.operate.targets.local import LocalTarget
 
 if TYPE_CHECKING:  # it needs Docker's SDK, which the image does not have
-    from rmqcluster.targets.stack import StackTarget
+    from rmqcluster.operate.targets.stack import StackTarget
 
 FILE = click.argument("file", type=click.Path(path_type=Path))
 
@@ -77,7 +77,7 @@ def _site(target: ClusterTarget) -> BackupSite:
 
 
 def _keep_from_git(target: "StackTarget", file: Path) -> None:
-    from rmqcluster.swarm.project import gitignore, wanted
+    from rmqcluster.deploy.swarm.project import gitignore, wanted
 
     if target.has_directory and (target.directory / wanted.COMPOSE).exists():
         for line in gitignore.protect(target.directory, os.environ, [file]):

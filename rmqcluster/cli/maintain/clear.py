@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 
 import click
 
+from rmqcluster.base.text import Say
 from rmqcluster.cli.runner import (
     Confirmation,
     Printout,
@@ -16,10 +17,9 @@ from rmqcluster.cli.runner import (
     run_options,
 )
 from rmqcluster.cli.session import Session, command_options
-from rmqcluster.core.model import StoreView
+from rmqcluster.cluster.core.model import StoreView
+from rmqcluster.cluster.status.format import names, shown
 from rmqcluster.errors import OperationRefused
-from rmqcluster.status.format import names, shown
-from rmqcluster.text import Say
 
 STATE = ("members", "master", "heartbeats")
 

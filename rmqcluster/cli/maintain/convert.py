@@ -4,19 +4,19 @@ from collections.abc import Sequence
 
 import click
 
+from rmqcluster.base.commands import CONVERT
+from rmqcluster.base.strict_json import parse_json
+from rmqcluster.base.text import Say, printable
 from rmqcluster.broker.definitions.conversion import ConversionPlan
 from rmqcluster.cli.completing import queue_names, vhost_names
 from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, applying, carry_out, render, run_options
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import say
-from rmqcluster.commands import CONVERT
-from rmqcluster.core.upkeep import listed
+from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import ExitCode, OperationRefused
 from rmqcluster.operate.conversion import running
 from rmqcluster.operate.conversion.planning import Selection, plan_selection
 from rmqcluster.operate.conversion.running import ConversionResult
-from rmqcluster.strict_json import parse_json
-from rmqcluster.text import Say, printable
 
 NOTHING = "nothing to convert"
 _TEXT_ARGUMENTS = ("x-dead-letter-exchange", "x-dead-letter-routing-key")  # also if they look like a number

@@ -6,15 +6,15 @@ from rmqcluster.cli.completing import full_member_names, member_names
 from rmqcluster.cli.maintain.operation_commands import Mode, member_argument, operation_options, request_operation
 from rmqcluster.cli.runner import TypedName, TypedNames
 from rmqcluster.cli.session import Session
-from rmqcluster.control import guards, members
-from rmqcluster.control.names import resolve
-from rmqcluster.control.plans import Plan
-from rmqcluster.control.request import OperationRequest
-from rmqcluster.core.operations import OperationKind
+from rmqcluster.cluster.control import guards, members
+from rmqcluster.cluster.control.names import resolve
+from rmqcluster.cluster.control.plans import Plan
+from rmqcluster.cluster.control.request import OperationRequest
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.status.format import name
 from rmqcluster.errors import OperationRefused
 from rmqcluster.operate.losses import losses
 from rmqcluster.operate.status_sources import read_status
-from rmqcluster.status.format import name
 
 SAY_SO = "refused: this may lose data; confirm with --accept-data-loss. Nothing was changed"
 TYPE_THE_NAME = "Type the full node name to continue"

@@ -2,13 +2,13 @@
 
 import click
 
+from rmqcluster.base.text import Say
 from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, carry_out, render, run_options
 from rmqcluster.cli.session import Session, command_options
-from rmqcluster.core.queues import plugin_data
+from rmqcluster.cluster.core.queues import plugin_data
 from rmqcluster.operate import khepri
 from rmqcluster.operate.feature_flags import FeatureFlags, FlagSurvey
 from rmqcluster.operate.operation_progress import escaping
-from rmqcluster.text import Say
 
 
 @click.command()

@@ -11,18 +11,18 @@ from typing import Any
 
 import click
 
-from rmqcluster.atomic import write_file
+from rmqcluster.base.atomic import write_file
+from rmqcluster.base.config import files
+from rmqcluster.base.config.sources import Reader
+from rmqcluster.base.config.table import SOURCE_PASSWORD
 from rmqcluster.cli.runner import Question, RunOptions, confirm
 from rmqcluster.cli.session import echo_result, json_option, target_options
 from rmqcluster.cli.terminal import ended_in_order, say
-from rmqcluster.config import files
-from rmqcluster.config.sources import Reader
-from rmqcluster.config.table import SOURCE_PASSWORD
 from rmqcluster.errors import CommandFailed, ConfigurationError, ExitCode, RmqclusterError, WrongArgument
 from rmqcluster.operate.messages.files import LocalOperator
 from rmqcluster.operate.migration import addresses
 from rmqcluster.operate.migration.run import MigrationRequest
-from rmqcluster.targets.base import ClusterTarget
+from rmqcluster.operate.targets.base import ClusterTarget
 
 Ask = Callable[[MigrationRequest], dict[str, Any]]
 _GOOD = ("forwarding", "finished", "aborted")

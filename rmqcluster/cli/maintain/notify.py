@@ -4,12 +4,12 @@ from dataclasses import asdict
 
 import click
 
+from rmqcluster.base.commands import Command
+from rmqcluster.base.config.table import HEARTBEAT_URL, NOTIFY_URL
 from rmqcluster.cli.session import Session, command_options, echo_result
-from rmqcluster.commands import Command
-from rmqcluster.config.table import HEARTBEAT_URL, NOTIFY_URL
+from rmqcluster.cluster.status.format import shown, utc
 from rmqcluster.errors import ExitCode
 from rmqcluster.operate.notifications import member_settings, recent_deliveries, send_test
-from rmqcluster.status.format import shown, utc
 
 EVENTS_SHOWN = 20
 

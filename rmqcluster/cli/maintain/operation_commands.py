@@ -8,6 +8,9 @@ from typing import Any, TypeVar
 
 import click
 
+from rmqcluster.base.commands import from_member
+from rmqcluster.base.retry import Retry
+from rmqcluster.base.text import Say
 from rmqcluster.cli.completing import member_names
 from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.runner import (
@@ -22,20 +25,17 @@ from rmqcluster.cli.runner import (
     run_options,
 )
 from rmqcluster.cli.session import Session, command_options
-from rmqcluster.commands import from_member
-from rmqcluster.control import guards, members, plans
-from rmqcluster.control.names import resolve
-from rmqcluster.control.plans import Plan
-from rmqcluster.control.request import SENTENCE_CHARACTERS, OperationRequest, check_free, refuse
-from rmqcluster.core.model import StoreView
-from rmqcluster.core.operations import OperationKind
+from rmqcluster.cluster.control import guards, members, plans
+from rmqcluster.cluster.control.names import resolve
+from rmqcluster.cluster.control.plans import Plan
+from rmqcluster.cluster.control.request import SENTENCE_CHARACTERS, OperationRequest, check_free, refuse
+from rmqcluster.cluster.core.model import StoreView
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.status.format import name, shown
 from rmqcluster.errors import Busy, ExitCode, OperationRefused, RmqclusterError
 from rmqcluster.operate.losses import losses
 from rmqcluster.operate.operation_progress import OperationOutcome, ask, escaping
 from rmqcluster.operate.waiting import TIMEOUT_SECONDS, drain_when_safe, spread_replicas
-from rmqcluster.retry import Retry
-from rmqcluster.status.format import name, shown
-from rmqcluster.text import Say
 
 F = TypeVar("F", bound=Callable[..., Any])
 Guard = Callable[[StoreView, str], str | None]

@@ -4,13 +4,13 @@ from contextlib import suppress
 
 import click
 
+from rmqcluster.base.commands import Command
+from rmqcluster.base.config import parse
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
 from rmqcluster.cli.terminal import say
-from rmqcluster.commands import Command
-from rmqcluster.config import parse
-from rmqcluster.control import pauses
+from rmqcluster.cluster.control import pauses
+from rmqcluster.cluster.status.format import duration, shown
 from rmqcluster.operate.operation_progress import operator
-from rmqcluster.status.format import duration, shown
 
 
 def seconds_of(_context: click.Context, _option: click.Parameter, text: str | None) -> float | None:

@@ -7,26 +7,26 @@ from pathlib import Path
 
 import click
 
+from rmqcluster.base.commands import Command
+from rmqcluster.base.config import files, parse
+from rmqcluster.base.text import Say
 from rmqcluster.broker.definitions import reading
 from rmqcluster.broker.definitions.applied import DefinitionsSource
 from rmqcluster.cli.maintain.operation_commands import Mode, operation_options, outcome_printout, request_operation
 from rmqcluster.cli.runner import OptionalChange, Printout, Proposal, Question, carry_out, render
 from rmqcluster.cli.session import Session, warn
-from rmqcluster.commands import Command
-from rmqcluster.config import files, parse
-from rmqcluster.control.plans import Plan
-from rmqcluster.control.request import OperationRequest
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.remarks import NoteKind
-from rmqcluster.demo import state
-from rmqcluster.demo.layout import default_directory
+from rmqcluster.cluster.control.plans import Plan
+from rmqcluster.cluster.control.request import OperationRequest
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.remarks import NoteKind
+from rmqcluster.deploy.demo import state
+from rmqcluster.deploy.demo.layout import default_directory
+from rmqcluster.deploy.rollout.model import DefinitionsPlan
+from rmqcluster.deploy.rollout.text import definitions_text
 from rmqcluster.errors import ExitCode, OperationRefused, RmqclusterError, WrongArgument
 from rmqcluster.operate.definitions import planning
 from rmqcluster.operate.definitions.provisioning import Provisioning, ProvisionOptions
 from rmqcluster.operate.status_sources import read_status
-from rmqcluster.rollout.model import DefinitionsPlan
-from rmqcluster.rollout.text import definitions_text
-from rmqcluster.text import Say
 
 NO_LEFTOVERS = "there are no leftovers of an earlier configuration"
 CORRECT_DRIFT = "Correct the drift?"

@@ -4,6 +4,7 @@ from functools import partial
 
 import click
 
+from rmqcluster.base.text import Say
 from rmqcluster.cli.completing import member_names
 from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.maintain.operation_commands import nothing_to_do, outcome_printout
@@ -18,14 +19,13 @@ from rmqcluster.cli.runner import (
     run_options,
 )
 from rmqcluster.cli.session import Session, command_options, warn
-from rmqcluster.control import members, scaling
-from rmqcluster.control.names import resolve_any
-from rmqcluster.control.request import refuse
+from rmqcluster.cluster.control import members, scaling
+from rmqcluster.cluster.control.names import resolve_any
+from rmqcluster.cluster.control.request import refuse
+from rmqcluster.cluster.status.format import shown
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate.operation_progress import escaping
 from rmqcluster.operate.waiting import TIMEOUT_SECONDS, OperationSeries, retirement_refusals
-from rmqcluster.status.format import shown
-from rmqcluster.text import Say
 
 
 @click.command()

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import click
 
+from rmqcluster.base.config.secrets import read_secret_file
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.base.config.table import ERLANG_COOKIE
 from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, carry_out, render, run_options
 from rmqcluster.cli.session import Session, command_options, echo_json
-from rmqcluster.config.secrets import read_secret_file
-from rmqcluster.config.settings import Secret
-from rmqcluster.config.table import ERLANG_COOKIE
 from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.operate.cookie_rotation import CookieRotation
 

@@ -13,16 +13,16 @@ from typing import Any
 
 import click
 
+from rmqcluster.base.text import printable
 from rmqcluster.cli.completing import queue_names, vhost_names
 from rmqcluster.cli.session import echo_json, echo_result, json_option, target_options, warn
 from rmqcluster.cli.terminal import ended_in_order
-from rmqcluster.core.upkeep import listed
+from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed, ExitCode
 from rmqcluster.operate.messages import files
 from rmqcluster.operate.messages.files import Ask
 from rmqcluster.operate.messages.requests import MessageRequest
-from rmqcluster.targets.base import ClusterTarget
-from rmqcluster.text import printable
+from rmqcluster.operate.targets.base import ClusterTarget
 
 PEEKED, SHOWN_CHARACTERS = 10, 2000
 PROGRESS_SECONDS = 5.0

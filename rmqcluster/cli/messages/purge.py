@@ -6,8 +6,8 @@ from rmqcluster.cli.runner import Printout, Question, RunOptions, confirm, rende
 from rmqcluster.cli.session import json_option, target_options
 from rmqcluster.cli.terminal import ended_in_order
 from rmqcluster.errors import ExitCode
-from rmqcluster.targets.base import ClusterTarget
-from rmqcluster.targets.requests import PurgeRequest
+from rmqcluster.operate.targets.base import ClusterTarget
+from rmqcluster.operate.targets.requests import PurgeRequest
 
 
 @click.command()

@@ -5,17 +5,17 @@ from typing import TYPE_CHECKING, cast
 
 import click
 
+from rmqcluster.base.commands import STATUS
 from rmqcluster.cli.parts import local
 from rmqcluster.cli.parts.facts import PARTS
 from rmqcluster.cli.session import target_options
 from rmqcluster.cli.terminal import ended_in_order, say
-from rmqcluster.commands import STATUS
 from rmqcluster.errors import ExitCode
-from rmqcluster.targets.base import ClusterTarget
-from rmqcluster.targets.local import LocalTarget
+from rmqcluster.operate.targets.base import ClusterTarget
+from rmqcluster.operate.targets.local import LocalTarget
 
 if TYPE_CHECKING:
-    from rmqcluster.targets.stack import StackTarget
+    from rmqcluster.operate.targets.stack import StackTarget
 
 part_argument = click.argument("part", type=click.Choice(PARTS))
 

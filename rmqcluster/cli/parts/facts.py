@@ -4,9 +4,9 @@ from collections.abc import Callable
 
 import click
 
+from rmqcluster.base.process.programs import Completed
+from rmqcluster.base.text import printable
 from rmqcluster.errors import ExitCode
-from rmqcluster.process.programs import Completed
-from rmqcluster.text import printable
 
 RABBITMQ, REDIS, POSTGRES = PARTS = ("rabbitmq", "redis", "postgres")
 REDIS_SHOWN = (

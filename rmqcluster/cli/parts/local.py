@@ -10,22 +10,22 @@ from urllib.parse import parse_qsl, urlsplit
 
 import click
 
+from rmqcluster.base.commands import DEMO
+from rmqcluster.base.config.settings import TlsMode
+from rmqcluster.base.process import programs
+from rmqcluster.base.process.programs import Completed
 from rmqcluster.broker.conf.env import tool_environment
 from rmqcluster.broker.version import DEBIAN_SCRIPTS, Scripts
 from rmqcluster.cli.parts.facts import POSTGRES, RABBITMQ, REDIS, show_postgres, show_redis
 from rmqcluster.cli.watch import on_hosts
 from rmqcluster.cli.watch.queues import queues
 from rmqcluster.cli.watch.status import status
-from rmqcluster.commands import DEMO
-from rmqcluster.config.settings import TlsMode
-from rmqcluster.demo import state, tasks
-from rmqcluster.demo.state import ADMIN_USER, HOST
+from rmqcluster.cluster.status.format import short_name
+from rmqcluster.deploy.demo import state, tasks
+from rmqcluster.deploy.demo.state import ADMIN_USER, HOST
 from rmqcluster.errors import NotRunning, WrongArgument
 from rmqcluster.operate.status_sources import read_status
-from rmqcluster.process import programs
-from rmqcluster.process.programs import Completed
-from rmqcluster.status.format import short_name
-from rmqcluster.targets.local import DemoTarget, HostsTarget, LocalTarget
+from rmqcluster.operate.targets.local import DemoTarget, HostsTarget, LocalTarget
 
 CLIENT_SECONDS = 60.0
 ON_HOSTS = {

@@ -7,14 +7,14 @@ import click
 from rmqcluster.cli.forwarding import has_terminal
 from rmqcluster.cli.parts.facts import POSTGRES, RABBITMQ, REDIS, show_postgres, show_redis
 from rmqcluster.cli.terminal import say
-from rmqcluster.core.hosts import COMMAND_VARIABLE
+from rmqcluster.cluster.core.hosts import COMMAND_VARIABLE
+from rmqcluster.deploy.swarm.deploy import report
+from rmqcluster.deploy.swarm.deploy.inside import MEMBER_SHELL, Inside, postgres_tool, redis_cli
+from rmqcluster.deploy.swarm.facts import EngineUnavailable
 from rmqcluster.errors import BrokerUnavailable
-from rmqcluster.swarm.deploy import report
-from rmqcluster.swarm.deploy.inside import MEMBER_SHELL, Inside, postgres_tool, redis_cli
-from rmqcluster.swarm.facts import EngineUnavailable
-from rmqcluster.targets.requests import ContentsRequest
-from rmqcluster.targets.stack import StackTarget
-from rmqcluster.targets.stack_commands import services_of
+from rmqcluster.operate.targets.requests import ContentsRequest
+from rmqcluster.operate.targets.stack import StackTarget
+from rmqcluster.operate.targets.stack_commands import services_of
 
 
 def shell(inside: Inside, part: str, arguments: Sequence[str]) -> int:

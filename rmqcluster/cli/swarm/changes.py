@@ -8,6 +8,8 @@ from pathlib import Path
 
 import click
 
+from rmqcluster.base.commands import ADOPT, STATUS, UP, Command
+from rmqcluster.base.config.table import SIZE
 from rmqcluster.broker.conf.haproxy import AMQP, listener_name
 from rmqcluster.cli import rollout
 from rmqcluster.cli.forwarding import forward
@@ -19,14 +21,11 @@ from rmqcluster.cli.swarm.group import ask, credentials, pages, place, say_healt
 from rmqcluster.cli.swarm.passing import PassingCommand
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cli.validate import CheckResult
-from rmqcluster.commands import ADOPT, STATUS, UP, Command
-from rmqcluster.config.table import SIZE
-from rmqcluster.errors import ConfigurationError, ExitCode
-from rmqcluster.rollout.loop import request_restart
-from rmqcluster.rollout.model import RolloutPlan
-from rmqcluster.rollout.questions import Observer
-from rmqcluster.swarm import app_image
-from rmqcluster.swarm.deploy import (
+from rmqcluster.deploy.rollout.loop import request_restart
+from rmqcluster.deploy.rollout.model import RolloutPlan
+from rmqcluster.deploy.rollout.questions import Observer
+from rmqcluster.deploy.swarm import app_image
+from rmqcluster.deploy.swarm.deploy import (
     app_definitions,
     deployment,
     drain,
@@ -37,16 +36,17 @@ from rmqcluster.swarm.deploy import (
     up,
     validation,
 )
-from rmqcluster.swarm.deploy.deployment import deployed_members, stack_platform
-from rmqcluster.swarm.deploy.inside import POSTGRES, Inside
-from rmqcluster.swarm.deploy.platform import SwarmPlatform
-from rmqcluster.swarm.facts import PROXY
-from rmqcluster.swarm.images import app_context, image_changes
-from rmqcluster.swarm.project import app_settings, environment, tls_stages
-from rmqcluster.swarm.project import wanted as project
-from rmqcluster.swarm.project.ports import AMQP_PORTS
-from rmqcluster.swarm.project.proxy_wiring import OWN_HOST
-from rmqcluster.targets.stack import StackTarget
+from rmqcluster.deploy.swarm.deploy.deployment import deployed_members, stack_platform
+from rmqcluster.deploy.swarm.deploy.inside import POSTGRES, Inside
+from rmqcluster.deploy.swarm.deploy.platform import SwarmPlatform
+from rmqcluster.deploy.swarm.facts import PROXY
+from rmqcluster.deploy.swarm.images import app_context, image_changes
+from rmqcluster.deploy.swarm.project import app_settings, environment, tls_stages
+from rmqcluster.deploy.swarm.project import wanted as project
+from rmqcluster.deploy.swarm.project.ports import AMQP_PORTS
+from rmqcluster.deploy.swarm.project.proxy_wiring import OWN_HOST
+from rmqcluster.errors import ConfigurationError, ExitCode
+from rmqcluster.operate.targets.stack import StackTarget
 
 RESTART = Command("restart")
 SETTLE_SECONDS = 60.0  # containers that have just started can delay a heartbeat or a queue inspection

@@ -7,9 +7,9 @@ import click
 
 from rmqcluster.broker.conf.haproxy import configuration
 from rmqcluster.cli.swarm.group import project_here, stack_target, swarm, write_env
+from rmqcluster.deploy.swarm.project import directory, gitignore
+from rmqcluster.deploy.swarm.project.wanted import COMPOSE
 from rmqcluster.errors import OperationRefused
-from rmqcluster.swarm.project import directory, gitignore
-from rmqcluster.swarm.project.wanted import COMPOSE
 
 
 @swarm.command("init")

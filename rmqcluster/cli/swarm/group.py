@@ -9,25 +9,25 @@ from typing import TYPE_CHECKING
 
 import click
 
+from rmqcluster.base.commands import BUILD_UP, UP, shell_word
+from rmqcluster.base.text import Say
 from rmqcluster.cli.named_cluster import current_target, name_swarm
 from rmqcluster.cli.runner import Question, RunOptions, TypedName, confirm
 from rmqcluster.cli.shell import choose_shell
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for, watch
 from rmqcluster.cli.watch.status import status
-from rmqcluster.commands import BUILD_UP, UP, shell_word
+from rmqcluster.deploy.swarm.compose import stack_file
+from rmqcluster.deploy.swarm.deploy import acts, replaced_secrets, report, rotation, up
+from rmqcluster.deploy.swarm.deploy.health import health_report, settled_health
+from rmqcluster.deploy.swarm.deploy.inside import Inside
+from rmqcluster.deploy.swarm.project import environment, gitignore
+from rmqcluster.deploy.swarm.project import wanted as project
+from rmqcluster.deploy.swarm.project.wanted import Project
+from rmqcluster.deploy.swarm.project.wiring import APP_PASS
 from rmqcluster.errors import ExitCode
-from rmqcluster.swarm.compose import stack_file
-from rmqcluster.swarm.deploy import acts, replaced_secrets, report, rotation, up
-from rmqcluster.swarm.deploy.health import health_report, settled_health
-from rmqcluster.swarm.deploy.inside import Inside
-from rmqcluster.swarm.project import environment, gitignore
-from rmqcluster.swarm.project import wanted as project
-from rmqcluster.swarm.project.wanted import Project
-from rmqcluster.swarm.project.wiring import APP_PASS
-from rmqcluster.targets.choice import Endpoint, Named, chosen
-from rmqcluster.targets.opening import open_target
-from rmqcluster.targets.stack import StackTarget
-from rmqcluster.text import Say
+from rmqcluster.operate.targets.choice import Endpoint, Named, chosen
+from rmqcluster.operate.targets.opening import open_target
+from rmqcluster.operate.targets.stack import StackTarget
 
 if TYPE_CHECKING:
     from rmqcluster.cli.drawing import Part

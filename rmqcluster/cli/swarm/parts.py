@@ -14,10 +14,10 @@ from rmqcluster.cli.swarm.passing import PassingCommand
 from rmqcluster.cli.terminal import say
 from rmqcluster.cli.watch import stack_logs
 from rmqcluster.cli.watch.log_lines import LINES, LogQuery
-from rmqcluster.swarm.deploy import drill, inside, report
-from rmqcluster.swarm.deploy.inside import POSTGRES, REDIS, SCHEDULER, Inside
-from rmqcluster.swarm.facts import EngineUnavailable
-from rmqcluster.targets.stack_commands import known_services, services_of
+from rmqcluster.deploy.swarm.deploy import drill, inside, report
+from rmqcluster.deploy.swarm.deploy.inside import POSTGRES, REDIS, SCHEDULER, Inside
+from rmqcluster.deploy.swarm.facts import EngineUnavailable
+from rmqcluster.operate.targets.stack_commands import known_services, services_of
 
 DEBUG_LINES = 30
 DATABASE = click.option("--name", default="", help="Default is POSTGRES_DB.")

@@ -4,21 +4,21 @@ import os
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+from rmqcluster.base.commands import UP
 from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options
 from rmqcluster.cli.swarm.changes import agree_to_returning, roll_out
 from rmqcluster.cli.swarm.group import place, project_to_deploy, stack_target, swarm
 from rmqcluster.cli.terminal import say, waiting_for
-from rmqcluster.commands import UP
+from rmqcluster.deploy.rollout.model import Consent
+from rmqcluster.deploy.rollout.questions import Observer
+from rmqcluster.deploy.rollout.rotation import AUTHORITY, CERTIFICATES, chosen, is_continued
+from rmqcluster.deploy.rollout.text import refusal_text
+from rmqcluster.deploy.swarm.deploy import deployment, replaced_secrets, rotation, tls, up
+from rmqcluster.deploy.swarm.deploy.deployment import deployed_members, stack_platform
+from rmqcluster.deploy.swarm.deploy.inside import Inside
+from rmqcluster.deploy.swarm.project import wanted as project
 from rmqcluster.errors import OperationRefused
-from rmqcluster.rollout.model import Consent
-from rmqcluster.rollout.questions import Observer
-from rmqcluster.rollout.rotation import AUTHORITY, CERTIFICATES, chosen, is_continued
-from rmqcluster.rollout.text import refusal_text
-from rmqcluster.swarm.deploy import deployment, replaced_secrets, rotation, tls, up
-from rmqcluster.swarm.deploy.deployment import deployed_members, stack_platform
-from rmqcluster.swarm.deploy.inside import Inside
-from rmqcluster.swarm.project import wanted as project
-from rmqcluster.targets.stack import StackTarget
+from rmqcluster.operate.targets.stack import StackTarget
 
 
 @swarm.command("rotate")

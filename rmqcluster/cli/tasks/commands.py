@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING
 
 import click
 
+from rmqcluster.base.config import files
+from rmqcluster.base.text import printable
 from rmqcluster.cli.durations import Seconds, point_in_time
 from rmqcluster.cli.forwarding import TextOrFile, command_line, forward
 from rmqcluster.cli.runner import Question, RunOptions, confirm
@@ -14,15 +16,13 @@ from rmqcluster.cli.session import Session, command_options, echo_json, echo_res
 from rmqcluster.cli.tasks.definitions import dead, definitions
 from rmqcluster.cli.tasks.output import WAIT_SECONDS, opened, plain, show_table, word
 from rmqcluster.cli.tasks.selecting import cancel, list_tasks, retry
-from rmqcluster.config import files
 from rmqcluster.errors import ExitCode, WrongArgument
-from rmqcluster.protocol.values import as_plain_json
-from rmqcluster.targets.choice import Endpoint
+from rmqcluster.operate.targets.choice import Endpoint
+from rmqcluster.tasks.protocol.values import as_plain_json
 from rmqcluster.tasks.storage import listings
-from rmqcluster.text import printable
 
 if TYPE_CHECKING:
-    from rmqcluster.targets.stack import StackTarget
+    from rmqcluster.operate.targets.stack import StackTarget
     from rmqcluster.tasks.client import TaskOutcome
 
 PRIORITY = click.Choice(["high", "normal", "low"], case_sensitive=False)
@@ -35,7 +35,7 @@ def task() -> None:
 
 def _submit_to_stack(target: "StackTarget", payload: str, **_: object) -> int:
     """A file is read here, with the limit and the errors that it has on every other cluster."""
-    from rmqcluster.targets.stack_commands import SentFile
+    from rmqcluster.operate.targets.stack_commands import SentFile
 
     context = click.get_current_context()
     if not payload.startswith("@"):
@@ -212,7 +212,7 @@ for _command in (list_tasks, cancel, retry, definitions, dead):
 
 
 def _payload(given: str) -> bytes:
-    from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX
+    from rmqcluster.tasks.protocol.messages import PAYLOAD_BYTES_MAX
 
     if given == "-":
         return files.read_stream(sys.stdin.buffer, "the payload", PAYLOAD_BYTES_MAX)

@@ -6,20 +6,20 @@ from typing import IO, TYPE_CHECKING
 
 import click
 
+from rmqcluster.base.config import files
+from rmqcluster.base.text import Say
 from rmqcluster.cli.forwarding import command_line, forward
 from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, carry_out, plan_printout, run_options
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
 from rmqcluster.cli.tasks.imports import env_file_option, imported_tables
 from rmqcluster.cli.tasks.output import opened, show_table
-from rmqcluster.config import files
 from rmqcluster.errors import ExitCode, WrongArgument
-from rmqcluster.targets.choice import Endpoint
+from rmqcluster.operate.targets.choice import Endpoint
 from rmqcluster.tasks.modules import as_toml
 from rmqcluster.tasks.storage import listings
-from rmqcluster.text import Say
 
 if TYPE_CHECKING:
-    from rmqcluster.targets.stack import StackTarget
+    from rmqcluster.operate.targets.stack import StackTarget
     from rmqcluster.tasks.deploys import ProjectPlan
 
 
@@ -57,7 +57,7 @@ def _apply_to_stack(
     target: "StackTarget", file: IO[bytes] | None, modules: tuple[str, ...], env_file: IO[bytes] | None, **_: object
 ) -> int:
     """Files and modules are on this host, so the scheduler's container gets the definitions as a file."""
-    from rmqcluster.targets.stack_commands import SentFile
+    from rmqcluster.operate.targets.stack_commands import SentFile
 
     _check_sources(file, modules, env_file)
     if file is None:

@@ -7,12 +7,13 @@ from typing import IO, Any
 
 import click
 
-from rmqcluster.config import app_env, app_modules, files
-from rmqcluster.config.env_file import BYTES_MAX
+from rmqcluster.base.config import files
+from rmqcluster.base.config.env_file import BYTES_MAX
 from rmqcluster.errors import WrongArgument
-from rmqcluster.protocol import frameworks
+from rmqcluster.tasks.application import app_env, app_modules
 from rmqcluster.tasks.modules import tables_of
-from rmqcluster.worker.masking import Masker
+from rmqcluster.tasks.protocol import frameworks
+from rmqcluster.tasks.worker.masking import Masker
 
 env_file_option = click.option(
     "--env-file",

@@ -7,12 +7,12 @@ from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
+from rmqcluster.base.text import printable
 from rmqcluster.cli import questions
 from rmqcluster.cli.session import Session, echo_json, warn
 from rmqcluster.cli.terminal import echo
-from rmqcluster.core.hosts import STACK_VARIABLE
+from rmqcluster.cluster.core.hosts import STACK_VARIABLE
 from rmqcluster.errors import ExitCode
-from rmqcluster.text import printable
 
 if TYPE_CHECKING:
     from rmqcluster.tasks.client import Tasks
@@ -23,7 +23,7 @@ WAIT_SECONDS = 60.0
 @contextmanager
 def opened(session: Session) -> Iterator["Tasks"]:
     """Where the settings say, or those of the demo."""
-    from rmqcluster.demo.tasks import database
+    from rmqcluster.deploy.demo.tasks import database
     from rmqcluster.tasks.client import Tasks
     from rmqcluster.tasks.storage.database import configured_database, described
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from rmqcluster.base.text import Say
 from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.runner import (
     Printout,
@@ -21,9 +22,8 @@ from rmqcluster.cli.runner import (
 from rmqcluster.cli.session import F, Session, command_options, echo_result
 from rmqcluster.cli.tasks.output import WAIT_SECONDS, opened, show_table
 from rmqcluster.errors import OperationRefused, WrongArgument
-from rmqcluster.targets.choice import Endpoint
+from rmqcluster.operate.targets.choice import Endpoint
 from rmqcluster.tasks.model import State
-from rmqcluster.text import Say
 
 if TYPE_CHECKING:
     from rmqcluster.tasks.client import Tasks

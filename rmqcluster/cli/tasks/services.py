@@ -11,10 +11,11 @@ from pathlib import Path
 
 import click
 
-from rmqcluster.config import app_env, app_modules, parse, table
-from rmqcluster.config.sources import Reader
+from rmqcluster.base.config import parse, table
+from rmqcluster.base.config.sources import Reader
+from rmqcluster.base.process.privileges import confine
 from rmqcluster.errors import ConfigurationError, ExitCode
-from rmqcluster.process.privileges import confine
+from rmqcluster.tasks.application import app_env, app_modules
 
 FORMAT, TIME = "%(asctime)s.%(msecs)03dZ %(name)s %(message)s", "%Y-%m-%dT%H:%M:%S"
 ECHO_SECONDS = 0.05  # a wrapper such as timeout(1) sends one signal twice
@@ -69,7 +70,7 @@ def worker(modules: tuple[str, ...], env_file: Path | None) -> int:
     The first SIGTERM or SIGINT lets running tasks finish, for RMQCLUSTER_WORKER_DRAIN_SECONDS; a second one ends them.
     """
     from rmqcluster.client import configured
-    from rmqcluster.worker.worker import Worker, WorkerSettings
+    from rmqcluster.tasks.worker.worker import Worker, WorkerSettings
 
     reader = Reader(os.environ, Path(".env"), lenient=False)
     settings = WorkerSettings(

@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING
 import click
 
 from rmqcluster import __version__
+from rmqcluster.base.process import programs
 from rmqcluster.cli.session import Session, command_options, echo_json, warn
 from rmqcluster.cli.terminal import ended_in_order
 from rmqcluster.errors import RmqclusterError, WrongArgument
-from rmqcluster.process import programs
 
 if TYPE_CHECKING:
-    from rmqcluster.targets.stack import StackTarget
+    from rmqcluster.operate.targets.stack import StackTarget
 
 PARTS: Mapping[str, tuple[str, ...]] = {
     "status.txt": ("status",),
@@ -57,7 +57,7 @@ def _parts(session: Session) -> Iterator[tuple[str, str]]:
 def _parts_of_stack(target: "StackTarget") -> Iterator[tuple[str, str]]:
     """Those that a member collects, and Swarm's view, which is of most use when no member answers."""
     from rmqcluster.cli.watch import stack_status
-    from rmqcluster.swarm.facts import EngineUnavailable
+    from rmqcluster.deploy.swarm.facts import EngineUnavailable
 
     yield "services.txt", stack_status.services(target) + "\n"
     try:

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 
 import click
 
+from rmqcluster.base.commands import STATUS, from_member
 from rmqcluster.cli.forwarding import command_line, forward
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import say
 from rmqcluster.cli.watch.reading import ManagerFacts, manager_options, read_everything
-from rmqcluster.commands import STATUS, from_member
-from rmqcluster.core.model import StoreView
+from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError, ExitCode, StoreUnavailable
 from rmqcluster.operate import doctor_checks
 from rmqcluster.operate.doctor_checks import Finding, Level
@@ -21,7 +21,7 @@ from rmqcluster.operate.doctor_queues import delivery_limits
 from rmqcluster.operate.management import ask_a_broker
 
 if TYPE_CHECKING:
-    from rmqcluster.targets.stack import StackTarget
+    from rmqcluster.operate.targets.stack import StackTarget
 
 READ_SECONDS = 10.0
 
@@ -30,7 +30,7 @@ def _doctor_of_stack(
     target: "StackTarget", connect: bool, account: str | None, at: str | None, as_json: bool, **_: object
 ) -> int:
     from rmqcluster.cli.watch.stack_status import options_for_member
-    from rmqcluster.swarm.facts import EngineUnavailable
+    from rmqcluster.deploy.swarm.facts import EngineUnavailable
 
     _check_usage(connect, account, at)
     try:

@@ -6,15 +6,15 @@ from typing import Any
 
 import click
 
+from rmqcluster.base.commands import from_member
 from rmqcluster.cli.session import Session, command_options, echo_json
-from rmqcluster.commands import from_member
-from rmqcluster.core.hosts import own_address
-from rmqcluster.core.model import Announcement, StoreView
-from rmqcluster.core.operations import KINDS
+from rmqcluster.cluster.core.hosts import own_address
+from rmqcluster.cluster.core.model import Announcement, StoreView
+from rmqcluster.cluster.core.operations import KINDS
+from rmqcluster.cluster.rules.tables import render_tables
+from rmqcluster.cluster.status.format import duration, shown, utc
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.operate.status_sources import ADDRESSES_MAX, NoAnswer, fetch, read_status
-from rmqcluster.rules.tables import render_tables
-from rmqcluster.status.format import duration, shown, utc
 
 
 @click.command()

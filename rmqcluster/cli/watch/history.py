@@ -6,14 +6,14 @@ from functools import partial
 
 import click
 
+from rmqcluster.base.commands import from_member
+from rmqcluster.base.retry import Retry, changes
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import echo
-from rmqcluster.commands import from_member
-from rmqcluster.core.records import Event
+from rmqcluster.cluster.core.records import Event
+from rmqcluster.cluster.status.format import shown, utc
+from rmqcluster.cluster.store.redis_store import UNSIGNED
 from rmqcluster.errors import StoreUnavailable
-from rmqcluster.retry import Retry, changes
-from rmqcluster.status.format import shown, utc
-from rmqcluster.store.redis_store import UNSIGNED
 
 WAIT_SECONDS = 5.0
 RETRY_SECONDS_MAX = 60.0  # how long --follow tolerates a silent Redis

@@ -4,7 +4,7 @@ import re
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from rmqcluster.text import printable
+from rmqcluster.base.text import printable
 
 LINES = 100
 LEVELS = ("debug", "info", "notice", "warning", "error", "critical")

@@ -12,22 +12,22 @@ from typing import TYPE_CHECKING, BinaryIO, cast
 
 import click
 
+from rmqcluster.base.text import printable
 from rmqcluster.cli.completing import member_names
 from rmqcluster.cli.maintain.pause import seconds_of
 from rmqcluster.cli.session import echo_json, json_option, target_options
 from rmqcluster.cli.terminal import echo
 from rmqcluster.cli.watch import on_hosts
 from rmqcluster.cli.watch.log_lines import BEFORE_ALL, HEAD, LEVELS, LINES, Line, LogQuery
-from rmqcluster.demo import acts, state
-from rmqcluster.demo.state import DemoState, NodeState
+from rmqcluster.cluster.status.format import short_name
+from rmqcluster.deploy.demo import acts, state
+from rmqcluster.deploy.demo.state import DemoState, NodeState
 from rmqcluster.errors import NotRunning, OperationRefused
-from rmqcluster.status.format import short_name
-from rmqcluster.targets.base import ClusterTarget
-from rmqcluster.targets.local import DemoTarget, HostsTarget
-from rmqcluster.text import printable
+from rmqcluster.operate.targets.base import ClusterTarget
+from rmqcluster.operate.targets.local import DemoTarget, HostsTarget
 
 if TYPE_CHECKING:
-    from rmqcluster.targets.stack import StackTarget
+    from rmqcluster.operate.targets.stack import StackTarget
 
 POLL_SECONDS = 0.25
 

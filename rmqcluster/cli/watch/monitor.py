@@ -8,17 +8,17 @@ from typing import TYPE_CHECKING
 
 import click
 
+from rmqcluster.base.commands import Command
+from rmqcluster.base.retry import Retry
 from rmqcluster.cli.session import Session, command_options
 from rmqcluster.cli.terminal import ended_in_order, say
-from rmqcluster.commands import Command
-from rmqcluster.demo.state import HOST
+from rmqcluster.deploy.demo.state import HOST
 from rmqcluster.errors import ExitCode, NotRunning, OperationRefused
 from rmqcluster.operate.status_sources import read_status_again
-from rmqcluster.retry import Retry
-from rmqcluster.run.monitor import run_monitor
+from rmqcluster.supervisor.run.monitor import run_monitor
 
 if TYPE_CHECKING:
-    from rmqcluster.targets.stack import StackTarget
+    from rmqcluster.operate.targets.stack import StackTarget
 
 KILLED = 137  # the exit code of a command whose container has ended, as a one-shot container does after an hour
 STEADY_SECONDS = 60.0  # a monitor that is killed sooner would probably be killed again
@@ -27,8 +27,8 @@ RESTARTING = Retry(60.0, 5.0, (NotRunning,))
 
 def _monitor_of_stack(target: "StackTarget", http: bool, port: int | None, as_json: bool) -> int:
     """In a one-shot container, as a member's would take it along when it stops."""
-    from rmqcluster.swarm.deploy.inside import Inside
-    from rmqcluster.targets.stack_commands import BROKERS, run_in, services_of
+    from rmqcluster.deploy.swarm.deploy.inside import Inside
+    from rmqcluster.operate.targets.stack_commands import BROKERS, run_in, services_of
 
     if http or port is not None:
         raise OperationRefused(

@@ -1,7 +1,7 @@
 """What a command says on plain hosts, if only the demo and a stack can do its job."""
 
-from rmqcluster.commands import Command
-from rmqcluster.targets.local import HostsTarget
+from rmqcluster.base.commands import Command
+from rmqcluster.operate.targets.local import HostsTarget
 
 
 def advice(target: HostsTarget, words: str, instead: str) -> str:

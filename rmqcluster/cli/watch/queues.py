@@ -4,23 +4,23 @@ from dataclasses import asdict
 
 import click
 
+from rmqcluster.base.commands import STATUS, Here, from_member
 from rmqcluster.cli.maintain.operation_commands import Mode, request_operation
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import echo
-from rmqcluster.commands import STATUS, Here, from_member
-from rmqcluster.control import guards
-from rmqcluster.control.plans import Plan
-from rmqcluster.control.request import OperationRequest, refuse
-from rmqcluster.core.adoption import NOT_ADOPTED, is_pending
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.queues.notes import STUCK_LABELS_MAX, announced_label
-from rmqcluster.core.workload.report import WarningKind
+from rmqcluster.cluster.control import guards
+from rmqcluster.cluster.control.plans import Plan
+from rmqcluster.cluster.control.request import OperationRequest, refuse
+from rmqcluster.cluster.core.adoption import NOT_ADOPTED, is_pending
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.queues.notes import STUCK_LABELS_MAX, announced_label
+from rmqcluster.cluster.core.workload.report import WarningKind
+from rmqcluster.cluster.status.format import short_name, shown
+from rmqcluster.cluster.status.queue_problems import Queue
+from rmqcluster.cluster.status.warnings import covers_queues, gap_line, gaps, kinds_of_queue, summary_line
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.operate.queue_listing import list_queues
 from rmqcluster.operate.status_sources import read_workload
-from rmqcluster.status.format import short_name, shown
-from rmqcluster.status.queue_problems import Queue
-from rmqcluster.status.warnings import covers_queues, gap_line, gaps, kinds_of_queue, summary_line
 
 NAME_CHARACTERS = 80
 COLUMNS = ("QUEUE", "TYPE", "LEADER", "REPLICAS", "READY", "UNACKED", "CONSUMERS", "PROBLEM")

@@ -8,8 +8,8 @@ from typing import Any
 import click
 
 from rmqcluster.cli.session import Session
+from rmqcluster.cluster.status.model import ProxyCount, Status
 from rmqcluster.operate.status_sources import read_status, read_tasks
-from rmqcluster.status.model import ProxyCount, Status
 
 _OPTIONS = (
     click.option("--stopped", multiple=True, hidden=True, help="From a manager: what Swarm should run, and does not."),
@@ -53,7 +53,7 @@ def read_everything(session: Session, manager: ManagerFacts, *, without_grace: b
             swarm_error=manager.swarm_error,
             proxies=manager.proxies,
         )
-    from rmqcluster.demo import layout, proxy, state, tasks
+    from rmqcluster.deploy.demo import layout, proxy, state, tasks
 
     demo = state.load(layout.default_directory())
     count = ProxyCount(int(proxy.is_up(demo)), 1) if demo.proxy and proxy.is_installed() else None

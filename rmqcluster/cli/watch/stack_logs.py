@@ -8,15 +8,15 @@ from operator import itemgetter
 
 import click
 
+from rmqcluster.base.commands import UP
+from rmqcluster.base.text import printable
 from rmqcluster.cli.session import echo_json
 from rmqcluster.cli.terminal import echo, say
 from rmqcluster.cli.watch.log_lines import BEFORE_ALL, HEAD, LEVELS, Line, LogQuery
-from rmqcluster.commands import UP
+from rmqcluster.cluster.status.format import short_name
+from rmqcluster.deploy.swarm.deploy.inside import Inside
+from rmqcluster.deploy.swarm.facts import MEMBERS, EngineUnavailable, Service
 from rmqcluster.errors import ExitCode, OperationRefused
-from rmqcluster.status.format import short_name
-from rmqcluster.swarm.deploy.inside import Inside
-from rmqcluster.swarm.facts import MEMBERS, EngineUnavailable, Service
-from rmqcluster.text import printable
 
 SEARCHED_LINES = 10_000  # of each service, for the last ones of a level; Docker knows no levels
 TimedLine = tuple[bytes, Line]  # with Docker's time, which is finer than a datetime

@@ -8,21 +8,21 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import TypeVar
 
+from rmqcluster.base.commands import BUILD_UP, PLAIN, UP, from_member
+from rmqcluster.base.strict_json import parse_json
+from rmqcluster.base.text import printable
 from rmqcluster.cli.terminal import say
-from rmqcluster.commands import BUILD_UP, PLAIN, UP, from_member
-from rmqcluster.core.workload.report import Unchecked, WarningKind
+from rmqcluster.cluster.core.workload.report import Unchecked, WarningKind
+from rmqcluster.cluster.status.checks import CHECK_SWARM
+from rmqcluster.cluster.status.model import Status, Verdict
+from rmqcluster.cluster.status.text import status_text
+from rmqcluster.cluster.status.top import top_json
+from rmqcluster.cluster.status.warnings import gap_json, gap_line, warnings_json
+from rmqcluster.deploy.swarm.deploy import changed_services, report
+from rmqcluster.deploy.swarm.deploy.health import health_report, service_options, unreachable_report
+from rmqcluster.deploy.swarm.facts import EngineUnavailable, Missing
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError, ExitCode
-from rmqcluster.status.checks import CHECK_SWARM
-from rmqcluster.status.model import Status, Verdict
-from rmqcluster.status.text import status_text
-from rmqcluster.status.top import top_json
-from rmqcluster.status.warnings import gap_json, gap_line, warnings_json
-from rmqcluster.strict_json import parse_json
-from rmqcluster.swarm.deploy import changed_services, report
-from rmqcluster.swarm.deploy.health import health_report, service_options, unreachable_report
-from rmqcluster.swarm.facts import EngineUnavailable, Missing
-from rmqcluster.targets.stack import StackTarget
-from rmqcluster.text import printable
+from rmqcluster.operate.targets.stack import StackTarget
 
 T = TypeVar("T")
 Reading = tuple[int, list[str]]  # the exit code, and the paragraphs to print

@@ -8,24 +8,24 @@ from typing import TYPE_CHECKING
 
 import click
 
+from rmqcluster.base.commands import STATUS
 from rmqcluster.cli import terminal
 from rmqcluster.cli.named_cluster import current_target, name_stack, named
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result, warn
 from rmqcluster.cli.terminal import say
 from rmqcluster.cli.watch.reading import ManagerFacts, manager_options, read_everything
-from rmqcluster.commands import STATUS
-from rmqcluster.core import bus_peers
+from rmqcluster.cluster.core import bus_peers
+from rmqcluster.cluster.status.model import Status
+from rmqcluster.cluster.status.tasks import database_word
+from rmqcluster.cluster.status.text import health_text, member_table, member_word, redis_word, status_text
+from rmqcluster.cluster.status.warnings import needs_attention, total, warnings_text
 from rmqcluster.errors import BrokerUnavailable, ExitCode
 from rmqcluster.operate.management import ask_a_broker
 from rmqcluster.operate.waiting import wait_for_members
-from rmqcluster.status.model import Status
-from rmqcluster.status.tasks import database_word
-from rmqcluster.status.text import health_text, member_table, member_word, redis_word, status_text
-from rmqcluster.status.warnings import needs_attention, total, warnings_text
 
 if TYPE_CHECKING:
     from rmqcluster.cli.drawing import Part
-    from rmqcluster.targets.stack import StackTarget
+    from rmqcluster.operate.targets.stack import StackTarget
 
 REFRESH_SECONDS = 2.0
 PEERS_SECONDS = 0.5

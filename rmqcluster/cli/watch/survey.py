@@ -7,9 +7,9 @@ from typing import Any
 import click
 
 from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.deploy.rollout.survey import survey_of
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.operate.status_sources import read_sources
-from rmqcluster.rollout.survey import survey_of
 
 NOTE_SECONDS = 60.0
 

@@ -7,17 +7,17 @@ from typing import TYPE_CHECKING
 
 import click
 
+from rmqcluster.base.commands import Here
 from rmqcluster.cli import terminal
 from rmqcluster.cli.session import Session, command_options, echo_json
-from rmqcluster.commands import Here
-from rmqcluster.core.workload.report import STALE_SECONDS, WorkloadReport
+from rmqcluster.cluster.core.workload.report import STALE_SECONDS, WorkloadReport
+from rmqcluster.cluster.status.top import top_json, top_parts
 from rmqcluster.errors import ExitCode
 from rmqcluster.operate.status_sources import read_workload_with_age
-from rmqcluster.status.top import top_json, top_parts
 
 if TYPE_CHECKING:
     from rmqcluster.cli.drawing import Part
-    from rmqcluster.targets.stack import StackTarget
+    from rmqcluster.operate.targets.stack import StackTarget
 
 REFRESH_SECONDS = 3.0
 

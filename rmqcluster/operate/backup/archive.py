@@ -18,13 +18,13 @@ from pathlib import Path
 from typing import IO, Any
 from zipfile import ZIP_DEFLATED, ZIP_STORED, BadZipFile, ZipFile
 
-from rmqcluster.atomic import committing, sync_directory
+from rmqcluster.base.atomic import committing, sync_directory
+from rmqcluster.base.config.private_files import BACKUP_TRAILER
+from rmqcluster.base.strict_json import count_values, parse_json
+from rmqcluster.base.text import printable
 from rmqcluster.broker.definitions.export import BYTES_MAX, VALUES_MAX
-from rmqcluster.config.private_files import BACKUP_TRAILER
 from rmqcluster.errors import Busy, CommandFailed, OperationRefused
 from rmqcluster.operate.backup.contents import Inventory, parse_contents
-from rmqcluster.strict_json import count_values, parse_json
-from rmqcluster.text import printable
 
 FORMAT = 1
 MANIFEST, DEFINITIONS, REPLICAS, TASKS = "manifest.json", "definitions.json", "replicas.json", "tasks.sql"

@@ -11,6 +11,9 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
+from rmqcluster.base.retry import Retry
+from rmqcluster.base.strict_json import parse_json
+from rmqcluster.base.text import printable
 from rmqcluster.broker.admin.admin_api import AdminApi
 from rmqcluster.broker.argument_types import EXACT
 from rmqcluster.broker.definitions.export import without_helpers
@@ -22,9 +25,6 @@ from rmqcluster.operate.backup.replica_room import fitting
 from rmqcluster.operate.backup.rings import IN_TURN
 from rmqcluster.operate.broker_choice import evaluator, first_known, members_cookie
 from rmqcluster.operate.session import Session
-from rmqcluster.retry import Retry
-from rmqcluster.strict_json import parse_json
-from rmqcluster.text import printable
 
 GROW_SECONDS, GROW_POLL_SECONDS = 30.0, 1.0  # a queue takes one new replica at a time
 EXACT_ROWS, EXCHANGE_TYPES = "exact rows", "exchange types"  # what "read" adds on request

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 
-from rmqcluster.atomic import sync_directory
+from rmqcluster.base.atomic import sync_directory
 from rmqcluster.errors import CommandFailed, OperationRefused
 from rmqcluster.operate.backup import archive, retention
 from rmqcluster.operate.backup.archive import UnusableBackup

@@ -3,10 +3,10 @@
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
+from rmqcluster.base.retry import Retry
 from rmqcluster.broker.replicas import disks, inspection
-from rmqcluster.core.placement import no_room
-from rmqcluster.core.queues.room import DiskRoom
-from rmqcluster.retry import Retry
+from rmqcluster.cluster.core.placement import no_room
+from rmqcluster.cluster.core.queues.room import DiskRoom
 
 COUNT_SECONDS = 10.0  # a new queue reports its messages within five
 Replica = Mapping[str, str]  # vhost, name, node

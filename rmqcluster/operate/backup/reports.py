@@ -6,7 +6,8 @@ from dataclasses import asdict
 from datetime import UTC
 from pathlib import Path
 
-from rmqcluster.commands import BUILD_UP, shell_word, with_names
+from rmqcluster.base.commands import BUILD_UP, shell_word, with_names
+from rmqcluster.base.text import printable
 from rmqcluster.operate.backup.archive import Archive
 from rmqcluster.operate.backup.consequences import Consequence, ConsequenceKind, not_saved
 from rmqcluster.operate.backup.contents import COUNTED
@@ -15,7 +16,6 @@ from rmqcluster.operate.backup.directory import Pruned
 from rmqcluster.operate.backup.restoring import TASKS, RestorePlan
 from rmqcluster.operate.backup.retention import BackupGeneration, losses
 from rmqcluster.operate.backup.taking import Taken
-from rmqcluster.text import printable
 
 NO_MESSAGES = "Queued messages are NOT in a backup."
 NAMED_MAX = 6

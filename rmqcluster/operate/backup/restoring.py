@@ -10,9 +10,11 @@ from datetime import UTC
 from functools import partial
 from pathlib import Path
 
+from rmqcluster.base.retry import Retry
+from rmqcluster.base.text import printable
 from rmqcluster.broker.argument_types import EXACT
 from rmqcluster.broker.definitions.reading import identity
-from rmqcluster.core.queues.helpers import JOURNAL
+from rmqcluster.cluster.core.queues.helpers import JOURNAL
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, OperationRefused, RmqclusterError
 from rmqcluster.operate.backup import consequences, differences, directory
 from rmqcluster.operate.backup.archive import Archive, Dumped
@@ -24,9 +26,7 @@ from rmqcluster.operate.backup.differences import WRITTEN, Deviation, Effect, Ne
 from rmqcluster.operate.backup.references import Reference, defined, needed
 from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.operate.backup.taking import conversion_obstacle, record
-from rmqcluster.retry import Retry
 from rmqcluster.tasks.storage.schema import revisions
-from rmqcluster.text import printable
 
 DEFINITIONS, TASKS = "definitions", "tasks"
 SETTLE_SECONDS, POLL_SECONDS = 60.0, 1.0

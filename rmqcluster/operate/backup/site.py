@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from rmqcluster.commands import DemoCommand
-from rmqcluster.config import table
-from rmqcluster.config.sources import Reader
-from rmqcluster.demo import state, tasks
-from rmqcluster.demo.layout import default_directory
+from rmqcluster.base.commands import DemoCommand
+from rmqcluster.base.config import table
+from rmqcluster.base.config.sources import Reader
+from rmqcluster.deploy.demo import state, tasks
+from rmqcluster.deploy.demo.layout import default_directory
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError
 from rmqcluster.operate.backup.contents import Inventory, QueueName, WaitingMessages, parse_contents
 from rmqcluster.operate.backup.database import TaskDatabase
@@ -19,7 +19,7 @@ from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.operate.session import Session
 
 if TYPE_CHECKING:
-    from rmqcluster.swarm.deploy.inside import Inside
+    from rmqcluster.deploy.swarm.deploy.inside import Inside
 
 _KEPT = ("PATH", "HOME", "LANG", "LD_LIBRARY_PATH")  # for PostgreSQL's programs, beside their own variables
 
@@ -47,8 +47,8 @@ class BackupSite:
 
 def stack_database(inside: "Inside") -> TaskDatabase | str:
     """Its programs run in the stack's container, which has the password, the network and the right pg_dump."""
-    from rmqcluster.swarm.deploy import report
-    from rmqcluster.swarm.deploy.inside import POSTGRES, postgres_tool
+    from rmqcluster.deploy.swarm.deploy import report
+    from rmqcluster.deploy.swarm.deploy.inside import POSTGRES, postgres_tool
 
     engine = inside.engine
     services = engine.services(inside.stack)

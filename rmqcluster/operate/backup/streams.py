@@ -6,8 +6,8 @@ import subprocess
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from rmqcluster.base.text import printable
 from rmqcluster.errors import CommandFailed
-from rmqcluster.text import printable
 
 SILENCE_SECONDS = 1800.0  # an index over a large table is built without a byte in or out
 END_SECONDS = 30.0

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import IO
 
 from rmqcluster import __version__
+from rmqcluster.base.commands import CONVERT
 from rmqcluster.broker.definitions.export import without_conversion
-from rmqcluster.commands import CONVERT
-from rmqcluster.core.queues.helpers import JOURNAL
+from rmqcluster.cluster.core.queues.helpers import JOURNAL
 from rmqcluster.errors import OperationRefused, RmqclusterError
 from rmqcluster.operate.backup import archive, directory
 from rmqcluster.operate.backup.archive import Dumped, Manifest

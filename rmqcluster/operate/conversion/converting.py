@@ -4,15 +4,15 @@ import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 
+from rmqcluster.base.commands import CONVERT, STATUS
+from rmqcluster.base.retry import Retry
+from rmqcluster.base.text import printable
 from rmqcluster.broker.node.conversion_steps import ConversionSteps, StepFailed
-from rmqcluster.commands import CONVERT, STATUS
-from rmqcluster.core.upkeep import listed
+from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused, RmqclusterError
 from rmqcluster.operate.conversion import survey
-from rmqcluster.retry import Retry
-from rmqcluster.text import printable
-from rmqcluster.transfer.link import TransferFailed
-from rmqcluster.transfer.reading import BATCH
+from rmqcluster.operate.transfer.link import TransferFailed
+from rmqcluster.operate.transfer.reading import BATCH
 
 WAVE_QUEUES = 20  # the backlogs of so many are away at a time
 PATIENCE_SECONDS, AGAIN_SECONDS = 120.0, 0.5  # enough for a member to restart

@@ -6,12 +6,12 @@ It exits with 0 if it has left nothing for another attempt, also when the conver
 import os
 import sys
 
-from rmqcluster.agent.journal import Journal
+from rmqcluster.base.process import prctl
+from rmqcluster.base.strict_json import parse_json
 from rmqcluster.errors import Busy, ExitCode, RmqclusterError
 from rmqcluster.operate.conversion import running
 from rmqcluster.operate.session import Session
-from rmqcluster.process import prctl
-from rmqcluster.strict_json import parse_json
+from rmqcluster.supervisor.agent.journal import Journal
 
 
 def main() -> int:

@@ -3,20 +3,20 @@
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from rmqcluster.broker.definitions import conversion_facts
+from rmqcluster.base.text import printable
 from rmqcluster.broker.definitions.conversion import QUORUM, TYPE, ConversionPlan, Row, WantedQueue
-from rmqcluster.broker.definitions.conversion_facts import ConversionFacts, MemberFacts
-from rmqcluster.broker.definitions.conversion_planner import decide, with_file_edits
 from rmqcluster.broker.definitions.mistakes import is_queue_argument
 from rmqcluster.broker.definitions.reading import load
-from rmqcluster.control import members
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.upkeep import listed
+from rmqcluster.cluster.control import members
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import ConfigurationError, WrongArgument
 from rmqcluster.operate.broker_choice import evaluator, first_evaluation, members_cookie, preferring
+from rmqcluster.operate.conversion import facts as conversion_facts
 from rmqcluster.operate.conversion import survey
+from rmqcluster.operate.conversion.facts import ConversionFacts, MemberFacts
+from rmqcluster.operate.conversion.planner import decide, with_file_edits
 from rmqcluster.operate.session import Session
-from rmqcluster.text import printable
 
 
 @dataclass(frozen=True, slots=True)

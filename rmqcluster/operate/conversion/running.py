@@ -5,25 +5,25 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 
+from rmqcluster.base.commands import CONVERT, STATUS
+from rmqcluster.base.retry import Retry
 from rmqcluster.broker.definitions.conversion import ConversionPlan
-from rmqcluster.broker.definitions.conversion_planner import unknown_series
 from rmqcluster.broker.node.conversion_steps import ConversionSteps
-from rmqcluster.commands import CONVERT, STATUS
-from rmqcluster.control import guards
-from rmqcluster.control.request import refuse
-from rmqcluster.core.model import StoreView
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.queues.helpers import JOURNAL
-from rmqcluster.core.upkeep import listed
+from rmqcluster.cluster.control import guards
+from rmqcluster.cluster.control.request import refuse
+from rmqcluster.cluster.core.model import StoreView
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.queues.helpers import JOURNAL
+from rmqcluster.cluster.core.upkeep import listed
+from rmqcluster.deploy.rollout.background import repeating
 from rmqcluster.errors import BrokerUnavailable, Busy, CommandFailed, RmqclusterError
 from rmqcluster.operate.broker_choice import administrator
 from rmqcluster.operate.command_record import CommandRecord, is_taken_over
 from rmqcluster.operate.conversion.converting import VhostConversion
+from rmqcluster.operate.conversion.planner import unknown_series
 from rmqcluster.operate.conversion.survey import steps_on
 from rmqcluster.operate.operation_progress import operator
 from rmqcluster.operate.session import Session
-from rmqcluster.retry import Retry
-from rmqcluster.rollout.background import repeating
 
 FINISHER_SECONDS = 900.0
 TAKEOVERS = 3  # if so many have died, the next would too

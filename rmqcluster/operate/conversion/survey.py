@@ -5,17 +5,17 @@ from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
 
+from rmqcluster.base.commands import STATUS
+from rmqcluster.base.config.keyring import keyring
+from rmqcluster.base.retry import Retry
 from rmqcluster.broker.definitions.conversion import Concern, ConcernKind, ConversionPlan
 from rmqcluster.broker.node.conversion_steps import ConversionSteps, VhostSurvey
-from rmqcluster.commands import STATUS
-from rmqcluster.config.keyring import keyring
-from rmqcluster.control import members
-from rmqcluster.core.model import StoreView
-from rmqcluster.core.upkeep import listed
+from rmqcluster.cluster.control import members
+from rmqcluster.cluster.core.model import StoreView
+from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.broker_choice import evaluator, preferring
 from rmqcluster.operate.session import Session
-from rmqcluster.retry import Retry
 
 ASK_SECONDS = 10.0
 RECONNECT_SECONDS = 3.0

@@ -5,16 +5,16 @@ import json
 import uuid
 from dataclasses import dataclass, replace
 
+from rmqcluster.base.text import Say
 from rmqcluster.broker.definitions import live
 from rmqcluster.broker.definitions.comparison import Action, Cause
-from rmqcluster.control.request import OperationRequest, check_free
-from rmqcluster.core.operations import OperationKind
+from rmqcluster.cluster.control.request import OperationRequest, check_free
+from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.errors import Busy, ExitCode, OperationRefused
 from rmqcluster.operate.conversion.running import carry_out
 from rmqcluster.operate.definitions.planning import Examined, conversion, on_a_broker
 from rmqcluster.operate.operation_progress import OperationOutcome, ask
 from rmqcluster.operate.session import Session
-from rmqcluster.text import Say
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,30 +7,30 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from rmqcluster.base.commands import STATUS, from_member
+from rmqcluster.base.config import files
+from rmqcluster.base.text import printable
 from rmqcluster.broker.admin.provision import Compared, compared
 from rmqcluster.broker.conf import operator_files
 from rmqcluster.broker.definitions import applied, live, reading, rows
 from rmqcluster.broker.definitions.applied import DefinitionsSource
 from rmqcluster.broker.definitions.comparison import Action, Cause, RowDifference
 from rmqcluster.broker.definitions.conversion import CLASSIC, TYPE, ConversionPlan, Row, WantedQueue
-from rmqcluster.broker.definitions.conversion_planner import decide
 from rmqcluster.broker.definitions.translation_policies import copy_name
 from rmqcluster.broker.definitions.wanted_rows import QUORUM_VHOSTS
-from rmqcluster.commands import STATUS, from_member
-from rmqcluster.config import files
-from rmqcluster.control import members
-from rmqcluster.core.adoption import NOT_ADOPTED, is_pending
-from rmqcluster.core.model import StoreView
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.queues import on_purpose
-from rmqcluster.core.queues.helpers import JOURNAL
+from rmqcluster.cluster.control import members
+from rmqcluster.cluster.core.adoption import NOT_ADOPTED, is_pending
+from rmqcluster.cluster.core.model import StoreView
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.queues import on_purpose
+from rmqcluster.cluster.core.queues.helpers import JOURNAL
+from rmqcluster.deploy.rollout.model import DefinitionsPlan
 from rmqcluster.errors import Busy, ConfigurationError, OperationRefused
 from rmqcluster.operate.broker_choice import evaluator, first_evaluation, members_cookie, preferring
 from rmqcluster.operate.conversion import survey
+from rmqcluster.operate.conversion.planner import decide
 from rmqcluster.operate.conversion.planning import read_facts
 from rmqcluster.operate.session import Session
-from rmqcluster.rollout.model import DefinitionsPlan
-from rmqcluster.text import printable
 
 FILE_NAME = "definitions.json"  # of one that has none
 _POLICY_SECTIONS = ("policies", "parameters")

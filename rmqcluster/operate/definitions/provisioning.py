@@ -5,13 +5,13 @@ from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import asdict, dataclass
 
-from rmqcluster.config import parse
+from rmqcluster.base.config import parse
+from rmqcluster.base.process.programs import Completed
+from rmqcluster.base.text import Say
 from rmqcluster.errors import ExitCode, OperationRefused, RmqclusterError
 from rmqcluster.operate.definitions import applying, planning
 from rmqcluster.operate.operation_progress import OperationOutcome, escaping
 from rmqcluster.operate.session import Session
-from rmqcluster.process.programs import Completed
-from rmqcluster.text import Say
 
 
 @dataclass(frozen=True, slots=True)

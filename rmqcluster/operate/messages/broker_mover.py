@@ -2,16 +2,16 @@
 
 from collections.abc import Callable
 
+from rmqcluster.base.text import printable
 from rmqcluster.broker.definitions.translation import OLDEST
 from rmqcluster.broker.node import mover
 from rmqcluster.broker.node.mover import MoveSlice
-from rmqcluster.core.versions import NEWEST, is_older, series
+from rmqcluster.cluster.core.versions import NEWEST, is_older, series
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
 from rmqcluster.operate.broker_choice import evaluator
 from rmqcluster.operate.session import Session
-from rmqcluster.text import printable
-from rmqcluster.transfer.link import TransferFailed
-from rmqcluster.transfer.mover import MovedMessages, Progress, counted
+from rmqcluster.operate.transfer.link import TransferFailed
+from rmqcluster.operate.transfer.mover import MovedMessages, Progress, counted
 
 NextSlice = Callable[[int | None], MoveSlice]  # gets the limit
 

@@ -10,14 +10,14 @@ from itertools import islice
 from pathlib import Path
 from typing import IO, Any
 
-from rmqcluster.atomic import sync_directory
+from rmqcluster.base.atomic import sync_directory
+from rmqcluster.base.strict_json import parse_json
+from rmqcluster.base.text import Say, printable
 from rmqcluster.errors import CommandFailed, OperationRefused
 from rmqcluster.operate.backup.streams import CHUNK_BYTES
 from rmqcluster.operate.messages.requests import MessageRequest, Operator
-from rmqcluster.strict_json import parse_json
-from rmqcluster.text import Say, printable
-from rmqcluster.transfer.export_format import read_export
-from rmqcluster.transfer.mover import Progress
+from rmqcluster.operate.transfer.export_format import read_export
+from rmqcluster.operate.transfer.mover import Progress
 
 Ask = Callable[[MessageRequest, Operator], dict[str, Any]]
 

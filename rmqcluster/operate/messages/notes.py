@@ -4,12 +4,12 @@ from collections.abc import Callable
 from dataclasses import asdict
 from typing import Any
 
+from rmqcluster.base.text import printable
 from rmqcluster.broker.http import api_path
 from rmqcluster.operate.doctor_queues import named
+from rmqcluster.operate.transfer.link import TransferFailed
+from rmqcluster.operate.transfer.returning import ExchangeChange, exchange_change
 from rmqcluster.operate.vhost_access import VhostAccess
-from rmqcluster.text import printable
-from rmqcluster.transfer.link import TransferFailed
-from rmqcluster.transfer.returning import ExchangeChange, exchange_change
 
 
 class Notes:

@@ -12,9 +12,11 @@ from functools import partial
 from itertools import islice
 from typing import Any, Protocol
 
+from rmqcluster.base.commands import Command, shell_word
+from rmqcluster.base.retry import Retry
+from rmqcluster.base.text import printable
 from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
 from rmqcluster.broker.http import STATISTICS_SECONDS, ManagementClient, api_path
-from rmqcluster.commands import Command, shell_word
 from rmqcluster.errors import BrokerUnavailable, OperationRefused, RmqclusterError, WrongArgument
 from rmqcluster.operate.broker_choice import administrator
 from rmqcluster.operate.doctor_queues import UNREACHED_LIMIT, named
@@ -22,17 +24,15 @@ from rmqcluster.operate.messages import broker_mover
 from rmqcluster.operate.messages.notes import Notes
 from rmqcluster.operate.messages.room import MemberRooms
 from rmqcluster.operate.session import Session
+from rmqcluster.operate.transfer import export_format
+from rmqcluster.operate.transfer.content import RawMessage, split_properties
+from rmqcluster.operate.transfer.limits import DropLimits, Row, drop_limits
+from rmqcluster.operate.transfer.link import TransferFailed
+from rmqcluster.operate.transfer.mover import MovedMessages, Mover
+from rmqcluster.operate.transfer.reading import BATCH, GLANCE
+from rmqcluster.operate.transfer.room import RoomWatch
+from rmqcluster.operate.transfer.traits import QueueTraits, arrival_hazards, holding_hazards, queue_traits
 from rmqcluster.operate.vhost_access import vhost_access
-from rmqcluster.retry import Retry
-from rmqcluster.text import printable
-from rmqcluster.transfer import export_format
-from rmqcluster.transfer.content import RawMessage, split_properties
-from rmqcluster.transfer.limits import DropLimits, Row, drop_limits
-from rmqcluster.transfer.link import TransferFailed
-from rmqcluster.transfer.mover import MovedMessages, Mover
-from rmqcluster.transfer.reading import BATCH, GLANCE
-from rmqcluster.transfer.room import RoomWatch
-from rmqcluster.transfer.traits import QueueTraits, arrival_hazards, holding_hazards, queue_traits
 
 POLL_SECONDS = 0.5
 _QUEUES = "/api/queues?disable_stats=true&columns=vhost,name,type,durable,auto_delete,exclusive,arguments,node,leader"

@@ -3,10 +3,10 @@
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from rmqcluster.base.retry import Retry
+from rmqcluster.base.text import printable
 from rmqcluster.broker.http import STATISTICS_SECONDS, ManagementClient, api_path
-from rmqcluster.retry import Retry
-from rmqcluster.text import printable
-from rmqcluster.transfer.room import MemberRoom
+from rmqcluster.operate.transfer.room import MemberRoom
 
 POLL_SECONDS = 0.5
 _NODES = "/api/nodes?columns=name,running,mem_limit,disk_free,disk_free_limit"

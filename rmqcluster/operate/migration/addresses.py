@@ -6,11 +6,11 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote, unquote, urlsplit
 
+from rmqcluster.base.config.table import SOURCE_PASSWORD
+from rmqcluster.base.text import printable
 from rmqcluster.client.server import Server
 from rmqcluster.client.servers import Servers
-from rmqcluster.config.table import SOURCE_PASSWORD
 from rmqcluster.errors import ConfigurationError, WrongArgument
-from rmqcluster.text import printable
 
 _PORTS = {"http": 15672, "https": 15671, "amqp": 5672, "amqps": 5671}
 _LENGTH_MAX = 1000

@@ -16,8 +16,8 @@ from typing import Any
 from rmqcluster.broker.definitions import rows
 from rmqcluster.broker.definitions.conversion import Row
 from rmqcluster.operate.migration.erlang_hash import phash2
-from rmqcluster.transfer.binding import TABLE
-from rmqcluster.transfer.content import FIELD_TYPES, join_field
+from rmqcluster.operate.transfer.binding import TABLE
+from rmqcluster.operate.transfer.content import FIELD_TYPES, join_field
 
 KEY = "properties_key"
 _VOID, _NOT_UTF8 = "undefined", "Not UTF-8, base64 is: "  # as RabbitMQ shows those

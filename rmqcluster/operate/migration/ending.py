@@ -4,18 +4,18 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
+from rmqcluster.base.commands import MIGRATE, shell_word
+from rmqcluster.base.retry import Retry
+from rmqcluster.base.text import printable
 from rmqcluster.broker.definitions.rows import in_words
 from rmqcluster.broker.http import STATISTICS_SECONDS
-from rmqcluster.commands import MIGRATE, shell_word
-from rmqcluster.core.upkeep import listed
+from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, WrongArgument
 from rmqcluster.operate.migration import journal
 from rmqcluster.operate.migration.journal import Migration
 from rmqcluster.operate.migration.progress import MigrationProgress, blockers
 from rmqcluster.operate.migration.run import POLL_SECONDS, MigrationRun, result
 from rmqcluster.operate.vhost_access import vhost_access
-from rmqcluster.retry import Retry
-from rmqcluster.text import printable
 
 STOP_SECONDS = 20.0
 

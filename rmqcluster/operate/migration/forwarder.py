@@ -13,11 +13,12 @@ from collections import Counter
 from contextlib import closing, suppress
 from dataclasses import replace
 
-from rmqcluster.agent.journal import Journal
-from rmqcluster.agent.keeper import JOURNAL_KEYS
-from rmqcluster.commands import MIGRATE
-from rmqcluster.config.settings import Secret
-from rmqcluster.config.signatures import Signer
+from rmqcluster.base.commands import MIGRATE
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.base.config.signatures import Signer
+from rmqcluster.base.process import prctl
+from rmqcluster.base.strict_json import parse_json
+from rmqcluster.base.text import printable
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError
 from rmqcluster.operate.broker_choice import administrator
 from rmqcluster.operate.messages.notes import check_bindings
@@ -25,13 +26,12 @@ from rmqcluster.operate.messages.room import MemberRooms
 from rmqcluster.operate.migration import journal
 from rmqcluster.operate.migration.journal import ForwarderReport, JournalTrust, Migration
 from rmqcluster.operate.session import Session
+from rmqcluster.operate.transfer.forwarding import CONNECTION_NAME, Forwarder
+from rmqcluster.operate.transfer.holding import HeldMessages
+from rmqcluster.operate.transfer.room import RoomWatch
 from rmqcluster.operate.vhost_access import vhost_access
-from rmqcluster.process import prctl
-from rmqcluster.strict_json import parse_json
-from rmqcluster.text import printable
-from rmqcluster.transfer.forwarding import CONNECTION_NAME, Forwarder
-from rmqcluster.transfer.holding import HeldMessages
-from rmqcluster.transfer.room import RoomWatch
+from rmqcluster.supervisor.agent.journal import Journal
+from rmqcluster.supervisor.agent.keeper import JOURNAL_KEYS
 
 FOLLOW_SECONDS, REPORT_SECONDS, RECONNECT_SECONDS, END_SECONDS = 1.0, 10.0, 2.0, 5.0
 TROUBLES_MAX = 20

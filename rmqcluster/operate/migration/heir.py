@@ -6,7 +6,7 @@ A supervisor starts it by this module's name after its update, until it has once
 import sys
 from dataclasses import replace
 
-from rmqcluster.config.signatures import Signer
+from rmqcluster.base.config.signatures import Signer
 from rmqcluster.errors import RmqclusterError
 from rmqcluster.operate.broker_choice import administrator
 from rmqcluster.operate.migration import journal

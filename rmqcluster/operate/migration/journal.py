@@ -12,14 +12,14 @@ from datetime import UTC, datetime
 from enum import StrEnum
 from typing import Any
 
+from rmqcluster.base.config.signatures import SIGNATURE, Signer
+from rmqcluster.base.text import printable
 from rmqcluster.broker.http import ManagementClient, StatusError, api_path
 from rmqcluster.client.servers import Servers
-from rmqcluster.config.signatures import SIGNATURE, Signer
-from rmqcluster.core.queues.helpers import MIGRATION, MIGRATION_ACCOUNT, MIGRATION_REPORT
+from rmqcluster.cluster.core.queues.helpers import MIGRATION, MIGRATION_ACCOUNT, MIGRATION_REPORT
 from rmqcluster.errors import BrokerUnavailable, WrongArgument
 from rmqcluster.operate.migration import addresses
-from rmqcluster.text import printable
-from rmqcluster.transfer.forwarding import ForwardedQueue
+from rmqcluster.operate.transfer.forwarding import ForwardedQueue
 
 FORMAT = 1
 _NOT_FOUND = 404

@@ -3,10 +3,10 @@
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from rmqcluster.broker.definitions.conversion import Concern, ConcernKind, Row
-from rmqcluster.broker.definitions.conversion_facts import ConversionFacts
 from rmqcluster.broker.definitions.name_patterns import fits
 from rmqcluster.broker.definitions.rows import in_words
-from rmqcluster.transfer.forwarding import LOCK_QUEUE
+from rmqcluster.operate.conversion.facts import ConversionFacts
+from rmqcluster.operate.transfer.forwarding import LOCK_QUEUE
 
 LIMITS = "vhost-limits"
 FORWARDER_CONNECTIONS = 2  # on either side, with that of the command

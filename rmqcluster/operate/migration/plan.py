@@ -7,8 +7,8 @@ from typing import Any
 from rmqcluster.broker.definitions import reading, rows
 from rmqcluster.broker.definitions.conversion import TYPE, Concern, Row, grouped, section
 from rmqcluster.operate.migration.binding_types import KEY, has_lossy_value
-from rmqcluster.transfer.binding import TABLE
-from rmqcluster.transfer.forwarding import ForwardedQueue
+from rmqcluster.operate.transfer.binding import TABLE
+from rmqcluster.operate.transfer.forwarding import ForwardedQueue
 
 Sections = Mapping[str, Sequence[Row]]  # of a definitions file
 EDITABLE = ("users", "permissions", "topic_permissions", "policies", "parameters")  # an import changes such a row

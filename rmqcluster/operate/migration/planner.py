@@ -4,18 +4,20 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from rmqcluster.broker.definitions import conversion_planner, exchange_types, rows
+from rmqcluster.base.text import printable
+from rmqcluster.broker.definitions import exchange_types, rows
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE, Concern, ConcernKind, Row
-from rmqcluster.broker.definitions.conversion_queues import PROPERTIES_BYTES
 from rmqcluster.broker.definitions.desired import PARAMETER
 from rmqcluster.broker.definitions.leftovers import TAG
 from rmqcluster.broker.definitions.policy_resolver import policy_rule
 from rmqcluster.broker.definitions.reading import BUILT_IN, lacking_plugin
 from rmqcluster.broker.definitions.translation import OLDEST
-from rmqcluster.core.queues.helpers import MIGRATION_ACCOUNT
-from rmqcluster.core.upkeep import listed
-from rmqcluster.core.versions import is_older
+from rmqcluster.cluster.core.queues.helpers import MIGRATION_ACCOUNT
+from rmqcluster.cluster.core.upkeep import listed
+from rmqcluster.cluster.core.versions import is_older
 from rmqcluster.errors import OperationRefused, WrongArgument
+from rmqcluster.operate.conversion import planner as conversion_planner
+from rmqcluster.operate.conversion.queues import PROPERTIES_BYTES
 from rmqcluster.operate.migration import limits
 from rmqcluster.operate.migration.binding_types import BindingTypes, arguments_hash
 from rmqcluster.operate.migration.journal import Migration
@@ -28,8 +30,7 @@ from rmqcluster.operate.migration.source import (
     needs_configure,
     sections_by_vhost,
 )
-from rmqcluster.text import printable
-from rmqcluster.transfer.binding import TABLE
+from rmqcluster.operate.transfer.binding import TABLE
 
 # In the order of their import. A queue meets its policies at once.
 SECTIONS = (

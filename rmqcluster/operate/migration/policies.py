@@ -12,8 +12,8 @@ from rmqcluster.broker.definitions.patterns import pattern_matches
 from rmqcluster.broker.definitions.rows import digest
 from rmqcluster.broker.definitions.support import MIRRORING, Target
 from rmqcluster.broker.definitions.translation_policies import PolicyTranslation, QueuePolicy
-from rmqcluster.core.upkeep import listed
-from rmqcluster.core.versions import is_older
+from rmqcluster.cluster.core.upkeep import listed
+from rmqcluster.cluster.core.versions import is_older
 
 _VOIDING = frozenset({*MIRRORING, "queue-mode", "queue-master-locator"})  # with one, only classic queues get a policy
 _NO_EFFECT = {"queue-version": 2}  # a policy cannot be empty

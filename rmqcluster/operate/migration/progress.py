@@ -5,14 +5,14 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
+from rmqcluster.base.text import printable
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, Row, section
-from rmqcluster.core.queues.helpers import MIGRATION_ACCOUNT
+from rmqcluster.cluster.core.queues.helpers import MIGRATION_ACCOUNT
+from rmqcluster.cluster.status.format import aligned
 from rmqcluster.operate.migration.journal import ForwarderReport
 from rmqcluster.operate.migration.queues import why_not_copied
 from rmqcluster.operate.migration.source import Activity, QueueName
-from rmqcluster.status.format import aligned
-from rmqcluster.text import printable
-from rmqcluster.transfer.forwarding import LOCK_QUEUE, Backlog, ForwardedQueue
+from rmqcluster.operate.transfer.forwarding import LOCK_QUEUE, Backlog, ForwardedQueue
 
 _CLIENTS_SHOWN = 50
 _SHOVEL = "Shovel "  # how RabbitMQ names both connections of one

@@ -6,24 +6,25 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cache
 
-from rmqcluster.broker.definitions import conversion_queues, translation
+from rmqcluster.base.commands import Command
+from rmqcluster.broker.definitions import translation
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE, Concern, ConcernKind, Row
-from rmqcluster.broker.definitions.conversion_facts import ConversionFacts
 from rmqcluster.broker.definitions.policy_resolver import merged
 from rmqcluster.broker.definitions.rows import in_words
 from rmqcluster.broker.definitions.support import Target
-from rmqcluster.commands import Command
-from rmqcluster.core.queues import on_purpose
-from rmqcluster.core.queues.helpers import PREFIX
-from rmqcluster.core.upkeep import listed
-from rmqcluster.core.versions import is_older
+from rmqcluster.cluster.core.queues import on_purpose
+from rmqcluster.cluster.core.queues.helpers import PREFIX
+from rmqcluster.cluster.core.upkeep import listed
+from rmqcluster.cluster.core.versions import is_older
+from rmqcluster.operate.conversion import queues as conversion_queues
+from rmqcluster.operate.conversion.facts import ConversionFacts
 from rmqcluster.operate.migration.binding_types import BindingTypes, has_lossy_value
 from rmqcluster.operate.migration.plan import MigratedQueue, Sections
 from rmqcluster.operate.migration.policies import SourcePolicies
 from rmqcluster.operate.migration.source import SourceFacts
 from rmqcluster.operate.migration.topology import Topology
-from rmqcluster.transfer.forwarding import LOCK_QUEUE, ForwardedQueue
-from rmqcluster.transfer.limits import DEFAULT_DELIVERY_LIMIT, drop_limits
+from rmqcluster.operate.transfer.forwarding import LOCK_QUEUE, ForwardedQueue
+from rmqcluster.operate.transfer.limits import DEFAULT_DELIVERY_LIMIT, drop_limits
 
 STREAM, OPERATOR_POLICY = "stream", "operator_policy"
 _FEEDS_MAX = 50  # more would swell the journal, and count as all

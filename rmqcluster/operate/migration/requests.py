@@ -6,13 +6,13 @@ The command line of a release up to 0.10 runs this module by its name.
 
 from typing import Any
 
+from rmqcluster.base.text import Say
 from rmqcluster.operate import framing
 from rmqcluster.operate.messages.requests import Operator
 from rmqcluster.operate.migration.ending import abort, finish
 from rmqcluster.operate.migration.run import MigrationRequest, MigrationRun
 from rmqcluster.operate.migration.starting import name_source, plan, show, start
 from rmqcluster.operate.session import Session
-from rmqcluster.text import Say
 
 _VERBS = {"source": name_source, "plan": plan, "start": start, "show": show, "finish": finish, "abort": abort}
 

@@ -6,17 +6,18 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from typing import Any
 
+from rmqcluster.base.commands import MIGRATE
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.base.config.signatures import Signer, signer
+from rmqcluster.base.text import Say, printable
 from rmqcluster.broker.admin.admin_api import AdminApi
 from rmqcluster.broker.definitions.export import BYTES_MAX
 from rmqcluster.broker.http import ManagementClient
-from rmqcluster.commands import MIGRATE
-from rmqcluster.config.settings import Secret
-from rmqcluster.config.signatures import Signer, signer
-from rmqcluster.control import guards
-from rmqcluster.control.request import refuse
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.queues.helpers import MIGRATION
-from rmqcluster.core.upkeep import listed
+from rmqcluster.cluster.control import guards
+from rmqcluster.cluster.control.request import refuse
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.queues.helpers import MIGRATION
+from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable, OperationRefused, WrongArgument
 from rmqcluster.operate.broker_choice import administrator
 from rmqcluster.operate.command_record import CommandRecord
@@ -30,9 +31,8 @@ from rmqcluster.operate.migration.queues import TargetFacts
 from rmqcluster.operate.migration.source import REPLY_SECONDS, QueueName, SourceBroker
 from rmqcluster.operate.operation_progress import operator
 from rmqcluster.operate.session import Session
-from rmqcluster.text import Say, printable
-from rmqcluster.transfer.forwarding import CONNECTION_NAME, Backlog, Counts
-from rmqcluster.transfer.link import RawLink, TransferFailed
+from rmqcluster.operate.transfer.forwarding import CONNECTION_NAME, Backlog, Counts
+from rmqcluster.operate.transfer.link import RawLink, TransferFailed
 
 POLL_SECONDS = 0.25
 

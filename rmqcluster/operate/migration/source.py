@@ -9,6 +9,9 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.base.text import printable
+from rmqcluster.base.timed_http import Timed, TimedSocket, connect, secured
 from rmqcluster.broker.account import HASHING_ALGORITHM, password_hash
 from rmqcluster.broker.definitions import rows
 from rmqcluster.broker.definitions.conversion import CLASSIC, TYPE, Row
@@ -16,14 +19,11 @@ from rmqcluster.broker.definitions.exchange_types import DELAYED
 from rmqcluster.broker.definitions.export import BYTES_MAX, VALUES_MAX, completed, without_helpers
 from rmqcluster.broker.definitions.name_patterns import fits, sparing
 from rmqcluster.broker.http import DENIED, Https, ManagementClient, StatusError, api_path
-from rmqcluster.config.settings import Secret
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable
 from rmqcluster.operate.migration.addresses import SourceAddress, trusting
 from rmqcluster.operate.migration.answers import checked
 from rmqcluster.operate.migration.binding_types import with_keys
-from rmqcluster.text import printable
-from rmqcluster.timed_http import Timed, TimedSocket, connect, secured
-from rmqcluster.transfer.forwarding import LOCK_QUEUE
+from rmqcluster.operate.transfer.forwarding import LOCK_QUEUE
 
 REPLY_SECONDS, CONNECT_SECONDS = 120.0, 10.0
 NOT_FOUND = 404

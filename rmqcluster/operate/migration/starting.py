@@ -6,23 +6,23 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from rmqcluster.base.commands import MIGRATE, STATUS
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.base.retry import Retry
 from rmqcluster.broker.admin.admin_api import AdminApi
 from rmqcluster.broker.definitions.rows import in_words
-from rmqcluster.commands import MIGRATE, STATUS
-from rmqcluster.config.settings import Secret
-from rmqcluster.control.request import refuse
-from rmqcluster.core.upkeep import listed
+from rmqcluster.cluster.control.request import refuse
+from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable, OperationRefused, RmqclusterError
 from rmqcluster.operate.migration import addresses, journal
 from rmqcluster.operate.migration.journal import Migration
 from rmqcluster.operate.migration.plan import MigrationPlan
 from rmqcluster.operate.migration.run import POLL_SECONDS, MigrationRun, result
 from rmqcluster.operate.migration.source import sections_by_vhost
+from rmqcluster.operate.transfer.binding import TABLE, bind
+from rmqcluster.operate.transfer.forwarding import CONNECTION_NAME, FAILED_SECONDS
+from rmqcluster.operate.transfer.link import RawLink
 from rmqcluster.operate.vhost_access import vhost_access
-from rmqcluster.retry import Retry
-from rmqcluster.transfer.binding import TABLE, bind
-from rmqcluster.transfer.forwarding import CONNECTION_NAME, FAILED_SECONDS
-from rmqcluster.transfer.link import RawLink
 
 START_SECONDS = 45.0
 

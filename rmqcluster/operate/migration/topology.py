@@ -7,14 +7,14 @@ from operator import itemgetter
 
 from rmqcluster.broker.definitions import exchange_types
 from rmqcluster.broker.definitions.conversion import Concern, ConcernKind, Row
-from rmqcluster.broker.definitions.conversion_facts import ConversionFacts
 from rmqcluster.broker.definitions.exchange_types import DELAYED, Routing
 from rmqcluster.broker.definitions.patterns import pattern_matches
-from rmqcluster.core.queues.helpers import MIGRATION_ACCOUNT
-from rmqcluster.core.upkeep import listed
-from rmqcluster.core.versions import is_older
+from rmqcluster.cluster.core.queues.helpers import MIGRATION_ACCOUNT
+from rmqcluster.cluster.core.upkeep import listed
+from rmqcluster.cluster.core.versions import is_older
+from rmqcluster.operate.conversion.facts import ConversionFacts
 from rmqcluster.operate.migration.source import SourceFacts
-from rmqcluster.transfer.returning import exchange_change, exchange_changes, return_exchange
+from rmqcluster.operate.transfer.returning import exchange_change, exchange_changes, return_exchange
 
 ALTERNATE = "alternate-exchange"
 _RENAMINGS_SHOWN = 3  # of one queue, besides those that change what an account may do

@@ -5,7 +5,7 @@ The leader sends a marker through its own inbox. Once that is back, all that wor
 
 from collections.abc import Callable
 
-from rmqcluster.protocol.messages import BarrierMarker
+from rmqcluster.tasks.protocol.messages import BarrierMarker
 
 MARKER_SECONDS = 10.0  # until another one is sent
 PROMPT_SECONDS = 2.0  # a marker that takes longer was held up, and the workers may have been, too

@@ -7,8 +7,8 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from rmqcluster.protocol.queues import PRIORITIES, TIERS
 from rmqcluster.tasks.model import Abilities, State, Task
+from rmqcluster.tasks.protocol.queues import PRIORITIES, TIERS
 from rmqcluster.tasks.scheduling.sharing import Group, Share, group_of
 
 WEIGHTS = {"high": 16, "normal": 4, "low": 1}  # shares of the offers while all three wait

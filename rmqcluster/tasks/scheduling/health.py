@@ -9,7 +9,7 @@ from threading import Event
 
 import psycopg
 
-from rmqcluster.core.task_health import SchedulerReport, TaskState
+from rmqcluster.cluster.core.task_health import SchedulerReport, TaskState
 from rmqcluster.errors import RmqclusterError
 from rmqcluster.tasks.storage.database import connect, translated
 

@@ -10,12 +10,22 @@ from typing import Any
 
 from psycopg.errors import LockNotAvailable
 
+from rmqcluster.base.text import printable
 from rmqcluster.client.consumer import Delivery
 from rmqcluster.client.errors import Unknown
 from rmqcluster.client.publisher import BasicProperties, Publisher, Receipt
 from rmqcluster.errors import ConfigurationError, OperationRefused, WrongArgument
-from rmqcluster.protocol.messages import LOG_SECONDS, LOGS_MAX, Offer, Release, Result, RunLog, WorkerReport, decode
 from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.protocol.messages import (
+    LOG_SECONDS,
+    LOGS_MAX,
+    Offer,
+    Release,
+    Result,
+    RunLog,
+    WorkerReport,
+    decode,
+)
 from rmqcluster.tasks.scheduling.rounds import Heard
 from rmqcluster.tasks.scheduling.rules import Undelivered
 from rmqcluster.tasks.storage import logs, unique_keys
@@ -24,7 +34,6 @@ from rmqcluster.tasks.storage.database import Connection, DatabaseUnavailable, a
 from rmqcluster.tasks.storage.schema import DEFINITIONS
 from rmqcluster.tasks.storage.submit import insert
 from rmqcluster.tasks.storage.waits import PUT_AHEAD
-from rmqcluster.text import printable
 
 log = logging.getLogger("rmqcluster.scheduler")
 

@@ -6,9 +6,9 @@ from contextlib import suppress
 
 from rmqcluster.client.consumer import Delivery
 from rmqcluster.client.errors import DeliveryLost
-from rmqcluster.protocol.bundles import BUNDLE, unpacked
-from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX, Release, Result, TaskClaim
 from rmqcluster.tasks.model import Task
+from rmqcluster.tasks.protocol.bundles import BUNDLE, unpacked
+from rmqcluster.tasks.protocol.messages import PAYLOAD_BYTES_MAX, Release, Result, TaskClaim
 from rmqcluster.tasks.scheduling.rounds import Heard
 
 AT_ONCE = 50  # messages that are decided together

@@ -10,11 +10,20 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import TypeVar
 
-from rmqcluster.protocol import messages
-from rmqcluster.protocol.messages import BarrierMarker, Drop, Grant, Release, Result, TaskClaim, Ticket, WorkerReport
-from rmqcluster.protocol.pace import NO_ROOM, WAIT_SECONDS, gather_seconds
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import State, Task
+from rmqcluster.tasks.protocol import messages
+from rmqcluster.tasks.protocol.messages import (
+    BarrierMarker,
+    Drop,
+    Grant,
+    Release,
+    Result,
+    TaskClaim,
+    Ticket,
+    WorkerReport,
+)
+from rmqcluster.tasks.protocol.pace import NO_ROOM, WAIT_SECONDS, gather_seconds
 from rmqcluster.tasks.scheduling.barrier import Barrier
 from rmqcluster.tasks.scheduling.capacity import Capacity, Room, Turns, to_preempt
 from rmqcluster.tasks.scheduling.roster import LEASE_SECONDS as LEASE_SECONDS

@@ -5,11 +5,11 @@ from contextlib import closing, contextmanager
 from dataclasses import asdict
 from threading import Thread
 
-from rmqcluster.api.answers import PROMETHEUS, TEXT, Answer, Request, as_json, not_now
-from rmqcluster.api.exposition import Scrape
-from rmqcluster.api.http_server import HttpServer
 from rmqcluster.errors import ConfigurationError, StoreUnavailable
-from rmqcluster.protocol.queues import TIERS
+from rmqcluster.supervisor.api.answers import PROMETHEUS, TEXT, Answer, Request, as_json, not_now
+from rmqcluster.supervisor.api.exposition import Scrape
+from rmqcluster.supervisor.api.http_server import HttpServer
+from rmqcluster.tasks.protocol.queues import TIERS
 from rmqcluster.tasks.scheduling.health import HealthProbe
 from rmqcluster.tasks.storage.database import connect, translated
 from rmqcluster.tasks.storage.origin import lost_at

@@ -4,10 +4,10 @@ import math
 from collections import deque
 from dataclasses import dataclass, field
 
-from rmqcluster.protocol.messages import IDEMPOTENT, RESERVED_OFFERS, Result, WorkerReport
-from rmqcluster.protocol.pace import AHEAD_MAX, WAIT_SECONDS, ahead
-from rmqcluster.protocol.queues import TIERS
 from rmqcluster.tasks.model import Abilities, Task
+from rmqcluster.tasks.protocol.messages import IDEMPOTENT, RESERVED_OFFERS, Result, WorkerReport
+from rmqcluster.tasks.protocol.pace import AHEAD_MAX, WAIT_SECONDS, ahead
+from rmqcluster.tasks.protocol.queues import TIERS
 from rmqcluster.tasks.scheduling.capacity import Room
 from rmqcluster.tasks.scheduling.rounds import Heard
 

@@ -4,9 +4,9 @@ from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from rmqcluster.protocol.messages import BarrierMarker, Drop, Grant, Result, TaskMessage
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import State, Task
+from rmqcluster.tasks.protocol.messages import BarrierMarker, Drop, Grant, Result, TaskMessage
 from rmqcluster.tasks.scheduling.rules import Cancelled, TimeOver, Transition
 
 LOCKED = "another transaction has locked its row"

@@ -7,9 +7,9 @@ import zlib
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from rmqcluster.protocol.messages import RETRY_SECONDS_MAX, Release, Result, TaskClaim, Ticket
 from rmqcluster.tasks.losses import FIRST_LOSS_RULE, FREE_LOSS_RULE
 from rmqcluster.tasks.model import State, Task
+from rmqcluster.tasks.protocol.messages import RETRY_SECONDS_MAX, Release, Result, TaskClaim, Ticket
 from rmqcluster.tasks.separation import SEPARATION_RULE, concurrency_after, describe_sharing
 
 POSTPONED_MAX = 100

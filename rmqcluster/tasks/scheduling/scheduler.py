@@ -21,13 +21,13 @@ from rmqcluster.client.errors import Full, Refused
 from rmqcluster.client.publisher import BasicProperties, Publisher, Receipt
 from rmqcluster.client.reply_watch import ReplyWatch
 from rmqcluster.client.servers import Servers
-from rmqcluster.core.task_health import TaskState
+from rmqcluster.cluster.core.task_health import TaskState
 from rmqcluster.errors import RmqclusterError, StoreUnavailable
-from rmqcluster.protocol.bundles import BUNDLE, packed
-from rmqcluster.protocol.messages import BarrierMarker, Offer, TaskMessage, encode
-from rmqcluster.protocol.queues import DEAD, INBOX, OFFERS, routing_key
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import Task
+from rmqcluster.tasks.protocol.bundles import BUNDLE, packed
+from rmqcluster.tasks.protocol.messages import BarrierMarker, Offer, TaskMessage, encode
+from rmqcluster.tasks.protocol.queues import DEAD, INBOX, OFFERS, routing_key
 from rmqcluster.tasks.scheduling.health import HealthProbe, read_facts
 from rmqcluster.tasks.scheduling.housekeeping import Upkeep
 from rmqcluster.tasks.scheduling.inbox import AT_ONCE, Inbox, acknowledge, share_of_round

@@ -8,11 +8,11 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
-from rmqcluster.protocol.messages import Result, WorkerReport
-from rmqcluster.protocol.queues import PRIORITIES
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.losses import FREE_LOSSES_MAX, LOSSES
 from rmqcluster.tasks.model import State, Task
+from rmqcluster.tasks.protocol.messages import Result, WorkerReport
+from rmqcluster.tasks.protocol.queues import PRIORITIES
 from rmqcluster.tasks.scheduling.rounds import Change, Heard, RowsLocked
 from rmqcluster.tasks.scheduling.rules import Cancelled, TimeOver
 from rmqcluster.tasks.separation import SEPARATIONS, concurrency_after

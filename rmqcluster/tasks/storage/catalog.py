@@ -6,7 +6,7 @@ from dataclasses import fields
 from datetime import UTC, datetime
 from typing import Any, NoReturn
 
-from rmqcluster.commands import Command
+from rmqcluster.base.commands import Command
 from rmqcluster.errors import ConfigurationError, WrongArgument
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.storage import compatibility

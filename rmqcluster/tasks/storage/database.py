@@ -13,10 +13,10 @@ from psycopg import sql
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from psycopg.rows import namedtuple_row
 
-from rmqcluster.config import table
-from rmqcluster.config.parse import has_cut_password
-from rmqcluster.config.secrets import cleaned, spellings, verbatim
-from rmqcluster.config.sources import Reader
+from rmqcluster.base.config import table
+from rmqcluster.base.config.parse import has_cut_password
+from rmqcluster.base.config.secrets import cleaned, spellings, verbatim
+from rmqcluster.base.config.sources import Reader
 from rmqcluster.errors import ConfigurationError, RmqclusterError
 from rmqcluster.tasks.errors import DatabaseUnavailable as DatabaseUnavailable
 from rmqcluster.tasks.errors import TablesMissing

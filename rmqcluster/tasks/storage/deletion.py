@@ -2,7 +2,7 @@
 
 from psycopg.errors import LockNotAvailable
 
-from rmqcluster.commands import Command
+from rmqcluster.base.commands import Command
 from rmqcluster.errors import OperationRefused
 from rmqcluster.tasks.errors import DatabaseUnavailable
 from rmqcluster.tasks.storage import catalog

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Sequence
 
-from rmqcluster.protocol.messages import RunLog
+from rmqcluster.tasks.protocol.messages import RunLog
 from rmqcluster.tasks.storage.steps import Statement
 
 _ID = re.compile(r"[0-9a-f]{32}")

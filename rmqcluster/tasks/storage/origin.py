@@ -10,10 +10,10 @@ from threading import Event
 
 import psycopg
 
+from rmqcluster.base.commands import Command
 from rmqcluster.client import landmark
 from rmqcluster.client.errors import Refused
 from rmqcluster.client.servers import Servers
-from rmqcluster.commands import Command
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.tasks.storage.database import Connection, connect, translated
 from rmqcluster.tasks.storage.schema import LANDMARK

@@ -7,12 +7,13 @@ from datetime import UTC, datetime
 from typing import Any
 from uuid import UUID
 
-from rmqcluster.commands import Command
+from rmqcluster.base.commands import Command
+from rmqcluster.base.text import printable
 from rmqcluster.errors import OperationRefused, WrongArgument
-from rmqcluster.protocol.task_ids import positional_of
-from rmqcluster.protocol.values import PREFIX
 from rmqcluster.tasks.model import State
 from rmqcluster.tasks.outcomes import TaskOutcome, outcome_of
+from rmqcluster.tasks.protocol.task_ids import positional_of
+from rmqcluster.tasks.protocol.values import PREFIX
 from rmqcluster.tasks.storage import unique_keys
 from rmqcluster.tasks.storage.catalog import IS_DEFINED
 from rmqcluster.tasks.storage.compatibility import may_read, query
@@ -20,7 +21,6 @@ from rmqcluster.tasks.storage.logs import WITHOUT_RESULT
 from rmqcluster.tasks.storage.schema import DEFINITIONS, WAKE
 from rmqcluster.tasks.storage.steps import Statement, Steps
 from rmqcluster.tasks.storage.submit import FIRST_HISTORY, Submission, first_history_values, submit_one
-from rmqcluster.text import printable
 
 SHOWN_MAX = 1000  # bytes of an input or output
 # Not the token: with it, anyone who has a worker's account could speak for that attempt.

@@ -10,14 +10,14 @@ from threading import Event
 import psycopg
 from psycopg import sql
 
-from rmqcluster.commands import Command, shell_word
+from rmqcluster.base.commands import Command, shell_word
+from rmqcluster.base.text import printable
 from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.tasks.errors import DatabaseUnavailable
 from rmqcluster.tasks.storage.compatibility import IS_EXTENDED
 from rmqcluster.tasks.storage.database import TIMEOUTS, Connection, audit, connect, translated
 from rmqcluster.tasks.storage.records import READABLE
 from rmqcluster.tasks.storage.schema import GUARDS, LOCK
-from rmqcluster.text import printable
 
 log = logging.getLogger("rmqcluster.scheduler")
 

@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import Any
 
+from rmqcluster.base.text import printable
 from rmqcluster.errors import WrongArgument
 from rmqcluster.tasks.errors import DatabaseUnavailable
 from rmqcluster.tasks.model import State
@@ -14,7 +15,6 @@ from rmqcluster.tasks.storage.compatibility import query
 from rmqcluster.tasks.storage.records import HAS_DEFINITION, WAS_RETRIED
 from rmqcluster.tasks.storage.schema import WAKE
 from rmqcluster.tasks.storage.steps import Statement, Steps
-from rmqcluster.text import printable
 
 AT_ONCE = 500  # tasks in one transaction; a retry copies up to 1 MiB for each
 CANCELLABLE = (State.WAITING, State.DISPATCHED, State.RUNNING)

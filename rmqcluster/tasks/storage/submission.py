@@ -4,9 +4,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 
+from rmqcluster.base.text import printable
 from rmqcluster.errors import ConfigurationError, WrongArgument
-from rmqcluster.protocol.queues import PRIORITIES
-from rmqcluster.text import printable
+from rmqcluster.tasks.protocol.queues import PRIORITIES
 
 ANY_FUNCTION = ""
 KEY_BYTES_MAX = 1000

@@ -4,13 +4,14 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
-from rmqcluster.commands import Command
+from rmqcluster.base.commands import Command
+from rmqcluster.base.text import printable
 from rmqcluster.errors import ConfigurationError, OperationRefused, WrongArgument
-from rmqcluster.protocol.messages import PAYLOAD_BYTES_MAX
-from rmqcluster.protocol.positions import is_same_call
-from rmqcluster.protocol.task_ids import new_id as new_id
-from rmqcluster.protocol.task_ids import positional_of
 from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.protocol.messages import PAYLOAD_BYTES_MAX
+from rmqcluster.tasks.protocol.positions import is_same_call
+from rmqcluster.tasks.protocol.task_ids import new_id as new_id
+from rmqcluster.tasks.protocol.task_ids import positional_of
 from rmqcluster.tasks.storage import catalog, unique_keys
 from rmqcluster.tasks.storage.compatibility import query
 from rmqcluster.tasks.storage.database import Connection, execute
@@ -18,7 +19,6 @@ from rmqcluster.tasks.storage.schema import DEFINITIONS, STARTING, WAKE
 from rmqcluster.tasks.storage.steps import Interval, Statement, Steps, drive, listed
 from rmqcluster.tasks.storage.submission import ANY_FUNCTION as ANY_FUNCTION
 from rmqcluster.tasks.storage.submission import Submission as Submission
-from rmqcluster.text import printable
 
 MAP_TASKS_MAX, MAP_BYTES_MAX = 250_000, 256 * 1024 * 1024  # the statement must end within its timeout
 AT_ONCE = 200  # payloads that are encoded before an event loop gets its turn

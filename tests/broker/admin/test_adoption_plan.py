@@ -5,14 +5,14 @@ from dataclasses import replace
 import pytest
 from rule_builder import ALL, A, B, C, queue, report
 
+from rmqcluster.base.config.settings import Account, Rights, Secret, Settings
 from rmqcluster.broker.admin.adoption_plan import Intended, compare
 from rmqcluster.broker.conf import generated as conf
 from rmqcluster.broker.definitions.desired import document, with_policies
 from rmqcluster.broker.node.existing import ExistingCluster, ExistingNode, read_existing
-from rmqcluster.config.settings import Account, Rights, Secret, Settings
-from rmqcluster.core.model import Purpose
-from rmqcluster.core.queues.facts import QueueKind
-from rmqcluster.core.records import Boot
+from rmqcluster.cluster.core.model import Purpose
+from rmqcluster.cluster.core.queues.facts import QueueKind
+from rmqcluster.cluster.core.records import Boot
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.adoption import AdoptionPlan
 

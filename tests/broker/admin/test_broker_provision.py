@@ -11,16 +11,16 @@ from typing import Any
 import pytest
 from broker_given import ADMIN, DEFINITIONS, SETTINGS
 
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.base.config.signatures import signer
 from rmqcluster.broker.admin.provision import Provisioner
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST
 from rmqcluster.broker.definitions import applied, live
 from rmqcluster.broker.definitions.desired import wanted_stamp
 from rmqcluster.broker.definitions.leftovers import Thing
 from rmqcluster.broker.definitions.rows import SECTIONS, in_words, key
-from rmqcluster.config.settings import Secret
-from rmqcluster.config.signatures import signer
-from rmqcluster.core.differences import MemberFiles, stamp_wanted
-from rmqcluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
+from rmqcluster.cluster.core.differences import MemberFiles, stamp_wanted
+from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.errors import CommandFailed, OperationRefused
 
 

@@ -7,6 +7,8 @@ import pika
 import pytest
 from broker_rig import REPOSITORY, rigs
 
+from rmqcluster.base.config.secrets import read_secret_file
+from rmqcluster.base.config.settings import Account, Rights, Secret
 from rmqcluster.broker.admin.provision import Provisioner
 from rmqcluster.broker.definitions.desired import wanted_stamp
 from rmqcluster.broker.definitions.reading import load
@@ -14,8 +16,6 @@ from rmqcluster.client import configured
 from rmqcluster.client.errors import Refused
 from rmqcluster.client.round_trip import RoundTrip
 from rmqcluster.client.topology import through_any
-from rmqcluster.config.secrets import read_secret_file
-from rmqcluster.config.settings import Account, Rights, Secret
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow]
 

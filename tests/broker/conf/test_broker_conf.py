@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from rmqcluster.base.config.settings import Paths, Secret, Settings
 from rmqcluster.broker.conf import generated as conf
 from rmqcluster.broker.conf.env import broker_environment, tool_environment
 from rmqcluster.broker.version import as_numbers, read_version
-from rmqcluster.config.settings import Paths, Secret, Settings
-from rmqcluster.core.model import JoinMode, Policy, Purpose
-from rmqcluster.core.records import Boot
+from rmqcluster.cluster.core.model import JoinMode, Policy, Purpose
+from rmqcluster.cluster.core.records import Boot
 
 FOUND, DATA, JOIN = Boot(Purpose.FOUND, "c"), Boot(Purpose.DATA, "c"), Boot(Purpose.JOIN, "c", "rabbit@two")
 PASSWORD = Secret("monitor-password")

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
+from rmqcluster.base.config.settings import Account, Paths, Rights, Secret, Settings
+from rmqcluster.base.process.children import Children
 from rmqcluster.broker.conf import operator_files, plugins
 from rmqcluster.broker.conf.installation import Installation
 from rmqcluster.broker.version import Scripts
-from rmqcluster.config.settings import Account, Paths, Rights, Secret, Settings
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.process.children import Children
 
 
 class Site:

@@ -6,8 +6,8 @@ import subprocess
 
 import pytest
 
+from rmqcluster.base.config.load import load
 from rmqcluster.broker.conf.env import broker_environment
-from rmqcluster.config.load import load
 
 READ_BACK = f"""
 io:write([begin

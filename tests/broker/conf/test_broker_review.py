@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 from broker_given import DEFINITIONS, REPOSITORY, SETTINGS
 
+from rmqcluster.base.config.settings import Paths, TlsMode
 from rmqcluster.broker.conf import generated as conf
 from rmqcluster.broker.conf import operator_files, review
 from rmqcluster.broker.conf.validation import static_problems
@@ -14,7 +15,6 @@ from rmqcluster.broker.definitions import task_topology
 from rmqcluster.broker.definitions.desired import document, wanted_stamp, with_policies
 from rmqcluster.broker.definitions.reading import check, load
 from rmqcluster.broker.version import Scripts
-from rmqcluster.config.settings import Paths, TlsMode
 from rmqcluster.errors import ConfigurationError
 
 NAMES = ("rabbitmq.conf", "enabled_plugins", "definitions.json")

@@ -14,18 +14,18 @@ from threading import Thread
 import pytest
 from broker_given import SETTINGS
 
-from rmqcluster.agent.certificate_watch import CertificateWatch
+from rmqcluster.base.config.settings import Paths, TlsMode, TlsSettings
+from rmqcluster.base.config.tls_context import server_context
 from rmqcluster.broker.admin.management import ManagementApi
 from rmqcluster.broker.conf import distribution, review
 from rmqcluster.broker.conf import generated as conf
 from rmqcluster.broker.conf.endpoints import amqps_port
 from rmqcluster.broker.conf.env import tool_environment
-from rmqcluster.config.settings import Paths, TlsMode, TlsSettings
-from rmqcluster.config.tls_context import server_context
-from rmqcluster.core.certificates import TlsState
+from rmqcluster.cluster.core.certificates import TlsState
+from rmqcluster.deploy.pki import issuing, local
+from rmqcluster.deploy.pki.model import Leaf
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, ConfigurationError
-from rmqcluster.pki import issuing, local
-from rmqcluster.pki.model import Leaf
+from rmqcluster.supervisor.agent.certificate_watch import CertificateWatch
 
 DAY = 86400
 

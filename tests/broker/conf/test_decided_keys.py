@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from rmqcluster.base.config.settings import Paths
 from rmqcluster.broker.conf.decided_keys import DECIDED, decided, sift
 from rmqcluster.broker.version import find_scripts
-from rmqcluster.config.settings import Paths
 from rmqcluster.errors import ConfigurationError
 
 KEYS = [

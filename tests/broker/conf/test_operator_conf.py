@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from rmqcluster.base.config.settings import Paths
 from rmqcluster.broker.conf.operator_conf import find, read
 from rmqcluster.broker.version import as_numbers, find_scripts
-from rmqcluster.config.settings import Paths
 from rmqcluster.errors import ConfigurationError
 
 CASES = 400

@@ -13,15 +13,15 @@ from typing import Any
 import pytest
 from broker_given import ADMIN, DEFINITIONS, REPOSITORY, SETTINGS, WORKER
 
+from rmqcluster.base.config.load import SHARED_PREFIXES
+from rmqcluster.base.config.settings import Account, Paths, Rights, Secret, Settings
 from rmqcluster.broker.account import MONITOR_USER, password_hash
 from rmqcluster.broker.conf.generated import default_vhost
 from rmqcluster.broker.definitions import reading as definitions
 from rmqcluster.broker.definitions.desired import document, wanted_stamp, with_own_vhosts, with_policies
 from rmqcluster.broker.definitions.reading import check, load
-from rmqcluster.config.load import SHARED_PREFIXES
-from rmqcluster.config.settings import Account, Paths, Rights, Secret, Settings
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.protocol.queues import PRIORITIES, TIERS, routing_key
+from rmqcluster.tasks.protocol.queues import PRIORITIES, TIERS, routing_key
 
 
 def test_password_hash_follows_rabbitmqs_algorithm() -> None:

@@ -8,8 +8,8 @@ from hashlib import sha256
 import pytest
 from test_conversion_plan import DLX, GIB, OURS, QUORUM, for_quorum, kinds, of_all, of_named, policy, queue
 
-from rmqcluster.broker.definitions.conversion_facts import ConversionFacts, MemberFacts, VhostFacts
-from rmqcluster.broker.definitions.conversion_planner import decide
+from rmqcluster.operate.conversion.facts import ConversionFacts, MemberFacts, VhostFacts
+from rmqcluster.operate.conversion.planner import decide
 
 OF_EVERY_QUORUM_QUEUE = {"conditional_delete", "delivery_count", "requeue_order", "transient", "prefetch"}
 

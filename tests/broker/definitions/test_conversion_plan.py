@@ -7,11 +7,11 @@ from hashlib import sha256
 import pytest
 
 from rmqcluster.broker.definitions.conversion import WantedQueue
-from rmqcluster.broker.definitions.conversion_facts import ConversionFacts, MemberFacts, VhostFacts, parse
-from rmqcluster.broker.definitions.conversion_planner import decide, with_file_edits
 from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
-from rmqcluster.core.queues.room import MOVER_MARGIN_BYTES
+from rmqcluster.cluster.core.queues.room import MOVER_MARGIN_BYTES
 from rmqcluster.errors import CommandFailed
+from rmqcluster.operate.conversion.facts import ConversionFacts, MemberFacts, VhostFacts, parse
+from rmqcluster.operate.conversion.planner import decide, with_file_edits
 
 GIB = 2**30
 QUORUM = {"x-queue-type": "quorum"}

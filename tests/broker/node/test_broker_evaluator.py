@@ -7,7 +7,7 @@ import pytest
 from support import child_process
 
 from rmqcluster.broker.erlang import direct_call, evaluator
-from rmqcluster.demo.tcp_ports import free_ports
+from rmqcluster.deploy.demo.tcp_ports import free_ports
 
 pytestmark = pytest.mark.erlang
 TICK_SECONDS = 4

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from rmqcluster.base.config.settings import Paths, Secret, Settings
 from rmqcluster.broker.node.files import DataVolume, write_cookie
-from rmqcluster.config.settings import Paths, Secret, Settings
-from rmqcluster.core.model import DiskKind, Marker, Stage
+from rmqcluster.cluster.core.model import DiskKind, Marker, Stage
 from rmqcluster.errors import ConfigurationError, IdentityRefused
 
 NODE = "rabbit@one"

@@ -14,6 +14,7 @@ import pytest
 from broker_rig import REPOSITORY, Rig, rigs
 from support import PATIENCE_SECONDS, release_first, wait_until
 
+from rmqcluster.base.config.settings import Account, Rights, Secret
 from rmqcluster.broker.account import MONITOR_USER, monitor_password
 from rmqcluster.broker.admin.provision import Provisioner
 from rmqcluster.broker.conf import limits
@@ -21,10 +22,9 @@ from rmqcluster.broker.conf.generated import FOUNDING_VHOST
 from rmqcluster.broker.definitions.desired import wanted_stamp
 from rmqcluster.broker.definitions.reading import load
 from rmqcluster.broker.http import ManagementClient
-from rmqcluster.config.settings import Account, Rights, Secret
-from rmqcluster.core.model import BrokerPhase, Purpose
-from rmqcluster.core.queues.growth import missing_count
-from rmqcluster.core.records import Boot
+from rmqcluster.cluster.core.model import BrokerPhase, Purpose
+from rmqcluster.cluster.core.queues.growth import missing_count
+from rmqcluster.cluster.core.records import Boot
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed
 
 pytestmark = pytest.mark.broker

@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 from broker_rig import free_ports
 
+from rmqcluster.base.config.settings import Paths, Secret, Settings
 from rmqcluster.broker.conf import generated as conf
 from rmqcluster.broker.node.boot import RabbitProcess
 from rmqcluster.broker.version import Scripts
-from rmqcluster.config.settings import Paths, Secret, Settings
-from rmqcluster.core.model import BrokerPhase, Purpose
-from rmqcluster.core.records import Boot
+from rmqcluster.cluster.core.model import BrokerPhase, Purpose
+from rmqcluster.cluster.core.records import Boot
 from rmqcluster.errors import CommandFailed
 
 FOUND = Boot(Purpose.FOUND, "c")

@@ -12,16 +12,16 @@ from typing import Any
 import pytest
 from support import PATIENCE_SECONDS
 
+from rmqcluster.base.config.settings import Secret, Settings
+from rmqcluster.base.process.programs import Completed
 from rmqcluster.broker.admin.management import ManagementApi, parse_view
 from rmqcluster.broker.http import ManagementClient
 from rmqcluster.broker.node import remote
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.broker.version import Scripts
-from rmqcluster.config.settings import Secret, Settings
-from rmqcluster.core.model import View
-from rmqcluster.core.records import BrokerFacts
+from rmqcluster.cluster.core.model import View
+from rmqcluster.cluster.core.records import BrokerFacts
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed
-from rmqcluster.process.programs import Completed
 
 ME = "rabbit@one"
 

@@ -10,7 +10,7 @@ from remark_builder import notes_as_sent
 from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.broker.account import MONITOR_USER
-from rmqcluster.core.queues.notes import full
+from rmqcluster.cluster.core.queues.notes import full
 
 pytestmark = [pytest.mark.release, pytest.mark.broker]
 USER, PASSWORD = "admin", "admin-password"

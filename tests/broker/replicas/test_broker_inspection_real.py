@@ -10,10 +10,10 @@ from test_broker_upkeep_real import USER, channel, declare
 
 from rmqcluster.broker.node import khepri_move
 from rmqcluster.broker.version import as_numbers, find_scripts
-from rmqcluster.core.model import Purpose
-from rmqcluster.core.queues import on_purpose, single_copies
-from rmqcluster.core.queues.plugin_data import PluginData
-from rmqcluster.core.records import Boot
+from rmqcluster.cluster.core.model import Purpose
+from rmqcluster.cluster.core.queues import on_purpose, single_copies
+from rmqcluster.cluster.core.queues.plugin_data import PluginData
+from rmqcluster.cluster.core.records import Boot
 
 pytestmark = pytest.mark.broker
 

@@ -8,8 +8,8 @@ from test_broker_upkeep_real import USER, channel, declare
 
 from rmqcluster.broker.erlang import as_json
 from rmqcluster.broker.workload.sampler import Sampler
-from rmqcluster.core.queues.parts import PartState
-from rmqcluster.demo.tcp_ports import free_ports
+from rmqcluster.cluster.core.queues.parts import PartState
+from rmqcluster.deploy.demo.tcp_ports import free_ports
 
 pytestmark = [pytest.mark.broker, pytest.mark.release, pytest.mark.xdist_group("parts")]
 

@@ -11,8 +11,8 @@ from rmqcluster.broker.erlang import as_json, quoted
 from rmqcluster.broker.replicas import disks, inspection
 from rmqcluster.broker.replicas.commands import PACED_SECONDS, Replicas
 from rmqcluster.broker.replicas.recovery import Recovery
-from rmqcluster.core.queues.facts import MemberDisk, Move, QueueFacts, QueueKind, QueueReport
-from rmqcluster.core.queues.plugin_data import PluginData
+from rmqcluster.cluster.core.queues.facts import MemberDisk, Move, QueueFacts, QueueKind, QueueReport
+from rmqcluster.cluster.core.queues.plugin_data import PluginData
 from rmqcluster.errors import CommandFailed
 
 A, B, C = "rabbit@a", "rabbit@b", "rabbit@c"

@@ -5,8 +5,8 @@ from broker_rig import rigs
 from support import PATIENCE_SECONDS, wait_until
 from test_broker_upkeep_real import USER, channel, declare
 
-from rmqcluster.core.model import Purpose
-from rmqcluster.core.records import Boot
+from rmqcluster.cluster.core.model import Purpose
+from rmqcluster.cluster.core.records import Boot
 
 pytestmark = [pytest.mark.broker, pytest.mark.release, pytest.mark.xdist_group("streams")]
 

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from rmqcluster.broker.replicas.mnesia import Tables, parse
-from rmqcluster.core.mnesia import Missed
+from rmqcluster.cluster.core.mnesia import Missed
 
 A, B = "rabbit@a", "rabbit@b"
 WAITING = {"members": [A, B], "connected": [A, B], "waiting": {A: 3, B: 3}}

@@ -15,11 +15,11 @@ from support import PATIENCE_SECONDS, rabbitmq_of, series_with_mnesia, wait_unti
 
 from rmqcluster.broker.replicas.mnesia import Tables
 from rmqcluster.broker.replicas.recovery import Recovery
-from rmqcluster.core.mnesia import STANDING
-from rmqcluster.core.model import BrokerPhase, Purpose
-from rmqcluster.core.queues import facts as q
-from rmqcluster.core.queues import growth
-from rmqcluster.core.records import Boot
+from rmqcluster.cluster.core.mnesia import STANDING
+from rmqcluster.cluster.core.model import BrokerPhase, Purpose
+from rmqcluster.cluster.core.queues import facts as q
+from rmqcluster.cluster.core.queues import growth
+from rmqcluster.cluster.core.records import Boot
 from rmqcluster.errors import CommandFailed
 
 pytestmark = pytest.mark.broker

@@ -7,7 +7,7 @@ import pytest
 from rmqcluster.broker.replicas import broker_parts
 from rmqcluster.broker.replicas.commands import Replicas
 from rmqcluster.broker.replicas.part_repairs import PartRepairs
-from rmqcluster.core.queues.parts import DownPart, PartKind, PartState
+from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
 from rmqcluster.errors import CommandFailed
 
 A, B = "rabbit@a", "rabbit@b"

@@ -7,8 +7,8 @@ from rule_builder import ALL, A, B, C, measured, queue, report
 
 from rmqcluster.broker.replicas import relocation
 from rmqcluster.broker.replicas.relocation import Relocation
-from rmqcluster.core.operations import RELOCATE_SECONDS
-from rmqcluster.core.queues.facts import QueueKind
+from rmqcluster.cluster.core.operations import RELOCATE_SECONDS
+from rmqcluster.cluster.core.queues.facts import QueueKind
 from rmqcluster.errors import CommandFailed
 
 LAGGING = queue(caught_up=frozenset({A}))

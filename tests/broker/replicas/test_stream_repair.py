@@ -6,7 +6,7 @@ import pytest
 
 from rmqcluster.broker.replicas import inspection
 from rmqcluster.broker.replicas.commands import Replicas
-from rmqcluster.core.queues.facts import STUCK_SECONDS
+from rmqcluster.cluster.core.queues.facts import STUCK_SECONDS
 from rmqcluster.errors import CommandFailed
 
 A, B, C = NODES = ("rabbit@a", "rabbit@b", "rabbit@c")

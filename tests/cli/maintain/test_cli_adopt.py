@@ -7,8 +7,8 @@ from cli_bench import NODES, Executor
 
 from rmqcluster.broker.admin.adoption_plan import CONSENT, CONVERSION, PlanItem
 from rmqcluster.cli.maintain import adopt
-from rmqcluster.core.model import View
-from rmqcluster.core.operations import OperationKind
+from rmqcluster.cluster.core.model import View
+from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.operate.adoption import AdoptionPlan
 
 A, B, C = NODES

@@ -15,7 +15,7 @@ from engine_server import HERE, TEMPLATE, engine_server, frame
 from support import PATIENCE_SECONDS
 
 from rmqcluster.cli import completing
-from rmqcluster.demo import state
+from rmqcluster.deploy.demo import state
 
 # Docker's SDK leaves its sockets to the garbage collector.
 pytestmark = [pytest.mark.redis, pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")]

@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from rmqcluster.broker.definitions.conversion_facts import ConversionFacts, MemberFacts, VhostFacts
 from rmqcluster.cli.main import run
 from rmqcluster.operate.conversion import planning, running, survey
+from rmqcluster.operate.conversion.facts import ConversionFacts, MemberFacts, VhostFacts
 from rmqcluster.operate.conversion.running import ConversionResult, Converted
 
 

@@ -9,16 +9,16 @@ from dataclasses import replace
 import pytest
 from cli_bench import NODES
 
+from rmqcluster.base.timed_http import login
 from rmqcluster.broker.node import khepri_move
 from rmqcluster.broker.node.remote import Remote
-from rmqcluster.core.actions import StartOperation
-from rmqcluster.core.model import BrokerPhase, View
-from rmqcluster.core.operations import OperationKind
-from rmqcluster.core.queues.plugin_data import PluginData, PluginTable
+from rmqcluster.cluster.core.actions import StartOperation
+from rmqcluster.cluster.core.model import BrokerPhase, View
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.queues.plugin_data import PluginData, PluginTable
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate import feature_flags, khepri, losses
 from rmqcluster.operate.session import Session
-from rmqcluster.timed_http import login
 
 A, B, C = NODES
 NEW = ["rabbitmq_4.2.0", "khepri_db"]

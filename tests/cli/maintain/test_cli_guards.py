@@ -10,14 +10,14 @@ from cli_bench import CLUSTER_ID
 from remark_builder import as_read
 
 from rmqcluster.cli.maintain import operation_commands
-from rmqcluster.control import guards
-from rmqcluster.control.names import resolve
-from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
-from rmqcluster.core.operations import Operation, OperationKind
-from rmqcluster.core.remarks import Hold, HoldKind
+from rmqcluster.cluster.control import guards
+from rmqcluster.cluster.control.names import resolve
+from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
+from rmqcluster.cluster.core.operations import Operation, OperationKind
+from rmqcluster.cluster.core.remarks import Hold, HoldKind
+from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.errors import BrokerUnavailable, WrongArgument
 from rmqcluster.operate.losses import queues_only_on
-from rmqcluster.status.model import Verdict
 
 A, B, C, D, E = NODES = tuple(f"rabbit@{letter}" for letter in "abcde")
 FORGOTTEN = "FORGOTTEN: rabbit@a no longer list rabbit@c"

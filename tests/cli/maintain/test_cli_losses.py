@@ -9,8 +9,8 @@ from broker_rig import rigs
 from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.broker.account import MONITOR_USER
-from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, Purpose, StoreView, View
-from rmqcluster.core.records import Boot
+from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, Purpose, StoreView, View
+from rmqcluster.cluster.core.records import Boot
 from rmqcluster.operate.losses import PLUGINS_UNSEEN, UNSEEN, losses
 
 pytestmark = pytest.mark.broker

@@ -8,9 +8,9 @@ import pytest
 from cli_bench import NODES, OPERATION_KEY, Bench, Executor, Run, Serve
 from cli_scenes import A, B, C, Scene, alone, drained, forgotten, healthy, lost, name_of, pruned, restored, wiped
 
-from rmqcluster.core.actions import StartOperation
-from rmqcluster.core.model import View
-from rmqcluster.core.operations import OperationKind
+from rmqcluster.cluster.core.actions import StartOperation
+from rmqcluster.cluster.core.model import View
+from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.operate import operation_progress
 
 pytestmark = pytest.mark.redis

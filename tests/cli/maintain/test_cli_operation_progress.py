@@ -15,12 +15,12 @@ from cli_bench import NODES, OPERATION_KEY, Bench, Executor, Run
 from cli_scenes import A, B, C, Scene, drained, healthy, idle, wiped
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.core.actions import StartOperation
-from rmqcluster.core.model import View
-from rmqcluster.core.operations import OperationKind
+from rmqcluster.cluster.core.actions import StartOperation
+from rmqcluster.cluster.core.model import View
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.errors import OperationRefused, StoreUnavailable
 from rmqcluster.operate import cookie_rotation, operation_progress
-from rmqcluster.store.redis_store import RedisStore
 
 pytestmark = pytest.mark.redis
 ROOT = Path(__file__).parents[3]

@@ -8,11 +8,11 @@ from cli_bench import OPERATION_KEY
 from cli_scenes import alone, drained, forgotten, healthy, lost, pruned, restored, wiped
 
 from rmqcluster.cli.maintain import provision
-from rmqcluster.control.request import OperationRequest
-from rmqcluster.core.operations import OperationKind
+from rmqcluster.cluster.control.request import OperationRequest
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.deploy.rollout.model import DefinitionsPlan
 from rmqcluster.errors import ExitCode
 from rmqcluster.operate.operation_progress import OperationOutcome
-from rmqcluster.rollout.model import DefinitionsPlan
 
 pytestmark = pytest.mark.redis
 

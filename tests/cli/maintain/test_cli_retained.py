@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from rmqcluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView
-from rmqcluster.core.queues.plugin_data import ANNOUNCED_MAX, PluginData, PluginTable
-from rmqcluster.core.queues.single_copies import OnlyCopies
+from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView
+from rmqcluster.cluster.core.queues.plugin_data import ANNOUNCED_MAX, PluginData, PluginTable
+from rmqcluster.cluster.core.queues.single_copies import OnlyCopies
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate import losses
 

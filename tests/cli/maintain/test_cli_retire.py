@@ -6,8 +6,8 @@ import pytest
 from cli_bench import NODES, OPERATION_KEY, Executor
 from cli_scenes import A, B, C
 
-from rmqcluster.core.model import View
-from rmqcluster.core.operations import OperationKind
+from rmqcluster.cluster.core.model import View
+from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.operate import waiting
 
 pytestmark = pytest.mark.redis

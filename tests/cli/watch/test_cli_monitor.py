@@ -16,11 +16,11 @@ from cli_bench import Bench, Run, Serve
 from redis_server import free_port, redis_server
 from support import PATIENCE_SECONDS, wait_until
 
-from rmqcluster.api.answers import Request
-from rmqcluster.api.monitor import STALE_SECONDS, MonitorApi
 from rmqcluster.cli.session import Session
 from rmqcluster.operate.status_sources import fetch, read_status_again
-from rmqcluster.run.monitor import HealthLog
+from rmqcluster.supervisor.api.answers import Request
+from rmqcluster.supervisor.api.monitor import STALE_SECONDS, MonitorApi
+from rmqcluster.supervisor.run.monitor import HealthLog
 
 pytestmark = pytest.mark.redis
 A, B, C = NODES = ("a@localhost", "b@localhost", "c@localhost")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from rmqcluster.status.queue_problems import Problem, queues_of
+from rmqcluster.cluster.status.queue_problems import Problem, queues_of
 
 ALL = ["rabbit@a", "rabbit@b", "rabbit@c"]
 GOOD = {

@@ -10,10 +10,8 @@ from typing import Any
 import pytest
 from cli_bench import CLUSTER_ID, NODES, Bench, Run
 
-from rmqcluster.api.answers import Context, Request
-from rmqcluster.api.routes import answer
-from rmqcluster.config.settings import Secret, Settings
-from rmqcluster.core.model import (
+from rmqcluster.base.config.settings import Secret, Settings
+from rmqcluster.cluster.core.model import (
     BrokerPhase,
     BrokerState,
     Decision,
@@ -25,9 +23,11 @@ from rmqcluster.core.model import (
     Stage,
     View,
 )
-from rmqcluster.core.records import NO_MAJORITY, Event, Snapshot
-from rmqcluster.core.remarks import Code
-from rmqcluster.status.history import EVENTS_READ, read_past
+from rmqcluster.cluster.core.records import NO_MAJORITY, Event, Snapshot
+from rmqcluster.cluster.core.remarks import Code
+from rmqcluster.cluster.status.history import EVENTS_READ, read_past
+from rmqcluster.supervisor.api.answers import Context, Request
+from rmqcluster.supervisor.api.routes import answer
 
 pytestmark = pytest.mark.redis
 

@@ -12,12 +12,12 @@ from terminal import Terminal
 from rmqcluster.cli import terminal
 from rmqcluster.cli.session import Session
 from rmqcluster.cli.watch import queues
-from rmqcluster.core.workload.report import STALE_SECONDS, Gauge, MemberGauges, WorkloadReport
+from rmqcluster.cluster.core.workload.report import STALE_SECONDS, Gauge, MemberGauges, WorkloadReport
+from rmqcluster.cluster.status.queue_problems import queues_of
 from rmqcluster.operate import doctor_checks
 from rmqcluster.operate.queue_listing import QueueListing
 from rmqcluster.operate.status_sources import read_status
-from rmqcluster.run.monitor import HealthLog
-from rmqcluster.status.queue_problems import queues_of
+from rmqcluster.supervisor.run.monitor import HealthLog
 
 pytestmark = pytest.mark.redis
 SUMMARY = "warnings: 2 (alarm, connections). See: "

@@ -9,8 +9,8 @@ from threading import Event
 
 from support import PATIENCE_SECONDS, never, wait_until
 
+from rmqcluster.base.process.procfs import identify
 from rmqcluster.client.topology import through_any
-from rmqcluster.process.procfs import identify
 from robustness.scene import SOON_SECONDS, Scene
 
 STOP_SECONDS = 9.0  # the budget, and a process's end

@@ -4,7 +4,7 @@ import signal
 
 from support import never, wait_until
 
-from rmqcluster.rules.monitor_operations import HANG_SECONDS
+from rmqcluster.cluster.rules.monitor_operations import HANG_SECONDS
 from robustness.scene import Scene
 from robustness.validator import await_whole
 

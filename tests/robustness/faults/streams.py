@@ -10,7 +10,7 @@ from rmqcluster.broker.erlang import as_json, function_in
 from rmqcluster.client import Servers
 from rmqcluster.client.ledger import Ledger, PublishOutcome
 from rmqcluster.client.topology import through_any
-from rmqcluster.core.remarks import Code
+from rmqcluster.cluster.core.remarks import Code
 from robustness import traffic
 from robustness.scene import Scene
 

@@ -11,13 +11,13 @@ from pathlib import Path
 import pika
 from support import PATIENCE_SECONDS, wait_until
 
+from rmqcluster.base.retry import Retry
 from rmqcluster.broker.erlang import as_json
 from rmqcluster.client import Servers
 from rmqcluster.client.federation import look_at
 from rmqcluster.client.topology import through_any
-from rmqcluster.core import repairs
-from rmqcluster.core.remarks import Code
-from rmqcluster.retry import Retry
+from rmqcluster.cluster.core import repairs
+from rmqcluster.cluster.core.remarks import Code
 from robustness.scene import Scene
 
 BODIES = [b"message %d of a stuck part" % number for number in range(50)]

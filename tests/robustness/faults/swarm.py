@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from support import wait_until
 
-from rmqcluster.swarm.deploy.inside import BROKERS, POSTGRES
+from rmqcluster.deploy.swarm.deploy.inside import BROKERS, POSTGRES
 from robustness.driver import REDIS
 from robustness.on_swarm import service_of
 from robustness.scene import Scene

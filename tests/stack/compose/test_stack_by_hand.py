@@ -5,9 +5,9 @@ from functools import reduce
 
 import pytest
 
-from rmqcluster.swarm.compose import by_hand, stack_label
-from rmqcluster.swarm.deploy import changed_services
-from rmqcluster.swarm.engine import client, containers
+from rmqcluster.deploy.swarm.compose import by_hand, stack_label
+from rmqcluster.deploy.swarm.deploy import changed_services
+from rmqcluster.deploy.swarm.engine import client, containers
 
 DESCRIBED = {
     "image": "docker.io/library/postgres",

@@ -11,11 +11,11 @@ import pytest
 from stack_places import GIVEN, RELEASED, SECRETS, add, assert_docker_takes, edit, made
 from support import PATIENCE_SECONDS
 
+from rmqcluster.deploy.swarm.compose import compose_yaml, stack_file, stack_label
+from rmqcluster.deploy.swarm.project import settings
+from rmqcluster.deploy.swarm.project import wanted as project
+from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm.compose import compose_yaml, stack_file, stack_label
-from rmqcluster.swarm.project import settings
-from rmqcluster.swarm.project import wanted as project
-from rmqcluster.swarm.project.wanted import Project
 
 pytestmark = pytest.mark.ci
 

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from ruamel.yaml import YAML
 
+from rmqcluster.deploy.swarm.compose import stack_file
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm.compose import stack_file
 
 GIVEN = {"SET": "value", "EMPTY": ""}
 

@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 from stack_places import GIVEN, assert_docker_takes, edit, made
 
+from rmqcluster.deploy.swarm.facts import MEMBERS
+from rmqcluster.deploy.swarm.project.wanted import Project, brokers
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm.facts import MEMBERS
-from rmqcluster.swarm.project.wanted import Project, brokers
 
 TOP = Path(__file__).parents[3]
 

@@ -6,12 +6,12 @@ from dataclasses import asdict
 import pytest
 from test_stack_rollout import ROLLED, operator, swarm  # noqa: F401
 
+from rmqcluster.base.process.programs import Completed
 from rmqcluster.cli.rollout import PlanOptions, agree
+from rmqcluster.deploy.rollout.definitions import arguments
+from rmqcluster.deploy.rollout.model import DefinitionsPlan, RolloutPlan
+from rmqcluster.deploy.swarm.deploy.platform import Probe
 from rmqcluster.errors import OperationRefused
-from rmqcluster.process.programs import Completed
-from rmqcluster.rollout.definitions import arguments
-from rmqcluster.rollout.model import DefinitionsPlan, RolloutPlan
-from rmqcluster.swarm.deploy.platform import Probe
 
 APPLIED = "provision --edits-only --no-conversion --yes --json"
 ROW = {"action": "add", "cause": "edit", "section": "queues", "name": "/fog q", "text": "add queue /fog q"}

@@ -5,7 +5,7 @@ import json
 import pytest
 from stack_fakes import service
 
-from rmqcluster.swarm.deploy.drill import common_secret
+from rmqcluster.deploy.swarm.deploy.drill import common_secret
 
 
 def member(secret):

@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
+from rmqcluster.deploy.swarm.compose.stack_file import RENDERED_LABEL
+from rmqcluster.deploy.swarm.deploy.up import prepare
+from rmqcluster.deploy.swarm.facts import BROKER_ROLE, ROLE_LABEL
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm.compose.stack_file import RENDERED_LABEL
-from rmqcluster.swarm.deploy.up import prepare
-from rmqcluster.swarm.facts import BROKER_ROLE, ROLE_LABEL
 
 
 def test_members_that_sign_nothing_are_not_replaced_one_by_one() -> None:

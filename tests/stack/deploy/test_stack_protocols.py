@@ -7,10 +7,10 @@ from stack_places import GIVEN, assert_docker_takes, edit, made
 from test_stack_tls import here, operator  # noqa: F401
 from test_stack_up import swarm  # noqa: F401
 
+from rmqcluster.deploy.swarm.deploy import report, tls
+from rmqcluster.deploy.swarm.project import wanted
+from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm.deploy import report, tls
-from rmqcluster.swarm.project import wanted
-from rmqcluster.swarm.project.wanted import Project
 
 ALL = "rabbitmq_mqtt,rabbitmq_stomp,rabbitmq_stream,rabbitmq_web_mqtt,rabbitmq_web_stomp"
 # Of the second member, with its console.

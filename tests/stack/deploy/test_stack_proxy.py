@@ -10,13 +10,13 @@ from test_stack_tls import BROKERS, NEEDED, operator, own  # noqa: F401
 from test_stack_up import swarm  # noqa: F401
 
 from rmqcluster.cli.swarm.changes import _say_addresses
+from rmqcluster.deploy.swarm.deploy import changes, report
+from rmqcluster.deploy.swarm.engine.service_progress import await_running
+from rmqcluster.deploy.swarm.facts import PROXY, PROXY_ROLE, ROLE_LABEL
+from rmqcluster.deploy.swarm.project import wanted
+from rmqcluster.deploy.swarm.project.proxy_wiring import CERTIFIED_NAMES, CONFIGURATION
+from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.errors import ConfigurationError, NotRunning
-from rmqcluster.swarm.deploy import changes, report
-from rmqcluster.swarm.engine.service_progress import await_running
-from rmqcluster.swarm.facts import PROXY, PROXY_ROLE, ROLE_LABEL
-from rmqcluster.swarm.project import wanted
-from rmqcluster.swarm.project.proxy_wiring import CERTIFIED_NAMES, CONFIGURATION
-from rmqcluster.swarm.project.wanted import Project
 
 DEPLOY = f"deploy {PROXY}"
 

@@ -10,7 +10,7 @@ from public_ca import PublicCa
 from test_stack_tls import BROKERS, operator  # noqa: F401
 from test_stack_up import swarm  # noqa: F401
 
-from rmqcluster.pki import checks
+from rmqcluster.deploy.pki import checks
 
 pytestmark = pytest.mark.ci
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from rmqcluster.config.settings import Secret
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.deploy.swarm.deploy.reclaim import MemberVolume, common_cookie, mismatch
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm.deploy.reclaim import MemberVolume, common_cookie, mismatch
 
 
 def volumes(contents):

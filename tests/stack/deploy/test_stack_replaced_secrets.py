@@ -13,10 +13,10 @@ from stack_places import GIVEN, edit
 from test_stack_rotate import CA, ENV, killed, stack, with_tls  # noqa: F401 - fixtures
 from test_stack_up import running, swarm  # noqa: F401 - fixtures
 
-from rmqcluster.swarm.compose.stack_label import RENDERED_LABEL
-from rmqcluster.swarm.deploy import acts, deployment, replaced_secrets
-from rmqcluster.swarm.deploy.platform import SwarmPlatform
-from rmqcluster.swarm.deploy.replaced_secrets import ServiceSecrets, compared
+from rmqcluster.deploy.swarm.compose.stack_label import RENDERED_LABEL
+from rmqcluster.deploy.swarm.deploy import acts, deployment, replaced_secrets
+from rmqcluster.deploy.swarm.deploy.platform import SwarmPlatform
+from rmqcluster.deploy.swarm.deploy.replaced_secrets import ServiceSecrets, compared
 
 pytestmark = pytest.mark.ci
 

@@ -11,19 +11,19 @@ from stack_fakes import STACK, FakeEngine, node, task
 from stack_places import GIVEN, add, edit, made
 from stack_swarm import FakeSwarm, deploy_quickly
 
+from rmqcluster.base.process.programs import Completed
+from rmqcluster.deploy.rollout import text
+from rmqcluster.deploy.rollout.loop import Rollout, Timer, request_restart
+from rmqcluster.deploy.rollout.model import Intent, Underway
+from rmqcluster.deploy.rollout.questions import Observer
+from rmqcluster.deploy.swarm.compose import by_hand
+from rmqcluster.deploy.swarm.deploy import credentials, deployment, report, up, validation
+from rmqcluster.deploy.swarm.deploy.platform import Probe, SwarmPlatform, replaced
+from rmqcluster.deploy.swarm.engine import service_progress, specs
+from rmqcluster.deploy.swarm.images import image_facts
+from rmqcluster.deploy.swarm.images.image_facts import ImageFacts
+from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.errors import CommandFailed, ConfigurationError, NotRunning, OperationRefused
-from rmqcluster.process.programs import Completed
-from rmqcluster.rollout import text
-from rmqcluster.rollout.loop import Rollout, Timer, request_restart
-from rmqcluster.rollout.model import Intent, Underway
-from rmqcluster.rollout.questions import Observer
-from rmqcluster.swarm.compose import by_hand
-from rmqcluster.swarm.deploy import credentials, deployment, report, up, validation
-from rmqcluster.swarm.deploy.platform import Probe, SwarmPlatform, replaced
-from rmqcluster.swarm.engine import service_progress, specs
-from rmqcluster.swarm.images import image_facts
-from rmqcluster.swarm.images.image_facts import ImageFacts
-from rmqcluster.swarm.project.wanted import Project
 
 BROKERS = ["rabbitmq1", "rabbitmq2", "rabbitmq3"]
 MASTER_LAST = ["rabbitmq2", "rabbitmq3", "rabbitmq1"]

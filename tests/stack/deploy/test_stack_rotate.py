@@ -11,14 +11,14 @@ from stack_places import GIVEN, edit
 from test_stack_tls import own
 from test_stack_up import running, swarm  # noqa: F401 - fixtures
 
+from rmqcluster.base.process.programs import Completed
 from rmqcluster.cli.swarm import changes as swarm_changes
 from rmqcluster.cli.swarm import rotate as swarm_rotate
 from rmqcluster.cli.swarm.changes import _say_addresses
-from rmqcluster.process.programs import Completed
-from rmqcluster.rollout.survey import Survey
-from rmqcluster.swarm.deploy import credentials, deployment
-from rmqcluster.swarm.deploy.platform import Probe, SwarmPlatform
-from rmqcluster.swarm.project import environment
+from rmqcluster.deploy.rollout.survey import Survey
+from rmqcluster.deploy.swarm.deploy import credentials, deployment
+from rmqcluster.deploy.swarm.deploy.platform import Probe, SwarmPlatform
+from rmqcluster.deploy.swarm.project import environment
 
 pytestmark = pytest.mark.ci
 

@@ -12,13 +12,13 @@ import pytest
 from stack_places import GIVEN, add, assert_docker_takes, edit, made
 from test_stack_up import WholeSwarm, swarm  # noqa: F401
 
-from rmqcluster.pki import issuing, local
-from rmqcluster.pki.checks import check
-from rmqcluster.pki.model import AuthorityStage, Leaf, PemFiles
-from rmqcluster.swarm.compose import stack_file
-from rmqcluster.swarm.deploy import report, tls
-from rmqcluster.swarm.project import tls_stages
-from rmqcluster.swarm.project.wanted import Project
+from rmqcluster.deploy.pki import issuing, local
+from rmqcluster.deploy.pki.checks import check
+from rmqcluster.deploy.pki.model import AuthorityStage, Leaf, PemFiles
+from rmqcluster.deploy.swarm.compose import stack_file
+from rmqcluster.deploy.swarm.deploy import report, tls
+from rmqcluster.deploy.swarm.project import tls_stages
+from rmqcluster.deploy.swarm.project.wanted import Project
 
 pytestmark = pytest.mark.ci
 

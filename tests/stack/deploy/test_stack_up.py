@@ -11,19 +11,19 @@ from stack_fakes import STACK, node
 from stack_places import GIVEN, add, edit, made
 from stack_swarm import Api, FakeSwarm, deploy_quickly
 
+from rmqcluster.base.config.load import load
+from rmqcluster.base.process.programs import Completed
 from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.cli.swarm import changes as swarm_changes
-from rmqcluster.config.load import load
-from rmqcluster.core.model import Marker, Stage
-from rmqcluster.process.programs import Completed
-from rmqcluster.rollout import loop
-from rmqcluster.swarm.deploy import deployment, health, reclaim, validation
-from rmqcluster.swarm.deploy.platform import Probe
-from rmqcluster.swarm.engine import containers, service_progress, specs, volume_files
-from rmqcluster.swarm.facts import Image
-from rmqcluster.swarm.images import image_facts
-from rmqcluster.swarm.images.image_facts import ImageFacts
-from rmqcluster.swarm.project import settings
+from rmqcluster.cluster.core.model import Marker, Stage
+from rmqcluster.deploy.rollout import loop
+from rmqcluster.deploy.swarm.deploy import deployment, health, reclaim, validation
+from rmqcluster.deploy.swarm.deploy.platform import Probe
+from rmqcluster.deploy.swarm.engine import containers, service_progress, specs, volume_files
+from rmqcluster.deploy.swarm.facts import Image
+from rmqcluster.deploy.swarm.images import image_facts
+from rmqcluster.deploy.swarm.images.image_facts import ImageFacts
+from rmqcluster.deploy.swarm.project import settings
 
 pytestmark = pytest.mark.ci
 

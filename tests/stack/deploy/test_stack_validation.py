@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from rmqcluster.config import table
-from rmqcluster.swarm.deploy import validation
+from rmqcluster.base.config import table
+from rmqcluster.deploy.swarm.deploy import validation
 
 CURABLE, CERTAIN = "enabled_plugins line 1: xyzzy", "rabbitmq.conf line 2: a plugin's name is no number"
 MOUNT = {"volumes": [{"target": "/opt/more"}]}

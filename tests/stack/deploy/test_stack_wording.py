@@ -5,8 +5,8 @@ from stack_places import made
 from test_stack_rollout import Operator, swarm  # noqa: F401
 from test_stack_workers import with_secrets
 
+from rmqcluster.deploy.swarm.compose.stack_label import ServiceChange
 from rmqcluster.errors import OperationRefused
-from rmqcluster.swarm.compose.stack_label import ServiceChange
 
 TASKS = {"TASKS": "1", "WORKER_SECRETS": "keys"}
 

@@ -7,13 +7,13 @@ from stack_fakes import task
 from stack_places import GIVEN, add, assert_docker_takes, edit, made
 from test_stack_rollout import Operator, swarm  # noqa: F401 - a fixture
 
+from rmqcluster.deploy.swarm.engine import specs
+from rmqcluster.deploy.swarm.facts import Image
+from rmqcluster.deploy.swarm.images import names as images
+from rmqcluster.deploy.swarm.project import tls_wiring
+from rmqcluster.deploy.swarm.project import wanted as project
+from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.errors import ConfigurationError, OperationRefused
-from rmqcluster.swarm.engine import specs
-from rmqcluster.swarm.facts import Image
-from rmqcluster.swarm.images import names as images
-from rmqcluster.swarm.project import tls_wiring
-from rmqcluster.swarm.project import wanted as project
-from rmqcluster.swarm.project.wanted import Project
 
 WORKERS = ("worker-large", "worker-medium", "worker-small")
 DRAIN = "RMQCLUSTER_WORKER_DRAIN_SECONDS"

@@ -7,11 +7,11 @@ from itertools import count
 import pytest
 from engine_server import EngineServer, Run
 
+from rmqcluster.deploy.swarm.engine import stack_lock as busy
+from rmqcluster.deploy.swarm.engine.client import Engine
+from rmqcluster.deploy.swarm.engine.stack_lock import BEAT_LABEL, LABEL, Busy, alone
+from rmqcluster.deploy.swarm.facts import EngineUnavailable
 from rmqcluster.errors import ExitCode
-from rmqcluster.swarm.engine import stack_lock as busy
-from rmqcluster.swarm.engine.client import Engine
-from rmqcluster.swarm.engine.stack_lock import BEAT_LABEL, LABEL, Busy, alone
-from rmqcluster.swarm.facts import EngineUnavailable
 
 TAKEN = (409, {"message": "rpc error: code = AlreadyExists desc = config fog_busy already exists"})
 HOLDER = {"ID": "k", "Spec": {"Name": "fog_busy", "Labels": {LABEL: "make up on manager2 since 03:11:20Z"}}}

@@ -9,14 +9,14 @@ import pytest
 from engine_server import EngineServer, frame
 from support import ENDLESS_SECONDS
 
-from rmqcluster.config.load import OTHER_COOKIES_VARIABLE
+from rmqcluster.base.config.load import OTHER_COOKIES_VARIABLE
+from rmqcluster.deploy.swarm.deploy import acts, report
+from rmqcluster.deploy.swarm.deploy.inside import Inside
+from rmqcluster.deploy.swarm.engine import client as engine_module
+from rmqcluster.deploy.swarm.engine import containers
+from rmqcluster.deploy.swarm.engine.client import Engine
+from rmqcluster.deploy.swarm.facts import EngineUnavailable, InUse, Missing
 from rmqcluster.errors import CommandFailed, ExitCode
-from rmqcluster.swarm.deploy import acts, report
-from rmqcluster.swarm.deploy.inside import Inside
-from rmqcluster.swarm.engine import client as engine_module
-from rmqcluster.swarm.engine import containers
-from rmqcluster.swarm.engine.client import Engine
-from rmqcluster.swarm.facts import EngineUnavailable, InUse, Missing
 
 HERE = "rabbitmq1 on this host"
 SPEC: dict[str, Any] = {

@@ -10,11 +10,11 @@ import pytest
 from stack_fakes import node, task
 from test_stack_containers import node_of, service_of, task_of
 
+from rmqcluster.base.process.programs import Completed
+from rmqcluster.deploy.swarm.deploy import drain
+from rmqcluster.deploy.swarm.engine import containers
+from rmqcluster.deploy.swarm.facts import EngineUnavailable
 from rmqcluster.errors import CommandFailed
-from rmqcluster.process.programs import Completed
-from rmqcluster.swarm.deploy import drain
-from rmqcluster.swarm.engine import containers
-from rmqcluster.swarm.facts import EngineUnavailable
 
 OLD = task("old", wanted="shutdown", drain_seconds=3600.0, changed="2026-01-01T00:00:00.123456789Z")
 RUNNING = {"id": "0a1b", "name": "resize", "worker": "worker-small.manager1", "seconds": 75.0, "limit": 600.0}

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from engine_server import INFO, EngineServer
 
+from rmqcluster.deploy.swarm.engine import endpoint
+from rmqcluster.deploy.swarm.engine.client import CONTAINERD_STORE, Engine
+from rmqcluster.deploy.swarm.images import names as images
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm.engine import endpoint
-from rmqcluster.swarm.engine.client import CONTAINERD_STORE, Engine
-from rmqcluster.swarm.images import names as images
 
 PUSHED = "registry.example:5000/rmqcluster@sha256:1"
 

@@ -8,9 +8,9 @@ import pytest
 from stack_fakes import node, task
 from support import PATIENCE_SECONDS
 
-from rmqcluster.swarm import host_job
-from rmqcluster.swarm.engine import containers
-from rmqcluster.swarm.facts import SOCKET
+from rmqcluster.deploy.swarm import host_job
+from rmqcluster.deploy.swarm.engine import containers
+from rmqcluster.deploy.swarm.facts import SOCKET
 
 
 @pytest.mark.parametrize(

@@ -4,10 +4,10 @@ import pytest
 from stack_fakes import STACK, FakeEngine, task
 from support import PATIENCE_SECONDS
 
+from rmqcluster.deploy.swarm.engine import service_progress
+from rmqcluster.deploy.swarm.engine.service_progress import FAILURES_MAX, await_running, in_words
+from rmqcluster.deploy.swarm.facts import EngineUnavailable, SwarmTask
 from rmqcluster.errors import ExitCode, NotRunning
-from rmqcluster.swarm.engine import service_progress
-from rmqcluster.swarm.engine.service_progress import FAILURES_MAX, await_running, in_words
-from rmqcluster.swarm.facts import EngineUnavailable, SwarmTask
 
 HOSTS = {"id-manager1": "manager1"}
 

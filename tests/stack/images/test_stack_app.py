@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 from stack_places import GIVEN, add, made
 
-from rmqcluster.process import programs
-from rmqcluster.swarm.deploy import app_definitions, up
-from rmqcluster.swarm.images import app_context
-from rmqcluster.swarm.project.wanted import Project
+from rmqcluster.base.process import programs
+from rmqcluster.deploy.swarm.deploy import app_definitions, up
+from rmqcluster.deploy.swarm.images import app_context
+from rmqcluster.deploy.swarm.project.wanted import Project
 
 TOP = Path(__file__).parents[3]
 # Stands in for the docker command: notes its arguments, keeps a build's context, and answers `run` from files.

@@ -11,10 +11,10 @@ from engine_server import EngineServer, frame
 from stack_fakes import service
 from support import PATIENCE_SECONDS
 
-from rmqcluster.swarm.engine.client import Engine
-from rmqcluster.swarm.facts import Service
-from rmqcluster.swarm.images import image_changes, image_facts
-from rmqcluster.swarm.project.wanted import Project
+from rmqcluster.deploy.swarm.engine.client import Engine
+from rmqcluster.deploy.swarm.facts import Service
+from rmqcluster.deploy.swarm.images import image_changes, image_facts
+from rmqcluster.deploy.swarm.project.wanted import Project
 
 HOME = "/var/lib/postgresql"
 STANDIN = {"rmqcluster.made-from": "1"}

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 from engine_server import Run
 
-from rmqcluster.swarm.project import directory
-from rmqcluster.swarm.project.wanted import Project
+from rmqcluster.deploy.swarm.project import directory
+from rmqcluster.deploy.swarm.project.wanted import Project
 
 TOP = Path(__file__).parents[3]
 

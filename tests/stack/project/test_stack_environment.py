@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from support import PATIENCE_SECONDS
 
+from rmqcluster.deploy.swarm.project import environment
 from rmqcluster.errors import ConfigurationError, OperationRefused
-from rmqcluster.swarm.project import environment
 
 TOP = Path(__file__).parents[3]
 EXAMPLE = TOP / ".env.example"

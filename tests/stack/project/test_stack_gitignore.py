@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from rmqcluster.cli.maintain import backup
-from rmqcluster.demo import acts, layout
-from rmqcluster.swarm.deploy import rotation
-from rmqcluster.swarm.project import directory, gitignore
+from rmqcluster.deploy.demo import acts, layout
+from rmqcluster.deploy.swarm.deploy import rotation
+from rmqcluster.deploy.swarm.project import directory, gitignore
 
 TOP = Path(__file__).parents[3]
 PRIVATE = [

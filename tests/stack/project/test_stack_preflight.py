@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 from stack_fakes import node
 
-from rmqcluster.swarm.facts import Image
-from rmqcluster.swarm.images import names as images
-from rmqcluster.swarm.project import preflight
-from rmqcluster.swarm.project.preflight import Prerequisite
+from rmqcluster.deploy.swarm.facts import Image
+from rmqcluster.deploy.swarm.images import names as images
+from rmqcluster.deploy.swarm.project import preflight
+from rmqcluster.deploy.swarm.project.preflight import Prerequisite
 
 MASTER, REP1, REP2 = "manager-master", "manager-rep1", "manager-rep2"
 THREE = (

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from rmqcluster.deploy.swarm.compose import stack_file
+from rmqcluster.deploy.swarm.project import environment, settings
+from rmqcluster.deploy.swarm.project import wanted as project
+from rmqcluster.deploy.swarm.project.wanted import Project, brokers
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm.compose import stack_file
-from rmqcluster.swarm.project import environment, settings
-from rmqcluster.swarm.project import wanted as project
-from rmqcluster.swarm.project.wanted import Project, brokers
 
 TOP = Path(__file__).parents[3]
 FILES = ("compose.yml", "compose.publish.yml", "rabbitmq.conf", "enabled_plugins", "definitions.json", "redis.conf")

@@ -7,9 +7,9 @@ from stack_places import GIVEN, edit, made
 from stack_swarm import deploy_quickly
 from support import PATIENCE_SECONDS
 
-from rmqcluster.swarm.compose import stack_file
-from rmqcluster.swarm.project import volume_lock
-from rmqcluster.swarm.project.wanted import Project
+from rmqcluster.deploy.swarm.compose import stack_file
+from rmqcluster.deploy.swarm.project import volume_lock
+from rmqcluster.deploy.swarm.project.wanted import Project
 
 PIPES = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
 

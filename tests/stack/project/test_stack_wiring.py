@@ -6,11 +6,11 @@ import pytest
 from public_ca import PublicCa
 from stack_places import GIVEN, assert_docker_takes, edit, made
 
+from rmqcluster.deploy.swarm.compose import stack_file
+from rmqcluster.deploy.swarm.project import environment, settings
+from rmqcluster.deploy.swarm.project import wanted as project
+from rmqcluster.deploy.swarm.project.wanted import Project, brokers
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm.compose import stack_file
-from rmqcluster.swarm.project import environment, settings
-from rmqcluster.swarm.project import wanted as project
-from rmqcluster.swarm.project.wanted import Project, brokers
 
 EVERYTHING = GIVEN | {"TASKS": "1", "PUBLISH": "on"}
 

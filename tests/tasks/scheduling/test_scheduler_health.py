@@ -8,8 +8,8 @@ from unittest.mock import Mock
 import pytest
 from application_rig import add, filled, server, tasks, url_of  # noqa: F401
 
-from rmqcluster.core.task_health import TaskState
-from rmqcluster.protocol.messages import WorkerReport
+from rmqcluster.cluster.core.task_health import TaskState
+from rmqcluster.tasks.protocol.messages import WorkerReport
 from rmqcluster.tasks.scheduling.health import GRACE_SECONDS, HealthFacts, HealthProbe, judge, read_facts
 from rmqcluster.tasks.scheduling.store import PostgresStore
 from rmqcluster.tasks.storage.database import connect

@@ -7,7 +7,9 @@ from datetime import UTC, datetime
 import pytest
 
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.protocol.messages import (
+from rmqcluster.tasks.definition import read
+from rmqcluster.tasks.model import State, Task
+from rmqcluster.tasks.protocol.messages import (
     Drop,
     Limits,
     Offer,
@@ -19,8 +21,6 @@ from rmqcluster.protocol.messages import (
     decode,
     encode,
 )
-from rmqcluster.tasks.definition import read
-from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.scheduling.capacity import Capacity, Room, Turns, to_preempt
 from rmqcluster.tasks.scheduling.rules import JITTER, RULES, Case, Event, LeaseEnded, Undelivered, decide
 

@@ -6,8 +6,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from rmqcluster.protocol.bundles import BUNDLE, packed, unpacked
-from rmqcluster.protocol.messages import (
+from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.model import State, Task
+from rmqcluster.tasks.protocol.bundles import BUNDLE, packed, unpacked
+from rmqcluster.tasks.protocol.messages import (
     CONCURRENCY,
     OPTIONAL,
     PREEMPTED,
@@ -21,9 +23,7 @@ from rmqcluster.protocol.messages import (
     decode,
     encode,
 )
-from rmqcluster.protocol.pace import gather_seconds
-from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.model import State, Task
+from rmqcluster.tasks.protocol.pace import gather_seconds
 from rmqcluster.tasks.scheduling.leader import Dispatch, Heard, Leader, Reply, TaskStore
 
 RESIZE = Definition("resize", function="shop:resize", secrets=("key",))

@@ -6,12 +6,12 @@ import pytest
 from test_task_direct_offers import WAITING, Term, report
 
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.protocol.messages import IDEMPOTENT, RESERVED_OFFERS, BarrierMarker, Limits, Offer, Result, Ticket
 from rmqcluster.tasks.definition import read
 from rmqcluster.tasks.model import State
+from rmqcluster.tasks.protocol.messages import IDEMPOTENT, RESERVED_OFFERS, BarrierMarker, Limits, Offer, Result, Ticket
 from rmqcluster.tasks.scheduling.rounds import Heard
 from rmqcluster.tasks.scheduling.rules import Case, LeaseEnded, decide
-from rmqcluster.worker.assignments import UNCONFIRMED_MAX, Assignments, Send, Start
+from rmqcluster.tasks.worker.assignments import UNCONFIRMED_MAX, Assignments, Send, Start
 
 HARMLESS = replace(WAITING, is_idempotent=True)
 

@@ -7,10 +7,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from rmqcluster import strict_json
+from rmqcluster.base import strict_json
 from rmqcluster.client.consumer import Delivery
-from rmqcluster.protocol.bundles import BUNDLE, packed, unpacked
-from rmqcluster.protocol.messages import (
+from rmqcluster.tasks.model import State, Task
+from rmqcluster.tasks.protocol.bundles import BUNDLE, packed, unpacked
+from rmqcluster.tasks.protocol.messages import (
     LIST_MAX,
     Limits,
     Offer,
@@ -21,7 +22,6 @@ from rmqcluster.protocol.messages import (
     decode,
     encode,
 )
-from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.scheduling.inbox import KEPT_MAX, Inbox
 from rmqcluster.tasks.scheduling.leader import REFUSALS_MAX, Leader
 from rmqcluster.tasks.scheduling.rounds import Heard, TaskStore

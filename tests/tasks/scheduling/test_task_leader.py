@@ -3,9 +3,9 @@
 from dataclasses import replace
 from unittest.mock import Mock
 
-from rmqcluster.protocol.messages import BarrierMarker, Drop, Grant, Result, TaskClaim, WorkerReport
-from rmqcluster.protocol.pace import NO_ROOM
 from rmqcluster.tasks.model import State, Task
+from rmqcluster.tasks.protocol.messages import BarrierMarker, Drop, Grant, Result, TaskClaim, WorkerReport
+from rmqcluster.tasks.protocol.pace import NO_ROOM
 from rmqcluster.tasks.scheduling.leader import Heard, Leader, Reply, TaskStore
 from rmqcluster.tasks.scheduling.rules import Cancelled
 

@@ -9,9 +9,9 @@ import pytest
 from application_rig import add, filled, finish, server, tasks, url_of  # noqa: F401
 from support import PATIENCE_SECONDS
 
-from rmqcluster.protocol.messages import Drop, Result, TaskClaim, WorkerReport
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.protocol.messages import Drop, Result, TaskClaim, WorkerReport
 from rmqcluster.tasks.scheduling.housekeeping import Upkeep
 from rmqcluster.tasks.scheduling.leader import Leader
 from rmqcluster.tasks.scheduling.rounds import LOCKED, Dispatch, Heard

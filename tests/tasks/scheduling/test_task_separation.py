@@ -10,9 +10,9 @@ from task_world import World
 from task_world_workers import Broken
 from test_task_tries import FUNCTION, Term
 
-from rmqcluster.protocol.messages import Result, TaskClaim, decode, encode
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import State, Task
+from rmqcluster.tasks.protocol.messages import Result, TaskClaim, decode, encode
 from rmqcluster.tasks.scheduling import rules
 from rmqcluster.tasks.scheduling.store import PostgresStore
 from rmqcluster.tasks.separation import SEPARATION_RULE

@@ -3,8 +3,8 @@
 from collections import Counter
 from dataclasses import replace
 
-from rmqcluster.protocol.messages import LIST_MAX, Ticket, WorkerReport, decode, encode
 from rmqcluster.tasks.model import Abilities, State, Task
+from rmqcluster.tasks.protocol.messages import LIST_MAX, Ticket, WorkerReport, decode, encode
 from rmqcluster.tasks.scheduling.capacity import SHARING_MAX, Capacity, Room, Turns, to_preempt
 from rmqcluster.tasks.scheduling.sharing import Started
 

@@ -10,10 +10,10 @@ from zoneinfo import ZoneInfo
 import pytest
 from application_rig import add, filled, server, tasks, typed  # noqa: F401
 
-from rmqcluster.protocol.messages import VALUES, Release, RunLog, Ticket, WorkerReport
-from rmqcluster.protocol.values import PREFIX
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import State
+from rmqcluster.tasks.protocol.messages import VALUES, Release, RunLog, Ticket, WorkerReport
+from rmqcluster.tasks.protocol.values import PREFIX
 from rmqcluster.tasks.scheduling.housekeeping import Upkeep
 from rmqcluster.tasks.scheduling.leader import Change, Heard
 from rmqcluster.tasks.scheduling.rules import Transition

@@ -12,8 +12,8 @@ from rmqcluster.tasks.model import Abilities
 from rmqcluster.tasks.scheduling import rules
 from rmqcluster.tasks.scheduling.capacity import Room
 from rmqcluster.tasks.scheduling.leader import Leader
-from rmqcluster.worker import assignments
-from rmqcluster.worker.assignments import Assignments, AssignmentStage
+from rmqcluster.tasks.worker import assignments
+from rmqcluster.tasks.worker.assignments import Assignments, AssignmentStage
 
 pytestmark = pytest.mark.ci
 

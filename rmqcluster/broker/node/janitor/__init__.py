@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from rmqcluster.broker.erlang import COMPILE, as_json
-from rmqcluster.core.queues.temporary import JanitorNote
+from rmqcluster.cluster.core.queues.temporary import JanitorNote
 
 DEADLINE_SECONDS = 90.0
 STALL_SECONDS = 1.0  # how much longer a broker may be silent than its host

@@ -1,0 +1,305 @@
+"""Fills and checks `Settings`: every problem is found in one pass and reported in one error, one line each."""
+
+import os
+import socket
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Literal
+from urllib.parse import unquote, urlsplit
+
+from rmqcluster.base.config import parse, table, variables
+from rmqcluster.base.config.accounts import AccountSettings, accounts_in, general
+from rmqcluster.base.config.policy import Policy
+from rmqcluster.base.config.secrets import read_secret_file
+from rmqcluster.base.config.settings import (
+    MONITOR_USER,
+    Account,
+    Paths,
+    RedisSettings,
+    Rights,
+    Secret,
+    Settings,
+    TlsSettings,
+)
+from rmqcluster.base.config.sources import SHOWN_MAX, Reader
+from rmqcluster.base.text import printable
+from rmqcluster.errors import ConfigurationError
+
+Role = Literal["member", "client"]
+
+# Files, as in PATH. Without our prefix, since earlier releases refuse settings that they do not know.
+OTHER_COOKIES_VARIABLE = "STACK_COOKIE_FILES"
+OWN_PREFIX = "RMQCLUSTER_"
+ACCOUNTS_PREFIX = "MQ_"  # other programs may use variables with it, too
+RESERVED_USERS = {
+    MONITOR_USER: "is the supervisors' own account",
+    "guest": "is removed from every cluster",
+}
+RESERVED_VHOSTS = {
+    "/fog": "is shared by all accounts",
+    "rmqcluster-founding": "is removed from every cluster",
+}
+# An application owns what begins with its name and a dot: none may own shared queues or those of another one.
+SHARED_PREFIXES = ("amq", "bus", "metrics", "results", "rmqcluster", "scheduler", "system", "tasks")
+HEARTBEATS_PER_TTL = 3
+TOKEN_CHARACTERS_MIN = 16
+MASK = "****"
+VALUE_CHARACTERS = 400
+
+
+def load(
+    environ: Mapping[str, str],
+    dotenv_path: Path | None = Path(".env"),
+    *,
+    role: Role = "member",
+    hostname: str | None = None,
+) -> Settings:
+    """The checked settings of this process.
+
+    A `member` runs a broker and needs everything. A `client` only reads the cluster's state: the settings of
+    a member may be missing (the cookie is then empty) or wrong (then it is a warning). `hostname` replaces
+    this machine's, from which the default node name is made. `os.environ` is never changed.
+
+    Raises `ConfigurationError` naming each variable, its value unless secret, and what is allowed.
+    """
+    reader = Reader(environ, dotenv_path, lenient=role == "client", strict=role == "member")
+    _check_names(reader)
+    variables.check(reader)
+    accounts, tls = _accounts(reader), _tls(reader)
+    settings = reader.filled(
+        Settings,
+        node=_node(reader, hostname or socket.gethostname()),
+        cookie=_cookie(reader),
+        redis=_redis(reader, tls.ca),
+        other_cookies=_other_cookies(reader) if role == "client" else (),
+        policy=_policy(reader),
+        paths=_paths(reader),
+        accounts=accounts,
+        variables=variables.passed_on(reader),
+        tls=tls,
+    )
+    settings = replace(
+        settings, http_token=_http_token(reader, settings.http_token), vhost=_shared_vhost(reader, settings)
+    )
+    _check_ports(reader, settings)
+    if reader.problems:
+        raise ConfigurationError("\n".join(reader.problems))
+    effective = masked({table.TTL.name: f"{settings.policy.ttl_seconds:g}", **reader.values})
+    return replace(settings, effective=effective, warnings=tuple(reader.warnings))
+
+
+def _check_names(reader: Reader) -> None:
+    """A misspelt name would silently mean the default, so unknown names with our prefix are refused."""
+    reader.problems += misspelt(reader.values, OWN_PREFIX)
+    reader.warnings += misspelt(reader.values, ACCOUNTS_PREFIX)
+
+
+def misspelt(names: Iterable[str], prefix: str) -> list[str]:
+    """Messages for names that begin with `prefix` and are not settings, with the setting that may be meant."""
+    found, known = [], sorted(table.KNOWN_NAMES)
+    for name in sorted(set(names)):
+        if name.startswith(prefix) and not table.is_known(name):
+            listed, number = general(name)
+            hint = parse.meant(listed, known).replace("<n>", number) or "remove it; .env.example lists all settings"
+            found.append(f"{printable(name, SHOWN_MAX)}: no such setting; {hint}")
+    return found
+
+
+def _node(reader: Reader, hostname: str) -> str:
+    """RabbitMQ's own default, `rabbit@$(hostname -s)`, and its completion of a name without a host.
+
+    Erlang has to know whether the host has a dot: nodes with short and with long names cannot connect.
+    """
+    name, is_long = reader.optional(table.NODENAME) or "rabbit", reader.optional(table.USE_LONGNAME)
+    node = name if "@" in name else f"{name}@{hostname if is_long else hostname.split('.', 1)[0]}"
+    try:
+        table.NODENAME.parse(node)
+    except ValueError as allowed:
+        reader.problem(
+            table.NODENAME, f'"{printable(node, SHOWN_MAX)}" (from this host\'s name) is not allowed; give {allowed}'
+        )
+        return f"{name}@localhost"
+    if is_long and "." not in node:
+        wanted = "a host with a dot in RABBITMQ_NODENAME"
+        reader.problem(table.USE_LONGNAME, f"does not fit the node name {node}; give {wanted}")
+    elif is_long is False and "." in node:
+        reader.warnings.append(f"{table.USE_LONGNAME.name}: not used, the dot in {node} makes it a long name")
+    return node
+
+
+def _cookie(reader: Reader) -> Secret:
+    if not reader.given(table.ERLANG_COOKIE):
+        if not reader.lenient:
+            reader.problem(
+                table.ERLANG_COOKIE,
+                "required, the same secret on all members; give it here or as RABBITMQ_ERLANG_COOKIE_FILE",
+            )
+        return Secret("")
+    return reader.secret(table.ERLANG_COOKIE) or Secret("")
+
+
+def _other_cookies(reader: Reader) -> tuple[Secret, ...]:
+    found = []
+    for name in filter(None, reader.values.get(OTHER_COOKIES_VARIABLE, "").split(os.pathsep)):
+        try:
+            found.append(Secret(read_secret_file(Path(name))[0]))
+        except ValueError as error:
+            reader.warnings.append(f"{OTHER_COOKIES_VARIABLE}: {error}")
+    return tuple(found)
+
+
+def _http_token(reader: Reader, token: Secret | None) -> Secret | None:
+    if token and len(token.value) < TOKEN_CHARACTERS_MIN:
+        reader.warnings.append(
+            f"{table.HTTP_TOKEN.name}: not used, it is short enough to be guessed; operations over HTTP and the "
+            f"published status page stay off until it has {TOKEN_CHARACTERS_MIN} characters or more"
+        )
+        return None
+    return token
+
+
+def _tls(reader: Reader) -> TlsSettings:
+    tls = reader.filled(TlsSettings)
+    if tls.is_on and not reader.lenient:
+        for setting in (table.TLS_CA, table.TLS_CERT, table.TLS_KEY):
+            if not reader.given(setting):
+                reader.problem(setting, f"required with {table.TLS.name}={tls.mode}; give the path of a PEM file")
+        pair = table.TLS_PUBLIC_CERT, table.TLS_PUBLIC_KEY
+        for setting, other in (pair, pair[::-1]):
+            if reader.given(other) and not reader.given(setting):
+                reader.problem(setting, f"required with {other.name}; give the path of a PEM file")
+    return tls
+
+
+def _redis(reader: Reader, ca: Path | None) -> RedisSettings:
+    redis = reader.filled(RedisSettings, password_file=reader.file_of(table.REDIS_PASS), ca=ca)
+    if redis.url is None:
+        return redis
+    unused = [setting.name for setting in (table.REDIS_HOST, table.REDIS_PORT) if reader.given(setting)]
+    url = urlsplit(redis.url.value)
+    if redis.tls and url.scheme != "rediss":
+        unused.append(table.REDIS_TLS.name)
+    if url.username and redis.user not in (None, unquote(url.username)):
+        unused.append(table.REDIS_USER.name)
+        redis = replace(redis, user=None)
+    if url.password and redis.password not in (None, Secret(unquote(url.password))):
+        unused.append(table.REDIS_PASS.name)
+        redis = replace(redis, password=None, password_file=None)
+    reader.warnings += [f"{name}: not used, REDIS_URL is given and wins" for name in unused]
+    return redis
+
+
+def _policy(reader: Reader) -> Policy:
+    policy = reader.filled(Policy)
+    least = HEARTBEATS_PER_TTL * policy.heartbeat_seconds
+    if not reader.given(table.TTL):
+        policy = replace(policy, ttl_seconds=max(policy.ttl_seconds, round(least, 6)))
+    elif policy.ttl_seconds < least - 1e-9:
+        reader.problem(
+            table.TTL,
+            f'"{policy.ttl_seconds:g}" is not allowed; give at least {HEARTBEATS_PER_TTL} heartbeats, '
+            f"{least:g} with {table.HEARTBEAT.name}={policy.heartbeat_seconds:g}",
+        )
+    if policy.size % 2 == 0:
+        reader.warnings.append(
+            f"{table.SIZE.name}: {policy.size} is even and tolerates no more losses than {policy.size - 1}; "
+            "use an odd number"
+        )
+    return policy
+
+
+def _paths(reader: Reader) -> Paths:
+    paths = reader.filled(Paths)
+    return replace(paths, home=paths.mnesia_base.parent)
+
+
+def _accounts(reader: Reader) -> tuple[Account, ...]:
+    accounts: dict[str, Account] = {}
+    for row in accounts_in(reader.values):
+        account = _account(reader, row)
+        if account is None:
+            continue
+        if account.name in accounts:
+            reader.problem(row.user, f'"{account.name}" is also another account\'s name; give each its own')
+        accounts[account.name] = account
+    return tuple(accounts.values())
+
+
+def _account(reader: Reader, row: AccountSettings) -> Account | None:
+    user, password = row.user, row.password
+    if reader.given(user) and not reader.given(password):
+        reader.problem(user, f"has no password; give {password.name} or {password.name}_FILE too")
+    for setting in row.settings:
+        if reader.given(setting) and not reader.given(user):
+            reader.problem(setting, f"belongs to no account; give {user.name} too")
+    vhost = _own_vhost(reader, row)
+    name, word = reader.optional(user), reader.secret(password)
+    if name in RESERVED_USERS:
+        reader.problem(user, f'"{name}" {RESERVED_USERS[name]}; give another name')
+        return None
+    if name and row.rights is Rights.APPLICATION and ("." in name or name in SHARED_PREFIXES):
+        taken = f"no dot, and not {', '.join(SHARED_PREFIXES)}"
+        reader.problem(user, f'"{name}" would own queues that are not its own; give a name with {taken}')
+        return None
+    return Account(name, word, row.rights, vhost) if name and word else None
+
+
+def _own_vhost(reader: Reader, row: AccountSettings) -> str | None:
+    if row.vhost is None:
+        return None
+    vhost = reader.optional(row.vhost)
+    if vhost in RESERVED_VHOSTS:
+        reader.problem(row.vhost, f'"{vhost}" {RESERVED_VHOSTS[vhost]}; give another name')
+        return None
+    return vhost
+
+
+def _shared_vhost(reader: Reader, settings: Settings) -> str:
+    """An application's own virtual host is a client's setting in the same `.env`, and must not become shared."""
+    name, vhost, default = table.VHOST.name, settings.vhost, str(table.VHOST.default)
+    if vhost != default and vhost in RESERVED_VHOSTS:
+        reader.refuse(f'{name}: "{vhost}" {RESERVED_VHOSTS[vhost]}; give another name')
+        return default
+    owner = next((one.name for one in settings.accounts if one.vhost == vhost), None)
+    if owner and not reader.lenient:
+        reader.warnings.append(
+            f"{name}: not used by members, {vhost} belongs to the application {owner}; "
+            "give another name to move the shared virtual host"
+        )
+    return default if owner else vhost
+
+
+def _check_ports(reader: Reader, settings: Settings) -> None:
+    """Ports that would only fail minutes later, when the second listener starts."""
+    seen: dict[int, str] = {}
+    for setting, port in (
+        (table.NODE_PORT, settings.amqp_port),
+        (table.MANAGEMENT_PORT, settings.management_port),
+        (table.AMQPS_PORT, settings.tls.amqp_port if settings.tls.is_on else None),
+        (table.MANAGEMENT_TLS_PORT, settings.tls.management_port if settings.tls.is_on else None),
+        (table.HTTP_PORT, settings.http_port),
+        (table.HTTP_LOGIN_PORT, settings.http_login_port),
+    ):
+        if port is None:
+            continue
+        if port in seen:
+            reader.problem(setting, f'"{port}" is also {seen[port]}; give each its own port')
+        seen[port] = setting.name
+
+
+def masked(given: Mapping[str, str]) -> tuple[tuple[str, str | None], ...]:
+    """Each setting of a member with its value or default; None if it has neither, `MASK` for what is not shown.
+
+    `given` are the variables with their texts. Accounts are listed if they are given.
+    """
+    accounts = {name.removesuffix("_FILE") for name in given if general(name)[0] != name and table.is_known(name)}
+    names = (*(row.name for row in table.SETTINGS if "<n>" not in row.name), *sorted(accounts))
+    return tuple((name, _value(name, given)) for name in names)
+
+
+def _value(name: str, given: Mapping[str, str]) -> str | None:
+    row, text = table.ROWS[general(name)[0]], given.get(name)
+    if row.shown:
+        return row.default if text is None else printable(text, VALUE_CHARACTERS)
+    return MASK if text is not None or f"{name}_FILE" in given else None

@@ -1,0 +1,88 @@
+"""Which parts of the brokers are restarted, which are rebuilt, and which are left to the operator. Pure."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+
+from rmqcluster.base.commands import Advice, Command
+from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueReport, cache_last
+from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
+from rmqcluster.cluster.core.queues.room import DiskRoom
+from rmqcluster.cluster.core.remarks import NoteKind, QueueNote
+
+LABEL_CHARACTERS = 120  # a note is cut at 400, and its command comes last
+
+
+def to_restart(kind: PartKind, report: QueueReport) -> tuple[str, ...]:
+    """Names the parts to start again. That stops nothing, so it is safe on any number of members."""
+    down = {part.label for part in report.down_parts if part.kind is kind and part.needs_repair}
+    return tuple(sorted(down.difference(to_rebuild(report))))
+
+
+def to_rebuild(report: QueueReport) -> tuple[str, ...]:
+    """Names the replicas that a restart has not helped, and that the others can safely replace."""
+    return tuple(sorted(replica.label for replica, obstacle in _crashing(report).items() if not obstacle))
+
+
+def replicas_to_repair(report: QueueReport) -> set[tuple[str, str, str]]:
+    """Lists their virtual hosts, queues and nodes."""
+    replicas = (part for part in report.down_parts if part.kind is PartKind.REPLICA and part.needs_repair)
+    return {(replica.vhost, replica.name, replica.node) for replica in replicas}
+
+
+@cache_last
+def _crashing(report: QueueReport) -> Mapping[DownPart, str]:
+    """The replicas that keep crashing, each with the reason why it must not be rebuilt, if there is one."""
+    crashing = [part for part in report.down_parts if part.has_crashed and part.needs_repair]
+    if not crashing:
+        return {}
+    struck = {part.node for part in report.down_parts if part.kind is PartKind.REPLICA}
+    struck |= {part.node for part in report.down_parts if part.state is PartState.UNKNOWN}
+    if len(struck) > max(1, len(report.members) // 2):
+        return dict.fromkeys(crashing, "replicas are down or unknown on most members, which points to a common cause")
+    queues, room = {(queue.vhost, queue.name): queue for queue in report.queues}, DiskRoom(report)
+    return {part: _obstacle(queues[part.vhost, part.name], part.node, report, room) for part in crashing}
+
+
+def _obstacle(queue: QueueFacts, node: str, report: QueueReport, room: DiskRoom) -> str:
+    others = queue.members - {node}
+    if len(others) <= len(queue.members) // 2:
+        return "its queue has no majority without it"
+    if queue.leader not in others or not others <= (queue.caught_up & report.running) - report.drained:
+        return "not all other replicas have caught up"
+    if others & queue.unresponsive:
+        return "another replica does not answer"
+    has_room = room.with_room(replace(queue, members=others), {node})
+    return "" if has_room else "its member is not known to have room beside the old files"
+
+
+def notes(report: QueueReport) -> Iterator[QueueNote]:
+    """Reports who refuses clients, and what no repair covers. `core.repairs` reports the rest."""
+
+    def parts_in(state: PartState) -> list[DownPart]:
+        return [part for part in report.down_parts if part.state is state and part.kind is not PartKind.REPLICA]
+
+    if stopped := parts_in(PartState.STOPPED):
+        advice = "" if any(part.lasting for part in stopped) else "wait: the monitor starts it if this lasts"
+        yield QueueNote(f"clients are REFUSED: {_first(stopped)}", advice, NoteKind.REFUSING)
+    if starting := [part for part in parts_in(PartState.STARTING) if part.lasting]:
+        do = Advice("wait, as a restart would only repeat the recovery; follow it with ", _logs(starting))
+        yield QueueNote(f"clients are REFUSED while it loads its data: {_first(starting)}", do, NoteKind.REFUSING)
+    if closed := parts_in(PartState.CLOSED):
+        advice = "unless that is intended, run there: rabbitmqctl resume_listeners. If that fails, restart the member"
+        yield QueueNote(f"a listener was suspended or CLOSED: {_first(closed)}", advice, NoteKind.REFUSING)
+    if unread := [part for part in parts_in(PartState.UNKNOWN) if part.lasting]:
+        do = Advice("check its load, and read ", _logs(unread))
+        yield QueueNote(f"the vhosts and listeners of {unread[0].node} could not be checked", do, NoteKind.REFUSING)
+    crashing = _crashing(report)
+    for obstacle in sorted(set(crashing.values()) - {""}):
+        held = [replica for replica in crashing if crashing[replica] == obstacle]
+        do = Advice("delete none of its files; look for the cause with ", _logs(held))
+        yield QueueNote(f"a replica keeps crashing and is NOT REBUILT, as {obstacle}: {_first(held)}", do)
+
+
+def _logs(parts: list[DownPart]) -> Command:
+    return Command(f"logs {parts[0].node}")
+
+
+def _first(parts: list[DownPart]) -> str:
+    return parts[0].label[:LABEL_CHARACTERS] + (f" and {len(parts) - 1} more" if len(parts) > 1 else "")

@@ -1,0 +1,46 @@
+"""The parts of a running broker that can be down on their own: a vhost, a listener, a replica of a quorum queue."""
+
+from dataclasses import dataclass
+from enum import StrEnum, auto
+
+from rmqcluster.base.commands import shell_word
+
+
+class PartKind(StrEnum):
+    VHOST = auto()
+    LISTENER = auto()
+    REPLICA = auto()
+
+
+class PartState(StrEnum):
+    STOPPED = auto()
+    STARTING = auto()  # it loads its data
+    CLOSED = auto()  # a listener that was suspended or removed, perhaps on purpose
+    UNKNOWN = auto()  # stands for all parts of a broker that could not list them
+
+
+@dataclass(frozen=True, slots=True)
+class DownPart:
+    """A part that does not work, although its broker has booted and is not drained."""
+
+    node: str
+    kind: PartKind
+    state: PartState
+    vhost: str = ""
+    name: str = ""  # of a replica's queue, or a listener's port
+    process: str = ""  # of a replica that is starting
+    has_crashed: bool = False  # a replica, after the monitor last started it and while its disk took writes
+    lasting: bool = False  # over several inspections; a replica that is starting also had to start over
+
+    @property
+    def label(self) -> str:
+        """Identifies it: `vhost /fog on rabbit@a`, `port 5672 on rabbit@a` or `queue /fog tasks on rabbit@a`."""
+        if self.kind is PartKind.VHOST:
+            return f"vhost {self.vhost} on {self.node}"
+        if self.kind is PartKind.LISTENER:
+            return f"port {self.name} on {self.node}"
+        return f"queue {shell_word(self.vhost)} {self.name} on {self.node}"
+
+    @property
+    def needs_repair(self) -> bool:
+        return self.lasting and (self.state is PartState.STOPPED or self.kind is PartKind.REPLICA)

@@ -1,0 +1,120 @@
+"""Before any boot: who may use this node name, and whether this volume belongs to this cluster."""
+
+from rmqcluster.base.commands import Advice, Command
+from rmqcluster.cluster.core import evidence as e
+from rmqcluster.cluster.core.actions import ExitProcess, SetAside
+from rmqcluster.cluster.core.model import DiskKind, Observation
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.remarks import HoldKind
+from rmqcluster.cluster.core.retirement import retired
+from rmqcluster.cluster.rules.engine import Outcome, Rule, section
+from rmqcluster.cluster.rules.shared import (
+    broker_down,
+    foreign,
+    forgotten,
+    has_member_data,
+    hold_foreign,
+    hold_forgotten,
+    holding,
+    join_is_granted,
+    name_taken,
+    not_listed,
+    owner_proven_dead,
+    take_name,
+    under_way,
+)
+from rmqcluster.errors import ExitCode
+
+
+def owner_alive(o: Observation) -> bool:
+    return o.owner_moves >= 2
+
+
+def volume_of_another_node(o: Observation) -> bool:
+    return o.disk.kind is DiskKind.RENAMED
+
+
+def may_rejoin(o: Observation) -> bool:
+    found = e.operation_on_me(o, OperationKind.REJOIN)
+    return found is not None and found.id not in o.handled
+
+
+def data_given_up(o: Observation) -> bool:
+    """The operator has asked that I rejoin, or has agreed that I am replaced."""
+    replacement = e.operation_on_me(o, OperationKind.REPLACE)
+    return may_rejoin(o) or (replacement is not None and replacement.consent and replacement.id not in o.handled)
+
+
+def no_longer_listed(o: Observation) -> bool:
+    """Not by a member that is heard, or not by all: only a retirement that failed halfway boots again."""
+    return not e.listed_by(o) or bool(e.unlisted_by(o))
+
+
+def announcements_may_be_old(o: Observation) -> bool:
+    return not o.waited(max(o.started_at, o.broker.since), 2 * o.policy.ttl_seconds)
+
+
+def hold_retired(o: Observation) -> Outcome:
+    return holding(
+        f"FORGOTTEN: {o.me} has retired from its cluster. Its disk is kept, client ports stay closed.",
+        Advice(
+            "stop it, or ",
+            Command(f"rejoin {o.me}"),
+            " (it joins as a new member; the old directory is kept beside it)",
+        ),
+        HoldKind.FORGOTTEN,
+    )
+
+
+def wait_for_listing(o: Observation) -> Outcome:
+    return Outcome(text="it began to retire: asking Redis whether the members still list it", state="waiting")
+
+
+def set_aside(o: Observation) -> Outcome:
+    text = "its old data is moved aside; then it joins as a new member"
+    return Outcome((SetAside(under_way(o)),), text, "rejoining")
+
+
+def refuse_duplicate(o: Observation) -> Outcome:
+    text = f"another live instance uses the name {o.me}; stop it, or give this one its own host name"
+    return Outcome((ExitProcess(ExitCode.IDENTITY, text),), text, "refused")
+
+
+def watch_owner(o: Observation) -> Outcome:
+    return Outcome(
+        text=f"{o.me} was used by another instance; watching for two heartbeats whether it is alive", state="waiting"
+    )
+
+
+def hold_renamed(o: Observation) -> Outcome:
+    """A name that is listed has a volume of its own elsewhere; a new one may join once the old one is given up."""
+    owner = o.disk.others[0]
+    if e.listed_by(o):
+        other_way = f"mount the volume of {o.me}"
+    else:
+        forget, rejoin = Command(f"forget {owner}"), Command(f"rejoin {o.me}")
+        other_way = Advice(f"give {owner} up for good: ", forget, " and then ", rejoin, " (keeps a copy)")
+    return holding(
+        f"ANOTHER NAME: this volume belongs to {', '.join(o.disk.others)}, not to {o.me}. Nothing was done.",
+        Advice(f"start it as {owner} (RABBITMQ_NODENAME, or that host name), or ", other_way),
+    )
+
+
+# fmt: off
+RULES = section(broker_down,
+    Rule(210, (name_taken, owner_proven_dead), take_name, "the last owner of this name is dead"),
+    Rule(220, (name_taken, owner_alive), refuse_duplicate, "one name, one live instance"),
+    Rule(230, (name_taken,), watch_owner, "a restart within the TTL is not a twin"),
+    Rule(260, (has_member_data, foreign), hold_foreign, "two clusters must never mix"),
+    Rule(268, (has_member_data, forgotten, join_is_granted, data_given_up), set_aside,
+         "the operator gave up the old data; a copy is kept"),
+    Rule(269, (has_member_data, retired, no_longer_listed), hold_retired,
+         "the broker of a member that has left would boot as a cluster of its own"),
+    Rule(270, (has_member_data, forgotten), hold_forgotten, "only an operator may give up data"),
+    Rule(271, (has_member_data, retired, announcements_may_be_old), wait_for_listing,
+         "it boots again only if the cluster has not let it go"),
+    Rule(272, (volume_of_another_node, not_listed, join_is_granted, may_rejoin), set_aside,
+         "the operator gave up the old name; a copy of its data is kept"),
+    Rule(274, (volume_of_another_node,), hold_renamed,
+         "a volume belongs to one node name: under another name the cluster would lose one member and gain a new one"),
+)

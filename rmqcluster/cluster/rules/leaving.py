@@ -1,0 +1,131 @@
+"""A requested stop: leaders move away, the broker shuts down cleanly, and every wait has a timeout."""
+
+from rmqcluster.cluster.core import evidence as e
+from rmqcluster.cluster.core.actions import ExitProcess, KillBroker, Leave, StopBroker
+from rmqcluster.cluster.core.model import BrokerPhase, Observation
+from rmqcluster.cluster.core.operations import STOPPING_TAKES_SECONDS, OperationKind, in_words
+from rmqcluster.cluster.core.records import EXITING
+from rmqcluster.cluster.core.remarks import Code
+from rmqcluster.cluster.rules.engine import Outcome, Rule, section
+from rmqcluster.cluster.rules.failing_disk import (
+    alone_for_long,
+    disk_unusable,
+    stop_allowed,
+    stop_for_disk,
+    wait_for_disk,
+)
+from rmqcluster.cluster.rules.shared import AGAIN_SECONDS, ask, broker_down, broker_ready, no_operation, perform
+from rmqcluster.errors import ExitCode
+
+LAST_WORDS_SECONDS = 0.5  # of the stop budget, for the supervisor itself
+STOPPING_SECONDS = 60.0  # how long a broker may take to shut down when no stop budget is shorter
+
+
+def stop_requested(o: Observation) -> bool:
+    return o.stop_asked_at is not None
+
+
+def broker_stopping(o: Observation) -> bool:
+    return o.broker.phase is BrokerPhase.STOPPING
+
+
+def stop_not_signalled(o: Observation) -> bool:
+    return not o.stop_signalled
+
+
+def stop_to_prepare(o: Observation) -> bool:
+    """There is time to move the leaders, a member to take them, and the cluster as a whole is not stopping."""
+    window = o.policy.stop_seconds - STOPPING_TAKES_SECONDS
+    in_time = o.store is not None and o.stop_asked_at is not None and not o.waited(o.stop_asked_at, window)
+    company = o.view is not None and len(o.view.running) > 1 and e.membership_confirmed(o) is True
+    return in_time and company and not o.stop_signalled and not o.stop_prepared and not e.peers_are_stopping(o)
+
+
+def stop_budget_spent(o: Observation) -> bool:
+    overdue = o.stop_asked_at is not None and o.waited(o.stop_asked_at, o.policy.stop_seconds - LAST_WORDS_SECONDS)
+    return overdue and not o.stop_killed
+
+
+def broker_ended(o: Observation) -> bool:
+    """It is down, or not even SIGKILL has ended it within the budget."""
+    in_vain = o.stop_killed and o.stop_asked_at is not None and o.waited(o.stop_asked_at, o.policy.stop_seconds)
+    return broker_down(o) or in_vain
+
+
+def stops_too_long(o: Observation) -> bool:
+    """A broker that waits for its disk outlives SIGKILL, so it gets only one."""
+    if disk_unusable(o) and o.broker.was_killed:
+        return False
+    return o.waited(o.broker.since, STOPPING_SECONDS) or _holds_up_others(o)
+
+
+def _holds_up_others(o: Observation) -> bool:
+    return alone_for_long(o) and stop_allowed(o)
+
+
+def stop_is_granted(o: Observation) -> bool:
+    """The operation record is mine, and the next attempt is due."""
+    again = o.act_failed_at is None or o.waited(o.act_failed_at, AGAIN_SECONDS)
+    return e.operation_on_me(o, OperationKind.STOP) is not None and o.busy is None and again
+
+
+def request_stop(o: Observation) -> Outcome:
+    return Outcome((ask(o, OperationKind.STOP),), state="stopping")
+
+
+def wait_to_stop(o: Observation) -> Outcome:
+    found = e.operation(o)
+    text = f"waits for {in_words(found)}" if found and found.subject != o.me else "moves its queue leaders away"
+    return Outcome(text=text, state="stopping")
+
+
+def unregister_and_exit(o: Observation) -> Outcome:
+    return Outcome((Leave(final=True), ExitProcess(ExitCode.OK, "stopped on request")), state="stopped")
+
+
+def unregister_and_stop(o: Observation) -> Outcome:
+    return Outcome((Leave(final=False), StopBroker("stop requested")), state="stopping", code=Code.STOP_REQUESTED)
+
+
+def kill_overdue(o: Observation) -> Outcome:
+    within = f"{o.policy.stop_seconds:g} s"
+    text = f"the broker did not stop within {within} and is killed; its disk keeps what it confirmed"
+    return Outcome((KillBroker("stop budget spent"),), text, "stopping")
+
+
+def wait_for_stop(o: Observation) -> Outcome:
+    return Outcome(state="stopping")
+
+
+def wait_for_exit(o: Observation) -> Outcome:
+    if disk_unusable(o):
+        return wait_for_disk(o)
+    return Outcome(state="stopping" if o.broker.was_ready else EXITING)
+
+
+def kill_stuck(o: Observation) -> Outcome:
+    if _holds_up_others(o):
+        return stop_for_disk(o)
+    text = "the broker did not exit within a minute and is killed; if this repeats, its host hangs: restart the host"
+    return Outcome((KillBroker(text),), text, "stopping")
+
+
+# fmt: off
+RULES = (
+    *section(stop_requested,
+        Rule(110, (broker_ended,), unregister_and_exit, "a stop was requested and the broker has exited"),
+        Rule(112, (broker_ready, stop_to_prepare, no_operation), request_stop,
+             "one disruptive operation at a time, and at most one member down by choice"),
+        Rule(114, (broker_ready, stop_to_prepare, stop_is_granted), perform,
+             "no queue may need this member, and its leaders move away first"),
+        Rule(116, (broker_ready, stop_to_prepare), wait_to_stop,
+             "a stop waits for what is under way, within its budget"),
+        Rule(120, (stop_not_signalled,), unregister_and_stop, "unregister first, then shut the broker down"),
+        Rule(130, (stop_budget_spent,), kill_overdue, "every wait has a timeout"),
+        Rule(140, (), wait_for_stop, "the broker is shutting down"),
+    ),
+    *section(broker_stopping,
+        Rule(149, (stops_too_long,), kill_stuck, "every wait has a timeout"),
+        Rule(150, (), wait_for_exit, "the old broker has to exit before a new one starts"),
+    ),
+)

@@ -1,0 +1,73 @@
+"""Says whether tasks can run. No note here holds up a restart or `wait`: a rollout may be the cure."""
+
+from collections.abc import Iterator
+
+from rmqcluster.base.commands import UP, Advice, Command
+from rmqcluster.cluster.core.hosts import ClusterKind
+from rmqcluster.cluster.core.task_health import TaskHealth, TaskState
+from rmqcluster.cluster.status.format import shown
+from rmqcluster.cluster.status.picture import Note, Picture
+
+WORDS = {
+    TaskState.NO_SCHEDULER: "no scheduler answers",
+    TaskState.NO_DATABASE: "the scheduler cannot use its database",
+    TaskState.NO_BROKER: "the scheduler cannot use the brokers",
+    TaskState.NO_LEADER: "no scheduler leads",
+    TaskState.NO_WORKER: "no worker takes tasks",
+    TaskState.WORKERS_STOPPED: "the workers are stopped",
+    TaskState.WORKING: "healthy",
+    TaskState.UNKNOWN: "unknown, as the schedulers do not report it",
+}
+_TO_CHECK = {
+    TaskState.NO_DATABASE: "check that PostgreSQL runs, accepts the scheduler's password, and can write",
+    TaskState.NO_BROKER: "check the scheduler's account and password",
+    TaskState.NO_WORKER: "check that the workers run, can log in, and have disk room",
+}
+
+
+def notes(picture: Picture) -> Iterator[Note]:
+    health = picture.sources.tasks
+    report = health.report
+    if report is None:
+        return
+    if report.state is TaskState.WORKERS_STOPPED and report.has_lasted:
+        yield Note(f"tasks: {tasks_word(health)}", harmless=True)
+    if not (report.state.is_fault and report.has_lasted) or _has_known_cause(picture, report.state):
+        return
+    check = _TO_CHECK.get(report.state, "check the schedulers")
+    advice = {
+        ClusterKind.SWARM: Advice(f"{check}: ", Command("logs")),
+        ClusterKind.DEMO: Advice(f"{check}; this starts what is missing: ", UP),
+    }
+    yield Note(
+        f"tasks: {tasks_word(health)}",
+        "the brokers serve; submitted tasks wait",
+        advice.get(picture.cluster_kind, check),
+        restarts_fix=True,
+        essential=True,
+    )
+
+
+def _has_known_cause(picture: Picture, state: TaskState) -> bool:
+    """Another check reports it, with better advice."""
+    if state is TaskState.NO_DATABASE and picture.sources.tasks.is_postgres_down:
+        return True
+    return picture.serving < picture.needed or bool(picture.alarms)
+
+
+def tasks_word(health: TaskHealth) -> str:
+    """Empty for a cluster without tasks."""
+    report = health.report
+    if report is None:
+        return ""
+    words = WORDS[report.state] + (f": {shown(report.detail, 300)}" if report.detail else "")
+    return f"settling ({words})" if report.state.is_fault and not report.has_lasted else words
+
+
+def database_word(health: TaskHealth) -> str:
+    report = health.report
+    if health.is_postgres_down:
+        return health.postgres
+    if report is not None and report.state is TaskState.NO_DATABASE:
+        return f"{'unhealthy' if report.has_lasted else 'settling'} (the scheduler cannot use it)"
+    return f"started EMPTY at {shown(health.lost_at)}" if health.lost_at else health.postgres

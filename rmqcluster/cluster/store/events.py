@@ -1,0 +1,75 @@
+"""History in a Redis stream: events to fields and back."""
+
+import hmac
+import json
+from collections.abc import Collection, Mapping
+
+from rmqcluster.base.config.derived import keyed_hash
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.base.text import printable
+from rmqcluster.cluster.core import older_releases
+from rmqcluster.cluster.core.records import Event
+from rmqcluster.cluster.store.fields import NUMBER_LIMIT
+
+TEXT_LIMIT = 1000  # characters
+WORD_LIMIT = 200
+UNSIGNED = "unsigned"  # the kind of an event from outside the cluster, or from an rmqcluster that signed nothing
+Row = tuple[str, Mapping[str, str] | None]
+
+
+def to_fields(event: Event, key: str, cookie: Secret) -> list[str]:
+    """Names and values in turn, signed for the stream `key`. `at` and `id` are not written: Redis gives them."""
+    fields = {
+        "actor": printable(event.actor, WORD_LIMIT),
+        "kind": printable(event.kind, WORD_LIMIT),
+        "text": printable(event.text, TEXT_LIMIT),
+        "rule": str(event.rule),
+        "epoch": str(event.epoch),
+        "operation": printable(event.operation, WORD_LIMIT),
+        "code": printable(",".join((event.code, *event.values)), TEXT_LIMIT),
+    }
+    return [text for pair in {**fields, "mac": _mac(fields, key, cookie)}.items() for text in pair]
+
+
+def _mac(fields: Mapping[str, str], key: str, cookie: Secret) -> str:
+    return keyed_hash(cookie, "redis event", json.dumps([key, sorted(fields.items())]).encode())
+
+
+def _is_signed(row: Mapping[str, str], key: str, cookies: Collection[Secret]) -> bool:
+    fields = dict(row)
+    mac = fields.pop("mac", "").encode(errors="replace")
+    return any(hmac.compare_digest(_mac(fields, key, one).encode(), mac) for one in cookies)
+
+
+def signed_again(row: Mapping[str, str], key: str, accepted: Collection[Secret], cookie: Secret) -> Mapping[str, str]:
+    """With the signature of `cookie`, if it has that of an accepted one."""
+    fields = {name: text for name, text in row.items() if name != "mac"}
+    return {**fields, "mac": _mac(fields, key, cookie)} if _is_signed(row, key, accepted) else row
+
+
+def from_row(row: Row, key: str, cookie: Secret | None, others: Collection[Secret] = ()) -> Event:
+    """An event without this cluster's signature is reported as such, and belongs to no operation.
+
+    Never left out, since readers go on after the last one. Without a cookie nothing is verified.
+    """
+    row_id, fields = row[0], dict(row[1] or {})
+    signed = cookie is None or _is_signed(fields, key, (cookie, *others))
+    code, *values = printable(fields.get("code", "") if signed else "", TEXT_LIMIT).split(",")
+    event = Event(
+        actor=printable(fields.get("actor", "?"), WORD_LIMIT),
+        kind=printable(fields.get("kind", "?"), WORD_LIMIT) if signed else UNSIGNED,
+        text=printable(fields.get("text", ""), TEXT_LIMIT),
+        rule=_number(fields.get("rule", "")),
+        epoch=_number(fields.get("epoch", "")),
+        operation=printable(fields.get("operation", ""), WORD_LIMIT) if signed else "",
+        at=_number(row_id.partition("-")[0]) / 1000,
+        id=row_id,
+        code=code,
+        values=tuple(values),
+    )
+    return event if "code" in fields else older_releases.with_code(event)
+
+
+def _number(text: str) -> int:
+    usable = text.isascii() and text.isdigit() and len(text) <= len(str(NUMBER_LIMIT))
+    return int(text) if usable else 0

@@ -1,0 +1,111 @@
+"""A backlog keeps growing."""
+
+from dataclasses import replace
+
+from rmqcluster.cluster.core.workload.report import FollowUp, RemedyStep, WarningKind, WorkloadWarning
+from rmqcluster.cluster.core.workload.sample import ClientShare, QueueSample
+from rmqcluster.cluster.workload import remedies, words
+from rmqcluster.cluster.workload.check import HOUR, MINUTE, Check, Findings, Over, is_ours
+from rmqcluster.cluster.workload.series import Trend, Window
+
+KIND = WarningKind.BACKLOG
+LEAST_MESSAGES = 100
+WINDOWS = (15 * MINUTE, HOUR, 6 * HOUR)  # the longer ones are for publishers that come in bursts
+_UNEVEN_GROWTH = 1000  # messages, if the backlog also falls at times
+_CONSUMED_SECONDS = 2 * HOUR
+PAUSE_SLICES = 4 / 3  # bursts that are further apart cannot make each slice grow
+
+
+def findings(check: Check) -> Findings:
+    raised = check.raised(KIND)
+    backlogs = {
+        subject: queue for subject, queue in check.queues.items() if _is_backlog(check, queue, subject in raised)
+    }
+    yield from (Over(warning) for subject, warning in raised.items() if subject not in backlogs)
+    for subject, queue in backlogs.items():
+        trend = check.trend((KIND, subject, ""), queue.messages, WINDOWS)
+        if subject in raised:
+            peak = raised[subject].follow_up.peak
+            is_peak_old = check.before.quiet_seconds.get(raised[subject].id, 0.0) > raised[subject].pause_seconds
+            if peak is None or queue.messages > peak or (is_peak_old and _growing(trend)):
+                yield _followed(check, queue, trend, raised[subject])
+        elif not _is_expected(check, queue) and (window := _growing(trend)):
+            yield _warning(check, queue, window.rate, PAUSE_SLICES * window.slice_seconds)
+
+
+def regrows(check: Check, warning: WorkloadWarning) -> bool:
+    """Is it about a backlog that is on its way up again, as after a purge?"""
+    trend = check.trends.get((KIND, warning.subject, ""))
+    if trend is None or warning.kind is not KIND:
+        return False
+    rose_lately = check.now - trend.rose_at <= warning.pause_seconds / PAUSE_SLICES
+    return rose_lately and (trend.rose_at > trend.fell_at or trend.recent_rate() > 0)
+
+
+def _is_backlog(check: Check, queue: QueueSample, is_raised: bool) -> bool:
+    if queue.type == "stream" or queue.is_unprobed or (_is_store(check, queue) and not is_raised):
+        return False
+    return queue.messages >= LEAST_MESSAGES
+
+
+def _is_store(check: Check, queue: QueueSample) -> bool:
+    """A delay queue, or one that only keeps its newest messages. With a recent consumer, it is a work queue."""
+    if not (queue.drops_head or (queue.dead_letters and (queue.has_ttl or queue.head_expires))):
+        return False
+    key = (KIND, queue.subject, "consumed")
+    if queue.consumers and queue.ack_rate:
+        check.streak(key, check.scaled(_CONSUMED_SECONDS))
+    consumed = check.before.streaks.get(key)
+    return not queue.consumers and (consumed is None or consumed.seconds < check.scaled(MINUTE))
+
+
+def _is_expected(check: Check, queue: QueueSample) -> bool:
+    return queue.vhost in check.converting or any(is_ours(share.client) for share in _publishers(check, queue)[:1])
+
+
+def _publishers(check: Check, queue: QueueSample) -> tuple[ClientShare, ...]:
+    """A queue's count is a few seconds behind the counters of its publishers."""
+    return queue.publishers or check.before.queues.get(queue.subject, queue).publishers
+
+
+def _growing(trend: Trend) -> Window | None:
+    if trend.change <= 0 or trend.recent_rate() <= 0:
+        return None
+    for window in trend.windows:
+        if trend.fell_at <= window.floors[0].at:
+            if window.rises() and window.growth >= LEAST_MESSAGES:
+                return window
+        elif window.rises(0.02) and window.growth >= max(_UNEVEN_GROWTH, trend.value / 20):
+            return window
+    return None
+
+
+def _followed(check: Check, queue: QueueSample, trend: Trend, raised: WorkloadWarning) -> WorkloadWarning:
+    rate = next((window.rate for window in trend.windows if window.rises()), trend.recent_rate())
+    if rate <= 0:  # in the first sample of a new series
+        return replace(raised, follow_up=FollowUp(peak=queue.messages))
+    return _warning(check, queue, rate, raised.pause_seconds)
+
+
+def _warning(check: Check, queue: QueueSample, growth_rate: float, pause_seconds: float) -> WorkloadWarning:
+    if queue.ack_rate or not queue.consumers:
+        rates = f"{words.rate(queue.ack_rate + growth_rate)} in, {words.rate(queue.ack_rate)} out"
+    else:
+        rates = f"{words.rate(growth_rate)} more in than out, no acknowledgement counted"
+    consumers = words.many(queue.consumers, "consumer") if queue.consumers else "no consumer"
+    text = (
+        f"The backlog of the {words.subject(queue.subject)} keeps growing: {words.many(queue.messages, 'message')}, "
+        f"{rates}, {consumers}."
+    )
+    first = "Start more consumers, or slow down the publishers" if queue.consumers else "Start the queue's consumers"
+    publishers = _publishers(check, queue)
+    return WorkloadWarning(
+        KIND,
+        queue.subject,
+        text,
+        words.with_rates("Published by", publishers),
+        tuple(share.client for share in publishers),
+        (RemedyStep(first), remedies.length_limit(check.sample, queue, 2 * queue.messages)),
+        follow_up=FollowUp(peak=queue.messages),
+        pause_seconds=pause_seconds,
+    )

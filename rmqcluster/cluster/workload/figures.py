@@ -1,0 +1,98 @@
+"""What `top` and the page show beside the warnings."""
+
+from collections import defaultdict
+from collections.abc import Sequence
+
+from rmqcluster.cluster.core.workload.report import BusyAccount, BusyQueue, Gauge, MemberGauges, Points
+from rmqcluster.cluster.core.workload.sample import ClientSample, QueueSample, Sample
+from rmqcluster.cluster.workload.forecast import DISK, MEMORY, Forecast
+
+ROWS = 20
+POINTS, POINT_SECONDS = 60, 30
+
+
+def extended(points: Points, unix_seconds: float, value: int) -> Points:
+    """The last point is always the newest value."""
+    now = int(unix_seconds)
+    kept = [point for point in points if now - POINTS * POINT_SECONDS <= point[0] < now]
+    if len(kept) > 1 and kept[-1][0] - kept[-2][0] < POINT_SECONDS:
+        kept.pop()
+    return (*kept[1 - POINTS :], (now, value))
+
+
+def rooms(
+    sample: Sample, forecasts: Sequence[Forecast], earlier: Sequence[MemberGauges], unix_seconds: float
+) -> tuple[MemberGauges, ...]:
+    alarms = {(forecast.member.node, forecast.resource): forecast.seconds for forecast in forecasts}
+    by_node = {room.node: room for room in earlier}
+
+    def gauge(value: int | None, limit: int | None, before: Gauge | None, alarm_seconds: float | None) -> Gauge | None:
+        if value is None or limit is None:
+            return None
+        return Gauge(value, limit, extended(before.history if before else (), unix_seconds, value), alarm_seconds)
+
+    members = [MemberGauges(node) for node in sample.down | sample.silent]
+    for member in sample.members:
+        before = by_node.get(member.node, MemberGauges(member.node))
+        disk = gauge(member.disk_free, member.disk_limit, before.disk, alarms.get((member.node, DISK)))
+        memory = gauge(member.memory_used, member.memory_limit, before.memory, alarms.get((member.node, MEMORY)))
+        members.append(MemberGauges(member.node, disk, memory, member.descriptors, member.processes))
+    return tuple(sorted(members, key=lambda room: room.node))
+
+
+def busiest_queues(sample: Sample) -> tuple[BusyQueue, ...]:
+    """By traffic; but the fullest are among them even if nothing moves."""
+    in_use = [queue for queue in sample.queues if _traffic(queue) > (0, 0)]
+    fullest = sorted((queue for queue in in_use if queue.messages), key=lambda queue: -queue.messages)[: ROWS // 4]
+    chosen = list(dict.fromkeys([*fullest, *sorted(in_use, key=_traffic, reverse=True)[:ROWS]]))[:ROWS]
+    return tuple(_queue(sample, queue) for queue in sorted(chosen, key=_traffic, reverse=True))
+
+
+def _traffic(queue: QueueSample) -> tuple[float, int]:
+    return queue.publish_rate + queue.deliver_rate, queue.messages
+
+
+def _queue(sample: Sample, queue: QueueSample) -> BusyQueue:
+    ready, unacknowledged = (None, None) if queue.is_uncounted else (queue.ready, queue.unacknowledged)
+    rates = (queue.publish_rate, queue.deliver_rate, queue.ack_rate, queue.redeliver_rate)
+    return BusyQueue(
+        queue.vhost,
+        queue.name,
+        queue.type,
+        ready,
+        unacknowledged,
+        queue.consumers,
+        *(_known(sample, rate) for rate in rates),
+    )
+
+
+def busiest_accounts(sample: Sample) -> tuple[BusyAccount, ...]:
+    by_account = defaultdict(list)
+    for row in sample.clients:
+        by_account[row.account].append(row)
+    busiest = sorted(by_account.values(), key=lambda rows: -sum(map(_load, rows)))[:ROWS]
+    return tuple(
+        BusyAccount(
+            rows[0].account,
+            max(rows, key=lambda row: (row.address is not None, _load(row))).address or "",
+            sum(row.connections for row in rows),
+            sum(row.channels for row in rows),
+            round(sum(row.connect_rate for row in rows), 2) if _has_rates(sample) else None,
+            _known(sample, sum(row.publish_rate for row in rows)),
+            _known(sample, sum(row.deliver_rate for row in rows)),
+        )
+        for rows in busiest
+    )
+
+
+def _load(row: ClientSample) -> float:
+    return row.publish_rate + row.deliver_rate + 10 * row.connect_rate + (row.connections + row.channels) / 10
+
+
+def _has_rates(sample: Sample) -> bool:
+    return not sample.silent and all(member.seconds and "clients" not in member.unread for member in sample.members)
+
+
+def _known(sample: Sample, message_rate: float) -> float | None:
+    is_counted = _has_rates(sample) and all(member.counts_messages for member in sample.members)
+    return round(message_rate, 2) if is_counted else None

@@ -1,0 +1,83 @@
+"""The same messages are delivered over and over."""
+
+from collections.abc import Iterator
+
+from rmqcluster.base.commands import with_names
+from rmqcluster.cluster.core.workload.report import RemedyStep, WarningKind, WorkloadWarning
+from rmqcluster.cluster.core.workload.sample import QueueSample
+from rmqcluster.cluster.workload import remedies, words
+from rmqcluster.cluster.workload.check import MINUTE, Check, Findings, is_ours
+
+KIND = WarningKind.REDELIVERY
+LOOP_SECONDS = 3 * MINUTE
+DELIVERIES = 20  # RabbitMQ 4's own limit
+_LEAST_SAMPLES = 8  # more than the restarts of a rolling update cause
+_FOR_EACH_THAT_LEAVES = 5  # fewer redeliveries may be those of ever different messages
+_LEAST_MOVES = 3
+
+
+def findings(check: Check) -> Findings:
+    raised, seconds = check.raised(KIND), check.scaled(LOOP_SECONDS)
+    for subject, queue in check.queues.items():
+        if not _loops(check, queue):
+            continue
+        streak = check.streak((KIND, subject, ""), seconds, queue.redeliver_rate * check.sample_seconds)
+        has_lasted = streak.seconds >= seconds and streak.samples >= _LEAST_SAMPLES
+        if subject in raised or (has_lasted and max(streak.total, queue.deliveries) >= DELIVERIES):
+            yield _warning(check, queue)
+
+
+def _loops(check: Check, queue: QueueSample) -> bool:
+    if not (queue.deliveries or queue.redeliver_rate) or any(is_ours(share.client) for share in queue.redelivered_to):
+        return False
+    before, limit = check.before.queues.get(queue.subject, queue), queue.delivery_limit
+    # A small limit ends the loop, unless the returns are of a kind that it does not count.
+    if limit is not None and limit <= 5 * DELIVERIES and queue.deliveries <= limit + 1:
+        return False
+    if queue.deliveries >= DELIVERIES and queue.deliveries != before.deliveries:
+        return True
+    if queue.lowest_moves >= _LEAST_MOVES and queue.redeliver_rate:
+        return True
+    shrink_rate = (before.messages - queue.messages) / max(1.0, check.sample_seconds)
+    return queue.redeliver_rate > _FOR_EACH_THAT_LEAVES * max(queue.ack_rate, queue.publish_rate + shrink_rate)
+
+
+def _warning(check: Check, queue: QueueSample) -> WorkloadWarning:
+    text = f"The {words.subject(queue.subject)} delivers the same messages over and over."
+    if queue.deliveries:
+        text += f" One of them has come back {words.many(queue.deliveries, 'time')}."
+    if queue.redeliver_rate:
+        text += f" Redelivered: {words.rate(queue.redeliver_rate)}; acknowledged: {words.rate(queue.ack_rate)}."
+    consumers = queue.redelivered_to or check.before.queues.get(queue.subject, queue).redelivered_to
+    return WorkloadWarning(
+        KIND,
+        queue.subject,
+        text,
+        words.with_rates("Returned by", consumers),
+        tuple(share.client for share in consumers),
+        tuple(_remedy(check, queue)),
+        pause_seconds=check.scaled(LOOP_SECONDS),
+    )
+
+
+def _remedy(check: Check, queue: QueueSample) -> Iterator[RemedyStep]:
+    yield RemedyStep(
+        "Read the consumer's log, and make it reject without requeueing what it can never handle. "
+        "That deletes the message, unless a dead-letter exchange routes it to a queue"
+    )
+    if queue.type == "classic":
+        text = "Only a quorum queue can limit deliveries. See what converting this one would change"
+        yield RemedyStep(text, with_names("convert --plan", queue.name, vhost=queue.vhost))
+        return
+    keys: dict[str, object] = {"delivery-limit": DELIVERIES}
+    if not queue.dead_letters:
+        declaration, dead_lettering = remedies.dead_letter_queue(queue)
+        keys |= dead_lettering
+        yield declaration
+    yield RemedyStep(
+        f'To dead-letter a message after {DELIVERIES} returns, add this row to "policies". '
+        "That also hits good messages while their consumer keeps failing, "
+        "and deletes those that the dead-letter exchange cannot route. "
+        "From RabbitMQ 4.3 on, the consumer has to use basic.reject, since basic.nack is not counted",
+        row=remedies.policy_row(check.sample, queue, keys),
+    )

@@ -1,0 +1,120 @@
+"""The steps that several warnings advise."""
+
+import hashlib
+import json
+import re
+from collections.abc import Mapping
+from dataclasses import replace
+
+from rmqcluster.cluster.core.hosts import DEFAULT_DEMO_DIRECTORY, ClusterKind
+from rmqcluster.cluster.core.workload import intended
+from rmqcluster.cluster.core.workload.report import RemedyStep, Subject, SubjectType, WorkloadWarning
+from rmqcluster.cluster.core.workload.sample import QueueSample, Sample
+
+TOP = RemedyStep("Watch the numbers", "top")
+_DEAD_MESSAGES, _DEAD_MIB = 100_000, 256
+_APPLYING = {
+    ClusterKind.SWARM: ("up", "the stack's definitions.json"),
+    ClusterKind.DEMO: ("up", f"the demo's definitions.json (by default in {DEFAULT_DEMO_DIRECTORY}/)"),
+    ClusterKind.HOSTS: ("provision", "/etc/rabbitmq/definitions.json"),
+}
+
+
+def completed(warning: WorkloadWarning, cluster: ClusterKind) -> WorkloadWarning:
+    """With the last steps of every remedy."""
+    steps = list(warning.remedy)
+    command, file = _APPLYING[cluster]
+    text = f"After editing {file}, apply it"
+    if any(step.row for step in steps):
+        vhost = json.dumps({"name": (*warning.queues, warning.subject)[0].vhost})
+        text = f'If "vhosts" in {file} lacks {vhost}, add that too, which gives our accounts their rights there. '
+        text += "Then apply it"
+    if warning.kind in intended.KINDS:
+        steps.append(_mark_intended(intended.key_of(warning), warning.subject))
+    if rows := [step for step in steps if step.row]:
+        steps.append(RemedyStep(text, command, names_client=all(step.names_client for step in rows)))
+    return replace(warning, remedy=tuple(steps))
+
+
+def exactly(name: str) -> str:
+    """A policy's pattern for this name alone."""
+    return "^" + re.sub(r"[\\^$.|?*+()\[\]{}]", r"\\\g<0>", name) + "$"
+
+
+def policy_row(sample: Sample, queue: QueueSample, keys: Mapping[str, object]) -> str:
+    """Only one policy applies to a queue, so this one outranks its present policy and repeats what that says."""
+    present = next(
+        (policy for policy in sample.policies if (policy.vhost, policy.name) == (queue.vhost, queue.policy)), None
+    )
+    priority = max(0, present.priority) + 1 if present else 1
+    return json.dumps(
+        {
+            "vhost": queue.vhost,
+            "name": f"{_shortened(queue.name, 60)}-limits-{priority}",
+            "pattern": exactly(queue.name),
+            "apply-to": "queues",
+            "priority": priority,
+            "definition": {**(present.definition if present else {}), **keys},
+        }
+    )
+
+
+def rounded_up(amount: float) -> int:
+    """To two significant digits, as an operator would choose a limit."""
+    unit: int = 10 ** max(0, len(str(int(amount))) - 2)
+    return (int(amount) // unit + 1) * unit
+
+
+def length_limit(sample: Sample, queue: QueueSample, messages: float) -> RemedyStep:
+    is_classic = queue.type == "classic"
+    # A quorum queue takes reject-publish-dlx for drop-head.
+    if queue.fixed_overflow not in ("", "reject-publish", *(("reject-publish-dlx",) if is_classic else ())):
+        source = "its x-overflow argument or its operator policy" if is_classic else "its operator policy"
+        return RemedyStep(
+            f"A length limit would delete this queue's oldest messages, because of {source}. "
+            "Change that overflow to reject-publish before you cap the queue"
+        )
+    text = (
+        'To cap the queue, add this row to "policies" in definitions.json. At the limit publishers are refused, and '
+        "those that ask for no confirms lose their messages"
+    )
+    if is_classic:  # it enforces max-length before it reads overflow
+        messages = max(messages, 2 * queue.messages)
+        text += (
+            ". Make sure that max-length is still well above the queue's length: a classic queue deletes its oldest "
+            "messages if it is over the limit when the row is applied, or when its broker starts"
+        )
+    keys = {"max-length": rounded_up(messages), "overflow": "reject-publish"}
+    return RemedyStep(text, row=policy_row(sample, queue, keys))
+
+
+def dead_letter_queue(queue: QueueSample, *, is_capped: bool = False) -> tuple[RemedyStep, dict[str, object]]:
+    """The step that declares one, and the keys of a policy that lead to it. Cap it only for what is lost without it."""
+    name = f"{_shortened(queue.name, 250)}.dead"
+    arguments: dict[str, object] = {"x-queue-type": "quorum"}
+    text = (
+        'For a queue that keeps such messages, add this row to "queues" in definitions.json. '
+        "It also gets the rejected, expired and overflowing ones. "
+    )
+    if is_capped:
+        arguments |= {"x-max-length": _DEAD_MESSAGES, "x-max-length-bytes": _DEAD_MIB * 1024**2}
+        text += f"Beyond {_DEAD_MESSAGES:,} messages or {_DEAD_MIB} MiB it deletes its oldest"
+    else:
+        text += "It has no limit unless one of your policies matches it, so consume or export what arrives"
+    row = {"vhost": queue.vhost, "name": name, "durable": True, "auto_delete": False, "arguments": arguments}
+    return RemedyStep(text, row=json.dumps(row)), {"dead-letter-exchange": "", "dead-letter-routing-key": name}
+
+
+def _shortened(name: str, most_bytes: int) -> str:
+    """Different names stay different."""
+    encoded = name.encode()
+    if len(encoded) <= most_bytes:
+        return name
+    suffix = f"-{hashlib.sha256(encoded).hexdigest()[:12]}"
+    return encoded[: most_bytes - len(suffix)].decode(errors="ignore") + suffix
+
+
+def _mark_intended(key: str, subject: Subject) -> RemedyStep:
+    row = {"name": intended.PARAMETER, "value": {key: {subject.vhost or "*": [subject.name]}}}
+    text = 'Or, only if this is intended, silence it: merge this row into "global_parameters"'
+    return RemedyStep(text, row=json.dumps(row), names_client=subject.type is SubjectType.ACCOUNT)

@@ -1,0 +1,83 @@
+"""File descriptors or Erlang processes come close to their limit."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+
+from rmqcluster.cluster.core.workload.report import (
+    LimitUsage,
+    RemedyStep,
+    Subject,
+    SubjectType,
+    WarningKind,
+    WorkloadWarning,
+)
+from rmqcluster.cluster.core.workload.sample import MemberSample
+from rmqcluster.cluster.workload import words
+from rmqcluster.cluster.workload.check import MINUTE, Check, Findings
+from rmqcluster.cluster.workload.connections import CLOSE_SHARE, SAFE_SHARE
+
+KIND = WarningKind.RESOURCES
+CLOSE_SECONDS = 30.0
+
+
+@dataclass(frozen=True, slots=True)
+class _Resource:
+    name: str
+    usage: Callable[[MemberSample], LimitUsage | None]
+    setting: str
+    # About so many are taken by:
+    a_connection: int
+    a_channel: int
+    a_queue: int
+
+
+_RESOURCES = (
+    _Resource(
+        "file descriptors",
+        lambda member: member.descriptors,
+        "the limit of open files (nofile) and ERL_MAX_PORTS",
+        1,
+        0,
+        1,
+    ),
+    _Resource("Erlang processes", lambda member: member.processes, "RABBITMQ_MAX_NUMBER_OF_PROCESSES", 7, 4, 2),
+)
+
+
+def findings(check: Check) -> Findings:
+    for resource in _RESOURCES:
+        subject = Subject(SubjectType.RESOURCE, "", resource.name)
+        is_raised = subject in check.raised(KIND)
+        known = [(member, usage) for member in check.sample.members if (usage := resource.usage(member))]
+        for member, usage in sorted(known, key=lambda pair: -pair[1].share):
+            if usage.share < (SAFE_SHARE if is_raised else CLOSE_SHARE):
+                break
+            if check.streak((KIND, subject, member.node)).seconds >= check.scaled(CLOSE_SECONDS) or is_raised:
+                yield _warning(check, subject, resource, member, usage)
+
+
+def _warning(
+    check: Check, subject: Subject, resource: _Resource, member: MemberSample, usage: LimitUsage
+) -> WorkloadWarning:
+    text = (
+        f"{member.node} uses {usage.used:,} of at most {usage.limit:,} {resource.name}. "
+        "At the limit it refuses connections, and its queues may crash."
+    )
+    users = [(share.amount * resource.a_connection, share, "connection") for share in member.most_connections]
+    users += [(share.amount * resource.a_channel, share, "channel") for share in member.most_channels]
+    largest = max(users, key=lambda user: user[0], default=None)
+    raising = RemedyStep(f"Or raise {resource.setting} for the members, which takes a restart of each")
+    warning = WorkloadWarning(KIND, subject, text, member=member.node, pause_seconds=check.scaled(MINUTE))
+    if largest is None or largest[0] < member.queue_count * resource.a_queue:
+        text += f" No client takes as many as its {words.many(member.queue_count, 'queue')}."
+        return replace(warning, text=text, remedy=(RemedyStep("Look for queues that nobody uses", "queues"), raising))
+    _, share, thing = largest
+    return replace(
+        warning,
+        culprit=f"Its largest user is {words.client(share.client)}, with {words.many(share.amount, thing)}.",
+        clients=(share.client,),
+        remedy=(
+            RemedyStep(f"Make its largest user keep fewer {thing}s open, and watch the numbers fall", "top"),
+            raising,
+        ),
+    )

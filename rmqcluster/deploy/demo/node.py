@@ -1,0 +1,132 @@
+"""One member of the demo: its files, its environment, and the supervisor process that runs it."""
+
+import os
+import signal
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+import rmqcluster
+from rmqcluster.base.config.settings import TlsSettings
+from rmqcluster.base.process.procfs import ProcessId
+from rmqcluster.broker.conf import distribution
+from rmqcluster.deploy.demo import layout, plugin_ports, proc, rabbitmq, services, setups
+from rmqcluster.deploy.demo.layout import Owner
+from rmqcluster.deploy.demo.state import (
+    HOST,
+    LOOPBACK_ONLY,
+    MARKER,
+    DemoState,
+    NodeState,
+    common_environment,
+    tls_environment,
+)
+from rmqcluster.errors import CommandFailed
+
+KILL_SECONDS = 10.0
+STOP_SECONDS = 30.0  # well above what a supervisor allows itself
+# The demo must not raise a disk alarm on a nearly full machine, and its page is for this machine only.
+CONFIGURATION = f"""\
+management.tcp.ip = {HOST}
+disk_free_limit.absolute = 50MB
+"""
+
+
+def prepare(state: DemoState, node: NodeState, owner: Owner) -> None:
+    """Create the member's directory. Existing files are kept, and so is its data."""
+    home = layout.make_directory(state.node_directory(node.number), owner)
+    for name in ("mnesia", "log", "conf.d"):
+        layout.make_directory(home / name, owner)
+    layout.write(home / "conf.d" / "50-demo.conf", CONFIGURATION, owner)
+    layout.write(home / plugin_ports.FILE, plugin_ports.configuration(state, node), owner)
+    layout.write(
+        home / setups.PLUGINS, setups.plugins(state.files_directory(node)), owner
+    )  # rabbitmq-plugins writes it
+    # Our own empty files, so that the machine's files for another broker do not apply to this one.
+    layout.write(home / setups.WRITTEN_AT_START, "", owner)
+    layout.write(home / "advanced.config", "[].\n", owner)
+    log = state.log_file(node.number)
+    if not log.exists():
+        layout.write(log, "", owner, 0o640)
+
+
+def environment(state: DemoState, node: NodeState) -> dict[str, str]:
+    """The whole environment of one supervisor: nothing is inherited from the caller."""
+    home, token = state.node_directory(node.number), state.secret_file("http", node)
+    files = state.files_directory(node)
+    tls = TlsSettings(node.tls.mode, state.tls_file("ca"), state.tls_file("member"))
+    return {
+        **({"RMQCLUSTER_HTTP_TOKEN_FILE": str(token)} if token.exists() else {}),  # not in a demo of an older version
+        "PATH": rabbitmq.of_demo(node.setup or state).first_on_path(os.environ)["PATH"],
+        "LANG": "C.UTF-8",
+        "HOME": str(home),
+        "PYTHONPATH": str(Path(rmqcluster.__file__).parent.parent),
+        MARKER: state.marker(f"node{node.number}").split("=", 1)[1],
+        "ERL_EPMD_PORT": str(state.epmd.port),
+        "ERL_EPMD_ADDRESS": HOST,
+        "RABBITMQ_NODENAME": node.name,
+        "RABBITMQ_NODE_IP_ADDRESS": HOST,
+        "RABBITMQ_NODE_PORT": str(node.amqp_port),
+        "RABBITMQ_DIST_PORT": str(node.dist_port),
+        "RABBITMQ_MNESIA_BASE": str(home / "mnesia"),
+        "RABBITMQ_LOG_BASE": str(home / "log"),
+        "RABBITMQ_CONFIG_FILE": str(files / "rabbitmq.conf"),
+        "RABBITMQ_CONFIG_FILES": str(home / "conf.d"),
+        "RABBITMQ_ADVANCED_CONFIG_FILE": str(home / "advanced.config"),
+        "RABBITMQ_CONF_ENV_FILE": str(home / "rabbitmq-env.conf"),
+        "RABBITMQ_ENABLED_PLUGINS_FILE": str(home / "enabled_plugins"),
+        "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": LOOPBACK_ONLY,
+        "RABBITMQ_SCHEDULER_BIND_TYPE": "u",  # unbound: else every broker does most of its work on the first core
+        distribution.TOOL_ARGUMENTS: distribution.tool_arguments(tls, LOOPBACK_ONLY),
+        "RMQCLUSTER_MANAGEMENT_PORT": str(node.management_port),
+        "RMQCLUSTER_HTTP_BIND": HOST,
+        "RMQCLUSTER_HTTP_PORT": str(node.http_port),
+        "RMQCLUSTER_HOST_ID": f"demo-host{node.number}",
+        **common_environment(state, node),
+        **tls_environment(state, node, node.tls.mode),
+        **({"RMQCLUSTER_SIZE": str(node.setup.size)} if node.setup else {}),
+        **({"RMQCLUSTER_DEFINITIONS": str(files / "definitions.json")} if node.setup else {}),
+    }
+
+
+def start(state: DemoState, number: int, owner: Owner, extra: dict[str, str] | None = None) -> DemoState:
+    """Start the supervisor (which gives up root itself) and return the state that names it."""
+    node = plugin_ports.assigned(state, state.node(number))
+    prepare(state, node, owner)
+    process = services.spawn(
+        [sys.executable, "-m", "rmqcluster", "entrypoint"],
+        environment(state, node) | (extra or {}),
+        state.log_file(number),
+        state.node_directory(number),
+        None,
+    )
+    return state.with_node(replace(node, supervisor=process, release=rmqcluster.__version__))
+
+
+def processes(state: DemoState, number: int) -> list[ProcessId]:
+    """The supervisor, its broker and their helpers, as far as they run."""
+    node = state.node(number)
+    found = proc.marked(state.marker(f"node{number}"))
+    if node.supervisor is not None and node.is_up and node.supervisor not in found:
+        found.insert(0, node.supervisor)  # as another user than root its environment cannot be read
+    return found
+
+
+def stop(state: DemoState, number: int) -> None:
+    """In order if it can be, else by force. Raises CommandFailed if something of it remains."""
+    supervisor = state.node(number).supervisor
+    proc.end([supervisor] if supervisor else [], STOP_SECONDS)
+    # A broker whose supervisor was killed, or a supervisor whose start could not be recorded any more.
+    if left := proc.end(processes(state, number), STOP_SECONDS):
+        pids = ", ".join(str(process.pid) for process in left)
+        raise CommandFailed(f"{state.node(number).name}: still there after SIGKILL: pids {pids}")
+
+
+def kill(state: DemoState, number: int) -> list[ProcessId]:
+    """SIGKILL all of it. All are stopped first, or the supervisor's death would shut its broker down in order."""
+    proc.send(processes(state, number), signal.SIGSTOP)
+    supervisor = state.node(number).supervisor
+    if supervisor is not None:
+        proc.send([supervisor], signal.SIGKILL)
+        proc.wait_gone([supervisor], KILL_SECONDS)
+    return proc.end(processes(state, number), term_seconds=0, kill_seconds=KILL_SECONDS)

@@ -1,0 +1,115 @@
+"""The demo's HAProxy, on loopback. It runs wherever HAProxy is installed."""
+
+import shutil
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+
+from rmqcluster.base.config.settings import TlsMode
+from rmqcluster.broker.conf import haproxy
+from rmqcluster.broker.conf.haproxy import ProxyListener, ProxyMember, ProxySetup
+from rmqcluster.deploy.demo import layout, plugin_ports, proc, services, state
+from rmqcluster.deploy.demo.layout import Owner
+from rmqcluster.deploy.demo.state import HOST, MARKER, DemoState, NodeState
+from rmqcluster.deploy.demo.tcp_ports import free_ports
+
+NAME = "proxy"
+PROGRAM = "haproxy"
+RESTARTS = "restarts with other members or ports, which disconnects its clients"
+USUAL_PORTS = {"amqp": 5672, "amqps": 5671, "mqtt": 1883, "mqtts": 8883, "stomp": 61613, "stomps": 61614}
+SOCKET = "haproxy.sock"
+
+
+def is_installed() -> bool:
+    return bool(shutil.which(PROGRAM) or shutil.which(PROGRAM, path=services.SYSTEM_PATH))
+
+
+def is_up(demo: DemoState) -> bool:
+    return demo.proxy is not None and demo.proxy.is_alive()
+
+
+def directory(demo: DemoState) -> Path:
+    return demo.directory / NAME
+
+
+def differences(demo: DemoState, *, members_change: bool) -> tuple[str, ...]:
+    """Say for a plan why it has to be started. `members_change` if their number or ports are about to."""
+    if not is_installed():
+        return ()
+    if not is_up(demo):
+        return ("not running",)
+    with suppress(FileNotFoundError):
+        if not members_change and (directory(demo) / "haproxy.cfg").read_text() == _own_configuration(demo):
+            return ()
+    return (RESTARTS,)
+
+
+def start(demo: DemoState, owner: Owner) -> DemoState:
+    """Start it, or restart it for the members as they run now. It keeps its ports. Raises NotRunning."""
+    stop(demo)
+    names = list(_listeners(demo))
+    missing = [name for name in names if name not in demo.proxy_ports]
+    new_ports = dict(zip(missing, free_ports(len(missing), demo.ports()), strict=True)) if missing else {}
+    demo = replace(demo, proxy_ports={**demo.proxy_ports, **new_ports})
+    home = layout.make_directory(directory(demo), owner, 0o755)
+    file = layout.write(home / "haproxy.cfg", _own_configuration(demo), owner)
+    log = layout.write(home / "haproxy.log", "", owner, 0o640)
+    argv = [services.find_program(PROGRAM, PROGRAM), "-db", "-f", str(file)]
+    process = services.spawn(argv, {MARKER: demo.marker(NAME).partition("=")[2]}, log, home, owner)
+    demo = replace(demo, proxy=process)
+    state.save(demo)
+    services.await_port(demo.proxy_ports[names[0]], process, "HAProxy", log)
+    return demo
+
+
+def stop(demo: DemoState) -> None:
+    proc.end({*proc.marked(demo.marker(NAME)), *filter(None, [demo.proxy])}, term_seconds=3)
+
+
+def addresses(demo: DemoState) -> dict[str, str]:
+    """List `host:port` by the name of each listener; none unless it runs."""
+    ports = demo.proxy_ports if is_up(demo) else {}
+    return {name: f"{HOST}:{ports[name]}" for name in _listeners(demo) if name in ports}
+
+
+def protocols(demo: DemoState) -> set[str]:
+    """List those for which the members have ports, with or without TLS."""
+    return {name.removesuffix("s") for name in _listeners(demo)}
+
+
+def setup(demo: DemoState) -> ProxySetup:
+    """Describe a proxy on the protocols' usual ports."""
+    is_tls = demo.tls_in_use is TlsMode.ONLY
+    members = [
+        ProxyMember(_name(node), HOST, node.management_tls_port if is_tls else node.management_port, node.http_port)
+        for node in demo.nodes
+    ]
+    listeners = [ProxyListener(name, USUAL_PORTS[name], ports) for name, ports in _listeners(demo).items()]
+    return ProxySetup(members, listeners, is_management_tls=is_tls, bind=HOST)
+
+
+def _own_configuration(demo: DemoState) -> str:
+    usual = setup(demo)
+    listeners = [replace(listener, port=demo.proxy_ports.get(listener.name, 0)) for listener in usual.listeners]
+    # In its working directory, whose path may be too long for a socket.
+    return haproxy.configuration(replace(usual, listeners=listeners, socket=f"unix@{SOCKET}"))
+
+
+def _listeners(demo: DemoState) -> dict[str, dict[str, int]]:
+    """The members' ports, by the names of the listener and the member."""
+    listeners: dict[str, dict[str, int]] = {}
+    for node in demo.nodes:
+        amqp = {False: node.amqp_port, True: node.amqps_port}
+        ports = [(haproxy.AMQP, is_tls, amqp[is_tls]) for is_tls in haproxy.IS_TLS[node.tls.mode]]
+        ports += [
+            (listener.plugin.name, listener.is_tls, port)
+            for listener, port in plugin_ports.with_ports(demo, node)
+            if listener.plugin in haproxy.PLUGINS
+        ]
+        for protocol, is_tls, port in ports:
+            listeners.setdefault(haproxy.listener_name(protocol, is_tls=is_tls), {})[_name(node)] = port
+    return listeners
+
+
+def _name(node: NodeState) -> str:
+    return node.name.partition("@")[0]

@@ -1,0 +1,90 @@
+"""Reads certificates and keys from PEM files. Raises ConfigurationError, which never shows a file's content."""
+
+import codecs
+import hashlib
+import re
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes, PublicKeyTypes
+
+from rmqcluster.base.config.files import read_bytes
+from rmqcluster.errors import ConfigurationError
+
+_KEY = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----")
+_MARKER = re.compile(rb"-----(?:BEGIN|END) ")
+_MARKER_LINE = re.compile(rb"-----(?:BEGIN|END) [A-Z0-9 ]+-----[ \t]*\r?")
+
+
+def certificates(path: Path) -> list[x509.Certificate]:
+    content = _content(path)
+    if b"-----BEGIN CERTIFICATE-----" not in content:
+        raise ConfigurationError(
+            f"{path} has no certificate in PEM format. Name the right file, or convert it:  "
+            "openssl x509 -inform DER -in FILE; openssl pkcs12 -nokeys -in FILE"
+        )
+    try:
+        found = x509.load_pem_x509_certificates(content)
+        for one in found:  # these are parsed on first use
+            _ = one.subject, one.issuer, one.extensions, one.public_key()
+    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion, x509.DuplicateExtension):
+        found = []
+    if len(found) != content.count(b"-----BEGIN CERTIFICATE-----"):
+        raise ConfigurationError(f"{path} has a certificate that is damaged or cut off. Copy the file again")
+    return found
+
+
+def private_key(path: Path) -> PrivateKeyTypes:
+    content = _content(path)
+    count = len(_KEY.findall(content))
+    if count != 1:
+        raise ConfigurationError(f"{path} has {count or 'no'} private keys in PEM format. Name a file with exactly one")
+    try:
+        return serialization.load_pem_private_key(content, password=None)
+    except TypeError:
+        raise ConfigurationError(
+            f"the key in {path} is encrypted, and a server has nobody to ask for the passphrase. "
+            f"Decrypt it:  openssl pkey -in {path} -out NEW"
+        ) from None
+    except (ValueError, UnsupportedAlgorithm):
+        raise ConfigurationError(f"the key in {path} is damaged or of an unknown kind. Copy the file again") from None
+
+
+def authorities(path: Path) -> list[x509.Certificate]:
+    """Of a bundle, which every client gets."""
+    if _KEY.search(_content(path)):
+        raise ConfigurationError(f"{path} has a private key, and every client gets this file. Leave only certificates")
+    return certificates(path)
+
+
+def is_issuer(issuer: x509.Certificate, of: x509.Certificate) -> bool:
+    try:
+        of.verify_directly_issued_by(issuer)
+    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+        return False
+    return True
+
+
+def public_bytes(key: PublicKeyTypes) -> bytes:
+    return key.public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
+
+
+def fingerprint(authority: x509.Certificate) -> str:
+    """Of its name and key, so that a CA whose certificate was extended stays the same."""
+    return hashlib.sha256(authority.subject.public_bytes() + public_bytes(authority.public_key())).hexdigest()[:12]
+
+
+def _content(path: Path) -> bytes:
+    """The servers get the file as it is, and Erlang skips in silence a block that does not begin its line."""
+    content = read_bytes(path)
+    if content.startswith((codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        raise ConfigurationError(f"{path} begins with a byte order mark, which servers do not read. Save it as ASCII")
+    for number, line in enumerate(content.split(b"\n"), 1):
+        if _MARKER.search(line) and not _MARKER_LINE.fullmatch(line):
+            raise ConfigurationError(
+                f"{path}: line {number}: -----BEGIN …----- and -----END …----- each need a line of their own, "
+                "not indented and ended by LF or CRLF. Correct it"
+            )
+    return content

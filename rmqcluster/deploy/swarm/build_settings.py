@@ -1,0 +1,42 @@
+"""`python -m rmqcluster.swarm.build_settings`: what scripts/build.sh needs of `.env`, as shell assignments."""
+
+import os
+import re
+import shlex
+import sys
+from pathlib import Path
+
+from rmqcluster.deploy.swarm.images.names import BASE, SERIES, VARIANT, variant
+from rmqcluster.deploy.swarm.project.wanted import Project, variables_here
+from rmqcluster.deploy.swarm.project.worker_wiring import APP
+from rmqcluster.errors import ConfigurationError, RmqclusterError
+
+NAMES = ("IMAGE", "SCHEDULER_IMAGE", "REGISTRY", BASE, SERIES, VARIANT, "REDIS_IMAGE", "POSTGRES_IMAGE", "PROXY_IMAGE")
+
+
+def settings(project: Project) -> dict[str, str]:
+    """Empty is not set. PARTS are the arguments of scripts/images.sh. Raises ConfigurationError."""
+    found = {name: project.variables.get(name, "").strip() for name in NAMES}
+    if found[SERIES] and not re.fullmatch(r"[0-9]{1,2}\.[0-9]{1,2}", found[SERIES]):
+        raise ConfigurationError(
+            f"{SERIES}: {found[SERIES][:40]!r} is not a series; give one like 4.3, or name an exact image in {BASE}"
+        )
+    variant(found)
+    parts = {"broker": True, "redis": project.has_redis, "postgres": project.has_postgres, "proxy": project.has_proxy}
+    switches = {"TASKS": project.has_tasks, "HAS_APP": project.has_tasks and project.variables.get(APP)}
+    found |= {name: "yes" if is_on else "" for name, is_on in switches.items()}
+    return found | {"PARTS": " ".join(filter(parts.get, parts))}
+
+
+def main() -> int:
+    try:
+        found = settings(Project(Path.cwd(), variables_here(Path.cwd(), os.environ)))
+    except RmqclusterError as error:
+        sys.stderr.write(f"build: {error}\n")
+        return int(error.exit_code)
+    sys.stdout.writelines(f"export {name}={shlex.quote(value)}\n" for name, value in found.items())
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

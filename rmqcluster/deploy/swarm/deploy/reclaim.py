@@ -1,0 +1,136 @@
+"""A new `.env` on old volumes: recognises that, and with consent makes the two fit.
+
+The cookie goes from the volumes into `.env`, so all it has signed stays valid and no member's volume is written to.
+PostgreSQL keeps only a hash of its password, so it gets the new one. RabbitMQ and Redis take theirs when they start.
+"""
+
+import shlex
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from rmqcluster.base.commands import RECLAIM, UP, Command
+from rmqcluster.base.config.keyring import COOKIE_FILE, KEYRING_FILE
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.deploy.rollout.model import COOKIE
+from rmqcluster.deploy.swarm import host_job
+from rmqcluster.deploy.swarm.compose import stack_file
+from rmqcluster.deploy.swarm.deploy.inside import POSTGRES
+from rmqcluster.deploy.swarm.deploy.up import Prepared
+from rmqcluster.deploy.swarm.engine import containers, volume_files
+from rmqcluster.deploy.swarm.engine.client import Engine
+from rmqcluster.deploy.swarm.facts import MEMBERS, EngineUnavailable
+from rmqcluster.deploy.swarm.images import image_facts
+from rmqcluster.deploy.swarm.project import preflight
+from rmqcluster.errors import CommandFailed, ConfigurationError
+
+# PostgreSQL trusts its own socket, and its container has the new password as a secret.
+_SET_PASSWORD = (
+    'new=$(cat "$POSTGRES_PASSWORD_FILE"); printf "%s\\n%s\\n" "$new" "$new" | '  # noqa: S105 - a script
+    'psql -w -U "$POSTGRES_USER" -d "$POSTGRES_DB" -qc "\\password"'
+)
+
+
+@dataclass(frozen=True, slots=True)
+class MemberVolume:
+    place: str
+    cookies: tuple[Secret, ...] = ()  # its own, then those of an unfinished rotation
+    trouble: str = ""  # why it is unknown what it holds
+
+
+def member_volumes(engine: Engine, prepared: Prepared) -> Iterator[MemberVolume]:
+    """Those that have a cookie, or may have one, on the hosts where their members may run. This host's come first."""
+    stack = prepared.project.stack
+    own_node = engine.my_node()
+    for node in sorted(engine.nodes(), key=lambda node: node.id != own_node):
+        for member in stack_file.brokers(prepared.stack):
+            service = prepared.stack["services"][member]
+            constraints = (service["deploy"].get("placement") or {}).get("constraints") or ()
+            volume = image_facts.member_volume(stack, prepared.stack, member)
+            if volume is None or not preflight.fulfils(node, constraints):
+                continue
+            place = f"{volume} on {node.name}"
+            try:
+                content = volume_files.read(engine, stack, service["image"], node, volume, (COOKIE_FILE, KEYRING_FILE))
+            except EngineUnavailable as error:
+                yield MemberVolume(place, trouble=str(error))
+                continue
+            if cookies := content.decode("ascii", "replace").split():
+                yield MemberVolume(place, tuple(map(Secret, cookies)))
+
+
+def refusal(engine: Engine, prepared: Prepared, deployed: Collection[str]) -> str | None:
+    """Members that are deployed learn a new cookie by a rotation."""
+    project = prepared.project
+    if any(name in deployed for name in MEMBERS) or COOKIE not in project.secret_variables().values():
+        return None
+    return mismatch(Secret(project.variables[COOKIE]), member_volumes(engine, prepared))
+
+
+def mismatch(cookie: Secret, volumes: Iterable[MemberVolume]) -> str | None:
+    """One volume that fits is enough: the others may have missed a rotation, which their supervisors can tell."""
+    places = []
+    for volume in volumes:
+        if cookie in volume.cookies:
+            return None
+        if volume.cookies:
+            places.append(volume.place)
+    if not places:
+        return None
+    return (
+        f"{COOKIE} in .env is not the cookie of {', '.join(places)}. Put back the .env that this data was deployed "
+        f"with. If it is lost and the data is yours, enter your settings again (docs/lost-env.md), and keep all data "
+        f"with:  {RECLAIM}  To delete the data instead:  {Command('clean')}"
+    )
+
+
+def common_cookie(volumes: Sequence[MemberVolume]) -> Secret:
+    """That of most volumes. Raises ConfigurationError."""
+    counts = Counter(volume.cookies[0] for volume in volumes if volume.cookies)
+    for cookie, count in counts.items():
+        if 2 * count > len(volumes):
+            return cookie
+    if not volumes:
+        raise ConfigurationError(
+            "there is nothing to reclaim: no member has a volume with a cookie where it may run. Compare STACK and the "
+            f"hosts' labels with `docker volume ls` on each host. For a new, empty stack, type:  {UP}"
+        )
+    states = [
+        f"{volume.place}: {volume.trouble or f'cookie {list(counts).index(volume.cookies[0]) + 1}'}"
+        for volume in volumes
+    ]
+    raise ConfigurationError(
+        f"no cookie was found on more than half of the volumes ({'; '.join(states)}). Nothing was changed. Start the "
+        f"hosts, load the images there, or mount the right volumes. Then type:  {RECLAIM}"
+    )
+
+
+def edits(engine: Engine, prepared: Prepared, environ: Mapping[str, str]) -> tuple[dict[str, str], list[str]]:
+    """What `.env` has to get, and the lines for the plan. Changes nothing. Raises ConfigurationError."""
+    notes = ["PostgreSQL gets POSTGRES_PASS of .env."] if POSTGRES in prepared.stack["services"] else []
+    if COOKIE not in prepared.project.secret_variables().values():
+        return {}, notes
+    volumes = list(member_volumes(engine, prepared))
+    cookie = common_cookie(volumes)
+    if environ.get(COOKIE, cookie.value) != cookie.value:
+        raise ConfigurationError(f"{COOKIE} is set in the environment, where it wins over .env. Unset it")
+    places = ", ".join(volume.place for volume in volumes if cookie in volume.cookies)
+    return {COOKIE: cookie.value}, [f".env gets the Erlang cookie of {places}.", *notes]
+
+
+def reset_postgres_password(engine: Engine, prepared: Prepared) -> None:
+    """The running server gets the password that its service has. Raises CommandFailed."""
+    stack = prepared.project.stack
+    task = next((task for task in engine.tasks(engine.services(stack)[POSTGRES].id) if task.runs), None)
+    if task is None:
+        raise CommandFailed(f"PostgreSQL does not run. See:  {Command('logs postgres')}  Then type:  {RECLAIM}")
+    image = prepared.stack["services"][MEMBERS[0]]["image"]
+    words = (task.container, "sh", "-c", _SET_PASSWORD)
+    argv = host_job.command(host_job.run_in_container.__name__, *words)
+    ended = containers.on_hosts(engine, stack, image, argv, containers.START_SECONDS, [task.node_id]).get(task.node_id)
+    if ended is None or ended.code != 0:
+        raise CommandFailed(
+            f"PostgreSQL did not take the new password ({ended.err if ended else 'no answer'}). If POSTGRES_USER or "
+            f"POSTGRES_DB is not that of its first start, correct it and type:  {Command('down')} && {RECLAIM}  "
+            f"Otherwise type on its host:  docker exec {shlex.join(words)}  and then here:  {UP}"
+        )

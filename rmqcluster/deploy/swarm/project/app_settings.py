@@ -1,0 +1,58 @@
+"""What `swarm app` writes into `.env`, and what an application then needs to submit tasks."""
+
+import secrets
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from urllib.parse import quote
+
+from rmqcluster.base.commands import BUILD, INIT, Chain
+from rmqcluster.base.config import parse, table
+from rmqcluster.deploy.swarm.project.environment import SECRET_BYTES
+from rmqcluster.deploy.swarm.project.wanted import Project
+from rmqcluster.deploy.swarm.project.wiring import APP_PASS
+from rmqcluster.deploy.swarm.project.worker_wiring import APP, APP_FROM, ENV_FILE, SECRETS
+from rmqcluster.errors import ConfigurationError, WrongArgument
+
+
+def edits(
+    project: Project,
+    modules: Sequence[str],
+    source: str | None,
+    directory: str | None,
+    environ: Mapping[str, str],
+    env_file: str | None = None,
+) -> dict[str, str]:
+    """The variables that get another value; `directory` is that of the secrets.
+
+    Raises WrongArgument and ConfigurationError.
+    """
+    if not project.has_tasks:
+        raise ConfigurationError(f"the stack has no workers. Set TASKS=1 in .env, then type:  {Chain(INIT, BUILD)}")
+    try:
+        names = parse.modules(" ".join(modules))
+    except ValueError as allowed:
+        raise WrongArgument(f"MODULE: give {allowed}") from None
+    source = source or project.variables.get(APP_FROM) or "."
+    for file in (one for one in names if one.endswith(".py") and (project.directory / source / one).is_file()):
+        raise WrongArgument(f"{file} is a file: give the name of its module, {file.removesuffix('.py')}")
+    wanted = {APP: ",".join(names), APP_FROM: source, **({SECRETS: directory} if directory else {})}
+    if env_file:
+        wanted[ENV_FILE] = env_file
+    if project.lacks_application_role():
+        wanted[APP_PASS] = secrets.token_urlsafe(SECRET_BYTES)
+    found = {name: value for name, value in wanted.items() if project.variables.get(name) != value}
+    if exported := sorted(found.keys() & environ.keys()):
+        raise ConfigurationError(f"{', '.join(exported)} is set in the environment, where it wins over .env. Unset it")
+    return found
+
+
+def how_to_submit(project: Project, dotenv: Path) -> str:
+    """Without the password."""
+    variables = project.variables
+    user = quote(variables.get(table.POSTGRES_APP_USER.name) or str(table.POSTGRES_APP_USER.default), safe="")
+    if not project.has_postgres:
+        role = f"as {user}, with {APP_PASS} of {dotenv}" if variables.get(APP_PASS) else "as the schedulers do"
+        return f"applications submit tasks through your PostgreSQL, {role}"
+    database = quote(variables.get(table.POSTGRES_DB.name) or str(table.POSTGRES_DB.default), safe="")
+    url = f"postgresql://{user}:PASSWORD@postgres/{database}"
+    return f"to submit tasks inside {project.network}:  {table.DATABASE_URL.name}={url}  ({APP_PASS} in {dotenv})"

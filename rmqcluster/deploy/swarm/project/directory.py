@@ -1,0 +1,88 @@
+"""What a checkout gives to those who deploy, without one: the stack's files, and the image."""
+
+import os
+import shutil
+import sys
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from rmqcluster import assets
+from rmqcluster.base.config import table
+from rmqcluster.base.config.settings import TlsMode
+from rmqcluster.base.process import programs
+from rmqcluster.broker.conf.haproxy import ProxyMember, ProxySetup, client_ports, configuration, same_ports
+from rmqcluster.deploy.rollout.tls import TlsStage
+from rmqcluster.deploy.swarm.compose import stack_file
+from rmqcluster.deploy.swarm.facts import MEMBERS
+from rmqcluster.deploy.swarm.project.ports import AMQP_PORTS, CONSOLE_PORTS
+from rmqcluster.deploy.swarm.project.wanted import COMPOSE, EXAMPLE, PUBLISH, TASKS
+
+BUILD, MONITORING = "scripts/build.sh", "compose.monitoring.yml"
+
+
+def names() -> list[str]:
+    """The files that `env` and `up` read, and those of the monitoring stack."""
+    configs = [one for name in (COMPOSE, MONITORING) for one in stack_file.read(assets.ROOT / name)["configs"].values()]
+    return [EXAMPLE, COMPOSE, TASKS, PUBLISH, MONITORING, *(str(one["file"]).removeprefix("./") for one in configs)]
+
+
+def compare(directory: Path) -> tuple[list[str], list[str]]:
+    """Names of the files that `directory` does not have, and of those that have another content there."""
+    missing, different = [], []
+    for name in names():
+        path = directory / name
+        if not path.exists():
+            missing.append(name)
+        elif path.read_bytes() != (assets.ROOT / name).read_bytes():
+            different.append(name)
+    return missing, different
+
+
+def copy(names: Iterable[str], directory: Path) -> None:
+    """Write these files, over those that are there."""
+    for name in names:
+        path = directory / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copyfile(assets.ROOT / name, path)
+
+
+def usual_proxy(size: int, tls: TlsStage) -> ProxySetup:
+    """Describe a proxy for AMQP, in front of members with the usual names and ports."""
+    mode = {TlsStage.ONLY: TlsMode.ONLY, TlsStage.BOTH: TlsMode.BOTH}.get(tls, TlsMode.OFF)
+    is_only = mode is TlsMode.ONLY
+    console = CONSOLE_PORTS.tls if is_only else CONSOLE_PORTS.plain
+    members = [ProxyMember(name, name, console, int(str(table.HTTP_PORT.default))) for name in MEMBERS[:size]]
+    listeners = same_ports(members, client_ports(mode, (), (), *AMQP_PORTS))
+    return ProxySetup(members, listeners, is_management_tls=is_only, uses_docker_dns=True)
+
+
+def haproxy(size: int, tls: TlsStage = TlsStage.OFF) -> str:
+    """The example for HAProxy, with a server for each member. It passes TLS through, and so needs no key."""
+    return configuration(usual_proxy(size, tls))
+
+
+def haproxy_outside_swarm(servers: Mapping[str, str], tls: TlsStage, bind: str = "") -> str:
+    """For programs of earlier releases. `servers` has each member's `HOST:PORT check port PORT` by its name."""
+    usual = usual_proxy(1, tls)
+    members = []
+    ports = {}
+    for name, words in servers.items():
+        address, *_, http_port = words.split()
+        host, _, port = address.rpartition(":")
+        members.append(replace(usual.members[0], name=name, host=host, http_port=int(http_port)))
+        ports[name] = int(port)
+    listener = replace(usual.listeners[-1], member_ports=ports)
+    return configuration(replace(usual, members=members, listeners=[listener], uses_docker_dns=False, bind=bind))
+
+
+def build(directory: Path, dotenv: Path) -> int:
+    """Build the image as `make build` does, from the files of this installation. Returns the exit code."""
+    with TemporaryDirectory(prefix="rmqcluster-build-") as place:
+        context = Path(place, "context")
+        shutil.copytree(assets.ROOT, context, ignore=shutil.ignore_patterns("__init__.py", "__pycache__"))
+        shutil.copytree(assets.ROOT.parent, context / "rmqcluster", ignore=shutil.ignore_patterns("__pycache__"))
+        environment = {**os.environ, "ENV_FILE": str(dotenv.absolute()), "BUILD_PYTHON": sys.executable}
+        environment["BUILD_DIRECTORY"] = str(directory.absolute())
+        return programs.attach([str(context / BUILD)], environment)

@@ -1,0 +1,73 @@
+"""Clusters that this process reaches by itself: the demo, and the plain hosts of the settings."""
+
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from rmqcluster.base.commands import DEMO
+from rmqcluster.cluster.core.hosts import STACK_VARIABLE
+from rmqcluster.deploy.demo import state
+from rmqcluster.deploy.demo.layout import DEFAULT_DIRECTORY, DIRECTORY_VARIABLE, default_directory
+from rmqcluster.errors import OperationRefused
+from rmqcluster.operate.session import Session
+from rmqcluster.operate.targets.base import ClusterTarget
+
+if TYPE_CHECKING:
+    from rmqcluster.operate.messages.requests import Operator
+    from rmqcluster.operate.targets.requests import Answer, Request
+
+
+class LocalTarget(ClusterTarget):
+    def __init__(self, session: Session) -> None:
+        super().__init__()
+        self.session = session
+
+    def ask(self, request: "Request", operator: "Operator | None" = None) -> "Answer":
+        from rmqcluster.operate.targets import requests  # it is slow to import, and most commands send none
+
+        return requests.answer(self.session, request, operator or requests.NO_OPERATOR)
+
+
+class DemoTarget(LocalTarget):
+    def __init__(self) -> None:
+        super().__init__(Session(demo=True))
+        self.directory = default_directory()
+
+    @property
+    def name(self) -> str:
+        return f"the demo in {self.directory.absolute()}"
+
+    def how_to_start(self) -> str:
+        try:
+            demo = state.load(self.directory)
+        except OperationRefused:
+            return ""
+        if any(node.is_up for node in demo.nodes):
+            return "" if demo.redis.is_up else f"the demo's Redis is stopped. To start it, type:  {DEMO}"
+        if demo.redis.is_up:
+            return f"the demo's members are stopped. To start them, type:  {DEMO}"
+        return f"the demo is stopped. To start it, type:  {DEMO}"
+
+    @property
+    def option(self) -> str:
+        return "--demo"
+
+    @property
+    def variables(self) -> dict[str, str]:
+        return {} if self.directory == Path(DEFAULT_DIRECTORY) else {DIRECTORY_VARIABLE: str(self.directory)}
+
+
+class HostsTarget(LocalTarget):
+    """Also what a command sees inside a stack's container. `overriding` is the setting that won over a directory."""
+
+    def __init__(self, overriding: str = "") -> None:
+        super().__init__(Session())
+        self.overriding = overriding
+        self.enclosing_stack = os.environ.get(STACK_VARIABLE, "")
+
+    @property
+    def name(self) -> str:
+        if self.enclosing_stack:
+            return f"stack {self.enclosing_stack}"
+        settings = self.session.settings
+        return f"the one with the prefix {settings.prefix} in Redis at {settings.redis.address}"

@@ -1,0 +1,21 @@
+"""From a choice to its target."""
+
+from rmqcluster.errors import ConfigurationError
+from rmqcluster.operate.targets.base import ClusterTarget
+from rmqcluster.operate.targets.choice import Choice, TheDemo, TheSettings
+from rmqcluster.operate.targets.local import DemoTarget, HostsTarget
+
+
+def open_target(choice: Choice) -> ClusterTarget:
+    """Raises ConfigurationError for a stack where Docker's SDK is missing, as it is in our image."""
+    if isinstance(choice, TheDemo):
+        return DemoTarget()
+    if isinstance(choice, TheSettings):
+        return HostsTarget(choice.overriding)
+    try:
+        from rmqcluster.operate.targets.stack import StackTarget
+    except ModuleNotFoundError as missing:
+        raise ConfigurationError(
+            f"the module {missing.name} is not here: a stack is operated from outside of its containers"
+        ) from missing
+    return StackTarget(choice)

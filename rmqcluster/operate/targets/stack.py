@@ -1,0 +1,98 @@
+"""A stack on Docker Swarm, through the engine of this host, which is one of its managers."""
+
+import os
+from contextlib import closing
+from functools import cached_property
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from rmqcluster.base.commands import Command, shell_word
+from rmqcluster.deploy.swarm.deploy.inside import Inside
+from rmqcluster.deploy.swarm.engine.client import Engine
+from rmqcluster.deploy.swarm.facts import MEMBERS
+from rmqcluster.deploy.swarm.project import wanted
+from rmqcluster.deploy.swarm.project.wanted import Project
+from rmqcluster.errors import ConfigurationError
+from rmqcluster.operate.targets.base import ClusterTarget
+from rmqcluster.operate.targets.choice import TheStack
+
+if TYPE_CHECKING:
+    from rmqcluster.operate.messages.requests import Operator
+    from rmqcluster.operate.targets.request_container import MemberContainer
+    from rmqcluster.operate.targets.requests import Answer, Request
+
+
+class StackTarget(ClusterTarget):
+    """A running stack is inspected and stopped by its name alone. Only deploying it needs its directory."""
+
+    def __init__(self, choice: TheStack) -> None:
+        super().__init__()
+        self._choice = choice
+        self._asked: dict[str, MemberContainer] = {}  # each is probed once; during an update, their releases differ
+
+    def ask(self, request: "Request", operator: "Operator | None" = None) -> "Answer":
+        from rmqcluster.operate.targets.requests import NO_OPERATOR
+
+        return self.member().ask(request, operator or NO_OPERATOR)
+
+    def member(self) -> "MemberContainer":
+        """The container that stands for the members now. Raises EngineUnavailable."""
+        from rmqcluster.operate.targets.request_container import (
+            MemberContainer,
+        )  # slow to import, and most commands need none
+
+        container = self.inside.container(*MEMBERS)
+        return self._asked.setdefault(container, MemberContainer(self.inside.engine, container))
+
+    @property
+    def name(self) -> str:
+        return f"stack {self.stack}"
+
+    @property
+    def option(self) -> str:
+        return self._choice.option
+
+    @property
+    def variables(self) -> dict[str, str]:
+        return {name: os.environ[name] for name in ("STACK", "ENV_FILE") if os.environ.get(name)}
+
+    @property
+    def stack(self) -> str:
+        return self.project.stack
+
+    @property
+    def has_directory(self) -> bool:
+        return self._choice.directory is not None
+
+    @property
+    def directory(self) -> Path:
+        """Raises ConfigurationError for a stack that is known only by its name."""
+        if self._choice.directory is None:
+            raise ConfigurationError(
+                f"this needs the files of stack {self.stack}. Type it in the stack's directory, or give --stack DIR"
+            )
+        return self._choice.directory
+
+    @property
+    def dotenv(self) -> Path:
+        """It need not exist. Raises as `directory` does."""
+        return wanted.dotenv(self.directory, os.environ)
+
+    @cached_property
+    def project(self) -> Project:
+        """As far as it is known without `.env`. Raises ConfigurationError if ENV_FILE names no file."""
+        if self._choice.directory is None:
+            return Project(Path.cwd(), {**os.environ, "STACK": str(self._choice.name)})
+        path = self.dotenv
+        if not (path.exists() or path == self.directory / ".env" or os.environ.get("STACK")):
+            raise ConfigurationError(  # the default stack is not the one that was meant
+                f"{path} is missing, so the stack is unknown. Correct ENV_FILE, or set STACK. For a new stack, type:  "
+                f"{Command(f'init {shell_word(str(self.directory))}')}"
+            )
+        return Project(self.directory, wanted.variables_here(self.directory, os.environ))
+
+    @cached_property
+    def inside(self) -> Inside:
+        """Raises EngineUnavailable."""
+        stack = self.stack
+        return self.enter_context(Inside(self.enter_context(closing(Engine(os.environ))), stack))

@@ -1,0 +1,130 @@
+"""What a queue does to its messages, and what that means for those that are held from it or written to it. Pure."""
+
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from rmqcluster.base.text import printable
+from rmqcluster.operate.transfer.limits import DropLimits, Row, drop_limits, possible_values
+
+SHORT_TTL_SECONDS = 600  # it may run out during a command, or before anyone looks at the result
+UNREACHED_DELIVERIES = 1_000_000  # a limit so high is meant as none
+_KNOWN_ARGUMENTS = frozenset(
+    f"x-{key}"
+    for key in (
+        *("queue-type", "queue-mode", "queue-version", "queue-leader-locator", "queue-master-locator"),
+        *("message-ttl", "expires", "max-length", "max-length-bytes", "overflow", "max-priority", "delivery-limit"),
+        *("dead-letter-exchange", "dead-letter-routing-key", "dead-letter-strategy", "single-active-consumer"),
+        *("consumer-timeout", "max-in-memory-length", "max-in-memory-bytes", "max-age", "initial-cluster-size"),
+        *("quorum-initial-group-size", "quorum-target-group-size"),
+        *("stream-max-segment-size-bytes", "stream-filter-size-bytes"),
+    )
+)
+
+
+@dataclass(frozen=True, slots=True)
+class QueueTraits:
+    """Where several policies may be in force, the shortest time, and every dead-letter route."""
+
+    name: str
+    type: str
+    limits: DropLimits
+    ttl_seconds: float = math.inf
+    expires_seconds: float = math.inf
+    dead_letter_exchanges: frozenset[str] = frozenset()
+    dead_letter_keys: frozenset[str] = frozenset()
+    priorities: int = 0
+    is_durable: bool = True
+    auto_delete: bool = False
+    unknown_arguments: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Hazard:
+    words: str
+    is_loss: bool = False  # one that is to be expected, and so refused
+
+
+def queue_traits(queue: Row, policies: Sequence[Sequence[Row]], version: str) -> QueueTraits:
+    """The arguments are those of `drop_limits`."""
+    keys = ("message-ttl", "expires", "dead-letter-exchange", "dead-letter-routing-key")
+    values = [[]] * len(keys) if queue["type"] == "stream" else possible_values(queue, policies, version, keys)
+    ttls, expiries, exchanges, routing_keys = values
+    arguments = queue.get("arguments") or {}
+    return QueueTraits(
+        printable(queue["name"]),
+        queue["type"],
+        drop_limits(queue, policies, version),
+        ttl_seconds=min(ttls, default=math.inf) / 1000,
+        expires_seconds=min(expiries, default=math.inf) / 1000,
+        dead_letter_exchanges=frozenset(map(str, exchanges)),
+        dead_letter_keys=frozenset(map(str, routing_keys)),
+        priorities=arguments.get("x-max-priority", 0),
+        is_durable=queue.get("durable", True),
+        auto_delete=queue.get("auto_delete", False),
+        unknown_arguments=tuple(sorted(key for key in arguments.keys() - _KNOWN_ARGUMENTS if key.startswith("x-"))),
+    )
+
+
+def holding_hazards(source: QueueTraits, consumers: int) -> Iterator[Hazard]:
+    """Of keeping its messages unacknowledged. Without consumers, they meet the same fate as if they had waited."""
+    if not consumers or source.type == "stream":
+        return
+    if source.ttl_seconds < math.inf:
+        words = (
+            f"{source.name} has consumers and a TTL of {source.ttl_seconds:g} s: "
+            f"a message that reaches it while this command holds it is {_fate(source)} instead of consumed"
+        )
+        yield Hazard(words, source.ttl_seconds <= SHORT_TTL_SECONDS)
+    if min(source.limits.messages, source.limits.bytes) < math.inf:
+        yield Hazard(
+            f"{source.name} has consumers and a length limit: "
+            f"if it fills up meanwhile, the messages that this command holds are {_fate(source)} when they go back"
+        )
+
+
+def arrival_hazards(target: QueueTraits, consumers: int, source: QueueTraits | None = None) -> Iterator[Hazard]:
+    """Of writing to it: what it does to messages that their `source`, if that is a queue, would not have done."""
+    name, ttl = target.name, target.ttl_seconds
+    is_doomed = not target.dead_letter_exchanges and (ttl == 0 or (ttl <= SHORT_TTL_SECONDS and not consumers))
+    if is_doomed or ttl < (source.ttl_seconds if source else math.inf):
+        nobody = "" if consumers else ", and no consumer"
+        words = f"{name} has a TTL of {ttl:g} s{nobody}: messages that wait longer are {_fate(target)}"
+        yield Hazard(words, is_doomed)
+    if target.expires_seconds < math.inf:
+        words = f"{name} is deleted with its messages when it has not been used for {target.expires_seconds:g} s"
+        yield Hazard(words, target.expires_seconds <= SHORT_TTL_SECONDS and not consumers)
+    if target.auto_delete:
+        yield Hazard(f"{name} is deleted with its messages when its last consumer leaves")
+    if not target.is_durable:
+        yield Hazard(f"{name} is not durable: its messages are lost when its member restarts")
+    if target.type == "stream" and (source is None or source.type != "stream"):
+        yield Hazard(f"{name} is a stream: it drops headers that are arrays or tables, and ignores TTLs and priorities")
+    if target.unknown_arguments:
+        arguments = printable(", ".join(target.unknown_arguments))
+        yield Hazard(f"{name} has arguments whose effect on these messages is unknown here: {arguments}")
+    if source is not None:
+        yield from map(Hazard, _differences(source, target))
+
+
+def _differences(source: QueueTraits, target: QueueTraits) -> Iterator[str]:
+    routes = [(queue.dead_letter_exchanges, queue.dead_letter_keys) for queue in (source, target)]
+    if source.dead_letter_exchanges and routes[0] != routes[1]:
+        yield (
+            f"a message that is rejected or expires in {target.name} is {_fate(target)}; "
+            f"in {source.name} it was {_fate(source)}"
+        )
+    if target.limits.deliveries < source.limits.deliveries and target.limits.deliveries < UNREACHED_DELIVERIES:
+        yield f"in {target.name} a message is {_fate(target)} after {target.limits.deliveries:g} returns"
+    if source.priorities != target.priorities:
+        yield f"{source.name} and {target.name} differ in x-max-priority, so the order of delivery may change"
+    if source.type == "quorum" and target.type == "classic":
+        yield f"{target.name} is a classic queue: its messages have one copy, on one member"
+
+
+def _fate(queue: QueueTraits) -> str:
+    if not queue.dead_letter_exchanges:
+        return "dropped"
+    exchanges = " or ".join(sorted(name or "the default exchange" for name in queue.dead_letter_exchanges))
+    keys = f" with the key {' or '.join(sorted(queue.dead_letter_keys))}" if queue.dead_letter_keys else ""
+    return printable(f"dead-lettered to {exchanges}{keys}")

@@ -1,0 +1,77 @@
+"""Probes the data volume with a small synced write, in a thread of its own."""
+
+import errno
+import os
+from collections import deque
+from pathlib import Path
+
+from rmqcluster.base.process.lock import DirectoryLock
+from rmqcluster.cluster.core.disk import HANG_SECONDS, SLOW_SECONDS, DiskHealth, DiskState
+from rmqcluster.supervisor.agent.ports import Clock
+
+PROBE_SECONDS = 5.0
+SLOW_PROBES = 3  # in a row
+FILE_NAME = "probe"
+# These say nothing about the device. A missing directory may be a volume that was unmounted after it had failed.
+_INCONCLUSIVE = frozenset(
+    {errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EACCES, errno.EPERM, errno.ENOENT}
+)
+
+
+class DiskProbe:
+    def __init__(self, volume: Path, directory: Path, lock: DirectoryLock, clock: Clock) -> None:
+        """`volume` is the name by which the operator knows the disk, and `directory` our own on it."""
+        self._volume = str(volume)
+        self._file = directory / FILE_NAME
+        self._lock = lock
+        self._clock = clock
+        self._health: DiskHealth | None = None
+        self._writing_since: float | None = None
+        self._durations: deque[float] = deque([0.0], maxlen=SLOW_PROBES)
+        self._is_unused = False
+
+    def health(self, is_broker_down: bool) -> DiskHealth | None:
+        """Returns what the probes have shown; None before the first. Never blocks."""
+        since = self._writing_since
+        if since is not None and self._clock.monotonic() - since >= HANG_SECONDS:
+            return DiskHealth(DiskState.HANGING, self._volume)
+        health = self._health
+        self._is_unused = is_broker_down and health is not None and health.is_unusable
+        return health
+
+    def step(self) -> float:
+        """Probe once. Returns the seconds until the next probe."""
+        began_at = self._clock.monotonic()
+        self._writing_since = began_at
+        try:
+            self._write()
+            self._lock.resume()
+        except OSError as error:
+            self._note_failure(error)
+        else:
+            self._durations.append(self._clock.monotonic() - began_at)
+            state = DiskState.SLOW if min(self._durations) >= SLOW_SECONDS else DiskState.OK
+            self._health = DiskHealth(state, self._volume)
+        finally:
+            self._writing_since = None
+        return PROBE_SECONDS
+
+    def _note_failure(self, error: OSError) -> None:
+        reason = error.strerror or str(error)
+        is_blank = self._health is None and error.errno == errno.ENOENT
+        has_failed = self._health is not None and self._health.is_unusable
+        if error.errno not in _INCONCLUSIVE:
+            self._health = DiskHealth(DiskState.FAILED, self._volume, reason)
+            if self._is_unused:
+                self._lock.suspend()  # or the operator could not unmount the volume
+        elif not is_blank and not has_failed:
+            self._health = DiskHealth(DiskState.UNKNOWN, self._volume, reason)
+
+    def _write(self) -> None:
+        """Overwrites the same block, which needs no free space."""
+        descriptor = os.open(self._file, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+        try:
+            os.write(descriptor, b"rmqcluster checks that this volume takes writes\n")
+            os.fdatasync(descriptor)
+        finally:
+            os.close(descriptor)

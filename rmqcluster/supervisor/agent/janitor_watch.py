@@ -1,0 +1,77 @@
+"""Keeps the janitor running in this member's broker. Once started, it needs no supervisor."""
+
+from collections.abc import Callable, Iterator
+
+from rmqcluster.cluster.core import evidence as e
+from rmqcluster.cluster.core.model import BrokerPhase, Observation
+from rmqcluster.cluster.core.queues.temporary import JanitorNote, Removal
+from rmqcluster.cluster.core.records import Event
+from rmqcluster.cluster.core.versions import KHEPRI, can_run_janitor
+from rmqcluster.errors import CommandFailed
+from rmqcluster.supervisor.agent.journal import Journal
+
+RENEW_SECONDS = 300.0
+RETRY_SECONDS = 5.0
+FOLLOW_UP_SECONDS = (5.0, 15.0, 45.0)  # between the readings of its notes, after a member came or went
+
+
+class JanitorWatch:
+    def __init__(
+        self,
+        ensure: Callable[[bool], list[JanitorNote]],
+        removal: Removal | None,
+        journal: Journal,
+        node: str,
+        submit: Callable[[Event], None],
+    ) -> None:
+        """`ensure` takes whether the queues of an unreachable member are removed too."""
+        self._ensure = ensure
+        self._removal = removal
+        self._journal = journal
+        self._node = node
+        self._submit = submit
+        self._may_be_paused = True
+        self._running: frozenset[str] | None = None
+        self._pauses: Iterator[float] = iter(())
+        self._recorded = (0.0, 0)  # the boot and the serial number of the last note in the history
+        self._wanted: tuple[float, bool] | None = None  # since when the broker serves, and the argument of `ensure`
+        self._has_failed = False
+        self.wake: Callable[[], None] = lambda: None
+
+    def follow(self, o: Observation) -> None:
+        """Make a step due after a boot, when a pause begins or ends, and when a member comes or goes. Never blocks."""
+        if o.store is not None:
+            self._may_be_paused = o.store.paused is not None
+        is_same_boot = self._wanted is not None and self._wanted[0] == o.broker.since
+        is_member = is_same_boot or (o.broker.phase is BrokerPhase.READY and e.membership_confirmed(o))
+        is_fit = can_run_janitor(o.broker.version) and KHEPRI in (o.disk.flags or ()) and not o.disk.adopting
+        wanted = None
+        if is_member and is_fit and self._removal is not Removal.NEVER:
+            wanted = (o.broker.since, self._removal is Removal.UNREACHABLE and not self._may_be_paused)
+        running = o.view.running if o.view is not None else self._running
+        has_changed = self._running not in (None, running)
+        self._running = running
+        if has_changed:
+            self._pauses = iter(FOLLOW_UP_SECONDS)
+        if has_changed or wanted != self._wanted:
+            self._wanted = wanted
+            self.wake()
+
+    def step(self) -> float:
+        """Start or renew the janitor, and record its new notes. Returns the seconds until the next step."""
+        wanted = self._wanted
+        if wanted is None:
+            return RENEW_SECONDS
+        try:
+            notes = self._ensure(wanted[1])
+        except CommandFailed as error:
+            if not self._has_failed and wanted == self._wanted:
+                self._journal.say(f"the removal of temporary queues is not set up yet: {error}", kind="trouble")
+            self._has_failed = True
+            return RETRY_SECONDS
+        self._has_failed = False
+        for note in notes:
+            if (wanted[0], note.serial) > self._recorded:
+                self._recorded = (wanted[0], note.serial)
+                self._submit(Event(self._node, note.kind, note.text))
+        return next(self._pauses, RENEW_SECONDS)

@@ -1,0 +1,100 @@
+"""The HTTP interface of `rmqcluster monitor`: those read-only routes of a supervisor that need no broker."""
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from dataclasses import asdict, dataclass, replace
+from datetime import UTC, datetime
+from threading import Thread
+
+from rmqcluster.base.config.settings import Settings
+from rmqcluster.cluster.core.records import Event
+from rmqcluster.cluster.status.model import Status
+from rmqcluster.errors import ConfigurationError
+from rmqcluster.supervisor.api.answers import EVENTS, HTML, PROMETHEUS, TEXT, Answer, Request, as_json, not_now
+from rmqcluster.supervisor.api.document import FROM_MONITOR
+from rmqcluster.supervisor.api.feed import Feed
+from rmqcluster.supervisor.api.http_server import HttpServer
+from rmqcluster.supervisor.api.metrics import metrics_text
+from rmqcluster.supervisor.api.page.document import POLICY, page_html
+
+STALE_SECONDS = 30.0  # longer than a reading takes when Redis and all members time out
+
+
+@dataclass(frozen=True, slots=True)
+class _Reading:
+    at: float
+    status: Status | None = None
+    events: tuple[Event, ...] = ()
+
+
+class MonitorApi:
+    """Answers from the newest reading, and stops showing one that has gone stale."""
+
+    def __init__(self, settings: Settings, name: str, monotonic: Callable[[], float] = time.monotonic) -> None:
+        self._settings, self._name, self._monotonic = settings, name, monotonic
+        self._reading = _Reading(monotonic())
+        self._feed = Feed(lambda: (status, self._reading.events) if (status := self._status) else None, monotonic)
+        self.routes: dict[str, Callable[[Request], Answer]] = {
+            "/": self._with_status(self._page),
+            "/status": self._with_status(lambda status: as_json({**status.as_json(), FROM_MONITOR: True})),
+            "/metrics": lambda _: Answer(200, PROMETHEUS, metrics_text(self._status, None, self._age)),
+            "/history": lambda _: as_json([asdict(event) for event in self._reading.events]),
+            "/events": self._events,
+            "/livez": self._livez,
+        }
+
+    def show(self, status: Status, events: tuple[Event, ...]) -> None:
+        """There is no login here, so no client is named."""
+        anonymous = replace(status, workload=status.workload and status.workload.anonymous())
+        self._reading = _Reading(self._monotonic(), anonymous, events)
+        self._feed.wake()
+
+    def respond(self, request: Request) -> Answer:
+        if request.path not in self.routes:
+            return Answer(404, TEXT, f"Ask a member. The monitor has no broker; it serves {' '.join(self.routes)}\n")
+        if request.method not in ("GET", "HEAD"):
+            return Answer(405, TEXT, f"{request.path} takes GET, HEAD\n", (("Allow", "GET, HEAD"),))
+        return self.routes[request.path](request)
+
+    @contextmanager
+    def listening(self) -> Iterator[None]:
+        """Raises ConfigurationError when the address cannot be bound."""
+        settings = self._settings
+        host, port = settings.http_bind.strip("[]"), settings.http_port
+        try:
+            server = HttpServer((host, port), self.respond, (settings.host, *settings.http_hosts))
+        except OSError as error:
+            raise ConfigurationError(
+                f"the monitor cannot listen on {host}:{port}: {error.strerror or error}. "
+                "Choose a free --port, or another RMQCLUSTER_HTTP_BIND"
+            ) from error
+        with server, closing(self._feed):
+            Thread(target=server.serve_forever, name="http", daemon=True).start()
+            try:
+                yield
+            finally:
+                server.shutdown()
+
+    @property
+    def _age(self) -> float:
+        return max(0.0, self._monotonic() - self._reading.at)
+
+    @property
+    def _status(self) -> Status | None:
+        return self._reading.status if self._age <= STALE_SECONDS else None
+
+    def _with_status(self, answer: Callable[[Status], Answer]) -> Callable[[Request], Answer]:
+        return lambda _: answer(status) if (status := self._status) else not_now("the monitor has no current reading")
+
+    def _page(self, status: Status) -> Answer:
+        ttl, now = self._settings.policy.ttl_seconds, datetime.now(UTC).timestamp()
+        text = page_html(status, self._name, self._reading.events, ttl, now, outside=False)
+        return Answer(200, HTML, text, (("Content-Security-Policy", POLICY),))
+
+    def _events(self, request: Request) -> Answer:
+        return Answer(200, EVENTS, "", stream=self._feed.listen(request.headers.get("last-event-id", "")))
+
+    def _livez(self, _: Request) -> Answer:
+        age = self._age
+        return Answer(200 if age <= STALE_SECONDS else 503, TEXT, f"the last tick was {age:.1f} s ago\n")

@@ -1,0 +1,146 @@
+"""The table of routes, and the one way in. Pure: a request and what this supervisor knows in, an answer out.
+
+`/openapi.json` and the table in `docs/http.md` are made of the same rows.
+"""
+
+import base64
+import hmac
+from collections.abc import Callable
+from dataclasses import replace
+
+from rmqcluster.cluster.control import pauses
+from rmqcluster.supervisor.api import health, reports, shapes, verbs
+from rmqcluster.supervisor.api.answers import EVENTS, HTML, PROMETHEUS, TEXT, Answer, Context, Request, as_json
+from rmqcluster.supervisor.api.openapi import document
+from rmqcluster.supervisor.api.route import Parameter, Route
+
+OFF = "requests that change something are off: set RMQCLUSTER_HTTP_TOKEN on all members, or use the command line\n"
+ASKS_FOR_TOKEN = "this takes the secret of RMQCLUSTER_HTTP_TOKEN, as a header: Authorization: Bearer SECRET\n"  # noqa: S105
+ASKS_FOR_PASSWORD = "log in with any name; the password is the secret of RMQCLUSTER_HTTP_TOKEN\n"  # noqa: S105
+STRANGER = "web pages of other origins may not use this\n"
+REFUSALS = (400, 401, 403, 409, 503)
+
+
+def _description(_context: Context) -> Answer:
+    return as_json(document(ROUTES.values()))
+
+
+def _operation(path: str, handler: Callable[[Context], Answer], meaning: str, *parameters: Parameter) -> Route:
+    """202 when it was requested, 200 when there is nothing to do."""
+    statuses = (202, *REFUSALS, *([404] if parameters else []))
+    return Route(path, handler, meaning, shape=shapes.REQUESTED, statuses=statuses, parameters=parameters, changes=True)
+
+
+NODE = Parameter("node", "the member: its node name, its host or its number", required=True)
+TABLE = (
+    Route("/livez", health.livez, "is the supervisor's loop alive?", TEXT, str, (503,)),
+    Route("/readyz", health.readyz, "may clients connect to this member?", TEXT, str, (503,)),
+    Route(
+        "/status",
+        reports.status,
+        "the document of `status --json`",
+        shape=shapes.STATUS,
+        statuses=(503,),
+        names_clients=True,
+    ),
+    Route("/queues", reports.lookup, "the queues with a problem", shape=shapes.QUEUES, statuses=(503,)),
+    Route("/peers", reports.lookup, "the instances on the bus, at most 100", shape=shapes.PEERS, statuses=(503,)),
+    Route("/tasks", reports.lookup, "tasks by state, workers by tier", shape=shapes.TASKS, statuses=(503,)),
+    Route("/uptimes", reports.lookup, "seconds since each broker started", shape=shapes.UPTIMES, statuses=(503,)),
+    Route("/history", reports.history, "what happened, by whom, by which rule", shape=shapes.HISTORY),
+    Route("/events", reports.events, "the same as it happens, and each new status", EVENTS, statuses=(503,)),
+    Route("/explain", health.explain, "the rules that it follows, and why not those above", TEXT, str, (503,)),
+    Route("/config", reports.config, "the settings; secrets and names of accounts are masked", shape=shapes.CONFIG),
+    Route("/disk", reports.disk, "how new its disk is, for its peers", shape=shapes.DISK, statuses=(503,)),
+    Route("/metrics", reports.metrics, "for Prometheus", PROMETHEUS, str),
+    Route("/openapi.json", _description, "this table for programs", shape={}),
+    Route("/", reports.page, "the status for people, as it changes", HTML, str, (503,), names_clients=True),
+    _operation("/drain", verbs.drain, "take a member into maintenance", NODE),
+    _operation("/revive", verbs.revive, "bring it back", NODE),
+    _operation(
+        "/failover",
+        verbs.failover,
+        "move the master label",
+        Parameter("to", "the new master; by default any other member"),
+    ),
+    _operation("/rebalance", verbs.rebalance, "rebalance the queue leaders"),
+    Route(
+        "/pause",
+        verbs.pause,
+        "no automatic actions for a while",
+        shape=shapes.PAUSED,
+        statuses=REFUSALS,
+        parameters=(
+            Parameter("for", f"seconds; by default {verbs.PAUSE_SECONDS}", most=pauses.SECONDS_MAX),
+            Parameter("why", "the reason, which the status shows"),
+        ),
+        changes=True,
+    ),
+    Route("/resume", verbs.resume, "end a pause", shape=shapes.RESUMED, statuses=REFUSALS, changes=True),
+)
+ROUTES = {one.path: one for one in TABLE}
+
+
+def answer(request: Request, context: Context) -> Answer:
+    """The only entry: no route can forget to ask for the token."""
+    route = ROUTES.get(request.path)
+    if route is None:
+        return Answer(404, TEXT, "no such path; /openapi.json lists all\n")
+    if request.method not in route.methods:
+        allowed = ", ".join(route.methods)
+        return Answer(405, TEXT, f"{request.path} takes {allowed}\n", (("Allow", allowed),))
+    has_token = request.has_token or _has_bearer_token(request, context)
+    context = replace(context, request=replace(request, has_token=has_token))
+    if not route.changes:
+        return route.answer(context)
+    refused = _refusal(context)
+    if refused is not None:
+        return refused
+    try:
+        given = route.read(request.query)
+    except ValueError as error:
+        return Answer(400, TEXT, f"{error}\n")
+    return route.answer(replace(context, given=given))
+
+
+def answer_after_login(request: Request, context: Context) -> Answer:
+    """For who comes from outside of the cluster's network: no path without the token, as a password or as for a POST.
+
+    What changes something takes the header alone: a browser sends a password that it remembers for any web page.
+    """
+    token = context.settings.http_token
+    scheme, _, given = request.headers.get("authorization", "").partition(" ")
+    secret = _password(given) if scheme.lower() == "basic" else given
+    if not token or not hmac.compare_digest(secret.encode(), token.value.encode()):
+        return Answer(
+            401, TEXT, ASKS_FOR_PASSWORD, (("WWW-Authenticate", 'Basic realm="rmqcluster", charset="UTF-8"'),)
+        )
+    return answer(replace(request, outside=True, has_token=True), context)
+
+
+def _password(encoded: str) -> str:
+    """Of a login with any name; "" if it is none."""
+    try:
+        return base64.b64decode(encoded, validate=True).decode().partition(":")[2]
+    except ValueError:
+        return ""
+
+
+def _has_bearer_token(request: Request, context: Context) -> bool:
+    token = context.settings.http_token
+    scheme, _, secret = request.headers.get("authorization", "").partition(" ")
+    if not token or scheme.lower() != "bearer":
+        return False
+    return hmac.compare_digest(secret.encode(), token.value.encode())
+
+
+def _refusal(context: Context) -> Answer | None:
+    """Why this request may change nothing; None if it may."""
+    token, headers = context.settings.http_token, context.request.headers
+    if not token:
+        return Answer(403, TEXT, OFF)
+    if "origin" in headers and headers["origin"].partition("://")[2] != headers.get("host"):
+        return Answer(403, TEXT, STRANGER)
+    if not _has_bearer_token(context.request, context):
+        return Answer(401, TEXT, ASKS_FOR_TOKEN, (("WWW-Authenticate", "Bearer"),))
+    return None

@@ -1,0 +1,88 @@
+"""The shapes of the JSON documents, written as types: `{name: type}` is an object with all these, `[type]` a list."""
+
+from dataclasses import dataclass
+
+from rmqcluster.cluster.core.bus_peers import BusPeer
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.queues.single_copies import SingleCopies
+from rmqcluster.cluster.core.records import Event
+from rmqcluster.cluster.core.task_health import TaskState
+from rmqcluster.cluster.core.workload.report import Client, Subject, Unchecked, WarningKind
+from rmqcluster.cluster.status.model import MemberStatus, OperationStatus, ProxyCount, Verdict
+from rmqcluster.cluster.status.queue_problems import Problem
+
+
+@dataclass(frozen=True, slots=True)
+class _Step:
+    text: str
+    command: str | None
+    row: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class _Warning:
+    """A class, because only types can be joined with None."""
+
+    id: str
+    kind: WarningKind
+    subject: Subject
+    since: float
+    confirmed: bool
+    ends_at: float | None
+    text: str
+    culprit: str
+    clients: tuple[Client, ...]
+    member: str | None
+    queues: tuple[Subject, ...]
+    remedy: tuple[_Step, ...]
+
+
+STATUS = {
+    "verdict": Verdict,
+    "reasons": [str],
+    "next": [str],
+    "do": [str],
+    "cluster_id": str | None,
+    "size": int,
+    "epoch": int | None,
+    "master": str | None,
+    "paused": str | None,
+    "members": [{name: kind for name, kind in MemberStatus.__annotations__.items() if name != "drained"}],
+    "redis": {
+        "reachable": bool | None,
+        "last_contact_seconds": float | None,
+        "warnings": [str],
+        "trouble": str,
+        "fix": str,
+    },
+    "operation": OperationStatus | None,
+    "change": str | None,
+    "lacking": str,
+    "single_copies": SingleCopies | None,
+    "warnings": tuple[_Warning, ...] | None,
+    "warnings_omitted": int,
+    "unchecked": [Unchecked],
+    "proxies": ProxyCount | None,
+    "tasks": TaskState | None,
+    "changed_by_hand": dict[str, tuple[str, ...]] | None,
+}
+HISTORY = [Event]
+DISK = {"cluster_id": str | None, "generation": int | None, "generations": dict[str, int]}
+CONFIG = dict[str, str | None]
+QUEUE = {"vhost": str, "name": str, "type": str, "problem": str}
+QUEUES = {"queues": int, "members": dict[str, dict[str, int]], **{kind.value: [QUEUE] for kind in Problem}}
+PEERS = [BusPeer]
+TASKS = {"tasks": dict[str, int] | None, "workers": dict[str, int] | None}
+UPTIMES = dict[str, int]
+REQUESTED = {
+    "operation": str | None,
+    "kind": OperationKind,
+    "subject": str,
+    "target": str | None,
+    "by": str,
+    "outcome": str,
+    "text": str,
+    "follows": [str],
+}
+PAUSED = {"paused": str, "until": float, "seconds": float}
+RESUMED = {"resumed": bool, "was": str | None}

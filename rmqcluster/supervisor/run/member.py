@@ -1,0 +1,351 @@
+"""The only place that assembles the parts of a supervisor.
+
+Order matters: signals, configuration, root given up, the health check's port, data directory locked, files
+written; only then Redis and the broker.
+"""
+
+# Python imports these on first use. By then root is given up, and the interpreter's directories may be unreadable.
+import encodings.ascii
+import encodings.idna
+import encodings.unicode_escape  # noqa: F401
+import os
+import socket
+import time
+import uuid
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, closing
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from signal import SIGINT, SIGTERM
+from typing import Any
+
+from rmqcluster.base.commands import PLAIN, Here
+from rmqcluster.base.config.load import load
+from rmqcluster.base.config.settings import Settings
+from rmqcluster.base.process.children import Child, Children
+from rmqcluster.base.process.interpreter import Interpreter
+from rmqcluster.base.process.lock import DirectoryLock
+from rmqcluster.base.process.notify import NotifySocket, ServiceManager
+from rmqcluster.base.process.privileges import BROKER_USER, confine, step_down
+from rmqcluster.base.process.reserve import raise_limit
+from rmqcluster.base.process.signals import Wakeup
+from rmqcluster.broker.admin.life import signs_of_life
+from rmqcluster.broker.admin.management import ManagementApi
+from rmqcluster.broker.admin.provision import Provisioner
+from rmqcluster.broker.conf import operator_files, review
+from rmqcluster.broker.conf.decided_keys import sift
+from rmqcluster.broker.conf.endpoints import management_endpoint
+from rmqcluster.broker.conf.env import tool_environment
+from rmqcluster.broker.http import ManagementClient
+from rmqcluster.broker.node import janitor
+from rmqcluster.broker.node.boot import RabbitProcess
+from rmqcluster.broker.node.ctl import Ctl
+from rmqcluster.broker.node.file_check import FileChecker
+from rmqcluster.broker.node.files import DataVolume
+from rmqcluster.broker.version import find_scripts
+from rmqcluster.broker.workload.sampler import Sampler
+from rmqcluster.cluster.core.differences import MemberFiles, member_files
+from rmqcluster.cluster.core.records import Identity, Snapshot
+from rmqcluster.cluster.core.task_health import TaskHealth
+from rmqcluster.cluster.store import client as store_client
+from rmqcluster.cluster.store.redis_store import RedisStore
+from rmqcluster.errors import ConfigurationError, ExitCode, IdentityRefused, RmqclusterError, Stopped
+from rmqcluster.supervisor.agent.act import Parts
+from rmqcluster.supervisor.agent.agent import Agent
+from rmqcluster.supervisor.agent.budget import StopBudget
+from rmqcluster.supervisor.agent.certificate_watch import CertificateWatch
+from rmqcluster.supervisor.agent.disk_probe import DiskProbe
+from rmqcluster.supervisor.agent.file_watch import FileWatch
+from rmqcluster.supervisor.agent.janitor_watch import JanitorWatch
+from rmqcluster.supervisor.agent.journal import Journal
+from rmqcluster.supervisor.agent.keeper import Keeper, finisher, forwarder, heir
+from rmqcluster.supervisor.agent.name_check import NameCheck
+from rmqcluster.supervisor.agent.prober import Prober
+from rmqcluster.supervisor.agent.store_worker import StoreWorker
+from rmqcluster.supervisor.agent.supervisor import Supervisor
+from rmqcluster.supervisor.agent.threads import LongActRunner, Stepper
+from rmqcluster.supervisor.agent.timed_volume import TimedVolume
+from rmqcluster.supervisor.agent.watcher import LISTEN_SECONDS, ExpiryWatcher, Watcher
+from rmqcluster.supervisor.agent.workload_watch import WorkloadWatch
+from rmqcluster.supervisor.api.lookups import Ask, lookups
+from rmqcluster.supervisor.api.server import ApiServer
+from rmqcluster.supervisor.api.task_health import TaskWatch, read_task_health
+from rmqcluster.supervisor.notify.delivery import Courier
+from rmqcluster.supervisor.run.notifier import Notifier
+from rmqcluster.supervisor.run.start import failure_recorded, settle_cookie
+
+JOURNAL_SECONDS = 0.4  # a part of `supervisor.RESERVE_SECONDS`
+
+
+class LockingSpawner:
+    """Starts the broker with the directory lock inherited: it stays locked while either process lives."""
+
+    def __init__(self, children: Children, lock: DirectoryLock, journal: Journal) -> None:
+        self._children, self._lock, self._journal = children, lock, journal
+
+    def spawn(self, argv: Sequence[str], **options: Any) -> Child:
+        is_broker = Path(argv[0]).name == "rabbitmq-server"
+        held = (self._lock.fileno(),) if is_broker else ()
+        child = self._children.spawn(argv, pass_fds=held, **options)
+        if is_broker:
+            self._record(child.pid)
+        return child
+
+    def _record(self, pid: int) -> None:
+        """Record the broker for the next supervisor, in case this one is killed; the lock holds without it."""
+        try:
+            self._lock.record_broker(pid)
+        except OSError as error:
+            self._journal.say(f"the lock file does not name broker pid {pid}: {error}", kind="trouble")
+
+
+def run_entrypoint(environ: Mapping[str, str] | None = None) -> int:
+    """Run one member until it is stopped. Returns the exit code; an expected error is one message."""
+    Here.shell = PLAIN  # what a member writes is read elsewhere
+    environment = dict(os.environ if environ is None else environ)
+    journal = Journal(environment.get("RABBITMQ_NODENAME", socket.gethostname()), environment.get("RMQCLUSTER_LOG", ""))
+    # Before anything else: the kernel drops a SIGTERM to a PID 1 that has no handler for it.
+    with Wakeup() as wakeup, closing(Interpreter()) as python:
+        journal.start()
+        try:
+            settings = load(environment)
+            step_down(BROKER_USER, [settings.paths.home, settings.paths.mnesia_base])
+            confine()
+            raise_if_stopped(wakeup, "before anything was started")
+            with failure_recorded(settings):
+                return _supervise(settings, environment, journal, wakeup, python)
+        except RmqclusterError as error:
+            for line in str(error).splitlines():
+                journal.say(line, kind="stopped" if error.exit_code == ExitCode.OK else "refused")
+            return int(error.exit_code)
+        finally:
+            journal.stop(JOURNAL_SECONDS)
+
+
+def raise_if_stopped(wakeup: Wakeup, when: str) -> None:
+    """Raises Stopped when a stop was requested and there is nothing to stop yet."""
+    if {SIGTERM, SIGINT} & wakeup.drain():
+        raise Stopped(f"stopped on request {when}")
+
+
+@dataclass(frozen=True, slots=True)
+class Site:
+    """What exists before the parts are assembled."""
+
+    settings: Settings
+    environment: Mapping[str, str]
+    journal: Journal
+    instance: str
+    volume: DataVolume
+    children: Children
+    wakeup: Wakeup
+    lock: DirectoryLock
+    notify: NotifySocket
+    http: ApiServer
+    systemd: ServiceManager
+
+
+def _supervise(
+    settings: Settings, environment: Mapping[str, str], journal: Journal, wakeup: Wakeup, python: Interpreter
+) -> int:
+    for warning in (*settings.warnings, *raise_limit()):
+        journal.say(warning, kind="warning")
+    sift(settings.paths)  # what would move the data is refused before the volume is touched
+    review.check_tls(settings, settings.host)
+    instance, volume = uuid.uuid4().hex, DataVolume(settings)
+    volume.prepare()
+    volume.read()  # an invalid marker is reported before anything starts
+    children = Children(adopt_orphans=True)
+    lock, http = DirectoryLock(volume.state_dir, instance), ApiServer(settings)
+    with ExitStack() as stack:
+        stack.callback(lock.close)  # last: a process that waits for the directory needs the HTTP port, too
+        stack.callback(http.stop)
+        lock_directory(settings, journal, wakeup, lock, http)
+        disk = volume.read()
+        # A broker that no supervisor started does not hold the lock.
+        if disk.adopting and (signs := signs_of_life({settings.node: ()}, settings.epmd_port)):
+            raise IdentityRefused(f"{signs[0]}. Stop it before rmqcluster takes over its data")
+        settle_cookie(settings, disk.marker, journal)
+        notify = stack.enter_context(closing(NotifySocket()))
+        systemd = stack.enter_context(closing(ServiceManager(environment)))
+        site = Site(settings, environment, journal, instance, volume, children, wakeup, lock, notify, http, systemd)
+        return _run(site, python)
+
+
+def lock_directory(settings: Settings, journal: Journal, wakeup: Wakeup, lock: DirectoryLock, http: ApiServer) -> None:
+    """Lock the data directory, while still answering the health check and obeying a stop request."""
+    words = "takes its data directory"
+
+    def tell(text: str) -> None:
+        nonlocal words
+        words = text
+        journal.say(text, kind="waiting")
+
+    def pause(seconds: float) -> None:
+        http.starting(words)
+        wakeup.wait(seconds)
+        raise_if_stopped(wakeup, "while waiting for the data directory")
+
+    try:
+        http.start()
+    except ConfigurationError:
+        words = "the HTTP port may be the old instance's"  # then it becomes free together with the directory
+    lock.acquire(2 * settings.policy.ttl_seconds, tell, pause)
+    http.starting("reads its configuration")
+    if not http.is_running:
+        http.start()
+
+
+def _run(site: Site, python: Interpreter) -> int:
+    settings, policy = site.settings, site.settings.policy
+    scripts = find_scripts(site.environment, settings.rabbitmq_dir)
+    site = replace(site, environment=scripts.first_on_path(site.environment))
+    ctl = Ctl(settings, site.children, scripts, site.environment)
+    api = ManagementApi(settings, by_command=ctl.broker_facts)
+    operator_files.check_terms(settings, site.children, tool_environment(settings, site.environment))
+    definitions = operator_files.checked_file(settings, scripts)
+    for warning in review.warnings(settings, scripts):
+        site.journal.say(warning, kind="warning")
+    commands = Provisioner(settings, definitions, ctl, partial(operator_files.provisioned, settings, scripts.version))
+    connect = partial(store_client.connect, retries_soon=True)
+    store = RedisStore(
+        settings, node=settings.node, instance=site.instance, connect=connect, follow_seconds=LISTEN_SECONDS
+    )
+    worker = StoreWorker(store, policy, time, site.instance)
+    prober = Prober(api, policy, time)
+    long_acts = LongActRunner(site.wakeup.wake, site.journal)
+    broker = RabbitProcess(
+        settings,
+        LockingSpawner(site.children, site.lock, site.journal).spawn,
+        scripts,
+        inherited=site.environment,
+        monotonic=time.monotonic,
+        conf_directory=site.volume.state_dir / "conf.d",
+        forward=site.journal.broker_line,
+        notify_socket=str(site.notify.path),
+        on_membership_hint=lambda: prober.wake(),
+        close_sockets=ctl.close_sockets,
+    )
+    volume = TimedVolume(site.volume, settings.paths.mnesia_base)
+    parts = Parts(store, worker, prober, volume, broker, commands, long_acts, site.journal, time)
+    agent = Agent(_identity(site, commands), policy, parts)
+    commands.members = lambda: member_files(agent.snapshot.observation) if agent.snapshot else MemberFiles()
+    watcher = Watcher(store, lambda: worker.wake())
+    steppers = _steppers(site, store, worker, prober, watcher) + _disk_steppers(site, agent)
+    names = NameCheck(lambda: agent.snapshot)
+    agent.name_trouble = names.trouble
+    steppers.append(Stepper("names", names.step, site.journal))
+    if settings.tls.is_on:
+        certificates = CertificateWatch(settings.tls)
+        agent.tls_state = lambda: certificates.state
+        steppers.append(Stepper("certificates", certificates.step, site.journal))
+
+    workload = _workload_watch(site, agent, ctl, store)
+    steppers.append(Stepper("workload", workload.step, site.journal))
+    janitor_watch = _janitor_watch(site, ctl, worker)
+    steppers.append(Stepper("janitor", janitor_watch.step, site.journal))
+    janitor_watch.wake = steppers[-1].wake
+    task_watch = TaskWatch(lambda: read_task_health(settings.scheduler, os.environ))
+    steppers.append(Stepper("tasks", task_watch.step, site.journal))
+
+    def snapshot(tasks: TaskHealth) -> Snapshot | None:
+        seen = agent.snapshot
+        return seen and replace(seen, past=watcher.past(), events=watcher.events, workload=workload.report, tasks=tasks)
+
+    courier = Courier(site.children, python, site.environment, ca=settings.notify_ca)
+    notifier = Notifier(settings, lambda: snapshot(task_watch.lasting_health), courier, worker.submit, site.journal)
+    steppers += notifier.steppers()
+    site.http.attach(lambda: snapshot(task_watch.health), store, lookups(api.ask_own, _scheduler(settings.scheduler)))
+    jobs = (forwarder(), heir(settings), finisher())
+    keepers = [Keeper(job, settings, site.environment, python, site.children, site.journal) for job in jobs]
+    _report_turns(agent, site, [*keepers, janitor_watch])
+    raise_if_stopped(site.wakeup, "before its broker was started")
+    budget = StopBudget(policy.stop_seconds, time.monotonic)
+    supervisor = Supervisor(
+        agent, broker, site.children, site.wakeup, site.notify, worker, steppers, site.journal, budget
+    )
+    return supervisor.run()
+
+
+def _disk_steppers(site: Site, agent: Agent) -> list[Stepper]:
+    """Two threads, since a long check of the files must not pass for a disk that hangs."""
+    probe = DiskProbe(site.settings.paths.mnesia_base, site.volume.state_dir, site.lock, time)
+    files = FileWatch(FileChecker(site.volume), site.journal)
+    checking = Stepper("files", files.step, site.journal)
+    files.wake = checking.wake
+    files.on_answer = site.wakeup.wake
+    agent.disk_health = probe.health
+    agent.file_watch = files
+    return [Stepper("disk", probe.step, site.journal), checking]
+
+
+def _janitor_watch(site: Site, ctl: Ctl, worker: StoreWorker) -> JanitorWatch:
+    settings = site.settings
+    ensure = partial(janitor.ensure, ctl.read_json, peer_timeout_seconds=settings.peer_timeout_seconds)
+    return JanitorWatch(ensure, settings.remove_temporary_queues, site.journal, settings.node, worker.submit)
+
+
+def _workload_watch(site: Site, agent: Agent, ctl: Ctl, store: RedisStore) -> WorkloadWatch:
+    return WorkloadWatch(
+        lambda: agent.snapshot,
+        Sampler(ctl.read_json, site.settings.node).take,
+        store,
+        site.journal,
+        patience=site.settings.warning_patience,
+        is_costly=not ctl.speaks_plain_tcp,
+    )
+
+
+def _report_turns(agent: Agent, site: Site, keepers: list[Keeper | JanitorWatch]) -> None:
+    """The health check, systemd's watchdog and the lease holder's processes follow the same signs."""
+
+    def starting(words: str) -> None:
+        site.http.starting(words)
+        site.systemd.alive(words)
+
+    def decided(snapshot: Snapshot) -> None:
+        site.http.wake()
+        site.systemd.alive(": ".join(filter(None, (snapshot.decision.state, snapshot.decision.reason))))
+        for keeper in keepers:
+            keeper.follow(snapshot.observation)
+
+    agent.sign_of_life, agent.on_snapshot = starting, decided
+
+
+def _scheduler(address: tuple[str, int] | None) -> Ask | None:
+    if address is None:
+        return None
+    host, port = address
+    return lambda path, seconds: ManagementClient(f"{host}:{port}", seconds=seconds).get(path)
+
+
+def _identity(site: Site, provisioner: Provisioner) -> Identity:
+    settings, before = site.settings, site.lock.predecessor
+    return Identity(
+        me=settings.node,
+        instance=site.instance,
+        host=settings.host_id,
+        management=f"{settings.host}:{management_endpoint(settings).port}",
+        http=f"{settings.host}:{settings.http_port}",
+        predecessor=before.instance if before else None,
+        wanted_stamp=provisioner.stamp,
+        origin=provisioner.origin,
+    )
+
+
+def _steppers(site: Site, store: RedisStore, worker: StoreWorker, prober: Prober, watcher: Watcher) -> list[Stepper]:
+    """The worker threads, connected so that each wakes those that need its results."""
+    speaking = Stepper("store", worker.step, site.journal)
+    asking = Stepper("prober", prober.step, site.journal)
+    asking_peers = Stepper("prober of peers", prober.step_peers, site.journal)
+    watching = Stepper("watcher", watcher.step, site.journal)
+    expiring = Stepper("expiry", ExpiryWatcher(store, speaking.wake).step, site.journal)
+
+    def ask_now() -> None:
+        asking.wake()
+        asking_peers.wake()
+
+    worker.wake, prober.wake = speaking.wake, ask_now
+    worker.on_reading = prober.on_answer = site.wakeup.wake
+    return [speaking, asking, asking_peers, watching, expiring]

@@ -1,0 +1,85 @@
+"""The directory of a user's functions: what it requires, and its secrets. The demo and Swarm check the same."""
+
+import os
+import re
+import tomllib
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from pathlib import Path
+
+from rmqcluster.base.config import files
+from rmqcluster.base.text import printable
+from rmqcluster.errors import ConfigurationError
+
+REQUIREMENTS = "requirements.txt"
+_COMMENT = re.compile(r"(^|\s)#.*")
+_INCLUDE = re.compile(r"(-r|--requirement|-c|--constraint)[\s=]*(.+)")
+_EDITABLE = re.compile(r"^(-e|--editable)[\s=]*")
+_OURS = re.compile(
+    r"^rmqcluster(?![\w.-])|#egg=rmqcluster(?![\w.-])|(^|/)rmqcluster(-\d[^/]*|\.git(@\S*)?|\[.*)?$", re.I
+)
+
+
+def requirements(source: Path, tasks_extra: Sequence[str] = ()) -> list[str]:
+    """The lines of its requirements.txt and the files that it includes, for an installer that runs in `source`.
+
+    Without rmqcluster: workers have their own, and an index may have none or a stranger's. `tasks_extra` stands in
+    for its extra `tasks`. Raises ConfigurationError.
+    """
+    file = source.absolute() / REQUIREMENTS
+    return list(_lines(file, tasks_extra, ())) if os.path.lexists(file) else []
+
+
+def _lines(file: Path, tasks_extra: Sequence[str], above: tuple[str, ...]) -> Iterator[str]:
+    real = os.path.realpath(file)
+    if real in above:
+        raise ConfigurationError(f"{_shown(file)} includes itself; remove that line")
+    text = files.as_text(files.read_bytes(file), str(file), replace=True)
+    joined = "\n".join(_COMMENT.sub("", line).rstrip() for line in text.split("\n")).replace("\\\n", " ")
+    for line in (" ".join(one.split()) for one in joined.split("\n")):
+        included = _INCLUDE.fullmatch(line)
+        if included and "://" not in line:
+            other = file.parent / included[2].strip("\"'")
+            is_constraint = included[1] in ("-c", "--constraint")
+            yield from [f"-c {other.as_uri()}"] if is_constraint else _lines(other, tasks_extra, (*above, real))
+        elif plain := _EDITABLE.sub("", line):  # it would point into a directory that tasks may be unable to read
+            yield from without_ours(plain, tasks_extra)
+
+
+def without_ours(line: str, tasks_extra: Sequence[str]) -> Sequence[str]:
+    """The requirement, unless it is rmqcluster; `tasks_extra` if it asks for that extra."""
+    if not _OURS.search(line.split()[0]):
+        return [line]
+    return tasks_extra if re.search(r"\[[^]]*\btasks\b", line) else ()
+
+
+def secrets(directory: Path) -> dict[str, bytes]:
+    """By name, one for each file that is not hidden. Raises ConfigurationError."""
+    try:
+        found = [path for path in sorted(directory.iterdir()) if not path.name.startswith(".") and not path.is_dir()]
+    except OSError as error:
+        advice = "give --secrets a directory with one file for each secret"
+        raise ConfigurationError(f"{_shown(directory)} cannot be read ({error.strerror}); {advice}") from None
+    return {path.name: files.read_bytes(path) for path in found}
+
+
+def check_apart(source: Path, secrets: Path) -> None:
+    """Raises ConfigurationError if the code would be taken for secrets."""
+    if source.resolve().is_relative_to(secrets.resolve()):
+        raise ConfigurationError(f"{_shown(secrets)} holds the code; give --secrets a directory with secrets alone")
+
+
+def print_command(modules: Iterable[str], env_file: str = "") -> list[str]:
+    """Imports the modules as a worker will, and prints their definitions as TOML."""
+    options = [*(f"--app={module}" for module in modules), *([f"--env-file={env_file}"] if env_file else [])]
+    return ["rmqcluster", "task", "definitions", "print", *options]
+
+
+def missing_secrets(definitions: str, available: Collection[str]) -> Iterator[tuple[str, list[str]]]:
+    """Each task in the output of `print_command` that needs secrets which are not available, and those."""
+    for task, table in tomllib.loads(definitions).items():
+        if missing := sorted({*table.get("secrets", ())}.difference(available)):
+            yield task, missing
+
+
+def _shown(path: object) -> str:
+    return printable(str(path), 400)

@@ -1,0 +1,346 @@
+"""Values as the JSON of the extended form, and back.
+
+The JSON says where an enum, a dataclass or a pydantic model was, but never which: only an annotation names a class.
+Everything else outside such an object arrives as plain JSON would, whatever its annotation.
+"""
+
+import dataclasses
+import json
+import sys
+from collections import deque
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from datetime import date, datetime
+from decimal import Decimal
+from enum import Enum
+from typing import Any
+from uuid import UUID
+
+from rmqcluster.base.strict_json import parse_json
+from rmqcluster.tasks.protocol import annotations
+from rmqcluster.tasks.protocol.annotations import Hints, class_of
+from rmqcluster.tasks.protocol.effort import (
+    COLLISIONS,
+    DIGITS,
+    FEW_KEYS,
+    UNIONS,
+    Effort,
+    TooMuchEffort,
+    collision_steps,
+    decimal_steps,
+    digit_steps,
+)
+from rmqcluster.tasks.protocol.messages import PAYLOAD_BYTES_MAX
+from rmqcluster.tasks.protocol.pydantic_effort import risks_of, spend_on_model
+from rmqcluster.tasks.protocol.scalars import MARK, tagged, untagged
+
+DATACLASS, MODEL, UNSET = f"{MARK}dataclass", f"{MARK}model", f"{MARK}unset"
+ANNOTATE = "annotate it with its exact class, which must be imported at run time"
+_PLAIN = (str, int, float, type(None))
+_COLLECTIONS, _TEXTS = (list, tuple, set, frozenset, deque), (str, bytes, bytearray)
+_UNSIZED = frozenset({int, float, bool, type(None), UUID, Decimal, date, datetime})
+_SMALL = 4096  # parts of a value, and characters of each
+_ERRORS_MAX = 1000  # of pydantic, which is slow to put more into words
+
+
+class Packer:
+    """Raises TypeError, ValueError and TooMuchEffort."""
+
+    needs_check = False  # has it packed something that needs an annotation, or may be slow to decode?
+
+    def pack(self, value: Any, inside: str = "") -> Any:
+        """`inside`: the kind of object that holds the value, if any."""
+        if isinstance(value, _PLAIN):
+            return MARK + value if isinstance(value, str) and value.startswith(MARK) else value
+        if isinstance(value, dict):
+            if len(value) > FEW_KEYS and _key_steps(value, value):
+                self.needs_check = True
+            return {self._key(key, inside): self.pack(item, inside) for key, item in value.items()}
+        if isinstance(value, list | tuple):
+            return [self.pack(item, inside) for item in value]
+        if inside and isinstance(value, set | frozenset):  # sorted, as a key's payload must repeat exactly
+            return sorted((self.pack(item, inside) for item in value), key=repr)
+        if not isinstance(value, Enum) and (text := tagged(value)):
+            return text
+        if inside == MODEL:
+            return self.pack(sys.modules["pydantic_core"].to_jsonable_python(value), inside)
+        self.needs_check = True
+        return self._object(value)
+
+    def _object(self, value: Any) -> Any:
+        if isinstance(value, Enum):
+            return f"{MARK}enum:{json.dumps(self.pack(value.value), allow_nan=False)}"
+        if _is_model(type(value)):
+            if risks_of(value.__class__).nests_unions:  # dumping tries their alternatives too
+                effort = Effort()
+                effort.allow(PAYLOAD_BYTES_MAX)
+                spend_on_model(effort, type(value), value)
+            unset = [sorted(model.__pydantic_fields__.keys() - model.model_fields_set) for model in _models_in(value)]
+            dumped = value.model_dump(round_trip=True, by_alias=False, warnings=False)
+            return {MODEL: self.pack(dumped, MODEL)} | ({UNSET: unset} if any(unset) else {})
+        if dataclasses.is_dataclass(type(value)):
+            return {DATACLASS: self.pack(_fields(value), DATACLASS)}
+        raise TypeError(f"a value of type {type(value).__name__} cannot be sent")
+
+    def _key(self, key: object, inside: str) -> Any:
+        packed = self.pack(key, inside)
+        if not isinstance(packed, _PLAIN):
+            raise TypeError(f"a {type(key).__name__} cannot be the key of a dict")
+        return f"{MARK}key:{json.dumps(packed, allow_nan=False)}" if inside and not isinstance(packed, str) else packed
+
+
+class Unpacker(Effort):
+    """Decodes the values of one payload or result. Raises ValueError, TypeError and TooMuchEffort."""
+
+    # Seen so far; with neither, most models need no estimate.
+    _has_long_decimal = _has_many_items = False
+
+    def __init__(self, size_bytes: int = 0) -> None:
+        self.allow(size_bytes)
+        # What each packed object is not, and why, so that no outer alternative tries that again. Successes are not
+        # kept, as a constructor may have changed them. The object is, so that no other gets its id.
+        self._misfits: dict[int, list[tuple[Any, str, object]]] = {}
+
+    def unpack(self, packed: Any, hints: Hints | None, in_dataclass: bool = False) -> Any:
+        """Without hints, an object is a dict and an enum its value."""
+        if isinstance(packed, list):
+            return self._list(packed, hints, in_dataclass)
+        if isinstance(packed, dict):
+            is_object = DATACLASS in packed or MODEL in packed
+            return self._object(packed, hints) if is_object else self._dict(packed, hints, in_dataclass)
+        if isinstance(packed, str) and packed.startswith(MARK):
+            name, _, text = packed[1:].partition(":")
+            if len(text) > 100:
+                self.spend(len(text) // 100, UNIONS)
+                self.spend(digit_steps(len(text)) if name == "timedelta" else 0, DIGITS)
+            if name == "enum":
+                return self.unpack(parse_json(text), None) if hints is None else self._member(parse_json(text), hints)
+            if name != "key" and not name.startswith(MARK):
+                value = untagged(name, text)
+                if name == "decimal" and decimal_steps(value):
+                    self._has_long_decimal = True
+                return value
+            packed = parse_json(text) if name == "key" else packed[1:]
+            self._has_many_items |= isinstance(packed, (list, dict))  # which were not counted
+        if in_dataclass and hints and type(packed) not in hints and any(_is_enum(hint) for hint in hints):
+            with suppress(ValueError):
+                return self._member(Packer().pack(packed), hints)
+        return packed
+
+    def _list(self, packed: list[Any], hints: Hints | None, in_dataclass: bool) -> Any:
+        self.spend(len(packed), UNIONS)
+        self._has_many_items |= len(packed) > FEW_KEYS
+        items = [
+            self.unpack(item, hints and annotations.of_item(hints, at), in_dataclass) for at, item in enumerate(packed)
+        ]
+        kinds = [class_of(hint) for hint in hints] if in_dataclass and hints else []
+        for kind in () if list in kinds else kinds:
+            if kind in (set, frozenset) and len(items) > FEW_KEYS:
+                self.spend(_key_steps(items, packed), COLLISIONS)
+            if kind in (tuple, set, frozenset):
+                return kind(items)
+            if issubclass(kind, tuple) and hasattr(kind, "_fields"):
+                return kind(*items)
+        return items
+
+    def _dict(self, packed: dict[str, Any], hints: Hints | None, in_dataclass: bool) -> dict[Any, Any]:
+        self.spend(len(packed), UNIONS)
+        key_hints = hints and annotations.of_key(hints)
+        keys = [self.unpack(key, key_hints, in_dataclass) if key_hints or MARK in key else key for key in packed]
+        if len(keys) > FEW_KEYS:
+            self._has_many_items = True
+            self.spend(_key_steps(keys, packed), COLLISIONS)
+        return {
+            keys[at]: self.unpack(item, hints and annotations.of_value(hints, name), in_dataclass)
+            for at, (name, item) in enumerate(packed.items())
+        }
+
+    def _member(self, packed: Any, hints: Hints) -> Enum:
+        kinds = list(filter(_is_enum, hints))
+        for kind in kinds:
+            with suppress(ValueError):
+                return kind(self.unpack(packed, None))  # type: ignore[no-any-return]
+            for member in kind:  # a tuple has become a list
+                if isinstance(member.value, tuple) and Packer().pack(member.value) == packed:
+                    return member  # type: ignore[no-any-return]
+        if not kinds:
+            raise ValueError(f"it has an enum where its annotation has none; {ANNOTATE}")
+        raise ValueError(f"{packed!r:.80} is no value of {' or '.join(kind.__name__ for kind in kinds)}")
+
+    def _object(self, packed: dict[str, Any], hints: Hints | None) -> Any:
+        is_model = MODEL in packed
+        content = packed[MODEL if is_model else DATACLASS]
+        if hints is None:
+            return self.unpack(content, None)
+        is_kind = _is_model if is_model else _is_dataclass
+        candidates = [hint for hint in hints if is_kind(class_of(hint))]
+        if len(candidates) > 1 and isinstance(content, dict):  # of a union, first those with the most similar fields
+            candidates.sort(key=lambda hint: len(content.keys() ^ _field_names(class_of(hint))))
+        known = self._misfits.get(id(packed), ())
+        reasons: list[str] = []
+        for hint in candidates:
+            if known and (earlier := [reason for tried, reason, _ in known if tried == hint]):
+                reasons += earlier
+                continue
+            try:
+                return self._model(hint, content, packed.get(UNSET, ())) if is_model else self._dataclass(hint, content)
+            except (RecursionError, TooMuchEffort):
+                raise
+            except Exception as error:  # the class's own code may raise anything
+                reasons.append(f"it is no {class_of(hint).__name__} ({_in_words(error)})")
+                self._misfits.setdefault(id(packed), []).append((hint, reasons[-1], packed))
+        kind = "pydantic model" if is_model else "dataclass"
+        raise ValueError(reasons[0] if reasons else f"it has a {kind} where its annotation has none; {ANNOTATE}")
+
+    def _dataclass(self, hint: Any, content: dict[str, Any]) -> Any:
+        self.spend(len(content) + 1, UNIONS)
+        kind = class_of(hint)
+        given = {name: self.unpack(item, annotations.of_field(hint, name), True) for name, item in content.items()}
+        later = {f.name: given.pop(f.name) for f in dataclasses.fields(kind) if not f.init and f.name in given}
+        if hasattr(kind, "__pydantic_core_schema__"):
+            self._spend_on_validation(kind, given)
+        value = kind(**given)
+        for name, item in later.items():
+            object.__setattr__(value, name, item)
+        return value
+
+    def _model(self, kind: Any, content: Any, unset: Any) -> Any:
+        given = self.unpack(content, None)
+        self._spend_on_validation(kind, given)
+        value = kind.model_validate(given, strict=False, by_alias=False, by_name=True)
+        for names, model in zip(unset, _models_in(value), strict=False):  # for the receiver's `exclude_unset`
+            model.model_fields_set.difference_update(names)
+        return value
+
+    def _spend_on_validation(self, kind: Any, given: object) -> None:
+        risks = risks_of(kind)
+        may_collide = risks.hashes_numbers and self._has_many_items
+        if risks.nests_unions or risks.parses_text or may_collide or self._has_long_decimal:
+            spend_on_model(self, kind, given)
+
+
+def repeats_too_much(value: object) -> bool:
+    """Would the parts that it holds more than once fill a payload by themselves? Raises RecursionError.
+
+    Forty lists that each hold the next one twice are small in memory, and terabytes as JSON.
+    """
+    parts: list[Any] = [value]
+    for part in parts:  # most values are small even when written out, which is quicker to see
+        if (kind := type(part)) in _UNSIZED or (kind is str and len(part) < _SMALL):
+            continue
+        if kind is dict:
+            parts += part
+            parts += part.values()
+        elif kind is list:
+            parts += part
+        elif isinstance(part, _TEXTS) and len(part) >= _SMALL:
+            break
+        else:
+            parts += _contents(part)
+        if len(parts) > _SMALL:
+            break
+    else:
+        return False
+    repeats: list[int] = []
+    _least_bytes(value, {}, repeats)
+    return sum(repeats) > PAYLOAD_BYTES_MAX
+
+
+def _least_bytes(value: Any, sizes: dict[int, tuple[int, object]], repeats: list[int]) -> int:
+    """`sizes` keeps each value beside its size, so that no other gets its id."""
+    if known := sizes.get(id(value)):
+        if not known[0]:
+            raise RecursionError("it contains itself")
+        repeats.append(known[0])
+        return known[0]
+    sizes[id(value)] = 0, value
+    size = 1 + len(value) if isinstance(value, _TEXTS) else 1
+    for part in _contents(value):
+        if type(part) is str and len(part) < 100:
+            size += len(part) + 2
+        else:
+            size += 2 if type(part) in _UNSIZED else _least_bytes(part, sizes, repeats)
+    sizes[id(value)] = size, value
+    return size
+
+
+def _contents(value: Any) -> Iterable[Any]:
+    if isinstance(value, dict):
+        return [*value, *value.values()]
+    if isinstance(value, _COLLECTIONS):
+        return value
+    if _is_model(type(value)):
+        sent = [vars(value).get(name) for name, field in value.__pydantic_fields__.items() if not field.exclude]
+        return [*sent, *(value.model_extra or {}).values()]
+    return [DATACLASS, *_fields(value).values()] if dataclasses.is_dataclass(type(value)) else ()
+
+
+def check_same(sent: Any, arrived: Any, where: str = "it") -> None:
+    """Raises ValueError for what would arrive changed: as another class, or through a validator or a serializer."""
+    if isinstance(sent, _PLAIN):
+        is_same = sent == arrived
+    elif isinstance(sent, dict | list | tuple):
+        is_same = isinstance(arrived, dict if isinstance(sent, dict) else list | tuple) and len(sent) == len(arrived)
+        for item, arrived_item in zip(_parts(sent), _parts(arrived), strict=True) if is_same else ():
+            check_same(item, arrived_item, where)
+    elif text := tagged(sent):
+        is_same = text == tagged(arrived)
+    elif type(sent) is not type(arrived):
+        raise ValueError(f"{where} would arrive as {type(arrived).__name__}, not {type(sent).__name__}; {ANNOTATE}")
+    elif _is_model(type(sent)) or dataclasses.is_dataclass(sent):
+        is_same, fields = True, _fields(arrived)
+        for name, item in _fields(sent).items():
+            check_same(item, fields.get(name), f"{type(sent).__name__}.{name}")
+    else:
+        is_same = sent == arrived
+    if not is_same:
+        raise ValueError(f"{where} would arrive with another value; is it hidden, or changed when its object is made?")
+
+
+def _parts(container: Any) -> Any:
+    """Of a dict, also the keys that are plain enums; JSON may have turned the others into text."""
+    if not isinstance(container, dict):
+        return container
+    return [[key for key in container if isinstance(key, Enum) and not isinstance(key, _PLAIN)], *container.values()]
+
+
+def _key_steps(keys: Any, sources: Any) -> int:
+    return 0 if set(map(type, keys)) == {str} else collision_steps(keys, sources)
+
+
+def _in_words(error: Any) -> str:
+    is_of_pydantic = isinstance(error, getattr(sys.modules.get("pydantic_core"), "ValidationError", ()))
+    if is_of_pydantic and error.error_count() > _ERRORS_MAX:
+        return f"{error.error_count()} validation errors"
+    return f"{error!s:.500}"
+
+
+def _models_in(value: Any) -> Iterator[Any]:
+    if _is_model(type(value)):
+        yield value
+        value = _fields(value)
+    if isinstance(value, dict | list | tuple):
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from _models_in(item)
+
+
+def _fields(value: Any) -> dict[str, Any]:
+    declared = {name: getattr(value, name) for name in _field_names(type(value)) if hasattr(value, name)}
+    return declared | (value.model_extra or {}) if _is_model(type(value)) else declared
+
+
+def _field_names(kind: Any) -> list[str]:
+    return list(kind.__pydantic_fields__) if _is_model(kind) else [field.name for field in dataclasses.fields(kind)]
+
+
+def _is_enum(hint: Any) -> bool:
+    return issubclass(class_of(hint), Enum)
+
+
+def _is_dataclass(kind: type) -> bool:
+    return dataclasses.is_dataclass(kind)
+
+
+def _is_model(kind: type) -> bool:
+    """Imports nothing: a process that has a model has imported pydantic."""
+    return getattr(sys.modules.get("pydantic.main"), "BaseModel", None) in kind.__mro__ and hasattr(kind, "model_dump")
