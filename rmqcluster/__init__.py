@@ -1,3 +1,7 @@
 """The missing operator for RabbitMQ on Docker Swarm, coordinated by Redis."""
 
+from rmqcluster import _moved
+
 __version__ = "0.14.0"
+
+_moved.install()

@@ -15,7 +15,7 @@ die() { say "$1"; exit "${2:-1}"; }
 
 python=${BUILD_PYTHON:-.venv/bin/python}
 [[ -n ${BUILD_PYTHON:-} ]] || scripts/setup.sh client
-settings=$("$python" -B -m rmqcluster.swarm.build_settings)
+settings=$("$python" -B -m rmqcluster.deploy.swarm.build_settings)
 eval "$settings"
 
 if docker buildx version >/dev/null 2>&1; then buildkit=1; else buildkit=0; fi
@@ -49,7 +49,7 @@ if [[ -n $TASKS ]]; then
   build --file image/scheduler.Dockerfile --build-arg "MEMBER=$image" --tag "${ours[1]}"
 fi
 
-if [[ -n $HAS_APP ]]; then "$python" -B -m rmqcluster.swarm.app_image "${BUILD_DIRECTORY:-.}"; fi
+if [[ -n $HAS_APP ]]; then "$python" -B -m rmqcluster.deploy.swarm.app_image "${BUILD_DIRECTORY:-.}"; fi
 
 base_bytes=$(docker image inspect --format '{{.Size}}' "$base")
 bytes=$(docker image inspect --format '{{.Size}}' "$image")

@@ -33,7 +33,7 @@ RULE_TESTS = ("tests/rules", *(f"tests/core/test_{name}.py" for name in ("nearly
 SIGNED = "fakeredis and (later_format or another_cluster)"
 IN_MEMORY = ("tests/store", "-k", f"memory or ({SIGNED})")  # of the contract that all stores keep
 GUARDED: dict[str, tuple[str, ...]] = {  # module -> the tests that know its functions
-    f"rmqcluster.store.{name}": IN_MEMORY
+    f"rmqcluster.cluster.store.{name}": IN_MEMORY
     for name in ("actor", "founding", "heartbeat", "membership", "operation_record")
 }
 ENDLESS_SECONDS = 60.0  # of processor time, so that a busy machine catches no mutant: a loop may lose its guard

@@ -11,8 +11,10 @@ import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from functools import cache
+from graphlib import TopologicalSorter
 from pathlib import Path
 
+import grimp
 import pytest
 from mutants import GUARDED
 
@@ -60,7 +62,10 @@ SUPERVISOR_MUST_NOT_LOAD = {"pika", "click", "rich", "docker", "requests"}
 
 
 def room(path: Path) -> str:
-    return path.relative_to(PACKAGE).with_suffix("").parts[0]
+    """Its package, or its subpackage where that has rules of its own."""
+    package, part, *_ = (*path.relative_to(PACKAGE).with_suffix("").parts, "")
+    is_divided = package in ("base", "cluster", "deploy", "supervisor")
+    return part if is_divided or part in ("application", "protocol", "transfer", "worker") else package
 
 
 @cache
@@ -153,10 +158,17 @@ def test_one_client_per_room() -> None:
     assert misplaced == []
 
 
+def test_no_modules_import_each_other_even_for_types() -> None:
+    graph = grimp.build_graph("rmqcluster", cache_dir=None)
+    imported = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}
+
+    assert len(list(TopologicalSorter(imported).static_order())) == len(MODULES)
+
+
 def test_core_is_pure() -> None:
     """Neither what decides nor anything that it imports can use a clock, a file, a network or chance."""
-    deciding = {path for path in MODULES if room(path) in ("core", "rules", "status")}
-    loaded = loaded_with(deciding)
+    deciding = {path for path in MODULES if room(path) in ("core", "rules", "status", "workload")}
+    loaded = loaded_with(deciding) - {PACKAGE / "_moved.py"}  # part of importing, which no decision calls
 
     assert {PACKAGE / "__init__.py", PACKAGE / "errors.py"} <= loaded - deciding
     assert [impurity for path in sorted(loaded) for impurity in impurities(path)] == []
@@ -193,9 +205,9 @@ def test_banned_calls() -> None:
 
 
 MAY_USE_SUBPROCESS = {
-    "process/programs.py",
-    *("process/children.py", "process/launch.py", "demo/services.py"),  # programs that keep running
-    *("operate/backup/streams.py", "worker/slots.py"),  # conversations over pipes
+    "base/process/programs.py",
+    *("base/process/children.py", "base/process/launch.py", "deploy/demo/services.py"),  # programs that keep running
+    *("operate/backup/streams.py", "tasks/worker/slots.py"),  # conversations over pipes
 }
 
 
@@ -206,7 +218,7 @@ def test_programs_are_run_in_one_way() -> None:
     waiting = re.compile(r"subprocess\.(run|call|check_\w+|get\w*output)\b|from subprocess import")
 
     assert users == MAY_USE_SUBPROCESS
-    assert [name for name in users if waiting.search(sources[name].read_text())] == ["process/programs.py"]
+    assert [name for name in users if waiting.search(sources[name].read_text())] == ["base/process/programs.py"]
 
 
 def test_no_function_has_more_than_70_lines() -> None:
@@ -226,7 +238,7 @@ CODEC = re.compile(r"""(?:(?:encode|decode|read_text|write_text)\(|encoding=)["'
 
 def test_a_supervisor_imports_nothing_late() -> None:
     """After it gave root up it may not reach the package or the interpreter any more: all it names is loaded."""
-    told = "import sys; import rmqcluster.run.member; print(*sys.modules)"
+    told = "import sys; import rmqcluster.supervisor.run.member; print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", told], cwd=PACKAGE.parent, capture_output=True, text=True, check=True)
     loaded = set(done.stdout.split())
     ours = [path for path in MODULES if ".".join(path.relative_to(PACKAGE.parent).with_suffix("").parts) in loaded]

@@ -38,7 +38,7 @@ def test_until_told_to_fail(server, number):
 """
 NOTING_FILE = """
 import json, pytest
-from rmqcluster.demo import tcp_ports
+from rmqcluster.deploy.demo import tcp_ports
 
 @pytest.fixture
 def formed(): ...

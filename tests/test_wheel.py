@@ -19,7 +19,7 @@ TOP = Path(__file__).parent.parent
 SOURCE, SITE = "source", "site"
 COMMAND_SECONDS = 600
 # A line of a .pth file, which keeps the installed program within the ports of this run.
-WITHIN_PORTS = "import rmqcluster.demo.tcp_ports as ports; ports.FIRST_PORT, ports.LAST_PORT = {}, {}\n"
+WITHIN_PORTS = "import rmqcluster.deploy.demo.tcp_ports as ports; ports.FIRST_PORT, ports.LAST_PORT = {}, {}\n"
 
 
 @pytest.fixture(scope="module")

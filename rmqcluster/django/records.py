@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from rmqcluster._moved import present_name
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.django import calls
 from rmqcluster.django.framework import base, exceptions, project_time, update
@@ -38,7 +39,7 @@ class RecordedError(base.TaskError):  # type: ignore[misc]
     @property
     def exception_class(self) -> type[BaseException]:
         """A worker wrote the path, so nothing is imported for it: a class that is not loaded here is TaskFailed."""
-        parts = self.exception_class_path.split(".")
+        parts = present_name(self.exception_class_path).split(".")
         for cut in range(len(parts) - 1, 0, -1):  # a model's DoesNotExist is a class in a class
             owner: object = sys.modules.get(".".join(parts[:cut]))
             for name in parts[cut:]:

@@ -3,26 +3,8 @@
 Every name here can be imported where the extra `tasks` is not installed, as on a worker.
 """
 
-import sys
 from importlib import import_module
 from typing import TYPE_CHECKING
-
-from rmqcluster.errors import ConfigurationError, OperationRefused, WrongArgument
-from rmqcluster.tasks._moved import Redirector
-from rmqcluster.tasks.errors import DatabaseUnavailable, Deadlock, StillRunning, TaskFailed
-from rmqcluster.tasks.outcomes import TaskId, TaskOutcome
-from rmqcluster.tasks.protocol.control import (
-    CurrentTask,
-    DoNotRetry,
-    RetryIn,
-    TimeLimitExceeded,
-    current_task,
-    on_process_start,
-    on_task_end,
-    on_task_failure,
-    on_task_start,
-)
-from rmqcluster.tasks.protocol.functions import Postpone, TaskFunction, secret, task
 
 __all__ = [
     "AsyncTasks",
@@ -52,17 +34,46 @@ __all__ = [
 ]
 _CLIENTS = {"Tasks": "client", "AsyncTasks": "async_client"}
 _NEEDED = ("psycopg", "psycopg_pool", "cronsim")
-sys.meta_path.insert(0, Redirector())  # first, so that files left by an earlier installation are not found
+_HOMES = ("..errors", ".protocol.control", ".protocol.functions", ".errors", ".outcomes")  # of the other names
 
 if TYPE_CHECKING:
+    from rmqcluster.errors import ConfigurationError, OperationRefused, WrongArgument
     from rmqcluster.tasks.async_client import AsyncTasks
     from rmqcluster.tasks.client import Tasks
+    from rmqcluster.tasks.errors import DatabaseUnavailable, Deadlock, StillRunning, TaskFailed
+    from rmqcluster.tasks.outcomes import TaskId, TaskOutcome
+    from rmqcluster.tasks.protocol.control import (
+        CurrentTask,
+        DoNotRetry,
+        RetryIn,
+        TimeLimitExceeded,
+        current_task,
+        on_process_start,
+        on_task_end,
+        on_task_failure,
+        on_task_start,
+    )
+    from rmqcluster.tasks.protocol.functions import Postpone, TaskFunction, secret, task
 else:
 
-    def __getattr__(name: str) -> type:
-        """The clients, on demand. Without their packages, a class that says what to install when it is called."""
-        if name not in _CLIENTS:
+    def __getattr__(name: str) -> object:
+        """Imports on demand, so that a worker's processes load only what they use."""
+        if name in _CLIENTS:
+            return _client(name)
+        if name in ("errors", "model", "outcomes"):
+            return import_module(f".{name}", __name__)
+        if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        for home in _HOMES:
+            members = vars(import_module(home, __name__))
+            globals().update({public: members[public] for public in __all__ if public in members})
+        return globals()[name]
+
+    def __dir__() -> list[str]:
+        return sorted({*globals(), *__all__})
+
+    def _client(name: str) -> type:
+        """Returns a client's class. Without its packages, one that says what to install when it is called."""
         try:
             for needed in _NEEDED:
                 import_module(needed)

@@ -140,8 +140,8 @@ def test_an_entrypoint_that_is_stopped_while_loading_exits_0(tmp_path: Path) -> 
     """The signal is caught from the first moment, also while a slow disk is still being handed over."""
     program = (
         "import os, signal, sys\n"
-        "from rmqcluster.run import member\n"
-        "from rmqcluster.config.settings import Secret, Settings\n"
+        "from rmqcluster.supervisor.run import member\n"
+        "from rmqcluster.base.config.settings import Secret, Settings\n"
         "def load(_environment):\n"
         "    os.kill(os.getpid(), signal.SIGTERM)\n"
         "    return Settings('rabbit@a', Secret('c'))\n"

@@ -185,7 +185,7 @@ def test_a_signal_asks_for_a_stop(bench: Bench, number: signal.Signals) -> None:
 
 def test_a_crash_is_told_once(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     """A broker that ends by itself is noticed at once, recorded with its status, and reported one time."""
-    monkeypatch.setattr("rmqcluster.agent.supervisor.UNSETTLED_TURN_SECONDS", ENDLESS_SECONDS)
+    monkeypatch.setattr("rmqcluster.supervisor.agent.supervisor.UNSETTLED_TURN_SECONDS", ENDLESS_SECONDS)
     bench.broker.start("sh", "-c", "exit 3")
     mind = bench.mind
 

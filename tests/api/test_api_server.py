@@ -152,7 +152,7 @@ def test_slow_connections_keep_nobody_out(server: ApiServer, monkeypatch: pytest
 
 def test_stop_waits_for_no_poll(monkeypatch: pytest.MonkeyPatch) -> None:
     """A supervisor's stop budget is short: its server ends at once, whatever time its next poll is due."""
-    monkeypatch.setattr("rmqcluster.api.server.POLL_SECONDS", ENDLESS_SECONDS)
+    monkeypatch.setattr("rmqcluster.supervisor.api.server.POLL_SECONDS", ENDLESS_SECONDS)
     running = ApiServer(settings(), snapshot, lambda: NOW)
     running.start()
     assert status_of(talk(running.port, b"GET /livez HTTP/1.0\r\n\r\n")) == b"200"

@@ -44,7 +44,7 @@ def bare(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def bench(bare: None, cli_redis: RedisServer, monkeypatch: pytest.MonkeyPatch) -> Iterator[Bench]:
     """An empty Redis that the commands speak to."""
     monkeypatch.setenv("REDIS_PORT", str(cli_redis.port))
-    monkeypatch.setattr("rmqcluster.store.client.reply_seconds", lambda _settings: PATIENCE_SECONDS)
+    monkeypatch.setattr("rmqcluster.cluster.store.client.reply_seconds", lambda _settings: PATIENCE_SECONDS)
     raw = cli_redis.admin()
     raw.flushall()
     with Bench(raw) as made:

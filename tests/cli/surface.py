@@ -18,13 +18,13 @@ from typing import Generic, get_overloads
 
 import click
 
+from rmqcluster import _moved
 from rmqcluster.base.config.table import KNOWN_NAMES
 from rmqcluster.cli.main import cli
 from rmqcluster.cluster.status.queue_problems import Queue
 from rmqcluster.cluster.store.keys import KEYS
 from rmqcluster.errors import ExitCode
 from rmqcluster.supervisor.api import openapi, routes
-from rmqcluster.tasks import _moved
 from rmqcluster.tasks.storage import listings
 
 ROOT = Path(__file__).parents[2]
@@ -87,7 +87,9 @@ def modules() -> Iterator[str]:
     yield f"module {import_module('rmqcluster.errors').__name__}"
     for file in (ROOT / "rmqcluster").rglob("*.py"):
         if 'if __name__ == "__main__":' in file.read_text():
-            yield f"program {'.'.join(file.relative_to(ROOT).with_suffix('').parts)}"
+            program = ".".join(file.relative_to(ROOT).with_suffix("").parts)
+            yield f"program {program}"
+            yield from (f"program {program.replace(new, old)}" for old, new in _moved.PATHS.items())
 
 
 def is_private(module: str) -> bool:
@@ -190,8 +192,7 @@ def metrics() -> Iterator[str]:
 def library() -> Iterator[str]:
     exported = [f"{module}.{name}" for module in LIBRARIES for name in import_module(module).__all__]
     for path in (*exported, *ALSO_PUBLIC, *IMPORTED_BY_NAME):
-        module, _, name = path.rpartition(".")
-        yield from python(getattr(import_module(module), name), f"python {path.removeprefix('rmqcluster.')}")
+        yield from python(pkgutil.resolve_name(path), f"python {path.removeprefix('rmqcluster.')}")
 
 
 def python(thing: object, path: str) -> Iterator[str]:
@@ -221,6 +222,7 @@ def _is_ours(kind: type) -> bool:
 
 def _attributes(kind: type) -> Iterator[str]:
     for base in filter(_is_ours, kind.__mro__):
+        import_module(base.__module__)  # it may be a released path
         yield from vars(base)
         yield from (one.name for one in (fields(base) if is_dataclass(base) else ()))
         for node in ast.walk(ast.parse(textwrap.dedent(inspect.getsource(base)))):

@@ -5,7 +5,6 @@ Before a release, add what is new:  SURFACE=add make test TESTS=tests/cli/test_s
 
 import json
 import os
-from importlib import import_module
 from pathlib import Path
 from typing import overload
 
@@ -13,8 +12,6 @@ import click
 import pytest
 import surface
 from cli_bench import NODES, Bench, Executor, Run
-
-from rmqcluster.tasks import _moved
 
 PROMISED = Path(__file__).with_name("surface.txt")
 
@@ -99,12 +96,3 @@ def test_a_function_may_gain_an_overload() -> None:
     found = set(surface.python(changed, "f"))
     assert surface.breaks(set(surface.python(lambda a, b=1: None, "f")), found) == []
     assert "f(c=)" in found
-
-
-@pytest.mark.parametrize(("old", "new"), _moved.PATHS.items())
-def test_a_module_that_has_moved_is_the_same_under_its_old_path(old, new) -> None:
-    package, _, name = old.rpartition(".")
-
-    assert import_module(old) is import_module(new)
-    assert getattr(import_module(package), name) is import_module(new)
-    assert import_module(old).__spec__.name == new

@@ -27,9 +27,9 @@ GIVEN = {"RMQCLUSTER_TRIAL_SECONDS": "9", "RMQCLUSTER_TRIAL_USER": "tester", "RM
 PROGRAM = """
 import json, sys
 from pathlib import Path
-from rmqcluster.config.load import load
+from rmqcluster.base.config.load import load
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.swarm.project import settings, wanted
+from rmqcluster.deploy.swarm.project import settings, wanted
 
 def outcome(variables):
     project = wanted.find(Path(sys.argv[1]), variables)

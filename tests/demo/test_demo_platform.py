@@ -79,7 +79,7 @@ class Rig:
 def rig(monkeypatch, returned_ports, needs_redis):
     """Three running members, as an earlier release has started them."""
     spawn = services.spawn
-    monkeypatch.setattr("rmqcluster.demo.proxy.is_installed", lambda: False)  # test_demo_proxy.py has a real one
+    monkeypatch.setattr("rmqcluster.deploy.demo.proxy.is_installed", lambda: False)  # test_demo_proxy.py has a real one
     monkeypatch.setattr(services, "spawn", lambda _, *more: spawn(["/bin/sh", "-c", SUPERVISOR], *more))
     with tempfile.TemporaryDirectory(prefix="rmqdemo-") as name:
         made = Rig(Path(name))

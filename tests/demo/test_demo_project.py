@@ -55,7 +55,7 @@ def test_a_project_that_does_not_build_is_imported_as_it_is(idle, capsys, module
 
 
 def test_a_connection_that_the_import_leaves_open_is_warned_of_once(idle, capsys, monkeypatch):  # noqa: F811
-    monkeypatch.setattr("rmqcluster.demo.app._switch", Mock(side_effect=OperationRefused("no servers here")))
+    monkeypatch.setattr("rmqcluster.deploy.demo.app._switch", Mock(side_effect=OperationRefused("no servers here")))
     with socket.create_server(("127.0.0.1", 0)) as listener:
         connect = f"import socket\nKEPT = socket.create_connection({listener.getsockname()})\n"
         Path("jobs.py").write_text(connect + TASK.format(""))

@@ -25,7 +25,7 @@ PLANTED = """
 import errno, os, resource, threading, time
 from pathlib import Path
 
-import rmqcluster.agent.agent as agent
+import rmqcluster.supervisor.agent.agent as agent
 import rmqcluster.broker.node.files as files
 
 HERE = Path(__file__).parent

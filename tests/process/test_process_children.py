@@ -83,8 +83,8 @@ def test_orphans_are_adopted_and_reaped():
     """A supervisor that is not PID 1 inherits a grandchild whose parent died, and collects it."""
     code = (
         "import os,select\n"
-        "from rmqcluster.process.children import Children\n"
-        "from rmqcluster.process.signals import Wakeup\n"
+        "from rmqcluster.base.process.children import Children\n"
+        "from rmqcluster.base.process.signals import Wakeup\n"
         "wakeup, children = Wakeup(), Children(adopt_orphans=True)\n"
         "reader, writer = os.pipe()\n"
         "shell = children.spawn(['sh','-c','sleep 0.3 & echo $!'], env=dict(os.environ), stdout=writer)\n"
@@ -293,7 +293,7 @@ def test_child_ends_when_its_parent_is_killed(tmp_path: Path):
     said = tmp_path / "said"
     code = (
         "import sys, signal, os\n"
-        "from rmqcluster.process.children import Children\n"
+        "from rmqcluster.base.process.children import Children\n"
         "script = 'trap \"echo bye > $1; exit 0\" TERM; echo $$; while :; do sleep 0.05; done'\n"
         "child = Children().spawn(['sh','-c',script,'sh',sys.argv[1]], env=dict(os.environ))\n"
         "signal.pause()\n"
@@ -342,7 +342,7 @@ def test_child_of_another_user_is_tied_too(tmp_path: Path):
     """The tie to the parent is made after the change of user, which would undo it."""
     code = (
         "import os, signal\n"
-        "from rmqcluster.process.children import Children\n"
+        "from rmqcluster.base.process.children import Children\n"
         "child = Children().spawn(['sleep','300'], env=dict(os.environ), user='nobody')\n"
         "print(child.pid, flush=True)\n"
         "signal.pause()\n"
@@ -360,8 +360,8 @@ def test_core_limit_is_inherited(children: Children):
     """A child can write no core file either once we forbid them for ourselves."""
     code = (
         "import os, resource\n"
-        "from rmqcluster.process.children import Children\n"
-        "from rmqcluster.process.privileges import confine\n"
+        "from rmqcluster.base.process.children import Children\n"
+        "from rmqcluster.base.process.privileges import confine\n"
         "confine()\n"
         "print(Children().run(['sh','-c','ulimit -c'],env=dict(os.environ),deadline_seconds=9).stdout)\n"
         "print(resource.getrlimit(resource.RLIMIT_CORE))\n"

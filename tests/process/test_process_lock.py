@@ -21,8 +21,8 @@ ROOT = Path(__file__).parents[2]
 SUPERVISOR = """
 import os, signal, sys
 from pathlib import Path
-from rmqcluster.process.children import Children
-from rmqcluster.process.lock import DirectoryLock
+from rmqcluster.base.process.children import Children
+from rmqcluster.base.process.lock import DirectoryLock
 lock = DirectoryLock(Path(sys.argv[1]), "old-instance")
 lock.acquire(0, print)
 broker = "none"
@@ -152,7 +152,7 @@ def test_outlived_broker_that_ignores_sigterm_is_killed(
     lock: DirectoryLock, supervisor, monkeypatch: pytest.MonkeyPatch
 ):
     """The grace of a stale broker is bounded."""
-    monkeypatch.setattr("rmqcluster.process.lock.STALE_BROKER_GRACE_SECONDS", 0.3)
+    monkeypatch.setattr("rmqcluster.base.process.lock.STALE_BROKER_GRACE_SECONDS", 0.3)
     first = supervisor("python3", "-c", "import signal\nsignal.signal(15, signal.SIG_IGN)\nwhile 1: signal.pause()")
     wait_until(lambda: _ignores_sigterm(first.broker), PATIENCE_SECONDS, "the broker to ignore SIGTERM")
     first.kill()
@@ -165,7 +165,7 @@ def test_a_stale_broker_that_cannot_be_ended_is_not_waited_for_for_ever(
     lock: DirectoryLock, supervisor, monkeypatch: pytest.MonkeyPatch
 ):
     """One that is stuck in the kernel, or another user's: the wait ends when its time is over (S10)."""
-    monkeypatch.setattr("rmqcluster.process.lock.stop_process", lambda *_: False)
+    monkeypatch.setattr("rmqcluster.base.process.lock.stop_process", lambda *_: False)
     first = supervisor("sleep", "300")
     first.kill()
     with pytest.raises(IdentityRefused):

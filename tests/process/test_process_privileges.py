@@ -37,7 +37,7 @@ def test_root_becomes_the_user_for_good():
     said = as_child(
         "import os, sys\n"
         "from pathlib import Path\n"
-        "from rmqcluster.process.privileges import confine, step_down\n"
+        "from rmqcluster.base.process.privileges import confine, step_down\n"
         "assert step_down(sys.argv[1])\n"
         "confine()\n"
         "print(os.getresuid(), os.getresgid(), os.getgroups(), os.environ['HOME'], os.environ['USER'])\n"
@@ -72,7 +72,7 @@ def test_owned_paths_are_handed_over_without_following_links(tmp_path: Path):
     as_child(
         "import sys\n"
         "from pathlib import Path\n"
-        "from rmqcluster.process.privileges import step_down\n"
+        "from rmqcluster.base.process.privileges import step_down\n"
         "step_down(sys.argv[1], [Path(p) for p in sys.argv[2:]])\n",
         *(USER, volume, single, tmp_path / "made-later"),
     )
@@ -94,7 +94,7 @@ def test_volume_that_is_the_users_already_is_not_walked(tmp_path: Path):
     as_child(
         "import sys\n"
         "from pathlib import Path\n"
-        "from rmqcluster.process.privileges import step_down\n"
+        "from rmqcluster.base.process.privileges import step_down\n"
         "step_down(sys.argv[1], [Path(sys.argv[2])])\n",
         *(USER, volume),
     )
@@ -123,7 +123,7 @@ def test_without_root_nothing_is_done():
     """Started as an ordinary user there is nothing to give up, and no user to look up."""
     said = as_child(
         "import os, sys\n"
-        "from rmqcluster.process.privileges import step_down\n"
+        "from rmqcluster.base.process.privileges import step_down\n"
         "os.setuid(65534)\n"
         "home = os.environ.get('HOME')\n"
         "print(step_down('no-such-user'), os.environ.get('HOME') == home)\n"
@@ -136,7 +136,7 @@ def test_whoever_it_was_started_as_it_is_confined(starts_as_root: bool):
     """No core file, no memory that others of the same user could dump or read, no new privileges."""
     said = as_child(
         "import ctypes, resource, sys\n"
-        "from rmqcluster.process.privileges import confine, step_down\n"
+        "from rmqcluster.base.process.privileges import confine, step_down\n"
         "sys.argv[1:] and step_down(sys.argv[1])\n"
         "confine()\n"
         "asked = [ctypes.CDLL(None).prctl(option, 0, 0, 0, 0) for option in (3, 39)]\n"

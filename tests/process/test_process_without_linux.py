@@ -20,7 +20,7 @@ MAIN = "from rmqcluster.__main__ import main; sys.exit(main())"
 EVERY_HELP = """
 from rmqcluster.__main__ import main
 from rmqcluster.cli.main import MODULES
-from rmqcluster.process.signals import Wakeup
+from rmqcluster.base.process.signals import Wakeup
 
 for words in [[], *([name] for name in MODULES)]:
     sys.argv[1:] = [*words, "--help"]

@@ -32,7 +32,7 @@ def earlier_release(place, version, **scripts):
     (place / "rmqcluster/swarm").mkdir(parents=True)
     (place / "rmqcluster/__init__.py").write_text(f"__version__ = {version!r}")
     for name, source in scripts.items():
-        (place / f"rmqcluster/deploy/swarm/{name}.py").write_text(source)
+        (place / f"rmqcluster/swarm/{name}.py").write_text(source)
     return container(place, f'cd {place}; shift; exec {sys.executable} -S -E "$@"')
 
 

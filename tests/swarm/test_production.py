@@ -27,8 +27,8 @@ CONNECT_WITH_COOKIE = """
 import os, sys
 sys.path.insert(0, "/opt/rmqcluster")
 from rmqcluster.broker.node.cookie_switch import CookieSwitch
-from rmqcluster.config.load import load
-from rmqcluster.config.settings import Secret
+from rmqcluster.base.config.load import load
+from rmqcluster.base.config.settings import Secret
 CookieSwitch(load(os.environ, None, role="client"), os.environ, ()).has_keyring(sys.argv[1], Secret(input()))"""
 
 

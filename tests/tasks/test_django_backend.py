@@ -188,6 +188,7 @@ def test_a_result_that_is_not_json_is_not_tried_again(database):
     claim(database, result := fail.enqueue("result"))
     assert work(database, result).is_final
     assert result.errors[0].exception_class is DoNotRetry
+    assert result.errors[0].exception_class_path == "rmqcluster.protocol.control.DoNotRetry"
 
 
 @pytest.mark.parametrize("state", ["cancelled", "expired", "failed"])
@@ -287,6 +288,6 @@ print(result.task.module_path, *result.args)"""
 @pytest.mark.ci
 def test_nothing_else_imports_django():
     program = """
-import sys, rmqcluster.cli.main, rmqcluster.worker.warm, rmqcluster.tasks.client
+import sys, rmqcluster.cli.main, rmqcluster.tasks.worker.warm, rmqcluster.tasks.client
 print([name for name in sys.modules if name.partition(".")[0] in ("django", "django_tasks", "asgiref")])"""
     assert subprocess.check_output([sys.executable, "-c", program], text=True) == "[]\n"

@@ -257,7 +257,7 @@ def test_a_schedule_may_have_such_arguments(monkeypatch):
 
 
 def test_no_library_is_imported_for_it():
-    told = "import sys, rmqcluster.protocol.functions; print(*sys.modules)"
+    told = "import sys, rmqcluster.tasks.protocol.functions; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", told], capture_output=True, text=True, check=True).stdout.split()
-    assert "rmqcluster.protocol.values" in loaded
+    assert "rmqcluster.tasks.protocol.values" in loaded
     assert {"pydantic", "psycopg"}.isdisjoint(loaded)

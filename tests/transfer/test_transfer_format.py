@@ -241,7 +241,7 @@ def test_a_huge_line_is_refused_under_a_memory_cap(tmp_path, cap, size, words):
 import resource, sys
 from rmqcluster.client import Server, Servers
 from rmqcluster.errors import BrokerUnavailable, OperationRefused
-from rmqcluster.transfer.export_format import read_export
+from rmqcluster.operate.transfer.export_format import read_export
 resource.setrlimit(resource.RLIMIT_AS, ({cap} * 10**6,) * 2)
 try:
     list(read_export(open(sys.argv[1], "rb").readline, "f"))

@@ -8,7 +8,7 @@ import pytest
 PROGRAM = """
 import logging, sys, django
 from django.conf import settings
-from rmqcluster.worker import warm
+from rmqcluster.tasks.worker import warm
 settings.configure(DEBUG={debug})
 django.setup()
 logging.getLogger("django").handlers[0].filters.insert(0, lambda _: sys.stderr.write("filtered"))

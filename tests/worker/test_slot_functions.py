@@ -100,7 +100,7 @@ def test_a_failure_has_type_message_and_traceback(caller: Caller, name: str, pay
     assert result.error.startswith(words)
     assert result.error == f"{told['type']}: {told['message']}".removesuffix(": ")
     assert ("jobs.py" in told["traceback"]) is name.startswith("fail")
-    assert "rmqcluster/worker" not in told["traceback"]
+    assert "rmqcluster/tasks/worker" not in told["traceback"]
     assert "asyncio/" not in told["traceback"]
     assert result.log.startswith(told["traceback"][:200])
 

@@ -1,4 +1,4 @@
-"""Everything that a decision can ask for, one frozen record each. `agent/act.py` has exactly one method for each.
+"""Everything that a decision can ask for, one frozen record each. `supervisor/agent/act.py` carries them out.
 
 Store actions carry the condition under which Redis accepts them; it is checked in the same atomic step as
 the write, so an action decided on an old reading does nothing.

@@ -82,7 +82,7 @@ class Announcement:
     missed: frozenset[str] | None = None  # of its marker: whom its data may have outlived; None unknown
     wanted: str | None = None  # stamp of what this member is configured to provision
     stamp: str | None = None  # stamp of what its broker carries; "" when there is none; None unknown
-    origin: str = ""  # of its settings and definitions file (`core/differences.py`); empty from older releases
+    origin: str = ""  # of its settings and definitions file (`cluster/core/differences.py`); empty from older releases
     covers: tuple[str, ...] = ()  # the origins that `stamp` stands for
     drained: bool = False  # in maintenance: no client, no leader
     notes: tuple[QueueNote, ...] = ()  # of the lease holder: the results of its last queue inspection

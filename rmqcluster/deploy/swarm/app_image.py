@@ -1,6 +1,6 @@
 """Builds the workers' image with the user's code and requirements.
 
-`python -m rmqcluster.swarm.app_image DIRECTORY` does so for scripts/build.sh.
+`python -m rmqcluster.deploy.swarm.app_image DIRECTORY` does so for scripts/build.sh.
 """
 
 import hashlib

@@ -1,4 +1,4 @@
-"""`python -m rmqcluster.swarm.build_settings`: what scripts/build.sh needs of `.env`, as shell assignments."""
+"""`python -m rmqcluster.deploy.swarm.build_settings`: what scripts/build.sh needs of `.env`, as shell assignments."""
 
 import os
 import re

@@ -10,6 +10,7 @@ USER = b"user\0rmqcluster\0\0"
 STARTUP = struct.pack("!ii", 8 + len(USER), 3 << 16) + USER  # length, protocol 3.0
 NOT_NOW = b"C57P03\0"  # cannot_connect_now: it is starting, recovering or stopping
 DEADLINE_SECONDS = 2.0
+WELL = (HEALTHY, NOT_CONFIGURED)
 
 
 def postgres_word(environ: Mapping[str, str]) -> str:

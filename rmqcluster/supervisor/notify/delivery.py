@@ -50,7 +50,7 @@ class Courier:
         order["ca"] = str(self.ca or "")
         try:
             child = self.children.run(
-                [*self.python.argv, "-m", "rmqcluster.notify.courier"],
+                [*self.python.argv, "-m", "rmqcluster.supervisor.notify.courier"],
                 env=self.python.environment(inherited),
                 deadline_seconds=self.seconds,
                 input_bytes=json.dumps({"receiver": asdict(receiver_at(url.value)), **order}).encode(),

@@ -16,9 +16,13 @@ H = TypeVar("H", bound=Hook)
 class DoNotRetry(Exception):
     """Raise it in a task to have it fail now, whatever retries it has left."""
 
+    __module__ = "rmqcluster.protocol.control"  # stored in tracebacks, where earlier releases look it up
+
 
 class RetryIn(Exception):
     """Raise it in a task to have its next try wait so long, instead of the backoff. It uses up a retry."""
+
+    __module__ = "rmqcluster.protocol.control"
 
     def __init__(self, seconds: float | timedelta) -> None:
         seconds = seconds.total_seconds() if isinstance(seconds, timedelta) else seconds
@@ -35,6 +39,8 @@ class RetryIn(Exception):
 
 class TimeLimitExceeded(BaseException):
     """Raised in a task at its `wall_seconds`, shortly before it is killed. `except Exception` does not catch it."""
+
+    __module__ = "rmqcluster.protocol.control"
 
 
 class Caught:

@@ -50,6 +50,8 @@ class TaskOptions(TypedDict, total=False):
 class Postpone(Exception):
     """Raise it in a task to have it run again later, without using up a retry."""
 
+    __module__ = "rmqcluster.protocol.functions"  # stored in tracebacks, where earlier releases look it up
+
 
 class TaskFunction(Generic[P, R]):
     """A function under `@task`. Calling it runs it here and now, as a unit test wants it."""

@@ -26,8 +26,14 @@ if TYPE_CHECKING:
     import asyncio
 
 LOGGER, HOOK_LOGGER = "rmqcluster.task", "rmqcluster.task.hooks"
-EVENT_LOOP = "rmqcluster.protocol.event_loop"
-HIDDEN_MODULES = ("rmqcluster.django.", "rmqcluster.protocol.", "rmqcluster.worker.", "asyncio.", "importlib.")
+EVENT_LOOP = "rmqcluster.tasks.protocol.event_loop"
+HIDDEN_MODULES = (
+    "rmqcluster.django.",
+    "rmqcluster.tasks.protocol.",
+    "rmqcluster.tasks.worker.",
+    "asyncio.",
+    "importlib.",
+)
 Finish = Callable[[Any], Awaitable[Any]]  # gives a value, or what it resolves to if it is awaitable
 
 

@@ -39,13 +39,19 @@ class _Function(Protocol):
 class UnfitValue(TypeError, ValueError):
     """An argument or a result cannot be sent or read. No retry would help."""
 
+    __module__ = "rmqcluster.protocol.values"  # stored in tracebacks, where earlier releases look it up
+
 
 class UnreadableValue(UnfitValue):
     """It is too large, too deep, or no JSON."""
 
+    __module__ = "rmqcluster.protocol.values"
+
 
 class OversizedValue(UnreadableValue, ConfigurationError):
     """It is too large even to encode. Programs know a payload that is too large as a ConfigurationError."""
+
+    __module__ = "rmqcluster.protocol.values"
 
 
 def type_name(error: BaseException) -> str:

@@ -277,7 +277,9 @@ class Application:
         self._held.callback(remove, here)
         ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         self._held.enter_context(ours).setblocking(False)
-        argv = python_argv("rmqcluster.worker.warm", str(theirs.fileno()), str(home.import_seconds), *home.modules)
+        argv = python_argv(
+            "rmqcluster.tasks.worker.warm", str(theirs.fileno()), str(home.import_seconds), *home.modules
+        )
         inherited = {name: os.environ[name] for name in PYTHON_VARIABLES if name in os.environ}
         program = Program(argv, home.variables(here) | inherited, None, home.user, [theirs.fileno()])
         with theirs, Pipes(None, b"", PAYLOAD_BYTES_MAX) as pipes:

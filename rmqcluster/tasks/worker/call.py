@@ -32,7 +32,7 @@ from rmqcluster.tasks.worker.orderly_end import end_in_order
 RAISED, TRY_AGAIN, CANNOT_RUN = 1, 75, 126  # exit codes; as in sysexits.h and of a shell
 CHUNK_BYTES = 65536
 RUN, HIDE = b"r", b"h"  # the latter before another definition runs in the slot
-SHARED_CALL = "rmqcluster.worker.shared_call"
+SHARED_CALL = "rmqcluster.tasks.worker.shared_call"
 EXIT_NOTICE = struct.Struct("B")  # the exit code
 TIME_LIMIT = signal.SIGRTMAX - 1  # a signal that applications leave alone
 

@@ -187,7 +187,7 @@ class Slots:
                 home = replace(self._home, place=place, user=user).as_argument()
                 inherited = {name: value for name, value in os.environ.items() if name in INHERITED}
                 process = subprocess.Popen(
-                    python_argv("rmqcluster.worker.slot", str(theirs.fileno()), home),
+                    python_argv("rmqcluster.tasks.worker.slot", str(theirs.fileno()), home),
                     env=(dict(os.environ) if self._home.in_place else inherited) | self._home.handed_variables(),
                     pass_fds=[theirs.fileno()],
                     start_new_session=True,

@@ -190,7 +190,7 @@ def test_a_switch_of_the_cookie_gives_the_code_of_its_refusal(bench: Bench, run:
 def test_a_silent_redis_is_borne(bench: Bench, run: Run, quick: None, monkeypatch: pytest.MonkeyPatch) -> None:
     """The operation does not depend on who waits for it: silence is reported once, and the end is heard after it."""
     healthy(bench)
-    monkeypatch.setattr("rmqcluster.store.client.reply_seconds", lambda _settings: 0.5)
+    monkeypatch.setattr("rmqcluster.cluster.store.client.reply_seconds", lambda _settings: 0.5)
     with Executor(bench.store(A), "done", first=lambda: bench.raw.execute_command("CLIENT", "PAUSE", "3000", "ALL")):
         code, text, said = run("rebalance", "--yes")
 

@@ -1,6 +1,6 @@
 %% Reads the meters of all running members, and merges their readings into one sample of bounded size.
 %%
-%% Its fields are those of the records in `core/workload/sample.py`.
+%% Its fields are those of the records in `cluster/core/workload/sample.py`.
 -module(rmqcluster_meter_sample).
 -export([take/1]).
 -import(rmqcluster_meter_tools, [attempt/1, text/1, sums/1, grouped/1, largest/3, setting/2, limit/2]).

@@ -1,0 +1,111 @@
+"""Keeps the import paths of earlier releases working, for `import` and for `python -m`."""
+
+import sys
+from importlib import import_module
+from importlib.machinery import ModuleSpec, PathFinder
+from types import CodeType, ModuleType
+
+# A package takes its modules along. A module that has left a moved package is listed under that package's present name.
+MOVED = {
+    "agent": "supervisor.agent",
+    "api": "supervisor.api",
+    "atomic": "base.atomic",
+    "base.config.app_code": "tasks.application.app_code",
+    "base.config.app_env": "tasks.application.app_env",
+    "base.config.app_files": "tasks.application.app_files",
+    "base.config.app_modules": "tasks.application.app_modules",
+    "base.config.app_project": "tasks.application.app_project",
+    "base.config.dockerignore": "tasks.application.dockerignore",
+    "broker.definitions.conversion_facts": "operate.conversion.facts",
+    "broker.definitions.conversion_planner": "operate.conversion.planner",
+    "broker.definitions.conversion_queues": "operate.conversion.queues",
+    "broker.definitions.conversion_routing": "operate.conversion.routing",
+    "commands": "base.commands",
+    "config": "base.config",
+    "control": "cluster.control",
+    "core": "cluster.core",
+    "demo": "deploy.demo",
+    "notify": "supervisor.notify",
+    "operate.postgres": "supervisor.api.postgres",
+    "pki": "deploy.pki",
+    "process": "base.process",
+    "protocol": "tasks.protocol",
+    "retry": "base.retry",
+    "rollout": "deploy.rollout",
+    "rules": "cluster.rules",
+    "run": "supervisor.run",
+    "status": "cluster.status",
+    "store": "cluster.store",
+    "strict_json": "base.strict_json",
+    "swarm": "deploy.swarm",
+    "targets": "operate.targets",
+    "tasks._moved": "_moved",
+    "tasks.barrier": "tasks.scheduling.barrier",
+    "tasks.capacity": "tasks.scheduling.capacity",
+    "tasks.catalog": "tasks.storage.catalog",
+    "tasks.database": "tasks.storage.database",
+    "tasks.housekeeping": "tasks.scheduling.housekeeping",
+    "tasks.inbox": "tasks.scheduling.inbox",
+    "tasks.leader": "tasks.scheduling.leader",
+    "tasks.listings": "tasks.storage.listings",
+    "tasks.metrics": "tasks.scheduling.metrics",
+    "tasks.origin": "tasks.storage.origin",
+    "tasks.password": "tasks.storage.database",
+    "tasks.records": "tasks.storage.records",
+    "tasks.roles": "tasks.storage.roles",
+    "tasks.rounds": "tasks.scheduling.rounds",
+    "tasks.rules": "tasks.scheduling.rules",
+    "tasks.scheduler": "tasks.scheduling.scheduler",
+    "tasks.schema": "tasks.storage.schema",
+    "tasks.steps": "tasks.storage.steps",
+    "tasks.store": "tasks.scheduling.store",
+    "tasks.submit": "tasks.storage.submit",
+    "text": "base.text",
+    "timed_http": "base.timed_http",
+    "transfer": "operate.transfer",
+    "worker": "tasks.worker",
+    "workload": "cluster.workload",
+}
+PATHS = {f"rmqcluster.{old}": f"rmqcluster.{new}" for old, new in MOVED.items()}
+
+
+def present_name(name: str) -> str:
+    """Returns the path that a module has now."""
+    path, *parts = name.split(".")
+    for part in parts:
+        path = PATHS.get(f"{path}.{part}", f"{path}.{part}")
+    return path
+
+
+class Redirector:
+    """A finder and loader. Both paths give the same module, so its classes and patches are shared."""
+
+    def find_spec(self, name: str, _path: object = None, _target: object = None) -> ModuleSpec | None:
+        if present_name(name) == name or (present := _present_spec(name)) is None:
+            return None
+        spec = ModuleSpec(name, self, origin=present.origin, loader_state=present)  # type: ignore[arg-type]
+        spec.submodule_search_locations = present.submodule_search_locations
+        return spec
+
+    def create_module(self, spec: ModuleSpec) -> ModuleType:
+        return import_module(present_name(spec.name))
+
+    def exec_module(self, module: ModuleType) -> None:
+        """Gives the module its own spec back, which Python has replaced with that of the old path."""
+        if module.__spec__ is not None and isinstance(module.__spec__.loader_state, ModuleSpec):
+            module.__spec__ = module.__spec__.loader_state
+
+    def get_code(self, name: str) -> CodeType:
+        """Returns what `python -m` runs."""
+        code: CodeType = _present_spec(name).loader.get_code(present_name(name))  # type: ignore[union-attr]
+        return code
+
+
+def install() -> None:
+    """Puts the finder before all others, so that files left by an earlier installation are not found."""
+    sys.meta_path.insert(0, Redirector())
+
+
+def _present_spec(name: str) -> ModuleSpec | None:
+    present = present_name(name)
+    return PathFinder.find_spec(present, import_module(present.rpartition(".")[0]).__path__)
