@@ -45,6 +45,7 @@ PURE_MODULES_ALLOWED = {
     "dataclasses",
     "enum",
     "functools",
+    "hashlib",
     "itertools",
     "typing",
     "re",
@@ -254,6 +255,13 @@ def test_a_supervisor_imports_nothing_late() -> None:
 def test_what_make_mutants_changes_is_there() -> None:
     """The list of its modules is text; a module that was renamed would end it at its start."""
     assert [name for name in GUARDED if importlib.util.find_spec(name) is None] == []
+
+
+def test_the_files_that_the_architecture_names_exist() -> None:
+    named = re.findall(r"`(\w+/[\w/]+\.(?:py|erl))`", (PACKAGE.parent / "docs/architecture.md").read_text())
+
+    assert len(named) > 30
+    assert [name for name in named if not (PACKAGE / name).exists() and not (PACKAGE.parent / name).exists()] == []
 
 
 def test_no_class_name_is_used_twice() -> None:

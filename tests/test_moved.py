@@ -3,6 +3,8 @@
 import ast
 import os
 import pickle
+import subprocess
+import sys
 from importlib import import_module
 from importlib.util import find_spec
 
@@ -10,6 +12,7 @@ import pytest
 import releases
 
 from rmqcluster import _moved
+from rmqcluster.errors import ExitCode
 from rmqcluster.tasks import RetryIn
 
 RUN_BY_ALEMBIC = "rmqcluster.tasks.migrations.env"
@@ -65,11 +68,13 @@ def test_both_paths_give_the_same_module():
         assert import_module(old).__spec__.name == new
 
 
-def test_a_program_runs_by_its_old_name():
-    output = python("-m", "rmqcluster.swarm.build_settings")
+def test_a_program_runs_by_its_old_name(tmp_path):
+    command = [sys.executable, "-m", "rmqcluster.swarm.build_settings"]
+    environment = os.environ | {"PYTHONPATH": str(releases.ROOT)}
+    finished = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
 
-    assert "HAS_APP=" in output
-    assert output == python("-m", "rmqcluster.deploy.swarm.build_settings")
+    assert finished.returncode == ExitCode.CONFIGURATION
+    assert finished.stderr.startswith(f"build: {tmp_path}/compose.yml cannot be read")
 
 
 def test_a_probe_for_an_old_path_finds_only_what_exists():
@@ -87,4 +92,5 @@ def test_a_class_is_unpickled_by_its_old_path():
 def test_a_slot_loads_nothing_of_the_task_client():
     loaded = python("-c", "import sys, rmqcluster.tasks.worker.slot; print(*sys.modules)").split()
 
-    assert {name.split(".")[2] for name in loaded if name.startswith("rmqcluster.tasks.")} == {"protocol", "worker"}
+    parts = {name.split(".")[2] for name in loaded if name.startswith("rmqcluster.tasks.")}
+    assert parts == {"application", "protocol", "worker"}

@@ -34,7 +34,8 @@ __all__ = [
 ]
 _CLIENTS = {"Tasks": "client", "AsyncTasks": "async_client"}
 _NEEDED = ("psycopg", "psycopg_pool", "cronsim")
-_HOMES = ("..errors", ".protocol.control", ".protocol.functions", ".errors", ".outcomes")  # of the other names
+# Where the other names are. The protocol goes by its released path, which `inspect` looks up for its exceptions.
+_HOMES = ("..errors", "..protocol.control", "..protocol.functions", ".errors", ".outcomes")
 
 if TYPE_CHECKING:
     from rmqcluster.errors import ConfigurationError, OperationRefused, WrongArgument

@@ -222,7 +222,6 @@ def _is_ours(kind: type) -> bool:
 
 def _attributes(kind: type) -> Iterator[str]:
     for base in filter(_is_ours, kind.__mro__):
-        import_module(base.__module__)  # it may be a released path
         yield from vars(base)
         yield from (one.name for one in (fields(base) if is_dataclass(base) else ()))
         for node in ast.walk(ast.parse(textwrap.dedent(inspect.getsource(base)))):

@@ -91,8 +91,8 @@ def one_manager() -> Iterator[Host]:
             raise
 
 
-def deploy(manager: Host, top: Path, code: Path, group: Sequence[str]) -> Operator:
-    """With the rmqcluster in `code`, whose verbs are in `group`. The operator has this checkout's, and is elsewhere."""
+def deploy(manager: Host, top: Path, code: Path, group: Sequence[str], typed: Path = images.PROJECT) -> Operator:
+    """With the rmqcluster in `code`, whose verbs are in `group`. The operator has that in `typed`, and is elsewhere."""
     stack, directory = top / "stack", top / "operator"
     stack.mkdir()
     directory.mkdir()
@@ -101,7 +101,7 @@ def deploy(manager: Host, top: Path, code: Path, group: Sequence[str]) -> Operat
     with (stack / ".env").open("a") as settings:
         settings.write("SINGLE_HOST=1\nTASKS=no\nRMQCLUSTER_SIZE=1\n")
     deployer.run("up")
-    return Operator(directory, ["--stack", "../stack"], partial(_on_manager, manager, images.PROJECT, directory))
+    return Operator(directory, ["--stack", "../stack"], partial(_on_manager, manager, typed, directory))
 
 
 def _on_manager(manager: Host, code: Path, directory: Path, words: Sequence[str]) -> Finished:

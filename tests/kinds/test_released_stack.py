@@ -1,11 +1,11 @@
-"""Commands of this checkout against a stack that a release deployed, and whose containers run that release."""
+"""The commands of one release against a stack that another has deployed, and whose containers run that other one."""
 
 from collections.abc import Iterator
 from dataclasses import replace
 
 import pytest
 from cluster_kinds import Operator, deploy, one_manager
-from images import IMAGE, member_on
+from images import IMAGE, PROJECT, member_on
 from releases import unpack
 from stack import MAKE_SECONDS
 
@@ -14,7 +14,13 @@ from rmqcluster.errors import ExitCode
 
 pytestmark = [pytest.mark.broker, pytest.mark.timeout(1800)]  # the first Swarm on a machine builds its images
 
-RELEASE, QUEUE = "a4d8dd7a", "orders"
+QUEUE = "orders"
+THIS = None
+CONTAINERS_AND_COMMANDS = [
+    pytest.param(("a4d8dd7a", THIS), id="containers-0.9.1"),
+    pytest.param(("5bd46867", THIS), id="containers-0.14.0", marks=pytest.mark.release),
+    pytest.param((THIS, "5bd46867"), id="commands-0.14.0", marks=pytest.mark.release),
+]
 ITS_IMAGE = f"""\
 FROM {member_on("newest")}
 USER root
@@ -25,17 +31,19 @@ USER rabbitmq
 """
 
 
-@pytest.fixture(scope="module")
-def operator(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Operator]:
+@pytest.fixture(scope="module", params=CONTAINERS_AND_COMMANDS)
+def operator(request, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Operator]:
     top = tmp_path_factory.mktemp("released")
-    release = unpack(RELEASE, top / "release")
-    (release / "Dockerfile.test").write_text(ITS_IMAGE)
+    deployed, typed = (unpack(commit, top / commit) if commit else PROJECT for commit in request.param)
     with one_manager() as manager:
-        options = "--network", "none", "--tag", IMAGE, "--file", str(release / "Dockerfile.test")
-        manager.docker("build", *options, str(release), seconds=MAKE_SECONDS)
-        operator = deploy(manager, top, release, ["swarm"])
+        if deployed != PROJECT:
+            (deployed / "Dockerfile.test").write_text(ITS_IMAGE)
+            options = "--network", "none", "--tag", IMAGE, "--file", str(deployed / "Dockerfile.test")
+            manager.docker("build", *options, str(deployed), seconds=MAKE_SECONDS)
+        operator = deploy(manager, top, deployed, ["swarm"], typed)
         member = manager.docker("ps", "--quiet", "--filter", "name=fog_rabbitmq1")
-        assert manager.docker("exec", member, "rmqcluster", "--version").split()[-1] != __version__
+        versions = manager.docker("exec", member, "rmqcluster", "--version"), operator.run("--version").stdout
+        assert [__version__ in version for version in versions] == [deployed == PROJECT, typed == PROJECT]
         operator.write_definitions("definitions.json", QUEUE)
         operator.run("provision --file definitions.json --yes")
         yield operator

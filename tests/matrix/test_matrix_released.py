@@ -88,7 +88,7 @@ def test_k17_a_demo_with_tasks_is_updated_and_its_backup_and_programs_still_work
         assert logs_with_bugs(demo.directory) == []
 
 
-@pytest.mark.parametrize(("commit", "version"), [("a4d8dd7a", "0.9.1")])
+@pytest.mark.parametrize(("commit", "version"), [("a4d8dd7a", "0.9.1"), ("5bd46867", "0.14.0")])
 def test_k17_a_demo_of_a_later_release_is_updated_under_load(commit: str, version: str) -> None:
     with checked_out(commit) as installed, demo_of(installed) as demo:
         assert releases_of_members(demo.state) == [version] * 3

@@ -34,7 +34,8 @@ from .on_demo import DemoDriver
 from .sites import LongLived
 from .validator import validated
 
-EARLIER_COMMIT, EARLIER_RELEASE = "a4d8dd7a", "0.9.1"
+EARLIER_COMMIT = "5bd46867"
+EARLIER_RELEASE = "0.14.0"
 APPLICATION = "app1"  # its account and its virtual host
 # RabbitMQ dead-letters at most once, so a restart may take what goes round a retry loop.
 WITHOUT_RETRIES = [flow for flow in FLOWS if not flow.retries]

@@ -23,7 +23,7 @@ from swarms import Swarm
 from rmqcluster import __version__
 
 RELEASE, SERIES = "8181eb3", "4.2"
-PREVIOUS = "c3048f25"
+PREVIOUS = "5bd46867"
 ITS_IMAGE = f"""\
 FROM {member_on(SERIES)}
 USER root
@@ -84,6 +84,12 @@ def test_a_stack_of_the_previous_release_is_updated(images: Images, single: Swar
     assert "the running stack is up to date" in typed(PROJECT, "up")
     assert "Hello, Ada" in typed(PROJECT, "task", "wait", task)
     assert "Hello, Bob" in typed(PROJECT, "task", "submit", "hello", "--wait", "--payload", "Bob")
+
+    assert "HEALTHY" in typed(release, "status")
+    assert "Hello, Cy" in typed(release, "task", "submit", "hello", "--wait", "--payload", "Cy")
+    assert "fog_" in host.docker("volume", "ls")
+    typed(release, "clean", "--stack", "fog")
+    assert "fog_" not in host.docker("volume", "ls")
 
 
 def test_members_of_a_release_are_updated_one_by_one(upgrade_images: Images, single: Swarm, tmp_path: Path) -> None:
