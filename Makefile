@@ -48,7 +48,7 @@ INSTEAD_demo-down := Type: $(RMQCLUSTER) down
 
 UP = $(CHANGED) up $(if $(IS_DEMO),$(OF_DEMO))$(if $(call is_on,$(REMOVE_LEFTOVERS)), --remove-leftovers)
 SITE := NO_MKDOCS_2_WARNING=1 $(PYTHON) -m mkdocs build --strict
-# Two workers mostly wait for brokers, and two compute. See tests/parallel.py.
+# Two workers mostly wait for brokers, and two compute. See tests/support/parallel.py.
 IN_PARALLEL := --numprocesses=4 --dist=loadgroup --no-loadscope-reorder --max-worker-restart=0
 SEEDS ?= 1000
 export RABBITMQ ?= auto
@@ -216,7 +216,7 @@ COMPILED_PYTEST = $(PYTHON) -m compileall -q rmqcluster && env -u PYTHONDONTWRIT
 test-quick: tools ## the tests of a bare pytest, in parallel: no server, no root, about two minutes
 	@$(COMPILED_PYTEST) --exitfirst $(IN_PARALLEL) --numprocesses=3
 
-test: setup ## also the main paths on real servers (TESTS=tests/core for some; FULL=1 adds those marked ci; RABBITMQ=)
+test: setup ## also the main paths on real servers (TESTS=tests/cluster/core for some; FULL=1 adds those marked ci; RABBITMQ=)
 	@$(COMPILED_PYTEST) $(or $(TESTS),-m 'not slow$(if $(call is_on,$(FULL)),, and not ci)' --exitfirst --durations=15 $(IN_PARALLEL))
 
 test-slow: setup ## what make test FULL=1 leaves out: more schedules, and variants that take long and rarely break

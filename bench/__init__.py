@@ -4,4 +4,3 @@ import sys
 from pathlib import Path
 
 # `hostloss` measures on the machines of the failure matrix.
-sys.path[:0] = [str(Path(__file__).parents[1] / "tests" / room) for room in ("", "integration", "matrix")]

@@ -9,15 +9,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-import netcluster
-from netcluster import NetCluster
-from scene import UNHEARD, lease_holder
-
 from bench.pause import CALM_SECONDS, await_calm
 from bench.rivals import Say, until
 from bench.table import Row, middle, spread, version
 from rmqcluster.broker.conf.failure_detector import POLL_INTERVAL, has_key
 from rmqcluster.client.ledger import Ledger
+from tests.support.clusters import netcluster
+from tests.support.clusters.netcluster import NetCluster
+from tests.support.clusters.scene import UNHEARD, lease_holder
 
 QUEUES = 6
 WARM_UP_MESSAGES = 300

@@ -20,7 +20,7 @@ from rmqcluster.broker.version import find_scripts
 from rmqcluster.client.servers import Servers
 from rmqcluster.deploy.demo import layout, setups
 from rmqcluster.operate.transfer.mover import Mover
-from tests import stock
+from tests.support import stock
 
 VHOST, QUEUE = "moving", "backlog"
 SHOVEL = f"/api/parameters/shovel/{VHOST}/bench"

@@ -18,11 +18,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from unittest.mock import patch
 
-import netcluster
 import pika
-from netcluster import NetCluster
-from other_clients import fleet
-from proxy_rig import RunningProxy, proxy_of
 
 from bench import client, hostloss
 from bench.publishers import LIBRARIES, OURS, PAHO, QUEUE
@@ -31,6 +27,10 @@ from bench.table import Row, middle, spread
 from rmqcluster.client import Server
 from rmqcluster.deploy.demo import layout, setups
 from rmqcluster.deploy.demo.state import HOST
+from tests.support.clusters import netcluster
+from tests.support.clusters.netcluster import NetCluster
+from tests.support.other_clients import fleet
+from tests.support.proxy_rig import RunningProxy, proxy_of
 
 MQTT_PORT = 1883
 AWAY_SECONDS = 20.0

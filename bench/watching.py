@@ -17,7 +17,7 @@ from bench.table import Row
 from rmqcluster.base.process.reserve import raise_limit
 from rmqcluster.deploy.demo import acts, services, watch
 from rmqcluster.deploy.demo.state import HOST
-from tests.receivers import Webhook
+from tests.support.receivers import Webhook
 
 ROOT = Path(__file__).parents[1]
 EARLIER_COMMIT, EARLIER_RELEASE = "a4d8dd7a", "0.9.1"

@@ -5,15 +5,14 @@ import os
 import sys
 from collections.abc import Iterator
 
-import needs
-import parallel
 import pytest
-from inherited_signals import reset_signals
-from needs import needs_broker, needs_erlang, needs_postgres, needs_redis  # noqa: F401 - fixtures
-from suites import results
-from suites.recorder import Recorder
 
 from rmqcluster.deploy.demo import tcp_ports
+from tests.suites import results
+from tests.suites.recorder import Recorder
+from tests.support import needs, parallel
+from tests.support.inherited_signals import reset_signals
+from tests.support.needs import needs_broker, needs_erlang, needs_postgres, needs_redis  # noqa: F401 - fixtures
 
 
 def pytest_configure(config: pytest.Config) -> None:

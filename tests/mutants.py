@@ -29,9 +29,12 @@ from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 
 ROOT = Path(__file__).resolve().parent.parent
 ARGUED = ROOT / "tests" / "equivalent_mutants.md"
-RULE_TESTS = ("tests/rules", *(f"tests/core/test_{name}.py" for name in ("nearly", "sections", "unknowns")))
+RULE_TESTS = (
+    "tests/cluster/rules",
+    *(f"tests/cluster/core/test_{name}.py" for name in ("nearly", "sections", "unknowns")),
+)
 SIGNED = "fakeredis and (later_format or another_cluster)"
-IN_MEMORY = ("tests/store", "-k", f"memory or ({SIGNED})")  # of the contract that all stores keep
+IN_MEMORY = ("tests/cluster/store", "-k", f"memory or ({SIGNED})")  # of the contract that all stores keep
 GUARDED: dict[str, tuple[str, ...]] = {  # module -> the tests that know its functions
     f"rmqcluster.cluster.store.{name}": IN_MEMORY
     for name in ("actor", "founding", "heartbeat", "membership", "operation_record")
@@ -188,7 +191,7 @@ class Hunt:
             self._require_passing(session.items)
             self.living = [m for m in self._mutants if self._lives(m, session.items)]
             return True
-        from unknowns import ignorance
+        from tests.support.builders.unknowns import ignorance
 
         tests: dict[str, list[pytest.Item]] = defaultdict(list)  # mutant -> those in which it makes a difference
         long = [item for item in session.items if "exhaustive" in item.name or "unknowns" in item.nodeid]

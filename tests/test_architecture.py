@@ -16,7 +16,8 @@ from pathlib import Path
 
 import grimp
 import pytest
-from mutants import GUARDED
+
+from tests.mutants import GUARDED
 
 PACKAGE = Path(__file__).parent.parent / "rmqcluster"
 MODULES = sorted(PACKAGE.rglob("*.py"))

@@ -7,10 +7,10 @@ from importlib import import_module
 from importlib.util import find_spec
 
 import pytest
-import releases
 
 from rmqcluster import _moved
 from rmqcluster.tasks import RetryIn
+from tests.support import releases
 
 RUN_BY_ALEMBIC = "rmqcluster.tasks.migrations.env"
 IMPORT_ALL = """

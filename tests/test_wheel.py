@@ -8,10 +8,10 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
-from demo_checks import logs_with_bugs, print_logs, processes_of_rmqcluster
 
 from rmqcluster.base.process.procfs import read_file
 from rmqcluster.deploy.demo import acts, state, tcp_ports
+from tests.support.clusters.demo_checks import logs_with_bugs, print_logs, processes_of_rmqcluster
 
 pytestmark = pytest.mark.ci
 

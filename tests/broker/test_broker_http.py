@@ -5,11 +5,11 @@ import threading
 from dataclasses import replace
 
 import pytest
-from backup_rig import memory_broker
 
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.broker import http
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable
+from tests.support.backup_rig import memory_broker
 
 
 def test_a_name_server_that_is_gone_does_not_outlast_the_deadline(monkeypatch: pytest.MonkeyPatch) -> None:

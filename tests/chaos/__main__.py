@@ -12,7 +12,7 @@ from tests.chaos import brokers
 from tests.chaos.swarm import on_swarm
 from tests.chaos.tasks import on_demo
 from tests.failover.__main__ import TARGETS
-from tests.inherited_signals import reset_signals
+from tests.support.inherited_signals import reset_signals
 
 
 def main() -> int:

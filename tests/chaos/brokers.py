@@ -5,11 +5,11 @@ from collections import Counter
 from collections.abc import Callable
 from random import Random
 
-from robustness.driver import Driver
-from robustness.faults import FAULTS
-from robustness.scene import Fault, Scene, Unfit
-from robustness.traffic import Traffic
-from robustness.validator import validated
+from tests.robustness.faults import FAULTS
+from tests.robustness.scene import Fault, Scene, Unfit
+from tests.support.drivers.driver import Driver
+from tests.support.drivers.traffic import Traffic
+from tests.support.drivers.validator import validated
 
 QUEUES = 6
 AWAY_SECONDS_MAX = 40.0  # so that some faults end before the TTL and some long after

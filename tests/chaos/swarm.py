@@ -12,15 +12,14 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 
 from psycopg.conninfo import make_conninfo
-from robustness.on_swarm import SwarmDriver, await_caught_up
 
 from rmqcluster.base.retry import Retry
 from rmqcluster.deploy.swarm.deploy.inside import BROKERS, POSTGRES, REDIS, SCHEDULER, Inside
 from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.facts import SERVICE_LABEL, SwarmTask
 from rmqcluster.errors import CommandFailed, NotRunning, OperationRefused
-
-from .load import END_SECONDS, RECORD, SCHEDULERS, Load, Say
+from tests.chaos.load import END_SECONDS, RECORD, SCHEDULERS, Load, Say
+from tests.support.drivers.on_swarm import SwarmDriver, await_caught_up
 
 DATABASE = f"{POSTGRES}:5432"
 PROGRAM, NOTES, WITNESS_PORT = "/etc/rmqcluster/tasks/record", "/tmp/notes", 7000

@@ -14,9 +14,8 @@ from rmqcluster.deploy.demo import acts, app, layout, node, proc, services, stat
 from rmqcluster.deploy.demo.layout import Owner
 from rmqcluster.deploy.demo.state import DemoState
 from rmqcluster.errors import NotRunning
-
-from .account import FUNCTION_ONCE, SHARED
-from .load import END_SECONDS, RECORD, SCHEDULERS, Load, Say
+from tests.chaos.account import FUNCTION_ONCE, SHARED
+from tests.chaos.load import END_SECONDS, RECORD, SCHEDULERS, Load, Say
 
 PROCESSES = (*SCHEDULERS, *tasks.WORKERS, "postgres")
 JOBS = Path(__file__).with_name("app")

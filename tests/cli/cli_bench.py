@@ -8,9 +8,6 @@ from dataclasses import replace
 from types import TracebackType
 from typing import Any
 
-from remark_builder import as_read
-from support import PATIENCE_SECONDS
-
 from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.cluster.core.actions import EndOperation, TakeLease
@@ -20,6 +17,8 @@ from rmqcluster.cluster.core.records import Event, Heartbeat
 from rmqcluster.cluster.store import codec
 from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.errors import StoreUnavailable
+from tests.support.builders.remark_builder import as_read
+from tests.support.common import PATIENCE_SECONDS
 
 NODES = ("rabbit@a", "rabbit@b", "rabbit@c")
 CLUSTER_ID = "0123456789abcdef0123456789abcdef"

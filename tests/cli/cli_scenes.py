@@ -2,9 +2,8 @@
 
 from collections.abc import Callable
 
-from cli_bench import NODES, Bench
-
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, View
+from tests.cli.cli_bench import NODES, Bench
 
 A, B, C = NODES
 Scene = Callable[[Bench], None]

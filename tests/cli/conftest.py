@@ -2,19 +2,16 @@
 
 import http.server
 import os
-import sys
 import threading
 from collections.abc import Iterator
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).parent.parent / "store"))
-
 import pytest
-from cli_bench import Bench, Run, Serve
-from redis_server import RedisServer, free_port, redis_server
-from support import PATIENCE_SECONDS
 
 from rmqcluster.cli.main import run as run_command
+from tests.cli.cli_bench import Bench, Run, Serve
+from tests.support.common import PATIENCE_SECONDS
+from tests.support.redis_server import RedisServer, free_port, redis_server
 
 
 @pytest.fixture(scope="session")

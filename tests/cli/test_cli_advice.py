@@ -11,7 +11,6 @@ from pathlib import Path
 
 import click
 import pytest
-from support import PATIENCE_SECONDS
 
 import rmqcluster
 from rmqcluster.base import commands
@@ -19,6 +18,7 @@ from rmqcluster.base.commands import Command, Here, Shell, commands_in, from_mem
 from rmqcluster.cli import shell
 from rmqcluster.cli.main import cli
 from rmqcluster.operate.targets.local import DemoTarget
+from tests.support.common import PATIENCE_SECONDS
 
 PACKAGE = Path(rmqcluster.__file__).parent
 ADVICE = (Command("revive rmq2@localhost"), Command("status"), Command("history", "NO_COLOR=1"))

@@ -11,14 +11,14 @@ from contextlib import contextmanager
 
 import click
 import pytest
-from cli_bench import CLUSTER_ID, NODES, Bench, Run
-from redis_server import free_port
-from support import PATIENCE_SECONDS
 
 from rmqcluster.cli.main import cli
 from rmqcluster.cli.watch import reading
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, View
 from rmqcluster.cluster.core.task_health import SchedulerReport, TaskHealth, TaskState
+from tests.cli.cli_bench import CLUSTER_ID, NODES, Bench, Run
+from tests.support.common import PATIENCE_SECONDS
+from tests.support.redis_server import free_port
 
 pytestmark = pytest.mark.redis
 

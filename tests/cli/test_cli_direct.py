@@ -3,7 +3,8 @@
 import json
 
 import pytest
-from cli_bench import Run, Serve
+
+from tests.cli.cli_bench import Run, Serve
 
 
 def row(node: str, port: int | None = None, **changes: object) -> dict[str, object]:

@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from redis_server import free_port
-from support import PATIENCE_SECONDS
 
 from rmqcluster.cli import healthcheck
+from tests.support.common import PATIENCE_SECONDS
+from tests.support.redis_server import free_port
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 HEAVY = {"click", "redis", "json", "ssl", "http", "http.client", "email", "asyncio", "logging", "dotenv", "pika"}

@@ -3,9 +3,9 @@
 import re
 
 import pytest
-from cli_bench import Run
 
 from rmqcluster.cli.jobs import HIDDEN, MODULES
+from tests.cli.cli_bench import Run
 
 SCREEN_LINES = 35
 

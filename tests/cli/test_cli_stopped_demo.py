@@ -4,12 +4,12 @@ import os
 from dataclasses import replace
 
 import pytest
-from redis_server import free_port
 
 from rmqcluster.base.config.table import SCHEDULER_ADDRESS
 from rmqcluster.base.process.procfs import identify
 from rmqcluster.deploy.demo import state
 from rmqcluster.deploy.demo.state import DemoState, NodeState, ServiceState
+from tests.support.redis_server import free_port
 
 START = "rmqcluster --demo up\n"
 

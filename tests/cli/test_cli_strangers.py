@@ -3,9 +3,9 @@
 import socket
 
 import pytest
-from cli_bench import NODES, Bench, Run
 
 from rmqcluster.cluster.core.model import View
+from tests.cli.cli_bench import NODES, Bench, Run
 
 A, B, C = NODES
 

@@ -6,10 +6,11 @@ import subprocess
 import sys
 
 import pytest
-from cli_bench import Bench, Executor, Run
-from cli_scenes import A, C, healthy, lost
-from shown_reports import quiet
-from terminal import Terminal
+
+from tests.cli.cli_bench import Bench, Executor, Run
+from tests.cli.cli_scenes import A, C, healthy, lost
+from tests.support.builders.shown_reports import quiet
+from tests.support.terminal import Terminal
 
 pytestmark = pytest.mark.redis
 COMMAND = ("-m", "rmqcluster")

@@ -10,8 +10,9 @@ from typing import overload
 
 import click
 import pytest
-import surface
-from cli_bench import NODES, Bench, Executor, Run
+
+from tests.cli import surface
+from tests.cli.cli_bench import NODES, Bench, Executor, Run
 
 PROMISED = Path(__file__).with_name("surface.txt")
 

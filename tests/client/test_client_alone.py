@@ -13,8 +13,6 @@ from unittest.mock import MagicMock
 
 import pika
 import pytest
-from certificates import Authority
-from support import ENDLESS_SECONDS, PATIENCE_SECONDS, stop_clock, wait_until
 
 from rmqcluster.client import (
     BusSettings,
@@ -34,6 +32,8 @@ from rmqcluster.client import (
 from rmqcluster.client import publisher as publishing
 from rmqcluster.client import slices as slicing
 from rmqcluster.errors import ConfigurationError
+from tests.support.certificates import Authority
+from tests.support.common import ENDLESS_SECONDS, PATIENCE_SECONDS, stop_clock, wait_until
 
 
 @pytest.fixture(params=["closed", "silent"])

@@ -14,7 +14,6 @@ from unittest.mock import Mock
 
 import pika
 import pytest
-from support import PATIENCE_SECONDS, stop_clock
 
 from rmqcluster.client import (
     AsyncConsumer,
@@ -34,6 +33,7 @@ from rmqcluster.client import (
 )
 from rmqcluster.client import publisher as publishing
 from rmqcluster.errors import ConfigurationError
+from tests.support.common import PATIENCE_SECONDS, stop_clock
 
 SERVERS = Servers([Server("127.0.0.1", 1)])
 STEPS = range(6)  # turns of the loop: more than any call needs

@@ -6,7 +6,8 @@ import sys
 from textwrap import dedent
 
 import pytest
-from support import PATIENCE_SECONDS
+
+from tests.support.common import PATIENCE_SECONDS
 
 PRELUDE = """
 import atexit, os, signal, sys, threading

@@ -8,11 +8,11 @@ from unittest.mock import Mock
 
 import pika
 import pytest
-from support import PATIENCE_SECONDS
 
 from rmqcluster.broker.definitions.task_topology import topology
 from rmqcluster.client import Backoff, Consumer, Refused, Server, Servers, Slices
 from rmqcluster.errors import ConfigurationError
+from tests.support.common import PATIENCE_SECONDS
 
 SERVERS = Servers([Server("127.0.0.1", 1)])
 

@@ -8,7 +8,6 @@ from dataclasses import replace
 
 import pytest
 from pika import exceptions as amqp
-from support import PATIENCE_SECONDS
 
 from rmqcluster.base.config.settings import TlsSettings
 from rmqcluster.base.config.tls_context import server_context
@@ -16,6 +15,7 @@ from rmqcluster.client import Publisher, Refused, Servers
 from rmqcluster.client.servers import NEW_PASSWORD_SECONDS, FailedLogins, configured
 from rmqcluster.deploy.pki import local
 from rmqcluster.deploy.pki.model import Leaf
+from tests.support.common import PATIENCE_SECONDS
 
 REFUSAL = amqp.ProbableAuthenticationError("(403) ACCESS_REFUSED")
 

@@ -7,13 +7,13 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field
 
 from pika import spec
-from support import PATIENCE_SECONDS, wait_until
-from topologies import DELAY, SINKS, STREAM, traffic
 
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate.transfer.content import LONG, RawMessage, sized, split_fields, split_properties, text_headers
 from rmqcluster.operate.transfer.link import RawLink, TransferFailed
 from rmqcluster.operate.transfer.mover import Mover
+from tests.differential.topologies import DELAY, SINKS, STREAM, traffic
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 BACKLOG = "backlog"
 

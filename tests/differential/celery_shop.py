@@ -4,9 +4,8 @@ import os
 import sys
 from pathlib import Path
 
-from support import PATIENCE_SECONDS, child_process, wait_until
-
 from rmqcluster.base.process import programs
+from tests.support.common import PATIENCE_SECONDS, child_process, wait_until
 
 NAMES = r"^(shop\.|celery|amq\.default$)"
 QUEUES, TASKS, RETRIES = ("shop.plain", "shop.routed"), 10, 2

@@ -3,8 +3,8 @@
 from collections import Counter, defaultdict
 from dataclasses import dataclass
 
-from application import BACKLOG
-from topologies import STREAM, TYPES
+from tests.differential.application import BACKLOG
+from tests.differential.topologies import STREAM, TYPES
 
 # The kinds of concern that tell an operator about each sort of difference. Any other sort is never excused, such as
 # a message that is lost, doubled or overtaken without one of these causes.

@@ -6,24 +6,11 @@ chooses other seeds. On the same brokers, a Celery worker has to finish a backlo
 
 import json
 import os
-import sys
 from collections import Counter
 from contextlib import ExitStack, closing, suppress
-from pathlib import Path
 from urllib.parse import quote
 
 import pytest
-
-sys.path.append(str(Path(__file__).parents[1] / "integration"))
-
-import celery_shop
-import stock
-import topologies
-from application import Application
-from cluster import HOST, Cluster
-from differences import compare, named, unexcused
-from support import PATIENCE_SECONDS, release_first, wait_until
-from topologies import PASSWORD, PLUGINS, USER
 
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.broker.account import HASHING_ALGORITHM, password_hash
@@ -31,6 +18,13 @@ from rmqcluster.broker.http import ManagementClient
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.client import Server, Servers
 from rmqcluster.cluster.core.versions import is_older
+from tests.differential import celery_shop, topologies
+from tests.differential.application import Application
+from tests.differential.differences import compare, named, unexcused
+from tests.differential.topologies import PASSWORD, PLUGINS, USER
+from tests.support import stock
+from tests.support.clusters.cluster import HOST, Cluster
+from tests.support.common import PATIENCE_SECONDS, release_first, wait_until
 
 pytestmark = pytest.mark.broker
 FIRST, LAST = map(int, os.environ.get("DIFFERENTIAL_SEEDS", "1-6").split("-"))

@@ -6,14 +6,12 @@ import sys
 from collections.abc import Callable
 from types import FrameType
 
-from robustness.driver import Driver
-from robustness.on_demo import DemoDriver
-from robustness.on_swarm import SwarmDriver
-
 from rmqcluster.errors import RmqclusterError
-from tests.inherited_signals import reset_signals
-
-from .scenario import lines, run
+from tests.failover.scenario import lines, run
+from tests.support.drivers.driver import Driver
+from tests.support.drivers.on_demo import DemoDriver
+from tests.support.drivers.on_swarm import SwarmDriver
+from tests.support.inherited_signals import reset_signals
 
 TARGETS: dict[str, Callable[[Callable[[str], None]], Driver]] = {
     "demo": DemoDriver.of_user_or_new,

@@ -7,11 +7,10 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-from robustness.driver import Driver
-from robustness.observer import Observer
-
 from rmqcluster.cli.applications.drill import account_lines
 from rmqcluster.client.ledger import Ledger, Summary
+from tests.support.drivers.driver import Driver
+from tests.support.drivers.observer import Observer
 
 POLL_SECONDS = 0.05
 QUEUES = 6

@@ -3,13 +3,21 @@
 import json
 
 import pytest
-from hosts_rig import SECRETS, blocks, fresh_hosts, install_rmqcluster, network_with_redis, package_of, top_directory
-from robustness.traffic import SPARSE_SECONDS
-from support import wait_until
 
 from rmqcluster.base.config.keyring import COOKIE_FILE, KEYRING_FILE
 from rmqcluster.client import Server, Servers
 from rmqcluster.client.ledger import Ledger
+from tests.support.clusters.hosts_rig import (
+    SECRETS,
+    blocks,
+    fresh_hosts,
+    install_rmqcluster,
+    network_with_redis,
+    package_of,
+    top_directory,
+)
+from tests.support.common import wait_until
+from tests.support.drivers.traffic import SPARSE_SECONDS
 
 pytestmark = [pytest.mark.release, pytest.mark.broker, pytest.mark.timeout(900)]
 

@@ -3,10 +3,10 @@
 from collections.abc import Callable, Iterator, Mapping
 
 import pytest
-from cluster import Cluster
-from shared import pytest_runtest_makereport, shared  # noqa: F401 - the first is a hook
 
 from rmqcluster.client.servers import Servers
+from tests.support.clusters.cluster import Cluster
+from tests.support.clusters.shared import pytest_runtest_makereport, shared  # noqa: F401 - the first is a hook
 
 Make = Callable[..., Cluster]
 

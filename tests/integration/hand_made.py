@@ -3,13 +3,12 @@
 import json
 from urllib.request import Request, urlopen
 
-from cluster import HOST, Cluster
-from support import PATIENCE_SECONDS, wait_until
-
 from rmqcluster.base.timed_http import login
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.client import Server, Servers
 from rmqcluster.deploy.demo import layout, node, proc, services
+from tests.support.clusters.cluster import HOST, Cluster
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 OWNER, PASSWORD = "scheduler", "chosen by hand"  # a name that rmqcluster has an account of its own for
 USER = "orders"  # an account that rmqcluster has no business with

@@ -3,11 +3,11 @@
 import json
 
 import pytest
-from cluster import get_message
 from pika.exceptions import ChannelClosedByBroker
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.client.topology import through_any
+from tests.support.clusters.cluster import get_message
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 QUORUM = {"x-queue-type": "quorum"}
 

@@ -7,12 +7,12 @@ from contextlib import contextmanager
 
 import pika
 import pytest
-from cluster import HOST, PERSISTENT, drain
-from hand_made import BOOT_SECONDS, OWNER, PASSWORD, USER, HandMade
-from robustness.traffic import SPARSE_SECONDS
-from support import PATIENCE_SECONDS, never, wait_until
 
 from rmqcluster.client.ledger import Ledger
+from tests.integration.hand_made import BOOT_SECONDS, OWNER, PASSWORD, USER, HandMade
+from tests.support.clusters.cluster import HOST, PERSISTENT, drain
+from tests.support.common import PATIENCE_SECONDS, never, wait_until
+from tests.support.drivers.traffic import SPARSE_SECONDS
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 MEMBERS, MASTER = "rabbitmq:cluster:members", "rabbitmq:cluster:master"

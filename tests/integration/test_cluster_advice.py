@@ -4,10 +4,10 @@ import json
 import re
 
 import pytest
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.cluster.core.upkeep import INSPECT_SECONDS_MAX
 from rmqcluster.errors import ExitCode
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 QUEUE = 'amqqueue:get_pid(element(2, rabbit_amqqueue:lookup(rabbit_misc:r(<<"/fog">>, queue, <<"stuck">>))))'
 FOLLOWERS = f"""

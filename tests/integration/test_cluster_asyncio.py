@@ -6,11 +6,11 @@ from collections import Counter
 from contextlib import suppress
 
 import pytest
-from cluster import Cluster
-from support import PATIENCE_SECONDS
 
 from rmqcluster.client import AsyncConsumer, AsyncPublisher, Backoff, DeadLetters, Refused, Returned, declare_queue
 from rmqcluster.client.topology import messages_in
+from tests.support.clusters.cluster import Cluster
+from tests.support.common import PATIENCE_SECONDS
 
 pytestmark = pytest.mark.release
 

@@ -10,8 +10,6 @@ from threading import Event
 
 import pika
 import pytest
-from cluster import Cluster
-from support import ENDLESS_SECONDS, PATIENCE_SECONDS, wait_until
 
 from rmqcluster.client import (
     Bus,
@@ -26,6 +24,8 @@ from rmqcluster.client import (
     declare_queue,
 )
 from rmqcluster.client.letters import sealed
+from tests.support.clusters.cluster import Cluster
+from tests.support.common import ENDLESS_SECONDS, PATIENCE_SECONDS, wait_until
 
 INTERVAL_SECONDS = 1.0
 INSTANCES = 6

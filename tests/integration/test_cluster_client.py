@@ -13,11 +13,11 @@ from typing import Any
 
 import pika
 import pytest
-from cluster import Cluster, await_ready
-from support import PATIENCE_SECONDS, doubling, wait_until
 
 from rmqcluster.client import Consumer, Nacked, Publisher, Receipt, Refused, Returned, Servers, Unknown
 from rmqcluster.client.topology import messages_in
+from tests.support.clusters.cluster import Cluster, await_ready
+from tests.support.common import PATIENCE_SECONDS, doubling, wait_until
 
 ROOT = Path(__file__).parents[2]
 QUEUE = "admin.client"

@@ -5,11 +5,8 @@ import http.client
 import json
 import re
 
-import lived_in
 import pika
 import pytest
-from ordinary_clients import OrdinaryClients
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.base.config.load import load
 from rmqcluster.broker.node import ctl
@@ -17,6 +14,9 @@ from rmqcluster.broker.node.remote import Remote
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.cluster.core.versions import is_older
 from rmqcluster.deploy.demo.state import HOST
+from tests.support import lived_in
+from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.ordinary_clients import OrdinaryClients
 
 pytestmark = pytest.mark.broker
 VHOST, USER, PASSWORD = lived_in.VHOST, lived_in.USER, lived_in.PASSWORD

@@ -4,13 +4,13 @@ import json
 
 import pika
 import pytest
-from support import wait_until
 
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
 from rmqcluster.broker.http import ManagementClient, api_path
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.cluster.core.versions import is_older
+from tests.support.common import wait_until
 
 pytestmark = pytest.mark.slow
 VHOST = "hand made"

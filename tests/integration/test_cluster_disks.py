@@ -3,8 +3,9 @@
 import shutil
 
 import pytest
-from cluster import Cluster
-from support import PATIENCE_SECONDS, never, wait_until
+
+from tests.support.clusters.cluster import Cluster
+from tests.support.common import PATIENCE_SECONDS, never, wait_until
 
 
 @pytest.fixture(autouse=True)

@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster import HOST, Cluster, await_ready, drain, get_message
-from support import ENDLESS_SECONDS, PATIENCE_SECONDS, child_process, wait_until
 
 from rmqcluster.client.topology import messages_in, through_any
+from tests.support.clusters.cluster import HOST, Cluster, await_ready, drain, get_message
+from tests.support.common import ENDLESS_SECONDS, PATIENCE_SECONDS, child_process, wait_until
 
 ROOT = Path(__file__).parents[2]
 DOCUMENTS = ("README.md", "docs/connect.md", "docs/applications.md")

@@ -5,10 +5,10 @@ import subprocess
 import sys
 
 import pytest
-from robustness.traffic import counted, goes_on
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.cluster.core.versions import upgrade_refusals
+from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.drivers.traffic import counted, goes_on
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 

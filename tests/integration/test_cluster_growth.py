@@ -1,9 +1,10 @@
 """Nodes that start one by one: the tests share a cluster that grows from one to three, in this order."""
 
 import pytest
-from cluster import Cluster
-from shared import shared
-from support import PATIENCE_SECONDS, never, wait_until
+
+from tests.support.clusters.cluster import Cluster
+from tests.support.clusters.shared import shared
+from tests.support.common import PATIENCE_SECONDS, never, wait_until
 
 pytestmark = pytest.mark.release
 

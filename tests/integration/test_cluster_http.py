@@ -8,8 +8,9 @@ from contextlib import contextmanager
 from typing import Any
 
 import pytest
-from cluster import Cluster
-from support import PATIENCE_SECONDS, wait_until
+
+from tests.support.clusters.cluster import Cluster
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 ENDS = ("done", "failed", "refused")
 SEEN_SECONDS = 2.0  # from the death of a broker to the status that says so, at every member

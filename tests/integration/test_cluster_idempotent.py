@@ -6,15 +6,15 @@ from itertools import pairwise
 from pathlib import Path
 
 import pytest
-from cluster import Cluster
 from idempotent_jobs import cube, linger, square
-from support import wait_until
-from test_cluster_shared_slots import client, of_earlier_release  # noqa: F401
 
 from rmqcluster.deploy.demo import app, proc, tasks
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.losses import FREE_LOSS_RULE, FREE_LOSSES_MAX
 from rmqcluster.tasks.scheduling.leader import LEASE_SECONDS
+from tests.integration.test_cluster_shared_slots import client, of_earlier_release  # noqa: F401
+from tests.support.clusters.cluster import Cluster
+from tests.support.common import wait_until
 
 # ruff: noqa: F811
 pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]

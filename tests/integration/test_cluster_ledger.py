@@ -5,12 +5,12 @@ from collections.abc import Callable, Iterator
 
 import pika
 import pytest
-from cluster import Cluster
-from shared import shared
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.client import Server, Servers, topology
 from rmqcluster.client.ledger import Ledger, PublishOutcome
+from tests.support.clusters.cluster import Cluster
+from tests.support.clusters.shared import shared
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 pytestmark = pytest.mark.release
 MESSAGES = 30

@@ -7,14 +7,14 @@ from pathlib import Path
 
 import pika
 import pytest
-from cluster import TTL_SECONDS, Cluster, drain, get_message, publish_confirmed
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.base.config.settings import Account, Rights, Secret
 from rmqcluster.cli.main import run
 from rmqcluster.client.round_trip import ClientFailed, RoundTrip
 from rmqcluster.cluster.status.format import short_name
 from rmqcluster.deploy.demo.layout import shipped
+from tests.support.clusters.cluster import TTL_SECONDS, Cluster, drain, get_message, publish_confirmed
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 QUEUES = {one["name"] for one in json.loads(shipped("definitions.json"))["queues"]}
 

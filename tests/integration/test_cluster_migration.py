@@ -6,12 +6,7 @@ import os
 import stat
 from zipfile import ZipFile
 
-import lived_in
-import migration_rig as rig
 import pytest
-import stock
-from migration_rig import PASSWORD, USER, VHOST
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.broker.definitions import reading
 from rmqcluster.broker.version import find_scripts
@@ -19,6 +14,10 @@ from rmqcluster.cluster.core.versions import is_older
 from rmqcluster.deploy.demo.state import HOST
 from rmqcluster.errors import ExitCode
 from rmqcluster.operate.transfer.mover import Mover
+from tests.support import lived_in, stock
+from tests.support import migration_rig as rig
+from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.migration_rig import PASSWORD, USER, VHOST
 
 pytestmark = pytest.mark.broker
 

@@ -3,8 +3,9 @@
 from collections.abc import Callable
 
 import pytest
-from cluster import Cluster
-from support import PATIENCE_SECONDS, series_with_mnesia, wait_until
+
+from tests.support.clusters.cluster import Cluster
+from tests.support.common import PATIENCE_SECONDS, series_with_mnesia, wait_until
 
 RESUMES = "rabbit_outside_app_process"  # in a minority that RabbitMQ paused: starts it again when the peers are back
 STANDS_BY = f"is_pid(whereis({RESUMES})) andalso whereis(rabbit) =:= undefined."

@@ -5,12 +5,12 @@ import sys
 from pathlib import Path
 
 import pytest
-from cluster import HOST, Cluster
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.deploy.demo.state import MARKER
 from rmqcluster.deploy.demo.tcp_ports import free_ports
 from rmqcluster.operate.status_sources import fetch
+from tests.support.clusters.cluster import HOST, Cluster
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 
 @pytest.mark.slow

@@ -6,10 +6,10 @@ import struct
 from contextlib import contextmanager
 
 import pytest
-from cluster import HOST, PROJECT
-from support import PATIENCE_SECONDS, series_with_khepri
 
 from rmqcluster.deploy.demo import node, setups
+from tests.support.clusters.cluster import HOST, PROJECT
+from tests.support.common import PATIENCE_SECONDS, series_with_khepri
 
 CONNECT, CONNACK, PUBLISH_QOS_1, PUBACK, SUBSCRIBE, SUBACK = 0x10, 0x20, 0x32, 0x40, 0x82, 0x90
 PERSISTENT_WITH_LOGIN = 0xC0

@@ -5,19 +5,18 @@ import random
 import time
 from contextlib import ExitStack
 
-import migration_rig
 import pytest
-import stock
-import workload_rig as rig
-from chaos.tasks import Trial
-from ordinary_clients import OrdinaryClients
-from support import wait_until
 
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.client import Consumer, Publisher, Server, Servers
 from rmqcluster.deploy.demo import node, tasks
 from rmqcluster.deploy.demo.state import HOST
 from rmqcluster.tasks.client import Tasks
+from tests.chaos.tasks import Trial
+from tests.support import migration_rig, stock
+from tests.support import workload_rig as rig
+from tests.support.common import wait_until
+from tests.support.ordinary_clients import OrdinaryClients
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(2700)]
 MINUTES = 30

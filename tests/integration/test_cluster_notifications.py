@@ -3,12 +3,12 @@
 import json
 
 import pytest
-from receivers import TOKEN, Webhook
-from support import never, wait_until
 
 from rmqcluster.supervisor.notify.conditions import LOOK_SECONDS
 from rmqcluster.supervisor.notify.outbox import DELIVERED, HANDOVER_SECONDS, TURN_SECONDS
 from rmqcluster.supervisor.run.notifier import HEARTBEAT_SECONDS
+from tests.support.common import never, wait_until
+from tests.support.receivers import TOKEN, Webhook
 
 
 def lease_holder(cluster):

@@ -9,15 +9,25 @@ from pathlib import Path
 
 import pika
 import pytest
-from cluster import HOST, PERSISTENT
-from support import PATIENCE_SECONDS, rabbitmq_of, wait_until
-from test_cluster_mqtt import PACKET_ID, PUBACK, PUBLISH_QOS_1, SUBACK, SUBSCRIBE, receive, send, session, text
 
 from rmqcluster.base.config.load import load
 from rmqcluster.broker.node import khepri_move
 from rmqcluster.broker.node.remote import Remote
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.deploy.demo import layout, tcp_ports
+from tests.integration.test_cluster_mqtt import (
+    PACKET_ID,
+    PUBACK,
+    PUBLISH_QOS_1,
+    SUBACK,
+    SUBSCRIBE,
+    receive,
+    send,
+    session,
+    text,
+)
+from tests.support.clusters.cluster import HOST, PERSISTENT
+from tests.support.common import PATIENCE_SECONDS, rabbitmq_of, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 SECONDS, RETAIN = PATIENCE_SECONDS, 1

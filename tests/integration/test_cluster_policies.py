@@ -8,13 +8,13 @@ from urllib.request import Request, urlopen
 
 import pika
 import pytest
-from cluster import HOST
-from support import PATIENCE_SECONDS, wait_until
-from test_cluster_retries import Handler, publish, remove, running
 
 from rmqcluster.base.timed_http import login
 from rmqcluster.client import Backoff, Consumer, DeadLetters, Returned, declare_queue
 from rmqcluster.client.topology import messages_in
+from tests.integration.test_cluster_retries import Handler, publish, remove, running
+from tests.support.clusters.cluster import HOST
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 QUICK = Backoff(first_seconds=0.01, max_seconds=0.01)  # with all ten retries
 names = count()

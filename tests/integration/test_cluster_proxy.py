@@ -6,13 +6,13 @@ from contextlib import ExitStack, contextmanager
 import pika
 import pytest
 from pika.exceptions import AMQPConnectionError
-from proxy_rig import proxy_of
-from support import PATIENCE_SECONDS
 
 from rmqcluster.deploy.demo import proxy as demo_proxy
 from rmqcluster.deploy.demo.state import HOST
 from rmqcluster.deploy.demo.tcp_ports import free_ports
 from rmqcluster.supervisor.api.health import LIVE_SECONDS
+from tests.support.common import PATIENCE_SECONDS
+from tests.support.proxy_rig import proxy_of
 
 pytestmark = pytest.mark.skipif(not demo_proxy.is_installed(), reason="HAProxy is not installed")
 

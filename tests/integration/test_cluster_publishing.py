@@ -8,14 +8,14 @@ from concurrent.futures import wait
 from textwrap import dedent
 
 import pytest
-from cluster import drain
 from pika import BasicProperties
-from slow_link import SlowLink
-from support import PATIENCE_SECONDS, stop_clock, wait_until
 
 from rmqcluster.client import Consumer, Publisher, Refused, Returned, Unknown, bindings
 from rmqcluster.client import publisher as publishing
 from rmqcluster.client.topology import declare_queue, messages_in
+from tests.integration.slow_link import SlowLink
+from tests.support.clusters.cluster import drain
+from tests.support.common import PATIENCE_SECONDS, stop_clock, wait_until
 
 PRELUDE = f"""
 import ctypes, multiprocessing, os, sys, threading

@@ -1,8 +1,9 @@
 """Redis is a coordinator that may go, lie or come back empty: brokers are never touched for it."""
 
 import pytest
-from cluster import TTL_SECONDS, Cluster, drain, publish_confirmed
-from support import PATIENCE_SECONDS, never, wait_until
+
+from tests.support.clusters.cluster import TTL_SECONDS, Cluster, drain, publish_confirmed
+from tests.support.common import PATIENCE_SECONDS, never, wait_until
 
 
 @pytest.fixture(autouse=True)

@@ -7,12 +7,12 @@ import socket
 from collections.abc import Callable, Iterator
 
 import pytest
-from cluster import Cluster
-from shared import shared
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.deploy.demo import proc
 from rmqcluster.deploy.demo.tcp_ports import free_ports
+from tests.support.clusters.cluster import Cluster
+from tests.support.clusters.shared import shared
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 
 @pytest.mark.release

@@ -4,12 +4,12 @@ import base64
 import json
 
 import pytest
-import workload_rig as rig
-from support import wait_until
 
 from rmqcluster.broker.workload.sampler import Sampler
 from rmqcluster.cluster.workload import remedies
 from rmqcluster.deploy.demo import node
+from tests.support import workload_rig as rig
+from tests.support.common import wait_until
 
 LIMIT = {"max-length": 5, "overflow": "reject-publish"}
 # The type, the argument's overflow, the operator policy's, and whether LIMIT keeps the oldest message.

@@ -6,9 +6,10 @@ import subprocess
 
 import pika
 import pytest
-from cluster import PERSISTENT, Cluster, drain
-from shared import shared
-from support import PATIENCE_SECONDS, never, wait_until
+
+from tests.support.clusters.cluster import PERSISTENT, Cluster, drain
+from tests.support.clusters.shared import shared
+from tests.support.common import PATIENCE_SECONDS, never, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 RECOVERY_SECONDS = 300.0

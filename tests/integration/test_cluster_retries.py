@@ -11,11 +11,11 @@ from threading import Thread
 
 import pika
 import pytest
-from cluster import await_ready
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.client import Backoff, Consumer, DeadLetters, Publisher, Returned, Slices, declare_queue
 from rmqcluster.client.topology import messages_in
+from tests.support.clusters.cluster import await_ready
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 QUICK = Backoff(retries=2, first_seconds=0.01)
 names = count()

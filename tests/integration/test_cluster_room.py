@@ -5,8 +5,9 @@ import shutil
 from pathlib import Path
 
 import pytest
-from cluster import PERSISTENT, Cluster
-from support import wait_until
+
+from tests.support.clusters.cluster import PERSISTENT, Cluster
+from tests.support.common import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 ACCOUNT, SECONDS = ("shop", "canary"), 240

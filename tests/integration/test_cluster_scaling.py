@@ -8,8 +8,9 @@ from contextlib import contextmanager, suppress
 
 import pika
 import pytest
-from cluster import PERSISTENT, Cluster
-from support import never, wait_until
+
+from tests.support.clusters.cluster import PERSISTENT, Cluster
+from tests.support.common import never, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 STREAM, SECONDS = "scaling.stream", 180

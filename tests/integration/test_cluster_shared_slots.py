@@ -4,14 +4,14 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
-from cluster import Cluster
-from releases import checked_out
-from support import wait_until
 
 import rmqcluster
 from rmqcluster.deploy.demo import app, proc, tasks
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.separation import SEPARATION_RULE
+from tests.support.clusters.cluster import Cluster
+from tests.support.common import wait_until
+from tests.support.releases import checked_out
 
 pytestmark = pytest.mark.slow
 SECONDS = 150

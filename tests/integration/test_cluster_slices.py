@@ -11,12 +11,12 @@ from itertools import count
 from pathlib import Path
 
 import pytest
-from cluster import Cluster
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.client import Bus, BusSettings, KeyStopped, Receipt, Slices
 from rmqcluster.client.slices import owners, slice_of
 from rmqcluster.errors import ConfigurationError
+from tests.support.clusters.cluster import Cluster
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 KEYS = [f"customer-{number}" for number in range(40)]  # enough for some in every slice
 WAVE = 200

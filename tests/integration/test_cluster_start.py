@@ -5,8 +5,9 @@ import time
 from collections.abc import Callable
 
 import pytest
-from cluster import Cluster
-from support import PATIENCE_SECONDS, rabbitmq_of, release_first, wait_until
+
+from tests.support.clusters.cluster import Cluster
+from tests.support.common import PATIENCE_SECONDS, rabbitmq_of, release_first, wait_until
 
 
 @pytest.mark.proves("S1", "L1")

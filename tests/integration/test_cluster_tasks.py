@@ -15,9 +15,6 @@ from unittest.mock import Mock
 import cluster_jobs
 import pika
 import pytest
-from chaos.tasks import PROCESSES, Trial
-from cluster import HOST, Cluster
-from support import ENDLESS_SECONDS, PATIENCE_SECONDS, wait_until
 
 from rmqcluster.base.process.procfs import identify
 from rmqcluster.base.timed_http import ask
@@ -30,6 +27,9 @@ from rmqcluster.tasks.client import Tasks
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.protocol.messages import TaskClaim, Ticket, encode
 from rmqcluster.tasks.scheduling.metrics import served
+from tests.chaos.tasks import PROCESSES, Trial
+from tests.support.clusters.cluster import HOST, Cluster
+from tests.support.common import ENDLESS_SECONDS, PATIENCE_SECONDS, wait_until
 
 LOAD_SECONDS = 20.0
 API_KEY = "canary-of-the-api-key"

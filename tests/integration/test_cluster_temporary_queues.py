@@ -3,14 +3,14 @@
 from contextlib import suppress
 
 import pytest
-from other_clients import fleet
 from pika.exceptions import AMQPError, ConnectionClosedByBroker
-from support import PATIENCE_SECONDS, never, series_with_khepri, wait_until
 
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.client.topology import through_any
 from rmqcluster.cluster.core.queues.temporary import SETTING
 from rmqcluster.cluster.core.versions import can_run_janitor
+from tests.support.common import PATIENCE_SECONDS, never, series_with_khepri, wait_until
+from tests.support.other_clients import fleet
 
 HERE = {"x-queue-leader-locator": "client-local", "x-queue-type": "classic"}
 

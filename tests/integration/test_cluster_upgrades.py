@@ -3,8 +3,9 @@
 import json
 
 import pytest
-from cluster import drain, publish_confirmed
-from support import PATIENCE_SECONDS, never, wait_until
+
+from tests.support.clusters.cluster import drain, publish_confirmed
+from tests.support.common import PATIENCE_SECONDS, never, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 

@@ -8,10 +8,6 @@ from collections import Counter
 from contextlib import ExitStack
 
 import pytest
-import workload_rig as rig
-from cluster import Cluster
-from receivers import Webhook
-from support import never, wait_until
 
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.cluster.core.versions import is_older
@@ -19,6 +15,10 @@ from rmqcluster.deploy.demo import node
 from rmqcluster.deploy.demo.state import HOST
 from rmqcluster.supervisor.notify.conditions import LOOK_SECONDS
 from rmqcluster.supervisor.notify.outbox import DELIVERED
+from tests.support import workload_rig as rig
+from tests.support.clusters.cluster import Cluster
+from tests.support.common import never, wait_until
+from tests.support.receivers import Webhook
 
 pytestmark = pytest.mark.timeout(1500)
 PATIENCE = 0.1

@@ -11,10 +11,10 @@ from functools import partial
 from threading import Thread
 
 import pytest
-from cluster import HOST, Cluster
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.client import Delivery, DeliveryLost, Federation, Servers
+from tests.support.clusters.cluster import HOST, Cluster
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 pytestmark = pytest.mark.release
 QUEUE = "admin.jobs"

@@ -6,12 +6,12 @@ import struct
 from dataclasses import replace
 
 import pytest
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.broker.definitions import mistakes as definition_mistakes
 from rmqcluster.broker.definitions import reading as definitions
 from rmqcluster.deploy.demo.state import HOST
 from rmqcluster.deploy.demo.tcp_ports import free_ports
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 pytestmark = pytest.mark.slow
 

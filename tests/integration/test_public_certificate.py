@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pika
 import pytest
-from cluster import HOST, Cluster
 from cryptography.x509.oid import ExtendedKeyUsageOID
-from public_ca import PublicCa, served_serial
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.deploy.demo.tcp_ports import free_ports
 from rmqcluster.deploy.pki import local
 from rmqcluster.deploy.pki.model import Leaf
+from tests.support.clusters.cluster import HOST, Cluster
+from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.public_ca import PublicCa, served_serial
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
 NAMES = ("mq.example.org", "*.brokers.example.org", "localhost")

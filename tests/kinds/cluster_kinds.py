@@ -12,16 +12,16 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import hosts_rig
-import images
 import pytest
-from hosts import Host
-from network import why_impossible
-from stack import MAKE_SECONDS
-from swarms import Swarm
-from typed_demo import typed_demo
 
 from rmqcluster.broker.version import find_scripts
+from tests.support.clusters import hosts_rig
+from tests.support.clusters.network import why_impossible
+from tests.support.clusters.typed_demo import typed_demo
+from tests.support.swarm import images
+from tests.support.swarm.hosts import Host
+from tests.support.swarm.stack import MAKE_SECONDS
+from tests.support.swarm.swarms import Swarm
 
 PROGRAM = (sys.executable, "-m", "rmqcluster")
 Finished = subprocess.CompletedProcess[str]

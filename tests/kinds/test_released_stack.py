@@ -4,13 +4,13 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 import pytest
-from cluster_kinds import Operator, deploy, one_manager
-from images import IMAGE, member_on
-from releases import unpack
-from stack import MAKE_SECONDS
 
 from rmqcluster import __version__
 from rmqcluster.errors import ExitCode
+from tests.kinds.cluster_kinds import Operator, deploy, one_manager
+from tests.support.releases import unpack
+from tests.support.swarm.images import IMAGE, member_on
+from tests.support.swarm.stack import MAKE_SECONDS
 
 pytestmark = [pytest.mark.broker, pytest.mark.timeout(1800)]  # the first Swarm on a machine builds its images
 

@@ -9,10 +9,10 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 import pytest
-from cluster_kinds import KINDS, Operator
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.errors import ExitCode
+from tests.kinds.cluster_kinds import KINDS, Operator
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 # The first Swarm on a machine builds its images.
 pytestmark = [pytest.mark.release, pytest.mark.broker, pytest.mark.timeout(1800)]

@@ -1,18 +1,14 @@
 """Clusters for the failure matrix."""
 
 import logging
-import sys
-from pathlib import Path
 
 import pytest
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "integration"))
-
-from cluster import Cluster
-from netcluster import NetCluster
-from network import why_impossible
-from shared import pytest_runtest_makereport, shared  # noqa: F401 - the first is a hook
-from support import series_with_mnesia
+from tests.support.clusters.cluster import Cluster
+from tests.support.clusters.netcluster import NetCluster
+from tests.support.clusters.network import why_impossible
+from tests.support.clusters.shared import pytest_runtest_makereport, shared  # noqa: F401 - the first is a hook
+from tests.support.common import series_with_mnesia
 
 logging.getLogger("pika").setLevel(logging.CRITICAL)  # every lost connection would be ten lines
 

@@ -8,14 +8,14 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from cluster import Cluster
-from scene import broker_pid, epoch, goes_on, lease_holder, reasons, under_load
-from shared import shared
-from support import wait_until
 
 from rmqcluster.client.ledger import Ledger
 from rmqcluster.deploy.demo import layout
 from rmqcluster.errors import ExitCode
+from tests.support.clusters.cluster import Cluster
+from tests.support.clusters.scene import broker_pid, epoch, goes_on, lease_holder, reasons, under_load
+from tests.support.clusters.shared import shared
+from tests.support.common import wait_until
 
 ROOT = Path(__file__).parents[2]
 FORMED_SECONDS = 180.0

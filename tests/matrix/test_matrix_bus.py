@@ -6,10 +6,10 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from cluster import Cluster
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.client import Bus, BusSettings
+from tests.support.clusters.cluster import Cluster
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 PROCESSES = 20
 KNOWN_SECONDS = 15.0

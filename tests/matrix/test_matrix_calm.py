@@ -7,10 +7,10 @@ import time
 from collections.abc import Callable, Iterator
 
 import pytest
-from netcluster import NetCluster
-from scene import registered, under_load
 
 from rmqcluster.client.ledger import Ledger
+from tests.support.clusters.netcluster import NetCluster
+from tests.support.clusters.scene import registered, under_load
 
 MINUTES = float(os.environ.get("CALM_MINUTES", "1"))
 STOPPED_SECONDS = 1.0

@@ -15,12 +15,12 @@ from contextlib import contextmanager
 from threading import Event, Thread
 
 import pytest
-from cluster import Cluster
-from netcluster import NetCluster
-from scene import are_on_disk, whole
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.client import Consumer, Delivery, Publisher, Receipt, Unsent
+from tests.support.clusters.cluster import Cluster
+from tests.support.clusters.netcluster import NetCluster
+from tests.support.clusters.scene import are_on_disk, whole
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 PUBLISH_SECONDS = 240.0  # longer than any fault here
 GONE_SECONDS = 60.0

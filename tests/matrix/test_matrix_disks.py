@@ -6,9 +6,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from cluster import Cluster
-from scene import SERVE_SECONDS, identity, operation, publish, take, whole
-from support import never, wait_until
+
+from tests.support.clusters.cluster import Cluster
+from tests.support.clusters.scene import SERVE_SECONDS, identity, operation, publish, take, whole
+from tests.support.common import never, wait_until
 
 pytestmark = pytest.mark.timeout(600)  # a minute in which nothing may happen, and a replacement
 COPIED = 3

@@ -5,10 +5,10 @@ from collections.abc import Iterator
 
 import pika
 import pytest
-from cluster import Cluster
-from support import never, wait_until
 
 from rmqcluster.deploy.demo import layout
+from tests.support.clusters.cluster import Cluster
+from tests.support.common import never, wait_until
 
 EVE = pika.PlainCredentials("eve", "eves-password")
 USER = """\

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import cluster_jobs
 import pytest
-from cluster import Cluster
-from support import PATIENCE_SECONDS, child_process, never, wait_until
-from test_matrix_update import WITH_TASKS, checked_out
 
 from rmqcluster.deploy.demo import app, layout, proc, tasks
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.storage.database import connect
+from tests.matrix.test_matrix_update import WITH_TASKS, checked_out
+from tests.support.clusters.cluster import Cluster
+from tests.support.common import PATIENCE_SECONDS, child_process, never, wait_until
 
 pytestmark = pytest.mark.timeout(600)
 OLD_ACCOUNT, NEW = "worker3", ("scheduler", "worker1")

@@ -7,10 +7,11 @@ from contextlib import contextmanager
 from typing import Any
 
 import pytest
-from cluster import TTL_SECONDS, Cluster
 from redis import RedisError
-from scene import goes_on, identity, registered, under_load
-from support import wait_until
+
+from tests.support.clusters.cluster import TTL_SECONDS, Cluster
+from tests.support.clusters.scene import goes_on, identity, registered, under_load
+from tests.support.common import wait_until
 
 ROUND_SECONDS = 2.0
 FAILOVER_SECONDS = 3 * TTL_SECONDS + 10

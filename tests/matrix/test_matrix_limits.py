@@ -3,9 +3,6 @@
 from collections.abc import Iterator
 
 import pytest
-from cluster import Cluster
-from scene import broker_pid, events, goes_on, last_event, listed, operation, queues, under_load, whole
-from support import wait_until
 
 from rmqcluster.base.config.load import load
 from rmqcluster.client.ledger import Ledger
@@ -13,6 +10,19 @@ from rmqcluster.cluster.core.actions import StartOperation
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.rules.leaving import STOPPING_SECONDS
 from rmqcluster.cluster.store.redis_store import RedisStore
+from tests.support.clusters.cluster import Cluster
+from tests.support.clusters.scene import (
+    broker_pid,
+    events,
+    goes_on,
+    last_event,
+    listed,
+    operation,
+    queues,
+    under_load,
+    whole,
+)
+from tests.support.common import wait_until
 
 pytestmark = pytest.mark.mnesia
 HOSTILE = "k15\0$(id) '.*["

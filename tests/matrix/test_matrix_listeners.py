@@ -3,8 +3,9 @@
 from collections.abc import Iterator
 
 import pytest
-from cluster import Cluster
-from scene import publish, take
+
+from tests.support.clusters.cluster import Cluster
+from tests.support.clusters.scene import publish, take
 
 OPERATORS = {
     1: ("management.path_prefix = /mq\n", "[rabbitmq_management].\n"),

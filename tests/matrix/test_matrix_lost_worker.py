@@ -7,13 +7,13 @@ from collections import Counter
 from contextlib import ExitStack, contextmanager
 
 import pytest
-from cluster import Cluster
-from support import PATIENCE_SECONDS, wait_until
-from test_matrix_update import ROOT, WITH_TASKS, checked_out
 
 from rmqcluster.deploy.demo import layout, tasks
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import Definition
+from tests.matrix.test_matrix_update import ROOT, WITH_TASKS, checked_out
+from tests.support.clusters.cluster import Cluster
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 pytestmark = pytest.mark.timeout(600)
 TODAY, WITH_FUNCTIONS = "today", "444c79a"

@@ -7,12 +7,12 @@ import sys
 from pathlib import Path
 
 import pytest
-from cluster import Cluster
-from scene import holder_number, publish, take, whole
-from support import PATIENCE_SECONDS, wait_until
-from test_matrix_update import ROOT, announcements, checked_out
 
 from rmqcluster.errors import ExitCode
+from tests.matrix.test_matrix_update import ROOT, announcements, checked_out
+from tests.support.clusters.cluster import Cluster
+from tests.support.clusters.scene import holder_number, publish, take, whole
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 pytestmark = pytest.mark.timeout(900)
 WITHOUT_CODES = "444c79a"

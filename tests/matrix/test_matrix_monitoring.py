@@ -13,13 +13,13 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
-from cluster import HOST, PROJECT, Cluster
-from proxy_rig import proxy_of
 from ruamel.yaml import YAML
-from scene import RECOVERY_SECONDS, SERVE_SECONDS, under_load
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.deploy.demo.tcp_ports import free_ports
+from tests.support.clusters.cluster import HOST, PROJECT, Cluster
+from tests.support.clusters.scene import RECOVERY_SECONDS, SERVE_SECONDS, under_load
+from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.proxy_rig import proxy_of
 
 MONITORING = PROJECT / "monitoring"
 MOVED_SECONDS = 2.0  # until HAProxy sends nobody to a member that takes no clients

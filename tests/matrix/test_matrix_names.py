@@ -1,9 +1,10 @@
 """Rows K4 and K5: a volume belongs to one node name. Under another one it is held, and nobody joins in its place."""
 
 import pytest
-from cluster import Cluster
-from scene import forget, goes_on, listed, under_load, whole
-from support import never, wait_until
+
+from tests.support.clusters.cluster import Cluster
+from tests.support.clusters.scene import forget, goes_on, listed, under_load, whole
+from tests.support.common import never, wait_until
 
 HELD_SECONDS = 30
 

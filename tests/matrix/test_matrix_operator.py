@@ -5,8 +5,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pika
 import pytest
-from cluster import TTL_SECONDS, Cluster
-from scene import (
+
+from rmqcluster.client.ledger import Ledger
+from tests.support.clusters.cluster import TTL_SECONDS, Cluster
+from tests.support.clusters.scene import (
     SERVE_SECONDS,
     forget,
     goes_on,
@@ -18,9 +20,7 @@ from scene import (
     whole,
     words,
 )
-from support import never, wait_until
-
-from rmqcluster.client.ledger import Ledger
+from tests.support.common import never, wait_until
 
 BUSY, REFUSED = 75, 1
 LONE = "one.copy"

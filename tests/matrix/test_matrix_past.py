@@ -5,8 +5,14 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 
 import pytest
 import redis
-from cluster import Cluster
-from scene import (
+
+from rmqcluster.base.config.load import load as load_settings
+from rmqcluster.client.ledger import Ledger
+from rmqcluster.cluster.core.actions import StartOperation
+from rmqcluster.cluster.core.operations import FORGET_SECONDS, OperationKind
+from rmqcluster.cluster.store.redis_store import RedisStore
+from tests.support.clusters.cluster import Cluster
+from tests.support.clusters.scene import (
     SERVE_SECONDS,
     epoch,
     goes_on,
@@ -17,13 +23,7 @@ from scene import (
     under_load,
     words,
 )
-from support import PATIENCE_SECONDS, never, wait_until
-
-from rmqcluster.base.config.load import load as load_settings
-from rmqcluster.client.ledger import Ledger
-from rmqcluster.cluster.core.actions import StartOperation
-from rmqcluster.cluster.core.operations import FORGET_SECONDS, OperationKind
-from rmqcluster.cluster.store.redis_store import RedisStore
+from tests.support.common import PATIENCE_SECONDS, never, wait_until
 
 AGAIN_SECONDS = 25.0  # a monitor that believed the copy would have begun within one heartbeat
 Restore = Callable[[], None]

@@ -3,8 +3,10 @@
 from collections.abc import Iterator
 
 import pytest
-from cluster import Cluster
-from scene import (
+
+from rmqcluster.errors import ExitCode
+from tests.support.clusters.cluster import Cluster
+from tests.support.clusters.scene import (
     broker_pid,
     events,
     identity,
@@ -17,9 +19,7 @@ from scene import (
     whole,
     words,
 )
-from support import wait_until
-
-from rmqcluster.errors import ExitCode
+from tests.support.common import wait_until
 
 GONE_SECONDS = 30.0
 ALONE_SECONDS = 240.0  # a minute of questions, and a boot

@@ -6,18 +6,18 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
-from cluster import await_ready, drain, get_message
-from demo_checks import logs_with_bugs, print_logs, processes_of_rmqcluster, releases_of_members
-from released_shop import WITH_FUNCTIONS, MadeByHand, Manual, Shop, running
-from releases import ROOT, checked_out, install_this_code, python
-from robustness.traffic import counted
-from support import PATIENCE_SECONDS, wait_until
-from typed_demo import TypedDemo
 
 from rmqcluster import __version__
 from rmqcluster.base.process.procfs import read_file
 from rmqcluster.deploy.demo import acts, clients, tasks, tcp_ports
 from rmqcluster.deploy.demo.state import APP_ROLE, HOST
+from tests.support.clusters.cluster import await_ready, drain, get_message
+from tests.support.clusters.demo_checks import logs_with_bugs, print_logs, processes_of_rmqcluster, releases_of_members
+from tests.support.clusters.typed_demo import TypedDemo
+from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.drivers.traffic import counted
+from tests.support.released_shop import WITH_FUNCTIONS, MadeByHand, Manual, Shop, running
+from tests.support.releases import ROOT, checked_out, install_this_code, python
 
 pytestmark = pytest.mark.timeout(1800)
 WITHIN_PORTS = """

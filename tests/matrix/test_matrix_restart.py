@@ -4,8 +4,11 @@ from collections.abc import Iterator
 
 import pika
 import pytest
-from cluster import TTL_SECONDS, Cluster
-from scene import (
+
+from rmqcluster.client.ledger import Ledger
+from rmqcluster.errors import ExitCode
+from tests.support.clusters.cluster import TTL_SECONDS, Cluster
+from tests.support.clusters.scene import (
     forget,
     goes_on,
     identity,
@@ -16,10 +19,7 @@ from scene import (
     whole,
     words,
 )
-from support import PATIENCE_SECONDS, never, wait_until
-
-from rmqcluster.client.ledger import Ledger
-from rmqcluster.errors import ExitCode
+from tests.support.common import PATIENCE_SECONDS, never, wait_until
 
 pytestmark = pytest.mark.mnesia
 REPLACED_SECONDS = 90.0

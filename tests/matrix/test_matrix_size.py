@@ -3,9 +3,10 @@
 from collections.abc import Iterator
 
 import pytest
-from cluster import TTL_SECONDS, Cluster
-from scene import forget, goes_on, listed, registered, under_load, whole, words
-from support import wait_until
+
+from tests.support.clusters.cluster import TTL_SECONDS, Cluster
+from tests.support.clusters.scene import forget, goes_on, listed, registered, under_load, whole, words
+from tests.support.common import wait_until
 
 
 @pytest.fixture

@@ -5,14 +5,14 @@ import time
 from contextlib import ExitStack, closing
 
 import pytest
-from cluster import Cluster
-from netcluster import BACK_SECONDS, NetCluster, machine
-from network import why_impossible
-from scene import RECOVERY_SECONDS, broker_pid, goes_on, identity, queues, under_load, whole
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.base.timed_http import TimedConnection, ask
 from rmqcluster.deploy.demo import layout
+from tests.support.clusters.cluster import Cluster
+from tests.support.clusters.netcluster import BACK_SECONDS, NetCluster, machine
+from tests.support.clusters.network import why_impossible
+from tests.support.clusters.scene import RECOVERY_SECONDS, broker_pid, goes_on, identity, queues, under_load, whole
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 SILENT_SECONDS = 10.0
 MANY_QUEUES = 500

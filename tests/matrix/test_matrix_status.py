@@ -6,11 +6,11 @@ from collections.abc import Callable
 
 import pika
 import pytest
-from cluster import Cluster
-from scene import QUEUE, holder_number, queues, reasons, whole
-from support import wait_until
 
 from rmqcluster.cluster.core.records import NO_MAJORITY
+from tests.support.clusters.cluster import Cluster
+from tests.support.clusters.scene import QUEUE, holder_number, queues, reasons, whole
+from tests.support.common import wait_until
 
 pytestmark = pytest.mark.mnesia
 SEEN_SECONDS = 60  # what HEALTHY may rest upon is never older

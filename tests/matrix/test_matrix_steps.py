@@ -4,8 +4,9 @@ import time
 from collections.abc import Callable, Iterator
 
 import pytest
-from cluster import Cluster
-from support import never, wait_until
+
+from tests.support.clusters.cluster import Cluster
+from tests.support.common import never, wait_until
 
 STOP_SECONDS = 9.0  # the budget, and a process's end
 PREFIX = "rabbitmq"

@@ -9,19 +9,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-import test_demo_frameworks as frameworks
-import test_matrix_released as released
-from conversion_rig import assert_nothing_is_left, kill_at
-from demo_checks import logs_with_bugs, releases_of_members
-from demo_site import DemoSite
-from lived_in import CLASSIC, EVERYTHING, PASSWORD, QUORUM, USER, VHOST
-from migration_rig import fill, take
-from released_shop import MadeByHand, Manual
-from released_values import ShopWithValues
-from releases import ROOT, checked_out, install_this_code, python
-from support import PATIENCE_SECONDS, wait_until
-from test_demo_frameworks import sentry  # noqa: F401 - a fixture
-from typed_demo import TypedDemo
 
 from rmqcluster import __version__
 from rmqcluster.client import Server, Servers
@@ -30,6 +17,19 @@ from rmqcluster.deploy.demo import tasks
 from rmqcluster.deploy.demo.state import APP_ROLE, HOST
 from rmqcluster.operate.transfer.content import RawMessage, join_field, join_properties
 from rmqcluster.operate.transfer.mover import Mover
+from tests.deploy.demo import test_demo_frameworks as frameworks
+from tests.deploy.demo.test_demo_frameworks import sentry  # noqa: F401 - a fixture
+from tests.matrix import test_matrix_released as released
+from tests.support.clusters.demo_checks import logs_with_bugs, releases_of_members
+from tests.support.clusters.demo_site import DemoSite
+from tests.support.clusters.typed_demo import TypedDemo
+from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.conversion_rig import assert_nothing_is_left, kill_at
+from tests.support.lived_in import CLASSIC, EVERYTHING, PASSWORD, QUORUM, USER, VHOST
+from tests.support.migration_rig import fill, take
+from tests.support.released_shop import MadeByHand, Manual
+from tests.support.released_values import ShopWithValues
+from tests.support.releases import ROOT, checked_out, install_this_code, python
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(1800), pytest.mark.xdist_group("stored")]
 COMMIT, VERSION = "a4d8dd7a", "0.9.1"

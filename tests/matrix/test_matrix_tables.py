@@ -3,11 +3,11 @@
 from collections.abc import Iterator
 
 import pytest
-from cluster import Cluster
-from scene import SERVE_SECONDS, identity, is_in_metadata, under_load
-from support import wait_until
 
 from rmqcluster.client.ledger import Ledger
+from tests.support.clusters.cluster import Cluster
+from tests.support.clusters.scene import SERVE_SECONDS, identity, is_in_metadata, under_load
+from tests.support.common import wait_until
 
 pytestmark = pytest.mark.mnesia
 EXCHANGE = "declared.while.one.was.away"

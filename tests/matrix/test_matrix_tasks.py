@@ -8,9 +8,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from chaos.tasks import Trial
-from cluster import Cluster, drain
-from support import PATIENCE_SECONDS, never, wait_until
 
 from rmqcluster.deploy.demo import proc, tasks
 from rmqcluster.tasks import Tasks
@@ -18,6 +15,9 @@ from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.protocol.messages import PREEMPTED
 from rmqcluster.tasks.scheduling.leader import CLAIM_SECONDS, LEASE_SECONDS
 from rmqcluster.tasks.worker.worker import DISK_FULL
+from tests.chaos.tasks import Trial
+from tests.support.clusters.cluster import Cluster, drain
+from tests.support.common import PATIENCE_SECONDS, never, wait_until
 
 
 @pytest.fixture

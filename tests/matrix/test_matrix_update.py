@@ -13,18 +13,18 @@ from pathlib import Path
 from threading import Event
 
 import pytest
-from chaos.load import SCHEDULERS
-from chaos.tasks import Trial
-from cluster import FAST, Cluster
-from releases import ROOT, checked_out, python
-from robustness.traffic import counted
-from scene import goes_on, identity, publish, take
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.base.process.procfs import read_file
 from rmqcluster.deploy.demo import acts, layout, proc, state, tasks, tcp_ports
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import Definition
+from tests.chaos.load import SCHEDULERS
+from tests.chaos.tasks import Trial
+from tests.support.clusters.cluster import FAST, Cluster
+from tests.support.clusters.scene import goes_on, identity, publish, take
+from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.drivers.traffic import counted
+from tests.support.releases import ROOT, checked_out, python
 
 pytestmark = pytest.mark.timeout(1200)
 WITHOUT_GENERATIONS, WITH_TASKS = "ec45033", "8181eb3"

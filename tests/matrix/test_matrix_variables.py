@@ -1,11 +1,11 @@
 """Rows K: mistakes in the operator's own variables and files, on an ordinary restart of a member with data."""
 
 import pytest
-from cluster import Cluster
-from scene import identity, publish, take
 
 from rmqcluster.deploy.demo import layout
 from rmqcluster.errors import ExitCode
+from tests.support.clusters.cluster import Cluster
+from tests.support.clusters.scene import identity, publish, take
 
 MESSAGES = [b"%d" % number for number in range(50)]
 

@@ -1,25 +1,20 @@
 """A cluster, and a browser that has the status page of one member open."""
 
 import shutil
-import sys
 import time
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 from playwright.sync_api import Browser, Page, sync_playwright
-
-sys.path.insert(0, str(Path(__file__).parents[1] / "integration"))
-
-from cluster import Cluster
-from remark_builder import older_event
-from shared import pytest_runtest_makereport, shared  # noqa: F401 - the first is a hook
 
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.status.format import utc
 from rmqcluster.cluster.store.events import to_fields
 from rmqcluster.deploy.demo.tcp_ports import free_ports
+from tests.support.builders.remark_builder import older_event
+from tests.support.clusters.cluster import Cluster
+from tests.support.clusters.shared import pytest_runtest_makereport, shared  # noqa: F401 - the first is a hook
 
 EVENTS = "rabbitmq:events"
 VIEWPORT = {"width": 1120, "height": 800}

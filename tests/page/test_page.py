@@ -13,15 +13,15 @@ from pathlib import Path
 
 import pytest
 from axe_playwright_python.sync_playwright import Axe
-from cluster import Cluster
 from conftest import VIEWPORT, WATCHING
 from playwright.sync_api import Browser, HttpCredentials, Page, expect
-from support import PATIENCE_SECONDS
 
 from rmqcluster.client import Bus, BusSettings
 from rmqcluster.cluster.core.model import Policy
 from rmqcluster.cluster.status.format import short_name
 from rmqcluster.deploy.demo import proc, tasks
+from tests.support.clusters.cluster import Cluster
+from tests.support.common import PATIENCE_SECONDS
 
 pytestmark = [pytest.mark.release, pytest.mark.alone]
 

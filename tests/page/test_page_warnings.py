@@ -7,12 +7,12 @@ from itertools import count
 from types import SimpleNamespace
 
 import pytest
-from api.scenes import NOW, TOKEN, settings, snapshot
 from playwright.sync_api import Page, expect
-from shown_reports import CLIENT, NO_LINKS, hostile, quiet, troubled
-from test_page import PATIENCE_MS, assert_everybody_can_use, picture
 
 from rmqcluster.supervisor.api.server import ApiServer
+from tests.page.test_page import PATIENCE_MS, assert_everybody_can_use, picture
+from tests.support.builders.scenes import NOW, TOKEN, settings, snapshot
+from tests.support.builders.shown_reports import CLIENT, NO_LINKS, hostile, quiet, troubled
 
 pytestmark = pytest.mark.release
 

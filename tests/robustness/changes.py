@@ -5,22 +5,19 @@ import re
 from dataclasses import replace
 from unittest.mock import patch
 
-import backed_up_shop as shop
-import demo_checks as checks
-import lived_in
-import migration_rig as old_shop
-import stock
-from ordinary_clients import OrdinaryClients
-from releases import install_this_code
-from support import PATIENCE_SECONDS, rabbitmq_of, wait_until
-
 from rmqcluster import __version__
 from rmqcluster.deploy.demo import tasks
 from rmqcluster.operate.transfer.mover import Mover
 from rmqcluster.tasks import Tasks
-
-from .life import EARLIER_RELEASE, PUBLISH_SECONDS, Life
-from .observer import REPLICAS, Observer, Row
+from tests.robustness.life import EARLIER_RELEASE, PUBLISH_SECONDS, Life
+from tests.support import backed_up_shop as shop
+from tests.support import lived_in, stock
+from tests.support import migration_rig as old_shop
+from tests.support.clusters import demo_checks as checks
+from tests.support.common import PATIENCE_SECONDS, rabbitmq_of, wait_until
+from tests.support.drivers.observer import REPLICAS, Observer, Row
+from tests.support.ordinary_clients import OrdinaryClients
+from tests.support.releases import install_this_code
 
 MEMBERSHIPS = '[proplists:get_value(<<"Membership">>, Row) || Row <- rabbit_khepri:status()].'
 WORKSHOP = "workshop"

@@ -5,11 +5,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from threading import Event
 
-from chaos.account import ENDS
-from support import PATIENCE_SECONDS, wait_until
-
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.tasks import Tasks
+from tests.chaos.account import ENDS
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 BETWEEN_SECONDS = 1.5
 TIMES_ENDED = """

@@ -4,17 +4,16 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager
 from dataclasses import dataclass
 
-import lived_in
 import pytest
-from support import series_with_khepri, series_with_mnesia
 
 from rmqcluster.deploy.demo import setups
-
-from .driver import Driver, Hosts, Links, Processes, SwarmHosts
-from .faults import FAULTS, coordinator, damage, disks, members, monitor, network, swarm
-from .on_demo import DemoDriver
-from .on_hosts import three_plain_hosts
-from .scene import Fault, Scene
+from tests.robustness.faults import FAULTS, coordinator, damage, disks, members, monitor, network, swarm
+from tests.robustness.scene import Fault, Scene
+from tests.support import lived_in
+from tests.support.common import series_with_khepri, series_with_mnesia
+from tests.support.drivers.driver import Driver, Hosts, Links, Processes, SwarmHosts
+from tests.support.drivers.on_demo import DemoDriver
+from tests.support.drivers.on_hosts import three_plain_hosts
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +37,7 @@ def _demo() -> Iterator[Driver]:
 
 
 def _swarm() -> AbstractContextManager[Driver]:
-    from .on_swarm_hosts import three_hosts  # only a Swarm needs Docker's rigs
+    from tests.support.drivers.on_swarm_hosts import three_hosts  # only a Swarm needs Docker's rigs
 
     return three_hosts()
 

@@ -15,24 +15,22 @@ from tempfile import TemporaryDirectory
 from threading import Event
 from typing import Any
 
-import lived_in
-from demo_checks import is_open, logs_with_bugs, print_logs
-from ordinary_clients import OrdinaryClients
-from ordinary_flows import FLOWS, Ledger
-from releases import ROOT, checked_out, python
-from support import PATIENCE_SECONDS, rabbitmq_of, wait_until
-
 from rmqcluster import __version__
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.deploy.demo import acts, tasks, tcp_ports
 from rmqcluster.deploy.demo.state import APP_ROLE
-
-from . import traffic
-from .greetings import Greetings
-from .observer import Observer
-from .on_demo import DemoDriver
-from .sites import LongLived
-from .validator import validated
+from tests.robustness.greetings import Greetings
+from tests.robustness.sites import LongLived
+from tests.support import lived_in
+from tests.support.clusters.demo_checks import is_open, logs_with_bugs, print_logs
+from tests.support.common import PATIENCE_SECONDS, rabbitmq_of, wait_until
+from tests.support.drivers import traffic
+from tests.support.drivers.observer import Observer
+from tests.support.drivers.on_demo import DemoDriver
+from tests.support.drivers.validator import validated
+from tests.support.ordinary_clients import OrdinaryClients
+from tests.support.ordinary_flows import FLOWS, Ledger
+from tests.support.releases import ROOT, checked_out, python
 
 EARLIER_COMMIT, EARLIER_RELEASE = "a4d8dd7a", "0.9.1"
 APPLICATION = "app1"  # its account and its virtual host

@@ -4,14 +4,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
 
-from support import PATIENCE_SECONDS, wait_until
-
 from rmqcluster.errors import ExitCode
-
-from . import traffic
-from .driver import Driver, Finished
-from .observer import Observer
-from .validator import Allowance
+from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.drivers import traffic
+from tests.support.drivers.driver import Driver, Finished
+from tests.support.drivers.observer import Observer
+from tests.support.drivers.validator import Allowance
 
 SOON_SECONDS = 30.0  # for what takes a heartbeat or two
 

@@ -5,11 +5,10 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
-from lived_in import LivedIn
-
-from .driver import Driver
-from .traffic import Traffic
-from .validator import await_whole
+from tests.support.drivers.driver import Driver
+from tests.support.drivers.traffic import Traffic
+from tests.support.drivers.validator import await_whole
+from tests.support.lived_in import LivedIn
 
 MANAGEMENT_SECONDS = 60.0
 T = TypeVar("T")

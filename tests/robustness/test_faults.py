@@ -9,12 +9,11 @@ from random import Random
 import pytest
 
 from rmqcluster.client.topology import through_any
-
-from .faults import FAULTS
-from .kinds import KINDS
-from .scene import Scene
-from .sites import LongLived, lived_in_site
-from .validator import validated
+from tests.robustness.faults import FAULTS
+from tests.robustness.kinds import KINDS
+from tests.robustness.scene import Scene
+from tests.robustness.sites import LongLived, lived_in_site
+from tests.support.drivers.validator import validated
 
 pytestmark = [pytest.mark.broker, pytest.mark.timeout(1200)]
 

@@ -8,9 +8,8 @@ from contextlib import closing
 import pytest
 
 from rmqcluster.base.config.settings import TlsMode
-
-from . import changes
-from .life import EARLIER_RELEASE, Lives, Stage
+from tests.robustness import changes
+from tests.robustness.life import EARLIER_RELEASE, Lives, Stage
 
 pytestmark = [
     pytest.mark.release,

@@ -8,21 +8,20 @@ from dataclasses import replace
 from random import Random
 
 import pytest
-from netcluster import NetCluster
-from network import why_impossible
-from other_clients import fleet
-from other_clients.fleet import BESIDE, SIDES
-from proxy_rig import proxy_of
-from support import series_with_khepri, wait_until
 
 from rmqcluster.base.retry import Retry
 from rmqcluster.client.topology import through_any
 from rmqcluster.deploy.demo import layout, setups
-
-from .on_hosts import HostsDriver
-from .scene import SOON_SECONDS, Scene
-from .sites import lived_in_site
-from .validator import await_whole, validated
+from tests.robustness.scene import SOON_SECONDS, Scene
+from tests.robustness.sites import lived_in_site
+from tests.support.clusters.netcluster import NetCluster
+from tests.support.clusters.network import why_impossible
+from tests.support.common import series_with_khepri, wait_until
+from tests.support.drivers.on_hosts import HostsDriver
+from tests.support.drivers.validator import await_whole, validated
+from tests.support.other_clients import fleet
+from tests.support.other_clients.fleet import BESIDE, SIDES
+from tests.support.proxy_rig import proxy_of
 
 pytestmark = [
     pytest.mark.broker,

@@ -7,11 +7,8 @@ import os
 import sys
 import time
 from dataclasses import dataclass
-from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-
-from .run import run_seed
+from tests.sim.run import run_seed
 
 PROGRESS_SECONDS = 30.0
 AT_ONCE = 10  # seeds that a process takes

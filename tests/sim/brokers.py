@@ -12,13 +12,12 @@ from typing import TYPE_CHECKING
 
 from rmqcluster.cluster.core.model import BrokerPhase, BrokerState, Exit, Marker, Purpose, Stage, View
 from rmqcluster.cluster.core.records import Boot
-
-from .queues import Log, SimQueue
-from .tables import FAILS_TO_RESUME
+from tests.sim.queues import Log, SimQueue
+from tests.sim.tables import FAILS_TO_RESUME
 
 if TYPE_CHECKING:
-    from .operation_checks import Act
-    from .process import SimProcess
+    from tests.sim.operation_checks import Act
+    from tests.sim.process import SimProcess
 
 BOOT_GIVE_UP_SECONDS = 300.0  # how long RabbitMQ waits for a majority of its members
 STABLE_SECONDS = 60.0  # after so long a ready broker's earlier failures are forgotten

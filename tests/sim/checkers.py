@@ -14,16 +14,15 @@ from rmqcluster.cluster.core.actions import (
 )
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Lease, Marker, Purpose, Record, Stage
 from rmqcluster.cluster.core.records import Boot, Snapshot
-
-from .brokers import Cluster
-from .kernel import Violation
-from .operation_checks import ActChecker
-from .queue_checks import QueueChecker
-from .status_checks import StatusChecker
+from tests.sim.brokers import Cluster
+from tests.sim.kernel import Violation
+from tests.sim.operation_checks import ActChecker
+from tests.sim.queue_checks import QueueChecker
+from tests.sim.status_checks import StatusChecker
 
 if TYPE_CHECKING:
-    from .process import SimProcess
-    from .world import World
+    from tests.sim.process import SimProcess
+    from tests.sim.world import World
 
 START_PATIENCE_SECONDS = 75.0  # how long a node with data may be down: backoff, and a name that was in use
 SEEN_RUNNING_SECONDS = 12.0  # a broker that was seen for so long is no news to anybody

@@ -13,13 +13,12 @@ from rmqcluster.cluster.core.queues import facts as q
 from rmqcluster.cluster.core.queues import growth
 from rmqcluster.cluster.core.queues.facts import Move, QueueKind, QueueReport
 from rmqcluster.errors import CommandFailed
-
-from .brokers import Cluster
-from .kernel import Crash, Fiber
+from tests.sim.brokers import Cluster
+from tests.sim.kernel import Crash, Fiber
 
 if TYPE_CHECKING:
-    from .operation_checks import Act
-    from .process import SimProcess
+    from tests.sim.operation_checks import Act
+    from tests.sim.process import SimProcess
 
 WANTED_STAMP = "as configured"
 FAILS, TIMES_OUT = 0.06, 0.03  # while faults last

@@ -11,13 +11,12 @@ from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core.actions import EndOperation
 from rmqcluster.cluster.core.model import BrokerPhase, Observation, Stage
 from rmqcluster.cluster.core.operations import STOPPING_TAKES_SECONDS, Operation, OperationKind
-
-from .kernel import Violation
+from tests.sim.kernel import Violation
 
 if TYPE_CHECKING:
-    from .brokers import Cluster
-    from .process import SimProcess
-    from .world import World
+    from tests.sim.brokers import Cluster
+    from tests.sim.process import SimProcess
+    from tests.sim.world import World
 
 SILENT_SECONDS = 60.0  # of direct questions, before anybody is given up
 FENCE_SECONDS = 8.0  # between the last check of record and lease and the command itself

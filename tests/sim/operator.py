@@ -3,16 +3,15 @@
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from fakes.memory_store import MemoryStore
-
 from rmqcluster.cluster.control import guards
 from rmqcluster.cluster.core.actions import StartOperation
 from rmqcluster.cluster.core.model import BrokerPhase, StoreView
 from rmqcluster.cluster.core.operations import KINDS, OperationKind, deadline_seconds, executor_of
 from rmqcluster.errors import StoreUnavailable
+from tests.support.memory_store import MemoryStore
 
 if TYPE_CHECKING:
-    from .world import World
+    from tests.sim.world import World
 
 ATTENDS_SECONDS = 8.0
 

@@ -4,8 +4,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
-from fakes.memory_store import MemoryState, MemoryStore
-
 from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core import upkeep as u
 from rmqcluster.cluster.core.actions import (
@@ -39,6 +37,7 @@ from rmqcluster.cluster.rules.shared import (
 from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 from rmqcluster.cluster.store.actor import holds_claim, next_epoch
 from rmqcluster.supervisor.agent.operation_runner import OperationRunner
+from tests.support.memory_store import MemoryState, MemoryStore
 
 Missing = Callable[[q.QueueReport, frozenset[str], int], tuple[q.Growth, ...]]
 StoreMaker = Callable[[MemoryState, str, str, Policy], MemoryStore]

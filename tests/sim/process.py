@@ -6,8 +6,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 
-from fakes.memory_store import MemoryStore
-
 from rmqcluster.cluster.core.actions import StoreAction
 from rmqcluster.cluster.core.disk import HANG_SECONDS, DiskHealth, DiskState, FileCheck
 from rmqcluster.cluster.core.model import BrokerPhase, Disk, DiskReport, Lease, Marker, Stage, StoreView, View
@@ -20,14 +18,14 @@ from rmqcluster.supervisor.agent.agent import Agent
 from rmqcluster.supervisor.agent.file_watch import FileWatch
 from rmqcluster.supervisor.agent.prober import Prober
 from rmqcluster.supervisor.agent.store_worker import StoreWorker
-
-from .brokers import SimBroker, SimDisk
-from .commands import WANTED_STAMP, SimCommands, SimLongActs
-from .kernel import Crash, Thread
+from tests.sim.brokers import SimBroker, SimDisk
+from tests.sim.commands import WANTED_STAMP, SimCommands, SimLongActs
+from tests.sim.kernel import Crash, Thread
+from tests.support.memory_store import MemoryStore
 
 if TYPE_CHECKING:
-    from .operation_checks import Look
-    from .world import World
+    from tests.sim.operation_checks import Look
+    from tests.sim.world import World
 
 
 class ProcessClock:

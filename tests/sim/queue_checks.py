@@ -4,13 +4,12 @@ from collections import Counter
 from typing import TYPE_CHECKING
 
 from rmqcluster.cluster.core.queues.facts import QueueKind
-
-from .kernel import Violation
-from .queues import Log, SimQueue
+from tests.sim.kernel import Violation
+from tests.sim.queues import Log, SimQueue
 
 if TYPE_CHECKING:
-    from .brokers import Cluster
-    from .world import World
+    from tests.sim.brokers import Cluster
+    from tests.sim.world import World
 
 
 class QueueChecker:

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 from rmqcluster.cluster.core.queues.facts import MemberDisk, QueueFacts, QueueKind, QueueReport
 
 if TYPE_CHECKING:
-    from .brokers import Cluster, SimBroker
-    from .world import World
+    from tests.sim.brokers import Cluster, SimBroker
+    from tests.sim.world import World
 
 Log = tuple[int, int]
 EMPTY: Log = (0, 0)

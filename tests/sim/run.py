@@ -3,10 +3,10 @@
 import hashlib
 from dataclasses import dataclass
 
-from .faults import Options, draw
-from .kernel import Violation
-from .plants import NOTHING, Plant
-from .world import World
+from tests.sim.faults import Options, draw
+from tests.sim.kernel import Violation
+from tests.sim.plants import NOTHING, Plant
+from tests.sim.world import World
 
 CONVERGE_SECONDS = 120.0
 POLL_SECONDS = 2.0

@@ -12,13 +12,12 @@ from rmqcluster.cluster.core.records import Snapshot
 from rmqcluster.cluster.status.model import Status, Verdict
 from rmqcluster.supervisor.agent.prober import ANSWER_SECONDS_MIN
 from rmqcluster.supervisor.api.document import believed_seconds, status_of
-
-from .brokers import SILENT_SECONDS
-from .kernel import Violation
+from tests.sim.brokers import SILENT_SECONDS
+from tests.sim.kernel import Violation
 
 if TYPE_CHECKING:
-    from .process import SimProcess
-    from .world import World
+    from tests.sim.process import SimProcess
+    from tests.sim.world import World
 
 LOOKS_SECONDS, READS_SECONDS = 2.0, 5.0  # how often the truth is looked at, and what a supervisor shows
 MEMBER_SECONDS = 30.0  # until a lost member has to show: a TTL, a heartbeat, and the next reading

@@ -9,12 +9,11 @@ from typing import TYPE_CHECKING
 
 from rmqcluster.cluster.core.mnesia import Missed, TableFacts, why_not_load
 from rmqcluster.cluster.core.model import BrokerPhase
-
-from .kernel import Violation
+from tests.sim.kernel import Violation
 
 if TYPE_CHECKING:
-    from .brokers import Db, SimBroker, SimDisk
-    from .world import World
+    from tests.sim.brokers import Db, SimBroker, SimDisk
+    from tests.sim.world import World
 
 KHEPRI = "4.3.6"
 TABLES = 30  # how many wait while they wait

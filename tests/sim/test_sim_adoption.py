@@ -9,14 +9,13 @@ from rmqcluster.cluster.core.model import BrokerPhase, Purpose
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.records import Boot
 from rmqcluster.supervisor.api.document import status_of
-
-from .brokers import Db
-from .commands import WANTED_STAMP
-from .faults import Options, draw
-from .process import SimProcess
-from .run import converge
-from .status_checks import SETTINGS
-from .world import World
+from tests.sim.brokers import Db
+from tests.sim.commands import WANTED_STAMP
+from tests.sim.faults import Options, draw
+from tests.sim.process import SimProcess
+from tests.sim.run import converge
+from tests.sim.status_checks import SETTINGS
+from tests.sim.world import World
 
 BY_HAND = "the operator's own accounts"
 FAULTS = ("kill", "kill_at_call", "kill_broker", "stop", "pause", "all_down", "partition", "op_rebalance", "op_drain")

@@ -7,13 +7,12 @@ import pytest
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Marker, Stage
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.errors import ConfigurationError
-
-from .brokers import Cluster, Db
-from .kernel import Violation
-from .process import SimVolume
-from .run import converge
-from .test_sim_scenarios import running_cluster
-from .world import World
+from tests.sim.brokers import Cluster, Db
+from tests.sim.kernel import Violation
+from tests.sim.process import SimVolume
+from tests.sim.run import converge
+from tests.sim.test_sim_scenarios import running_cluster
+from tests.sim.world import World
 
 
 def restart(world: World, *nodes: str) -> None:

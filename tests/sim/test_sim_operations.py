@@ -7,13 +7,12 @@ import pytest
 from rmqcluster.cluster.core.model import BrokerPhase
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.errors import CommandFailed
-
-from .commands import SimCommands
-from .faults import Options
-from .kernel import Violation
-from .process import SimProcess
-from .run import converge
-from .world import World
+from tests.sim.commands import SimCommands
+from tests.sim.faults import Options
+from tests.sim.kernel import Violation
+from tests.sim.process import SimProcess
+from tests.sim.run import converge
+from tests.sim.world import World
 
 SEED = 5
 COLD_START_SECONDS = 30.0

@@ -5,13 +5,12 @@ from dataclasses import dataclass
 import pytest
 
 from rmqcluster.cluster.core.model import BrokerPhase
-
-from . import plants as p
-from .faults import Fault, Options
-from .kernel import Violation
-from .plants import NOTHING, Plant
-from .run import converge, run_seed, run_world
-from .world import World
+from tests.sim import plants as p
+from tests.sim.faults import Fault, Options
+from tests.sim.kernel import Violation
+from tests.sim.plants import NOTHING, Plant
+from tests.sim.run import converge, run_seed, run_world
+from tests.sim.world import World
 
 pytestmark = pytest.mark.ci
 

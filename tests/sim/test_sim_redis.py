@@ -9,8 +9,6 @@ from typing import Any
 
 import fakeredis
 import pytest
-from fakes.memory_store import MemoryState, MemoryStore
-from support import release_after
 
 from rmqcluster.base.config.settings import Secret, Settings
 from rmqcluster.cluster.core.actions import StoreAction
@@ -21,10 +19,11 @@ from rmqcluster.cluster.store.contents import Add, Put
 from rmqcluster.cluster.store.heartbeat import write_heartbeat
 from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.cluster.store.write_arguments import arguments
-
-from . import operator
-from .plants import Plant
-from .run import run_seed
+from tests.sim import operator
+from tests.sim.plants import Plant
+from tests.sim.run import run_seed
+from tests.support.common import release_after
+from tests.support.memory_store import MemoryState, MemoryStore
 
 COOKIE = Secret("cookie")
 

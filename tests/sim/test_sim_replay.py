@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from . import __main__ as command
-from .faults import Options
-from .kernel import Violation
-from .run import Result, run_seed
+from tests.sim import __main__ as command
+from tests.sim.faults import Options
+from tests.sim.kernel import Violation
+from tests.sim.run import Result, run_seed
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 

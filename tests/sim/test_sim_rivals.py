@@ -3,13 +3,12 @@
 from unittest.mock import patch
 
 import pytest
-from fakes.memory_store import MemoryStore
 
 from rmqcluster.cluster.core.model import BrokerPhase
-
-from .run import converge
-from .test_sim_scenarios import COLD_START_SECONDS, new_world, running_cluster
-from .world import World
+from tests.sim.run import converge
+from tests.sim.test_sim_scenarios import COLD_START_SECONDS, new_world, running_cluster
+from tests.sim.world import World
+from tests.support.memory_store import MemoryStore
 
 
 def run_for(world: World, seconds: float) -> None:

@@ -5,9 +5,8 @@ from dataclasses import replace
 import pytest
 
 from rmqcluster.cluster.core.model import Stage
-
-from .faults import Options
-from .world import World
+from tests.sim.faults import Options
+from tests.sim.world import World
 
 
 def resize(world: World, size: int) -> None:

@@ -7,13 +7,12 @@ from unittest.mock import patch
 import pytest
 
 from rmqcluster.cluster.core.model import BrokerPhase, Policy, Stage
-
-from .brokers import Cluster, Db, SimDisk
-from .faults import Options
-from .kernel import Fiber, Violation
-from .process import SimProcess
-from .run import converge
-from .world import World
+from tests.sim.brokers import Cluster, Db, SimDisk
+from tests.sim.faults import Options
+from tests.sim.kernel import Fiber, Violation
+from tests.sim.process import SimProcess
+from tests.sim.run import converge
+from tests.sim.world import World
 
 SEED = 5
 COLD_START_SECONDS = 30.0

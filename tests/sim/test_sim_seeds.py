@@ -1,9 +1,9 @@
 """Four hundred fault schedules over founding, joining, restart and stop: nothing wrong happens, and it ends well."""
 
 import pytest
-from support import release_after
 
-from .run import run_seed
+from tests.sim.run import run_seed
+from tests.support.common import release_after
 
 BLOCK = 25
 FIRST_SEEDS = [

@@ -3,8 +3,6 @@
 from dataclasses import replace
 
 import pytest
-from remark_builder import NONSENSE, TEXTS, without_words
-from wording_checks import judgement
 
 from rmqcluster.cluster.core import older_releases
 from rmqcluster.cluster.core.model import Decision
@@ -12,12 +10,13 @@ from rmqcluster.cluster.core.remarks import BlockerKind, Code, HoldKind
 from rmqcluster.cluster.status.history import read_past
 from rmqcluster.cluster.status.model import Sources
 from rmqcluster.supervisor.agent import agent
-
-from . import test_sim_disks as disks
-from . import test_sim_operations as operations
-from .operator import Operator
-from .run import run_seed
-from .world import World
+from tests.sim import test_sim_disks as disks
+from tests.sim import test_sim_operations as operations
+from tests.sim.operator import Operator
+from tests.sim.run import run_seed
+from tests.sim.world import World
+from tests.support.builders.remark_builder import NONSENSE, TEXTS, without_words
+from tests.support.wording_checks import judgement
 
 SEEDS = (68, 43, 93, 122)
 JUDGED_SECONDS = 5.0

@@ -4,8 +4,6 @@ import math
 import random
 from dataclasses import dataclass, replace
 
-from fakes.memory_store import MemoryState
-
 from rmqcluster.cluster.core.actions import (
     CommitFounding,
     RemoveMember,
@@ -17,16 +15,16 @@ from rmqcluster.cluster.core.actions import (
 from rmqcluster.cluster.core.model import BrokerPhase, JoinMode, Policy, Stage
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.errors import ExitCode
-
-from .brokers import Cluster, Db, SimBroker, SimDisk
-from .checkers import Checker
-from .faults import Fault, Options
-from .kernel import Kernel
-from .operator import Operator
-from .plants import NOTHING, Plant
-from .process import SimProcess
-from .queues import Log, Queues, SimQueue
-from .tables import Tables
+from tests.sim.brokers import Cluster, Db, SimBroker, SimDisk
+from tests.sim.checkers import Checker
+from tests.sim.faults import Fault, Options
+from tests.sim.kernel import Kernel
+from tests.sim.operator import Operator
+from tests.sim.plants import NOTHING, Plant
+from tests.sim.process import SimProcess
+from tests.sim.queues import Log, Queues, SimQueue
+from tests.sim.tables import Tables
+from tests.support.memory_store import MemoryState
 
 RIGHTS = (CommitFounding, RemoveMember, SetMaster, RestoreRecord, TakeLease)
 AT_COMMAND = ("forget", "replace", "grow", "rebalance", "drain", "join")

@@ -13,13 +13,12 @@ from pathlib import Path
 from threading import Event
 from urllib.parse import quote
 
-from tests.inherited_signals import reset_signals
-
-from . import catalog, report, schedule
-from .catalog import FAST, PROGRAMS, SUITES, Case
-from .report import Row
-from .results import DEFAULT_DIRECTORY, VARIABLE, Checkout, Result, Results, Standing
-from .schedule import Job
+from tests.suites import catalog, report, schedule
+from tests.suites.catalog import FAST, PROGRAMS, SUITES, Case
+from tests.suites.report import Row
+from tests.suites.results import DEFAULT_DIRECTORY, VARIABLE, Checkout, Result, Results, Standing
+from tests.suites.schedule import Job
+from tests.support.inherited_signals import reset_signals
 
 PORTS = "20000-32000"
 POLL_SECONDS, PROGRESS_SECONDS = 0.05, 2.0

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from .catalog import LISTING, PLUGIN, SELECTION, Case
+from tests.suites.catalog import LISTING, PLUGIN, SELECTION, Case
 
 
 def pytest_configure(config: pytest.Config) -> None:

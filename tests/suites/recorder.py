@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from .catalog import path_of
-from .results import Checkout, Result, Results, Standing
+from tests.suites.catalog import path_of
+from tests.suites.results import Checkout, Result, Results, Standing
 
 
 class Recorder:

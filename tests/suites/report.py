@@ -4,9 +4,9 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from . import schedule
-from .catalog import SUITES, Case
-from .results import Checkout, Result, Results, Standing, standing, wall_seconds
+from tests.suites import schedule
+from tests.suites.catalog import SUITES, Case
+from tests.suites.results import Checkout, Result, Results, Standing, standing, wall_seconds
 
 COMMITS_SHOWN = 4
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import IO
 from urllib.parse import quote
 
-from .catalog import path_of
+from tests.suites.catalog import path_of
 
 VARIABLE = "TEST_RESULTS"
 DEFAULT_DIRECTORY = ".test-results"

@@ -5,7 +5,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from .catalog import FAST, PROGRAMS, PYTEST, Case
+from tests.suites.catalog import FAST, PROGRAMS, PYTEST, Case
 
 SWARM_SUITES = ("swarm", "kinds")
 UNKNOWN_SECONDS = 60.0  # the guess for a test that has never run

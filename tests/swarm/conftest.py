@@ -7,17 +7,13 @@ that breaks more makes its own, `with Swarm(3, images)`.
 """
 
 import os
-import sys
 from collections.abc import Generator, Iterator
-from pathlib import Path
 
 import pytest
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "matrix"))
-
-from images import DEFAULT_SUITE, OFFICIAL, OLDER_SERIES, Images, build
-from network import why_impossible
-from swarms import Swarm
+from tests.support.clusters.network import why_impossible
+from tests.support.swarm.images import DEFAULT_SUITE, OFFICIAL, OLDER_SERIES, Images, build
+from tests.support.swarm.swarms import Swarm
 
 BUILT = pytest.StashKey[Images]()
 

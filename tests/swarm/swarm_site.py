@@ -6,9 +6,9 @@ import tempfile
 from contextlib import contextmanager
 from pathlib import Path
 
-import conversion_rig as rig
-import lived_in
-from support import PATIENCE_SECONDS
+from tests.support import conversion_rig as rig
+from tests.support import lived_in
+from tests.support.common import PATIENCE_SECONDS
 
 # `docker exec` passes no signal on, so the command gets its SIGKILL when its input ends.
 KILLABLE = """exec 3<&0; PYTHONUNBUFFERED=1 rmqcluster "$@" </dev/null & command=$!

@@ -9,15 +9,15 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import engine_suite
 import pytest
-from images import IMAGE, PROJECT, Images
-from stack import MAKE_SECONDS, SERVE_SECONDS, WHOLE_SECONDS, Stack
-from support import wait_until
-from swarms import Swarm
 
 from rmqcluster.deploy.swarm.deploy.inside import postgres_tool
 from rmqcluster.deploy.swarm.images.app_context import TASKS_EXTRA
+from tests.support.common import wait_until
+from tests.support.swarm import engine_suite
+from tests.support.swarm.images import IMAGE, PROJECT, Images
+from tests.support.swarm.stack import MAKE_SECONDS, SERVE_SECONDS, WHOLE_SECONDS, Stack
+from tests.support.swarm.swarms import Swarm
 
 KEY = "canary-of-the-task"
 DRAINED_SECONDS = 25  # longer than any worker of a release was given

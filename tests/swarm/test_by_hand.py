@@ -4,9 +4,10 @@ import json
 import subprocess
 
 import pytest
-from stack import COMES_BACK_SECONDS, MAKE_SECONDS, NAME, POSTGRES, REDIS, Stack, restarted
-from support import wait_until
-from swarms import Swarm
+
+from tests.support.common import wait_until
+from tests.support.swarm.stack import COMES_BACK_SECONDS, MAKE_SECONDS, NAME, POSTGRES, REDIS, Stack, restarted
+from tests.support.swarm.swarms import Swarm
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900), pytest.mark.xdist_group("by-hand")]
 UP_TO_DATE = "the running stack is up to date"

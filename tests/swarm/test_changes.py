@@ -3,12 +3,12 @@
 import json
 
 import pytest
-from images import Images
-from robustness.traffic import goes_on
-from stack import BROKERS, NAME, Stack
-from swarms import Swarm
 
 from rmqcluster.deploy.swarm.facts import MEMBERS, ONE_SHOT_LABEL
+from tests.support.drivers.traffic import goes_on
+from tests.support.swarm.images import Images
+from tests.support.swarm.stack import BROKERS, NAME, Stack
+from tests.support.swarm.swarms import Swarm
 
 pytestmark = [pytest.mark.timeout(2400), pytest.mark.alone]
 

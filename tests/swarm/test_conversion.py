@@ -1,10 +1,11 @@
 """`convert --all` on a lived-in stack, while the command and a member are killed."""
 
-import conversion_rig as rig
-import lived_in
 import pytest
-from stack import Stack
-from swarm_site import SwarmSite
+
+from tests.support import conversion_rig as rig
+from tests.support import lived_in
+from tests.support.swarm.stack import Stack
+from tests.swarm.swarm_site import SwarmSite
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(2400)]
 

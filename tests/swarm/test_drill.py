@@ -6,10 +6,11 @@ import subprocess
 import sys
 
 import pytest
-from stack import MAKE_SECONDS, SERVE_SECONDS, Stack
-from support import wait_until
-from swarms import Swarm
-from terminal import Terminal
+
+from tests.support.common import wait_until
+from tests.support.swarm.stack import MAKE_SECONDS, SERVE_SECONDS, Stack
+from tests.support.swarm.swarms import Swarm
+from tests.support.terminal import Terminal
 
 pytestmark = pytest.mark.timeout(900)
 DRILL = ("-m", "rmqcluster", "swarm", "run", "drill", "--seconds", "900", "--queues", "1", "--publishers", "1")

@@ -7,11 +7,11 @@ import subprocess
 
 import pika
 import pytest
-from stack import POSTGRES, SERVE_SECONDS, SERVICES, Stack
-from support import wait_until
-from swarms import Swarm
 
 from rmqcluster.base.config.settings import MONITOR_USER
+from tests.support.common import wait_until
+from tests.support.swarm.stack import POSTGRES, SERVE_SECONDS, SERVICES, Stack
+from tests.support.swarm.swarms import Swarm
 
 BY_HAND = """\
 PG_USER=fog

@@ -8,12 +8,13 @@ import sys
 from pathlib import Path
 
 import pytest
-from engine import CGROUPS
-from hosts import Host
-from images import Images
-from network import NAMESPACES, PREFIX
-from support import wait_until
-from swarms import RUNS, Swarm, remove_leftovers
+
+from tests.support.clusters.network import NAMESPACES, PREFIX
+from tests.support.common import wait_until
+from tests.support.swarm.engine import CGROUPS
+from tests.support.swarm.hosts import Host
+from tests.support.swarm.images import Images
+from tests.support.swarm.swarms import RUNS, Swarm, remove_leftovers
 
 pytestmark = pytest.mark.alone
 

@@ -7,10 +7,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from hosts import Host
-from images import IMAGE, OFFICIAL, PROJECT, Images
-from support import wait_until
-from swarms import Swarm
 
 from rmqcluster.deploy.swarm.compose import stack_file
 from rmqcluster.deploy.swarm.engine.client import Engine
@@ -19,6 +15,10 @@ from rmqcluster.deploy.swarm.images import names as images
 from rmqcluster.deploy.swarm.project import environment
 from rmqcluster.deploy.swarm.project import wanted as project
 from rmqcluster.deploy.swarm.project.wanted import Project
+from tests.support.common import wait_until
+from tests.support.swarm.hosts import Host
+from tests.support.swarm.images import IMAGE, OFFICIAL, PROJECT, Images
+from tests.support.swarm.swarms import Swarm
 
 SERVICE = "fog_postgres"
 ELSEWHERE = "/var/lib/postgresql/elsewhere"  # as another major version of the official image has it

@@ -3,12 +3,12 @@
 import json
 from contextlib import contextmanager
 
-import lived_in
 import pytest
-from stack import NAME, Stack
-from swarm_site import home_of
 
 from rmqcluster.broker.version import as_numbers
+from tests.support import lived_in
+from tests.support.swarm.stack import NAME, Stack
+from tests.swarm.swarm_site import home_of
 
 pytestmark = pytest.mark.timeout(2400)
 

@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pika
 import pytest
-from hosts import Host
-from images import PROJECT, Images
-from swarms import Swarm
-from typed import Terminal
 
 from rmqcluster.deploy.swarm.deploy.inside import postgres_tool
 from rmqcluster.deploy.swarm.facts import SERVICE_LABEL
 from rmqcluster.deploy.swarm.project import environment
+from tests.support.swarm.hosts import Host
+from tests.support.swarm.images import PROJECT, Images
+from tests.support.swarm.swarms import Swarm
+from tests.swarm.typed import Terminal
 
 pytestmark = [pytest.mark.timeout(1500), pytest.mark.release]
 

@@ -7,13 +7,14 @@ import threading
 from contextlib import ExitStack, contextmanager, suppress
 from selectors import EVENT_READ, DefaultSelector
 
-import migration_rig as rig
 import pytest
-import stock
-from certificates import Authority
-from stack import NAME, Stack
-from support import rabbitmq_of
-from swarm_site import SwarmSite
+
+from tests.support import migration_rig as rig
+from tests.support import stock
+from tests.support.certificates import Authority
+from tests.support.common import rabbitmq_of
+from tests.support.swarm.stack import NAME, Stack
+from tests.swarm.swarm_site import SwarmSite
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(2400)]
 CHUNK_BYTES = 65536  # more than a TLS record, so that nothing stays unread behind the selector

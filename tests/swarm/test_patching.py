@@ -9,14 +9,15 @@ from pathlib import Path
 from threading import Timer
 
 import pytest
-from hosts import Host
-from images import PROJECT
-from robustness.on_swarm_hosts import SwarmHostsDriver
-from robustness.traffic import Traffic, goes_on
-from robustness.validator import validated
-from stack import BROKERS, MAKE_SECONDS, POSTGRES, REDIS, SERVE_SECONDS, WHOLE_SECONDS, Stack
-from support import wait_until
-from swarms import Swarm
+
+from tests.support.common import wait_until
+from tests.support.drivers.on_swarm_hosts import SwarmHostsDriver
+from tests.support.drivers.traffic import Traffic, goes_on
+from tests.support.drivers.validator import validated
+from tests.support.swarm.hosts import Host
+from tests.support.swarm.images import PROJECT
+from tests.support.swarm.stack import BROKERS, MAKE_SECONDS, POSTGRES, REDIS, SERVE_SECONDS, WHOLE_SECONDS, Stack
+from tests.support.swarm.swarms import Swarm
 
 pytestmark = [pytest.mark.timeout(3000), pytest.mark.alone]
 DRAIN, AWAIT_CONTAINERS, BRING_BACK, CHECK = re.findall(

@@ -6,15 +6,15 @@ from contextlib import closing
 
 import pika
 import pytest
-from robustness.on_swarm import AMQPS, SUPERVISOR
-from robustness.traffic import Traffic
-from robustness.validator import validated
-from stack import BROKERS, NAME, POSTGRES, Stack
-from support import wait_until
-from swarms import Swarm
 
 from rmqcluster.base.timed_http import TimedConnection, ask, login
 from rmqcluster.deploy.swarm.deploy.inside import postgres_tool
+from tests.support.common import wait_until
+from tests.support.drivers.on_swarm import AMQPS, SUPERVISOR
+from tests.support.drivers.traffic import Traffic
+from tests.support.drivers.validator import validated
+from tests.support.swarm.stack import BROKERS, NAME, POSTGRES, Stack
+from tests.support.swarm.swarms import Swarm
 
 pytestmark = [pytest.mark.timeout(3000), pytest.mark.alone]
 TASK_SECONDS = 180.0

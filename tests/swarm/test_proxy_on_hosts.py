@@ -10,13 +10,13 @@ import time
 from itertools import pairwise
 
 import pytest
-from hosts import Host
-from images import IMAGE
-from stack import BROKERS, COMES_BACK_SECONDS, NAME, SERVE_SECONDS, Stack
-from support import wait_until
-from swarms import Swarm
 
 from rmqcluster.deploy.swarm.facts import PROXY
+from tests.support.common import wait_until
+from tests.support.swarm.hosts import Host
+from tests.support.swarm.images import IMAGE
+from tests.support.swarm.stack import BROKERS, COMES_BACK_SECONDS, NAME, SERVE_SECONDS, Stack
+from tests.support.swarm.swarms import Swarm
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.alone, pytest.mark.release]
 

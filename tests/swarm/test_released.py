@@ -8,19 +8,19 @@ from contextlib import closing
 from functools import partial
 from pathlib import Path
 
-import engine_suite
 import pytest
-from hosts import Host
-from images import IMAGE, PROJECT, SCHEDULER_IMAGE, Images, member_on, tag_member
-from released_shop import WITH_FUNCTIONS, MadeByHand, Manual, Shop
-from releases import unpack
-from robustness.on_swarm import SwarmDriver
-from robustness.traffic import Traffic
-from robustness.validator import validated
-from stack import BROKERS, MAKE_SECONDS, POSTGRES, Stack, restarted
-from swarms import Swarm
 
 from rmqcluster import __version__
+from tests.support.drivers.on_swarm import SwarmDriver
+from tests.support.drivers.traffic import Traffic
+from tests.support.drivers.validator import validated
+from tests.support.released_shop import WITH_FUNCTIONS, MadeByHand, Manual, Shop
+from tests.support.releases import unpack
+from tests.support.swarm import engine_suite
+from tests.support.swarm.hosts import Host
+from tests.support.swarm.images import IMAGE, PROJECT, SCHEDULER_IMAGE, Images, member_on, tag_member
+from tests.support.swarm.stack import BROKERS, MAKE_SECONDS, POSTGRES, Stack, restarted
+from tests.support.swarm.swarms import Swarm
 
 RELEASE, SERIES = "8181eb3", "4.2"
 PREVIOUS = "c3048f25"

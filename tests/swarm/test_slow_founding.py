@@ -4,11 +4,11 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from stack import BROKERS, NAME, REDIS, WHOLE_SECONDS, Stack
-from support import wait_until
-from swarms import Swarm
 
 from rmqcluster.cluster.core.model import Policy
+from tests.support.common import wait_until
+from tests.support.swarm.stack import BROKERS, NAME, REDIS, WHOLE_SECONDS, Stack
+from tests.support.swarm.swarms import Swarm
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.release]
 

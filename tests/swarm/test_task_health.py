@@ -4,9 +4,10 @@ import json
 import subprocess
 
 import pytest
-from stack import MAKE_SECONDS, NAME, Stack
-from support import wait_until
-from swarms import Swarm
+
+from tests.support.common import wait_until
+from tests.support.swarm.stack import MAKE_SECONDS, NAME, Stack
+from tests.support.swarm.swarms import Swarm
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.release]
 

@@ -3,13 +3,13 @@
 import re
 
 import pytest
-from hosts import Host
-from stack import BROKERS, NAME, POSTGRES, REDIS, SERVICES, Stack, member, restarted
-from support import wait_until
-from swarms import Swarm
 
 from rmqcluster.deploy.swarm.facts import ONE_SHOT_LABEL, STACK_LABEL
 from rmqcluster.errors import ExitCode
+from tests.support.common import wait_until
+from tests.support.swarm.hosts import Host
+from tests.support.swarm.stack import BROKERS, NAME, POSTGRES, REDIS, SERVICES, Stack, member, restarted
+from tests.support.swarm.swarms import Swarm
 
 MEMBER_SECONDS = 120.0
 

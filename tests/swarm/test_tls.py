@@ -9,15 +9,15 @@ from http.client import HTTPSConnection
 from pathlib import Path
 
 import pytest
-from public_ca import PublicCa, served_serial
-from robustness.on_swarm import GATE
-from stack import NAME, Stack
-from support import wait_until
-from swarms import Swarm
 
 from rmqcluster.base.timed_http import login
 from rmqcluster.deploy.swarm.deploy.inside import BROKERS
 from rmqcluster.deploy.swarm.engine import containers
+from tests.support.common import wait_until
+from tests.support.drivers.on_swarm import GATE
+from tests.support.public_ca import PublicCa, served_serial
+from tests.support.swarm.stack import NAME, Stack
+from tests.support.swarm.swarms import Swarm
 
 pytestmark = pytest.mark.timeout(1500)
 PUBLIC_NAME = "mq.example.org"

@@ -7,13 +7,13 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from hosts import Host
-from images import Images
-from support import PATIENCE_SECONDS
-from swarms import Swarm
-from typed import Terminal
 
 from rmqcluster.deploy.swarm.facts import STACK_LABEL
+from tests.support.common import PATIENCE_SECONDS
+from tests.support.swarm.hosts import Host
+from tests.support.swarm.images import Images
+from tests.support.swarm.swarms import Swarm
+from tests.swarm.typed import Terminal
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.release]
 

@@ -5,9 +5,10 @@ import re
 from pathlib import Path
 
 import pytest
-from images import PROJECT, Images
-from stack import BROKERS, Stack, restarted
-from swarms import Swarm
+
+from tests.support.swarm.images import PROJECT, Images
+from tests.support.swarm.stack import BROKERS, Stack, restarted
+from tests.support.swarm.swarms import Swarm
 
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.alone]
 

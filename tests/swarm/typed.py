@@ -4,9 +4,9 @@ import sysconfig
 from dataclasses import dataclass
 from pathlib import Path
 
-from hosts import Host
-from images import PROJECT
-from stack import MAKE_SECONDS
+from tests.support.swarm.hosts import Host
+from tests.support.swarm.images import PROJECT
+from tests.support.swarm.stack import MAKE_SECONDS
 
 
 @dataclass

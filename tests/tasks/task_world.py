@@ -10,20 +10,6 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
 
-from task_world_workers import (
-    CRASHED,
-    DEFINITIONS,
-    SLOTS,
-    WITH_CULPRITS,
-    WITH_IDEMPOTENT,
-    WITH_SHARING,
-    WORKER_FAULTS,
-    Broken,
-    SimWorker,
-    offer_of,
-    words_of,
-)
-
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.losses import FIRST_LOSS_RULE, FREE_LOSS_RULE, FREE_LOSSES_MAX
@@ -44,6 +30,19 @@ from rmqcluster.tasks.scheduling.leader import LEASE_SECONDS, Leader
 from rmqcluster.tasks.scheduling.rounds import Change, Dispatch, Heard, Reply, RowsLocked
 from rmqcluster.tasks.scheduling.rules import Cancelled, TimeOver, Undelivered
 from rmqcluster.tasks.separation import SEPARATION_RULE, concurrency_after
+from tests.tasks.task_world_workers import (
+    CRASHED,
+    DEFINITIONS,
+    SLOTS,
+    WITH_CULPRITS,
+    WITH_IDEMPOTENT,
+    WITH_SHARING,
+    WORKER_FAULTS,
+    Broken,
+    SimWorker,
+    offer_of,
+    words_of,
+)
 
 TERM_SECONDS = 3.0
 FAULTS_SECONDS = 120.0

@@ -15,21 +15,6 @@ from functools import partial
 
 import psycopg
 import pytest
-from application_rig import (  # noqa: F401
-    RAISED,
-    SECONDS,
-    add,
-    await_listener,
-    await_no_sessions,
-    filled,
-    finish,
-    greet,
-    server,
-    sessions,
-    tasks,
-    typed,
-    url_of,
-)
 from psycopg.rows import dict_row
 
 from rmqcluster.base.config import parse
@@ -48,6 +33,21 @@ from rmqcluster.tasks import (
 from rmqcluster.tasks.definition import Definition, read
 from rmqcluster.tasks.storage.compatibility import UNKNOWN_PROGRAM
 from rmqcluster.tasks.storage.database import connect
+from tests.support.application_rig import (  # noqa: F401
+    RAISED,
+    SECONDS,
+    add,
+    await_listener,
+    await_no_sessions,
+    filled,
+    finish,
+    greet,
+    server,
+    sessions,
+    tasks,
+    typed,
+    url_of,
+)
 
 JOBS = """
 import os

@@ -14,7 +14,16 @@ from threading import Event
 
 import psycopg
 import pytest
-from application_rig import (  # noqa: F401
+
+from rmqcluster.deploy.demo import layout
+from rmqcluster.deploy.demo.tcp_ports import free_ports
+from rmqcluster.operate.backup.site import local_database
+from rmqcluster.operate.session import Session
+from rmqcluster.tasks import AsyncTasks, DatabaseUnavailable, StillRunning, Tasks, pooling, waiting
+from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.storage.database import connect
+from rmqcluster.tasks.storage.roles import ApplicationRole, provide
+from tests.support.application_rig import (  # noqa: F401
     SECONDS,
     add,
     await_listener,
@@ -26,17 +35,8 @@ from application_rig import (  # noqa: F401
     typed,
     url_of,
 )
-from backup_rig import PASSWORD, postgres
-from support import wait_until
-
-from rmqcluster.deploy.demo import layout
-from rmqcluster.deploy.demo.tcp_ports import free_ports
-from rmqcluster.operate.backup.site import local_database
-from rmqcluster.operate.session import Session
-from rmqcluster.tasks import AsyncTasks, DatabaseUnavailable, StillRunning, Tasks, pooling, waiting
-from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.storage.database import connect
-from rmqcluster.tasks.storage.roles import ApplicationRole, provide
+from tests.support.backup_rig import PASSWORD, postgres
+from tests.support.common import wait_until
 
 pytestmark = pytest.mark.release
 INSERT = "insert into task (id, definition, payload, submitted_by, {}) values (gen_random_uuid(), 'add', '', '', {})"

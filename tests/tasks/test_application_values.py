@@ -6,12 +6,12 @@ from datetime import UTC, datetime
 from decimal import Decimal
 
 import pytest
-from application_rig import SECONDS, add, filled, finish, server, tasks, typed  # noqa: F401
-from test_task_doubles import ID, Invoice, bill, zone  # noqa: F401
 
 from rmqcluster.tasks import AsyncTasks, OperationRefused
 from rmqcluster.tasks.definition import of_tables
 from rmqcluster.tasks.protocol import functions, values
+from tests.support.application_rig import SECONDS, add, filled, finish, server, tasks, typed  # noqa: F401
+from tests.tasks.test_task_doubles import ID, Invoice, bill, zone  # noqa: F401
 
 
 @pytest.mark.ci

@@ -3,7 +3,8 @@
 from itertools import pairwise
 
 import pytest
-from chaos.account import draw_up, wrong_results
+
+from tests.chaos.account import draw_up, wrong_results
 
 RAN = "a 1 start\na 1 end\n"
 

@@ -8,8 +8,6 @@ from dataclasses import replace
 from threading import Event
 
 import pytest
-from application_rig import SECONDS, filled, finish, server, tasks, url_of  # noqa: F401
-from support import wait_until
 
 from rmqcluster.tasks import AsyncTasks, Deadlock, StillRunning, Tasks, subtasks
 from rmqcluster.tasks.deadlocks import WaitingTask, WorkerSlots, deadlocked
@@ -19,6 +17,8 @@ from rmqcluster.tasks.protocol.control import RUNNING, CurrentTask
 from rmqcluster.tasks.scheduling.housekeeping import Upkeep
 from rmqcluster.tasks.storage.database import connect
 from rmqcluster.tasks.storage.roles import ApplicationRole, provide
+from tests.support.application_rig import SECONDS, filled, finish, server, tasks, url_of  # noqa: F401
+from tests.support.common import wait_until
 
 DEFINITIONS = {
     one.name: one

@@ -8,9 +8,6 @@ from contextlib import closing
 
 import psycopg
 import pytest
-import releases
-from application_rig import SECONDS, filled, finish, server, sessions, tasks, typed  # noqa: F401
-from support import wait_until
 
 from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.operate.backup.database import TaskDatabase
@@ -19,6 +16,9 @@ from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.storage import deletion
 from rmqcluster.tasks.storage.database import connect, execute
 from rmqcluster.tasks.storage.steps import Statement
+from tests.support import releases
+from tests.support.application_rig import SECONDS, filled, finish, server, sessions, tasks, typed  # noqa: F401
+from tests.support.common import wait_until
 
 JOB = Definition("job", function="jobs:job", schedule="0 3 1 1 *")
 DELETE = "definitions", "delete", "job"

@@ -8,11 +8,11 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from application_rig import filled, server, tasks, typed  # noqa: F401
 
 from rmqcluster.deploy.swarm.deploy import app_definitions
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.project_name import project_name
+from tests.support.application_rig import filled, server, tasks, typed  # noqa: F401
 
 
 def scheduled(name, module="shop.jobs"):

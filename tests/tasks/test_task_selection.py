@@ -6,13 +6,13 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from application_rig import add, filled, finish, server, tasks, typed, url_of  # noqa: F401
 
 from rmqcluster.cli import questions
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.protocol.task_ids import positional_of
 from rmqcluster.tasks.storage import listings, selection
 from rmqcluster.tasks.storage.selection import TaskFilter
+from tests.support.application_rig import add, filled, finish, server, tasks, typed, url_of  # noqa: F401
 
 HELLO = TaskFilter(["hello"])
 

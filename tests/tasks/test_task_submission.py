@@ -13,7 +13,6 @@ from uuid import UUID
 
 import psycopg
 import pytest
-from application_rig import SECONDS, add, filled, finish, server, tasks, typed, url_of  # noqa: F401
 
 from rmqcluster.tasks import AsyncTasks, ConfigurationError, OperationRefused, Tasks, WrongArgument, task
 from rmqcluster.tasks.calls import LATER_OPTIONS, call_of_map
@@ -24,6 +23,7 @@ from rmqcluster.tasks.scheduling.housekeeping import Upkeep
 from rmqcluster.tasks.storage.database import connect
 from rmqcluster.tasks.storage.selection import TaskFilter
 from rmqcluster.tasks.testing import FakeTasks
+from tests.support.application_rig import SECONDS, add, filled, finish, server, tasks, typed, url_of  # noqa: F401
 
 # ruff: noqa: F811
 

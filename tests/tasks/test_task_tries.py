@@ -6,10 +6,6 @@ import time
 from contextlib import closing
 
 import pytest
-from application_rig import SECONDS, filled, server, tasks, typed  # noqa: F401
-from slot_rig import project
-from support import wait_until
-from test_slot_shared import Sharers
 
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.protocol.messages import Offer, Release, TaskClaim, WorkerReport, decode, encode
@@ -19,6 +15,10 @@ from rmqcluster.tasks.scheduling.store import PostgresStore
 from rmqcluster.tasks.storage.database import connect
 from rmqcluster.tasks.worker.seats import SharedSlot
 from rmqcluster.tasks.worker.worker import ABILITIES
+from tests.support.application_rig import SECONDS, filled, server, tasks, typed  # noqa: F401
+from tests.support.common import wait_until
+from tests.support.slot_rig import project
+from tests.tasks.worker.test_slot_shared import Sharers
 
 FUNCTION = "shared_jobs:third_time"
 REPORT = WorkerReport("me", "me", "small", 1, (), (), 0.0, "", "scheduler", (FUNCTION,), abilities=ABILITIES)

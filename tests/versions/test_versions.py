@@ -5,12 +5,12 @@ from collections.abc import Iterator
 from contextlib import closing
 
 import pytest
-from cluster import Cluster
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.client import Consumer, Publisher, declare_queue
 from rmqcluster.deploy.demo import rabbitmq, tasks
 from rmqcluster.tasks.client import Tasks
+from tests.support.clusters.cluster import Cluster
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 SERIES = (os.environ.get("VERSIONS") or "3.10 3.13 4.1 4.2").split()
 QUEUE = "app1.numbers"

@@ -31,7 +31,7 @@ from rmqcluster.operate.conversion.facts import ConversionFacts, VhostFacts
 from rmqcluster.operate.conversion.routing import VhostRouting
 
 # Not `versions.NEWEST`: a conversion calls RabbitMQ's internal functions, and its fence depends on how each protocol
-# logs in. Raise it when tests/conversion passes on the new series. In 4.4, STOMP is to have no channels.
+# logs in. Raise it when tests/operate/conversion passes on the new series. In 4.4, STOMP is to have no channels.
 NEWEST_FENCED: Series = (4, 3)
 
 # For the estimate of the pause. Every message is moved twice.

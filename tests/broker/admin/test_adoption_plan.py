@@ -3,7 +3,6 @@
 from dataclasses import replace
 
 import pytest
-from rule_builder import ALL, A, B, C, queue, report
 
 from rmqcluster.base.config.settings import Account, Rights, Secret, Settings
 from rmqcluster.broker.admin.adoption_plan import Intended, compare
@@ -15,6 +14,7 @@ from rmqcluster.cluster.core.queues.facts import QueueKind
 from rmqcluster.cluster.core.records import Boot
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.adoption import AdoptionPlan
+from tests.support.builders.rule_builder import ALL, A, B, C, queue, report
 
 SETTINGS = Settings(A, Secret("cookie"), accounts=(Account("scheduler", Secret("new"), Rights.SCHEDULER),))
 POLICY = {"vhost": "/", "name": "limits", "pattern": ".*", "definition": {"max-length": 5}}

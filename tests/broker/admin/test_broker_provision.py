@@ -9,7 +9,6 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 import pytest
-from broker_given import ADMIN, DEFINITIONS, SETTINGS
 
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.config.signatures import signer
@@ -22,6 +21,7 @@ from rmqcluster.broker.definitions.rows import SECTIONS, in_words, key
 from rmqcluster.cluster.core.differences import MemberFiles, stamp_wanted
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.errors import CommandFailed, OperationRefused
+from tests.support.builders.broker_given import ADMIN, DEFINITIONS, SETTINGS
 
 
 @dataclass

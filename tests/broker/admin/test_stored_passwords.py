@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pika
 import pytest
-from broker_rig import REPOSITORY, rigs
 
 from rmqcluster.base.config.secrets import read_secret_file
 from rmqcluster.base.config.settings import Account, Rights, Secret
@@ -16,6 +15,7 @@ from rmqcluster.client import configured
 from rmqcluster.client.errors import Refused
 from rmqcluster.client.round_trip import RoundTrip
 from rmqcluster.client.topology import through_any
+from tests.support.broker_rig import REPOSITORY, rigs
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow]
 

@@ -5,7 +5,6 @@ import random
 from dataclasses import replace
 
 import pytest
-from broker_given import DEFINITIONS, REPOSITORY, SETTINGS
 
 from rmqcluster.base.config.settings import Paths, TlsMode
 from rmqcluster.broker.conf import generated as conf
@@ -16,6 +15,7 @@ from rmqcluster.broker.definitions.desired import document, wanted_stamp, with_p
 from rmqcluster.broker.definitions.reading import check, load
 from rmqcluster.broker.version import Scripts
 from rmqcluster.errors import ConfigurationError
+from tests.support.builders.broker_given import DEFINITIONS, REPOSITORY, SETTINGS
 
 NAMES = ("rabbitmq.conf", "enabled_plugins", "definitions.json")
 QUEUE = {"name": "q", "vhost": "/fog", "durable": True, "arguments": {}}

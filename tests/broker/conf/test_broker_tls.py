@@ -12,7 +12,6 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread
 
 import pytest
-from broker_given import SETTINGS
 
 from rmqcluster.base.config.settings import Paths, TlsMode, TlsSettings
 from rmqcluster.base.config.tls_context import server_context
@@ -26,6 +25,7 @@ from rmqcluster.deploy.pki import issuing, local
 from rmqcluster.deploy.pki.model import Leaf
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, ConfigurationError
 from rmqcluster.supervisor.agent.certificate_watch import CertificateWatch
+from tests.support.builders.broker_given import SETTINGS
 
 DAY = 86400
 

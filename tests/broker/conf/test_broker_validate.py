@@ -10,9 +10,9 @@ import zipfile
 from pathlib import Path
 
 import pytest
-from broker_given import REPOSITORY
 
 from rmqcluster.broker.version import find_scripts
+from tests.support.builders.broker_given import REPOSITORY
 
 pytestmark = pytest.mark.broker
 

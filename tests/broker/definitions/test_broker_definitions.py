@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from broker_given import ADMIN, DEFINITIONS, REPOSITORY, SETTINGS, WORKER
 
 from rmqcluster.base.config.load import SHARED_PREFIXES
 from rmqcluster.base.config.settings import Account, Paths, Rights, Secret, Settings
@@ -22,6 +21,7 @@ from rmqcluster.broker.definitions.desired import document, wanted_stamp, with_o
 from rmqcluster.broker.definitions.reading import check, load
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.tasks.protocol.queues import PRIORITIES, TIERS, routing_key
+from tests.support.builders.broker_given import ADMIN, DEFINITIONS, REPOSITORY, SETTINGS, WORKER
 
 
 def test_password_hash_follows_rabbitmqs_algorithm() -> None:

@@ -1,7 +1,6 @@
 """Which rows differ from a broker's, why, and what is done about them."""
 
 import pytest
-from broker_given import SETTINGS
 
 from rmqcluster.broker.definitions import wanted_rows
 from rmqcluster.broker.definitions.comparison import compare
@@ -9,6 +8,7 @@ from rmqcluster.broker.definitions.desired import document
 from rmqcluster.broker.definitions.live import Live
 from rmqcluster.broker.definitions.rows import SECTIONS
 from rmqcluster.broker.definitions.wanted_rows import History
+from tests.support.builders.broker_given import SETTINGS
 
 FOG = {"vhost": "/fog"}
 QUORUM, CLASSIC = {"x-queue-type": "quorum"}, {"x-queue-type": "classic"}

@@ -4,10 +4,10 @@ import os
 import subprocess
 
 import pytest
-from support import child_process
 
 from rmqcluster.broker.erlang import direct_call, evaluator
 from rmqcluster.deploy.demo.tcp_ports import free_ports
+from tests.support.common import child_process
 
 pytestmark = pytest.mark.erlang
 TICK_SECONDS = 4

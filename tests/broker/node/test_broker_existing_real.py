@@ -3,9 +3,9 @@
 import json
 
 import pytest
-from broker_rig import rigs
 
 from rmqcluster.broker.node.existing import read_existing
+from tests.support.broker_rig import rigs
 
 pytestmark = [pytest.mark.release, pytest.mark.broker]
 

@@ -11,8 +11,6 @@ from signal import SIGKILL
 
 import pika
 import pytest
-from broker_rig import REPOSITORY, Rig, rigs
-from support import PATIENCE_SECONDS, release_first, wait_until
 
 from rmqcluster.base.config.settings import Account, Rights, Secret
 from rmqcluster.broker.account import MONITOR_USER, monitor_password
@@ -26,6 +24,8 @@ from rmqcluster.cluster.core.model import BrokerPhase, Purpose
 from rmqcluster.cluster.core.queues.growth import missing_count
 from rmqcluster.cluster.core.records import Boot
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed
+from tests.support.broker_rig import REPOSITORY, Rig, rigs
+from tests.support.common import PATIENCE_SECONDS, release_first, wait_until
 
 pytestmark = pytest.mark.broker
 

@@ -7,7 +7,6 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from broker_rig import free_ports
 
 from rmqcluster.base.config.settings import Paths, Secret, Settings
 from rmqcluster.broker.conf import generated as conf
@@ -16,6 +15,7 @@ from rmqcluster.broker.version import Scripts
 from rmqcluster.cluster.core.model import BrokerPhase, Purpose
 from rmqcluster.cluster.core.records import Boot
 from rmqcluster.errors import CommandFailed
+from tests.support.broker_rig import free_ports
 
 FOUND = Boot(Purpose.FOUND, "c")
 DENIED = 'HTTP access denied: user "x",eacces - invalid credentials'

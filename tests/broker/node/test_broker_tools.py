@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support import PATIENCE_SECONDS
 
 from rmqcluster.base.config.settings import Secret, Settings
 from rmqcluster.base.process.programs import Completed
@@ -22,6 +21,7 @@ from rmqcluster.broker.version import Scripts
 from rmqcluster.cluster.core.model import View
 from rmqcluster.cluster.core.records import BrokerFacts
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed
+from tests.support.common import PATIENCE_SECONDS
 
 ME = "rabbit@one"
 

@@ -5,12 +5,12 @@ import urllib.request
 from base64 import b64encode
 
 import pytest
-from broker_rig import Rig, rigs
-from remark_builder import notes_as_sent
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.broker.account import MONITOR_USER
 from rmqcluster.cluster.core.queues.notes import full
+from tests.support.broker_rig import Rig, rigs
+from tests.support.builders.remark_builder import notes_as_sent
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 pytestmark = [pytest.mark.release, pytest.mark.broker]
 USER, PASSWORD = "admin", "admin-password"

@@ -4,9 +4,6 @@ import json
 import os
 
 import pytest
-from broker_rig import rigs
-from support import PATIENCE_SECONDS, rabbitmq_of, wait_until
-from test_broker_upkeep_real import USER, channel, declare
 
 from rmqcluster.broker.node import khepri_move
 from rmqcluster.broker.version import as_numbers, find_scripts
@@ -14,6 +11,9 @@ from rmqcluster.cluster.core.model import Purpose
 from rmqcluster.cluster.core.queues import on_purpose, single_copies
 from rmqcluster.cluster.core.queues.plugin_data import PluginData
 from rmqcluster.cluster.core.records import Boot
+from tests.broker.replicas.test_broker_upkeep_real import USER, channel, declare
+from tests.support.broker_rig import rigs
+from tests.support.common import PATIENCE_SECONDS, rabbitmq_of, wait_until
 
 pytestmark = pytest.mark.broker
 

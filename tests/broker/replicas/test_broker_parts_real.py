@@ -1,15 +1,15 @@
 """A real broker with plugins: listeners, federation links and starts of replicas that the robustness suite has not."""
 
 import pytest
-from broker_rig import rigs
-from support import PATIENCE_SECONDS, wait_until
-from test_broker_streams_real import evaluate
-from test_broker_upkeep_real import USER, channel, declare
 
 from rmqcluster.broker.erlang import as_json
 from rmqcluster.broker.workload.sampler import Sampler
 from rmqcluster.cluster.core.queues.parts import PartState
 from rmqcluster.deploy.demo.tcp_ports import free_ports
+from tests.broker.replicas.test_broker_streams_real import evaluate
+from tests.broker.replicas.test_broker_upkeep_real import USER, channel, declare
+from tests.support.broker_rig import rigs
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 pytestmark = [pytest.mark.broker, pytest.mark.release, pytest.mark.xdist_group("parts")]
 

@@ -1,12 +1,12 @@
 """Real brokers: a stream is judged by the processes that run, whatever counters earlier ones have left."""
 
 import pytest
-from broker_rig import rigs
-from support import PATIENCE_SECONDS, wait_until
-from test_broker_upkeep_real import USER, channel, declare
 
 from rmqcluster.cluster.core.model import Purpose
 from rmqcluster.cluster.core.records import Boot
+from tests.broker.replicas.test_broker_upkeep_real import USER, channel, declare
+from tests.support.broker_rig import rigs
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 pytestmark = [pytest.mark.broker, pytest.mark.release, pytest.mark.xdist_group("streams")]
 

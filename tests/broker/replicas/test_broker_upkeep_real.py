@@ -10,8 +10,6 @@ from typing import Any
 
 import pika
 import pytest
-from broker_rig import Rig, rigs
-from support import PATIENCE_SECONDS, rabbitmq_of, series_with_mnesia, wait_until
 
 from rmqcluster.broker.replicas.mnesia import Tables
 from rmqcluster.broker.replicas.recovery import Recovery
@@ -21,6 +19,8 @@ from rmqcluster.cluster.core.queues import facts as q
 from rmqcluster.cluster.core.queues import growth
 from rmqcluster.cluster.core.records import Boot
 from rmqcluster.errors import CommandFailed
+from tests.support.broker_rig import Rig, rigs
+from tests.support.common import PATIENCE_SECONDS, rabbitmq_of, series_with_mnesia, wait_until
 
 pytestmark = pytest.mark.broker
 

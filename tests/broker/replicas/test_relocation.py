@@ -3,13 +3,13 @@
 from dataclasses import replace
 
 import pytest
-from rule_builder import ALL, A, B, C, measured, queue, report
 
 from rmqcluster.broker.replicas import relocation
 from rmqcluster.broker.replicas.relocation import Relocation
 from rmqcluster.cluster.core.operations import RELOCATE_SECONDS
 from rmqcluster.cluster.core.queues.facts import QueueKind
 from rmqcluster.errors import CommandFailed
+from tests.support.builders.rule_builder import ALL, A, B, C, measured, queue, report
 
 LAGGING = queue(caught_up=frozenset({A}))
 

@@ -3,13 +3,13 @@
 import json
 
 import pytest
-from cli_bench import NODES, Executor
 
 from rmqcluster.broker.admin.adoption_plan import CONSENT, CONVERSION, PlanItem
 from rmqcluster.cli.maintain import adopt
 from rmqcluster.cluster.core.model import View
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.operate.adoption import AdoptionPlan
+from tests.cli.cli_bench import NODES, Executor
 
 A, B, C = NODES
 ITEMS = [

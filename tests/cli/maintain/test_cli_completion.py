@@ -2,20 +2,16 @@
 
 import gc
 import json
-import sys
 import threading
-from pathlib import Path
 from types import SimpleNamespace
 
-sys.path.insert(0, str(Path(__file__).parents[2] / "stack"))
-
 import pytest
-from cli_bench import NODES
-from engine_server import HERE, TEMPLATE, engine_server, frame
-from support import PATIENCE_SECONDS
 
 from rmqcluster.cli import completing
 from rmqcluster.deploy.demo import state
+from tests.cli.cli_bench import NODES
+from tests.support.common import PATIENCE_SECONDS
+from tests.support.engine_server import HERE, TEMPLATE, engine_server, frame
 
 # Docker's SDK leaves its sockets to the garbage collector.
 pytestmark = [pytest.mark.redis, pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")]

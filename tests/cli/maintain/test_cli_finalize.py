@@ -7,7 +7,6 @@ import threading
 from dataclasses import replace
 
 import pytest
-from cli_bench import NODES
 
 from rmqcluster.base.timed_http import login
 from rmqcluster.broker.node import khepri_move
@@ -19,6 +18,7 @@ from rmqcluster.cluster.core.queues.plugin_data import PluginData, PluginTable
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate import feature_flags, khepri, losses
 from rmqcluster.operate.session import Session
+from tests.cli.cli_bench import NODES
 
 A, B, C = NODES
 NEW = ["rabbitmq_4.2.0", "khepri_db"]

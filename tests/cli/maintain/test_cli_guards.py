@@ -6,8 +6,6 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from cli_bench import CLUSTER_ID
-from remark_builder import as_read
 
 from rmqcluster.cli.maintain import operation_commands
 from rmqcluster.cluster.control import guards
@@ -18,6 +16,8 @@ from rmqcluster.cluster.core.remarks import Hold, HoldKind
 from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.errors import BrokerUnavailable, WrongArgument
 from rmqcluster.operate.losses import queues_only_on
+from tests.cli.cli_bench import CLUSTER_ID
+from tests.support.builders.remark_builder import as_read
 
 A, B, C, D, E = NODES = tuple(f"rabbit@{letter}" for letter in "abcde")
 FORGOTTEN = "FORGOTTEN: rabbit@a no longer list rabbit@c"

@@ -5,13 +5,13 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from broker_rig import rigs
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.broker.account import MONITOR_USER
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, Purpose, StoreView, View
 from rmqcluster.cluster.core.records import Boot
 from rmqcluster.operate.losses import PLUGINS_UNSEEN, UNSEEN, losses
+from tests.support.broker_rig import rigs
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 pytestmark = pytest.mark.broker
 

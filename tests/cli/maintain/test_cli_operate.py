@@ -5,13 +5,27 @@ import json
 import sys
 
 import pytest
-from cli_bench import NODES, OPERATION_KEY, Bench, Executor, Run, Serve
-from cli_scenes import A, B, C, Scene, alone, drained, forgotten, healthy, lost, name_of, pruned, restored, wiped
 
 from rmqcluster.cluster.core.actions import StartOperation
 from rmqcluster.cluster.core.model import View
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.operate import operation_progress
+from tests.cli.cli_bench import NODES, OPERATION_KEY, Bench, Executor, Run, Serve
+from tests.cli.cli_scenes import (
+    A,
+    B,
+    C,
+    Scene,
+    alone,
+    drained,
+    forgotten,
+    healthy,
+    lost,
+    name_of,
+    pruned,
+    restored,
+    wiped,
+)
 
 pytestmark = pytest.mark.redis
 GIVEN_UP, LOSES = ("--lost", B, "--lost", C), ("--accept-data-loss",)

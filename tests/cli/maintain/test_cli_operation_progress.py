@@ -11,9 +11,6 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from cli_bench import NODES, OPERATION_KEY, Bench, Executor, Run
-from cli_scenes import A, B, C, Scene, drained, healthy, idle, wiped
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.cluster.core.actions import StartOperation
 from rmqcluster.cluster.core.model import View
@@ -21,6 +18,9 @@ from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.errors import OperationRefused, StoreUnavailable
 from rmqcluster.operate import cookie_rotation, operation_progress
+from tests.cli.cli_bench import NODES, OPERATION_KEY, Bench, Executor, Run
+from tests.cli.cli_scenes import A, B, C, Scene, drained, healthy, idle, wiped
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 pytestmark = pytest.mark.redis
 ROOT = Path(__file__).parents[3]

@@ -4,8 +4,6 @@ import io
 import json
 
 import pytest
-from cli_bench import OPERATION_KEY
-from cli_scenes import alone, drained, forgotten, healthy, lost, pruned, restored, wiped
 
 from rmqcluster.cli.maintain import provision
 from rmqcluster.cluster.control.request import OperationRequest
@@ -13,6 +11,8 @@ from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.deploy.rollout.model import DefinitionsPlan
 from rmqcluster.errors import ExitCode
 from rmqcluster.operate.operation_progress import OperationOutcome
+from tests.cli.cli_bench import OPERATION_KEY
+from tests.cli.cli_scenes import alone, drained, forgotten, healthy, lost, pruned, restored, wiped
 
 pytestmark = pytest.mark.redis
 

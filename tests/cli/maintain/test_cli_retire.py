@@ -3,12 +3,12 @@
 import json
 
 import pytest
-from cli_bench import NODES, OPERATION_KEY, Executor
-from cli_scenes import A, B, C
 
 from rmqcluster.cluster.core.model import View
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.operate import waiting
+from tests.cli.cli_bench import NODES, OPERATION_KEY, Executor
+from tests.cli.cli_scenes import A, B, C
 
 pytestmark = pytest.mark.redis
 KNOWN = frozenset(OperationKind)

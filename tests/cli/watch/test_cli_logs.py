@@ -3,9 +3,9 @@
 import io
 
 import pytest
-from cli_bench import Run
 
 from rmqcluster.cli.watch.logs import Source, merged
+from tests.cli.cli_bench import Run
 
 A = b"""\
 2026-01-31T03:00:01.100Z rmqcluster booting [610] the broker boots

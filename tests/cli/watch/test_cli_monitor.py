@@ -10,17 +10,17 @@ from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock
 
-import cli_bench
 import pytest
-from cli_bench import Bench, Run, Serve
-from redis_server import free_port, redis_server
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.cli.session import Session
 from rmqcluster.operate.status_sources import fetch, read_status_again
 from rmqcluster.supervisor.api.answers import Request
 from rmqcluster.supervisor.api.monitor import STALE_SECONDS, MonitorApi
 from rmqcluster.supervisor.run.monitor import HealthLog
+from tests.cli import cli_bench
+from tests.cli.cli_bench import Bench, Run, Serve
+from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.redis_server import free_port, redis_server
 
 pytestmark = pytest.mark.redis
 A, B, C = NODES = ("a@localhost", "b@localhost", "c@localhost")

@@ -8,7 +8,6 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from cli_bench import CLUSTER_ID, NODES, Bench, Run
 
 from rmqcluster.base.config.settings import Secret, Settings
 from rmqcluster.cluster.core.model import (
@@ -28,6 +27,7 @@ from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.status.history import EVENTS_READ, read_past
 from rmqcluster.supervisor.api.answers import Context, Request
 from rmqcluster.supervisor.api.routes import answer
+from tests.cli.cli_bench import CLUSTER_ID, NODES, Bench, Run
 
 pytestmark = pytest.mark.redis
 

@@ -5,9 +5,6 @@ from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
-from cli_bench import NODES, Bench, Run
-from shown_reports import HOSTILE, NO_LINKS, hostile, quiet, troubled
-from terminal import Terminal
 
 from rmqcluster.cli import terminal
 from rmqcluster.cli.session import Session
@@ -18,6 +15,9 @@ from rmqcluster.operate import doctor_checks
 from rmqcluster.operate.queue_listing import QueueListing
 from rmqcluster.operate.status_sources import read_status
 from rmqcluster.supervisor.run.monitor import HealthLog
+from tests.cli.cli_bench import NODES, Bench, Run
+from tests.support.builders.shown_reports import HOSTILE, NO_LINKS, hostile, quiet, troubled
+from tests.support.terminal import Terminal
 
 pytestmark = pytest.mark.redis
 SUMMARY = "warnings: 2 (alarm, connections). See: "

@@ -3,10 +3,9 @@
 Each is a function that causes it and asserts what is particular to it. The validator asserts what holds for all.
 """
 
-from robustness.driver import Hosts, Links, Processes, SwarmHosts
-from robustness.scene import Fault
-
-from . import coordinator, damage, disks, members, monitor, network, streams, stuck, swarm
+from tests.robustness.faults import coordinator, damage, disks, members, monitor, network, streams, stuck, swarm
+from tests.robustness.scene import Fault
+from tests.support.drivers.driver import Hosts, Links, Processes, SwarmHosts
 
 FAULTS = (
     Fault(monitor.e8_the_master_is_lost, proves=("L3",), in_chaos=True),

@@ -2,9 +2,8 @@
 
 import time
 
-from support import never, wait_until
-
-from robustness.scene import Scene
+from tests.robustness.scene import Scene
+from tests.support.common import never, wait_until
 
 REGISTER_SECONDS = 15.0
 SCAN_SECONDS = 2.0

@@ -4,10 +4,10 @@ import json
 from pathlib import Path
 
 import pika
-from support import PATIENCE_SECONDS, never, wait_until
 
 from rmqcluster.client.topology import through_any
-from robustness.scene import Scene
+from tests.robustness.scene import Scene
+from tests.support.common import PATIENCE_SECONDS, never, wait_until
 
 BODY = b"a bit of this body is flipped on one disk"
 

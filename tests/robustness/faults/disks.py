@@ -9,12 +9,11 @@ import urllib.error
 import urllib.request
 from contextlib import ExitStack, suppress
 
-from support import PATIENCE_SECONDS, never, wait_until
-
 from rmqcluster.client.topology import through_any
-from robustness.scene import SOON_SECONDS, Scene
-from robustness.validator import await_whole
-from robustness.volumes import LoopVolume, own_volumes
+from tests.robustness.scene import SOON_SECONDS, Scene
+from tests.support.common import PATIENCE_SECONDS, never, wait_until
+from tests.support.drivers.validator import await_whole
+from tests.support.drivers.volumes import LoopVolume, own_volumes
 
 POWER_CUTS = 10
 STALL_SECONDS = 40.0  # longer than a single member's disk is tolerated

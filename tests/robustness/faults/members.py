@@ -7,11 +7,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from threading import Event
 
-from support import PATIENCE_SECONDS, never, wait_until
-
 from rmqcluster.base.process.procfs import identify
 from rmqcluster.client.topology import through_any
-from robustness.scene import SOON_SECONDS, Scene
+from tests.robustness.scene import SOON_SECONDS, Scene
+from tests.support.common import PATIENCE_SECONDS, never, wait_until
 
 STOP_SECONDS = 9.0  # the budget, and a process's end
 REUNION_SECONDS = 60.0

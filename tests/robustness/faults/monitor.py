@@ -2,11 +2,10 @@
 
 import signal
 
-from support import never, wait_until
-
 from rmqcluster.cluster.rules.monitor_operations import HANG_SECONDS
-from robustness.scene import Scene
-from robustness.validator import await_whole
+from tests.robustness.scene import Scene
+from tests.support.common import never, wait_until
+from tests.support.drivers.validator import await_whole
 
 ENDS = ("done", "failed", "refused")  # the events that close an operation, whichever epoch began it
 ELECTION_SECONDS = 2.0

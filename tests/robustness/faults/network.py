@@ -2,11 +2,10 @@
 
 import time
 
-from support import never, wait_until
-
 from rmqcluster.client.server import look_up
-from robustness.driver import REDIS
-from robustness.scene import Scene
+from tests.robustness.scene import Scene
+from tests.support.common import never, wait_until
+from tests.support.drivers.driver import REDIS
 
 SEEN_SECONDS = 26.0  # a silent cut is noticed by the brokers, and then judged by the monitor
 GIVEN_UP_SECONDS = 6.0  # 2.6 s on a quiet machine

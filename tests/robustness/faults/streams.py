@@ -4,15 +4,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from support import PATIENCE_SECONDS, wait_until
-
 from rmqcluster.broker.erlang import as_json, function_in
 from rmqcluster.client import Servers
 from rmqcluster.client.ledger import Ledger, PublishOutcome
 from rmqcluster.client.topology import through_any
 from rmqcluster.cluster.core.remarks import Code
-from robustness import traffic
-from robustness.scene import Scene
+from tests.robustness.scene import Scene
+from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.drivers import traffic
 
 FIND_LEADER = "{ok, _, {_, Node}} = ra:members({rabbit_stream_coordinator, node()}), Node."
 READ_SECONDS = 30.0

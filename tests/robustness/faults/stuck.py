@@ -9,7 +9,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pika
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.base.retry import Retry
 from rmqcluster.broker.erlang import as_json
@@ -18,7 +17,8 @@ from rmqcluster.client.federation import look_at
 from rmqcluster.client.topology import through_any
 from rmqcluster.cluster.core import repairs
 from rmqcluster.cluster.core.remarks import Code
-from robustness.scene import Scene
+from tests.robustness.scene import Scene
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 BODIES = [b"message %d of a stuck part" % number for number in range(50)]
 GIVE_UP_SECONDS = 300.0

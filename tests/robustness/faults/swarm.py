@@ -7,17 +7,16 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
-from support import wait_until
-
 from rmqcluster.deploy.swarm.deploy.inside import BROKERS, POSTGRES
-from robustness.driver import REDIS
-from robustness.on_swarm import service_of
-from robustness.scene import Scene
-from robustness.validator import await_whole
+from tests.robustness.scene import Scene
+from tests.support.common import wait_until
+from tests.support.drivers.driver import REDIS
+from tests.support.drivers.on_swarm import service_of
+from tests.support.drivers.validator import await_whole
 
 if TYPE_CHECKING:
-    from hosts import Host
-    from stack import Stack
+    from tests.support.swarm.hosts import Host
+    from tests.support.swarm.stack import Stack
 
 NAME_SECONDS = 10.0
 NOTICED_SECONDS = 60.0  # by Swarm, which hears from a host every 5 s and gives it three times that

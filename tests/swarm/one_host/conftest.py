@@ -1,9 +1,10 @@
 from collections.abc import Iterator
 
 import pytest
-from images import Images
-from stack import Stack
-from swarms import Swarm
+
+from tests.support.swarm.images import Images
+from tests.support.swarm.stack import Stack
+from tests.support.swarm.swarms import Swarm
 
 
 @pytest.fixture(scope="package")

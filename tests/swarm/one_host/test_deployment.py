@@ -6,12 +6,12 @@ import sys
 from pathlib import Path
 
 import pytest
-from hosts import Host
-from images import OFFICIAL, PROJECT, Images
-from stack import COMES_BACK_SECONDS, MAKE_SECONDS, SERVICES, Stack
-from support import wait_until
 
 from rmqcluster.broker.version import as_numbers
+from tests.support.common import wait_until
+from tests.support.swarm.hosts import Host
+from tests.support.swarm.images import OFFICIAL, PROJECT, Images
+from tests.support.swarm.stack import COMES_BACK_SECONDS, MAKE_SECONDS, SERVICES, Stack
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.xdist_group("one-host")]
 

@@ -3,13 +3,13 @@
 import time
 
 import pytest
-from hosts import Host
-from robustness.traffic import goes_on
-from stack import COMES_BACK_SECONDS, NAME, POSTGRES, REDIS, Stack
-from support import wait_until
 
 from rmqcluster.client import Consumer, Publisher
 from rmqcluster.client.ledger import Ledger
+from tests.support.common import wait_until
+from tests.support.drivers.traffic import goes_on
+from tests.support.swarm.hosts import Host
+from tests.support.swarm.stack import COMES_BACK_SECONDS, NAME, POSTGRES, REDIS, Stack
 
 STOP_SECONDS = 9.0  # rmqcluster leaves in 8, and docker stop kills after 10
 ANSWER_SECONDS = 5.0

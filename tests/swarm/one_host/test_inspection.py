@@ -3,7 +3,8 @@
 import re
 
 import pytest
-from stack import (
+
+from tests.support.swarm.stack import (
     NAME,
     POSTGRES,
     REDIS,

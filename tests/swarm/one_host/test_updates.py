@@ -6,7 +6,8 @@ import re
 import socket
 
 import pytest
-from stack import (
+
+from tests.support.swarm.stack import (
     BROKERS,
     COMES_BACK_SECONDS,
     NAME,

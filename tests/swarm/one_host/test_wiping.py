@@ -3,12 +3,13 @@
 import re
 
 import pytest
-from stack import (
+
+from tests.support.common import wait_until
+from tests.support.swarm.stack import (
     NAME,
     REDIS,
     Stack,
 )
-from support import wait_until
 
 GONE_SECONDS = 9.0
 

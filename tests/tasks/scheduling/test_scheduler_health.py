@@ -6,13 +6,13 @@ from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
-from application_rig import add, filled, server, tasks, url_of  # noqa: F401
 
 from rmqcluster.cluster.core.task_health import TaskState
 from rmqcluster.tasks.protocol.messages import WorkerReport
 from rmqcluster.tasks.scheduling.health import GRACE_SECONDS, HealthFacts, HealthProbe, judge, read_facts
 from rmqcluster.tasks.scheduling.store import PostgresStore
 from rmqcluster.tasks.storage.database import connect
+from tests.support.application_rig import add, filled, server, tasks, url_of  # noqa: F401
 
 FINE = HealthFacts(False, "me", True, False, None)
 REPORT = WorkerReport("worker", "host", "small", 1, (), (), 0.0, "")

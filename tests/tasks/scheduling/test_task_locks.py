@@ -6,8 +6,6 @@ from threading import Event
 
 import psycopg
 import pytest
-from application_rig import add, filled, finish, server, tasks, url_of  # noqa: F401
-from support import PATIENCE_SECONDS
 
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import Definition
@@ -19,6 +17,8 @@ from rmqcluster.tasks.scheduling.store import PostgresStore
 from rmqcluster.tasks.storage.database import connect, migrate
 from rmqcluster.tasks.storage.roles import ApplicationRole, provide
 from rmqcluster.tasks.storage.schema import LOCK
+from tests.support.application_rig import add, filled, finish, server, tasks, url_of  # noqa: F401
+from tests.support.common import PATIENCE_SECONDS
 
 REPORT = WorkerReport("me", "host", "small", 1, (), (), 0.0, "")
 TASK = """

@@ -5,10 +5,6 @@ from contextlib import closing
 from dataclasses import replace
 
 import pytest
-from application_rig import filled, server, tasks, typed  # noqa: F401
-from task_world import World
-from task_world_workers import Broken
-from test_task_tries import FUNCTION, Term
 
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import State, Task
@@ -17,6 +13,10 @@ from rmqcluster.tasks.scheduling import rules
 from rmqcluster.tasks.scheduling.store import PostgresStore
 from rmqcluster.tasks.separation import SEPARATION_RULE
 from rmqcluster.tasks.storage.database import connect
+from tests.support.application_rig import filled, server, tasks, typed  # noqa: F401
+from tests.tasks.task_world import World
+from tests.tasks.task_world_workers import Broken
+from tests.tasks.test_task_tries import FUNCTION, Term
 
 RUNNING = Task("id", "job", "small", "normal", 1, 5, State.RUNNING, 1, "token", "me", concurrency=100)
 KILLED = Result("me", RUNNING.ticket, "job", "too big", False, -9, 0.0, 0.0, 0, "", b"", is_shared_failure=True)

@@ -8,7 +8,6 @@ from decimal import Decimal
 from zoneinfo import ZoneInfo
 
 import pytest
-from application_rig import add, filled, server, tasks, typed  # noqa: F401
 
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import State
@@ -19,6 +18,7 @@ from rmqcluster.tasks.scheduling.leader import Change, Heard
 from rmqcluster.tasks.scheduling.rules import Transition
 from rmqcluster.tasks.scheduling.store import PostgresStore
 from rmqcluster.tasks.storage.database import Deposed, connect
+from tests.support.application_rig import add, filled, server, tasks, typed  # noqa: F401
 
 
 @pytest.fixture

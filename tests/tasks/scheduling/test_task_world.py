@@ -4,9 +4,6 @@ from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
-from support import release_after, release_first
-from task_world import World, run_seed
-from task_world_workers import SLOTS, Broken, OldAssignments
 
 from rmqcluster.tasks.model import Abilities
 from rmqcluster.tasks.scheduling import rules
@@ -14,6 +11,9 @@ from rmqcluster.tasks.scheduling.capacity import Room
 from rmqcluster.tasks.scheduling.leader import Leader
 from rmqcluster.tasks.worker import assignments
 from rmqcluster.tasks.worker.assignments import Assignments, AssignmentStage
+from tests.support.common import release_after, release_first
+from tests.tasks.task_world import World, run_seed
+from tests.tasks.task_world_workers import SLOTS, Broken, OldAssignments
 
 pytestmark = pytest.mark.ci
 

@@ -1,0 +1,137 @@
+"""A joiner waits until both sides list each other, and is emptied only when nobody counts on it."""
+
+from dataclasses import replace
+
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core.model import JoinMode, Marker, Policy, Purpose, Stage, View
+from rmqcluster.cluster.rules.engine import decide
+from rmqcluster.cluster.rules.tables import MEMBER_RULES
+from tests.cluster.rules.rule_checks import fires
+from tests.support.builders.rule_builder import (
+    ALONE,
+    ID,
+    JOINING,
+    NOW,
+    OTHER_ID,
+    POLICY,
+    READY,
+    STARTING,
+    TOGETHER,
+    A,
+    B,
+    C,
+    broker,
+    committed,
+    joinable,
+    joiner,
+    member,
+    observe,
+    says,
+    stored,
+)
+
+
+def test_570_kills_who_was_misled() -> None:
+    """570: the cluster that exists is another one, and its members do not list this joiner."""
+    disk = replace(JOINING, marker=Marker(OTHER_ID, Stage.JOINING, 1))
+
+    fires(570, joiner(STARTING, disk=disk, store=joinable()), act.KillBroker)
+
+
+def test_575_kills_who_joins_nothing() -> None:
+    """575: claim gone, no record, no list: there is nothing to join."""
+    fires(575, joiner(STARTING, store=stored(says(B))), act.KillBroker)
+
+
+def test_575_spares_a_member_of_a_seen_cluster() -> None:
+    """575: a cluster whose record was read once is not nothing because Redis was emptied."""
+    fires(610, joiner(STARTING, store=stored(says(B)), seen_cluster_id=ID))
+
+
+def test_580_turns_to_the_new_target() -> None:
+    """580: the master moved while the joiner boots: it boots again against the new one."""
+    fires(580, joiner(STARTING, store=committed(master=C)), act.KillBroker)
+
+
+def test_583_ends_a_join_that_takes_too_long() -> None:
+    """583: a joiner whose broker never gets in ends with its broker's words."""
+    state = broker(STARTING, Purpose.JOIN, target=B, cluster_id=ID, since=NOW - 181.0, waits_for="discovery")
+
+    assert "discovery" in fires(583, joiner(STARTING, broker=state), act.KillBroker, act.ExitProcess).reason
+
+
+def test_583_spares_a_join_that_makes_progress_but_not_for_ever():
+    def booting(seconds, silent_seconds):
+        state = broker(STARTING, Purpose.JOIN, target=B, cluster_id=ID, since=NOW - seconds)
+        return joiner(STARTING, broker=replace(state, progressed_at=NOW - silent_seconds))
+
+    assert decide(MEMBER_RULES, booting(500, 100)).actions == ()
+    assert "the members list it" in fires(583, booting(500, 181), act.KillBroker, act.ExitProcess).reason
+    assert "still making progress" in fires(583, booting(541, 1), act.KillBroker, act.ExitProcess).reason
+
+
+def test_585_one_long_act_at_a_time() -> None:
+    """585: while the join command runs nothing is judged."""
+    fires(585, joiner(READY, view=ALONE, busy="join"))
+
+
+def test_586_waits_after_a_failed_command() -> None:
+    """586: a join by command that failed is tried again after a heartbeat, not at once."""
+    mode = replace(POLICY, join=JoinMode.RABBITMQCTL)
+
+    fires(586, joiner(READY, view=ALONE, policy=mode, act_failed_at=NOW - 4.0))
+    fires(587, joiner(READY, view=ALONE, policy=mode, act_failed_at=NOW - 5.0), act.JoinByCommand)
+
+
+def test_587_joins_by_command() -> None:
+    """587: RMQCLUSTER_JOIN=rabbitmqctl joins the broker that is up."""
+    fires(587, joiner(READY, view=ALONE, policy=replace(POLICY, join=JoinMode.RABBITMQCTL)), act.JoinByCommand)
+
+
+def test_590_kills_who_strayed() -> None:
+    """590: a joiner that booted alone confirmed nothing to anybody and is emptied."""
+    fires(590, joiner(READY, view=ALONE), act.KillBroker)
+
+
+def test_590_kills_whom_its_target_never_listed() -> None:
+    """590: the target's word is younger than the boot and does not name this joiner: it is emptied."""
+    unaware = committed(member(B, {B, C}), member(C, {B, C}))
+
+    fires(590, joiner(READY, view=TOGETHER, store=unaware), act.KillBroker)
+
+
+def test_590_not_while_a_join_by_command_is_under_way() -> None:
+    """590: while rabbitmqctl joins, the target does not list the joiner yet and the broker is not heard: it is left."""
+    long_ago = replace(broker(READY, Purpose.JOIN), since=NOW - 60.0)
+    elsewhere = committed(member(B, (B, C)), member(C, (B, C)), members=frozenset({B, C}))
+    fires(595, observe(JOINING, broker=long_ago, store=elsewhere, view=None, busy="join"))
+    apart = View(frozenset({A, "rabbit@x"}), frozenset({A}))
+    fires(590, observe(JOINING, broker=long_ago, store=elsewhere, view=apart), act.KillBroker)
+
+
+def test_590_kills_who_boots_with_the_data_of_another_founding() -> None:
+    """590: the members that this disk waits for have founded again without it, so its boot would never end."""
+    unaware = committed(member(B, {B, C}), member(C, {B, C}))
+    booting = broker(STARTING, Purpose.DATA, since=NOW - 20.0)
+
+    fires(590, joiner(STARTING, broker=booting, store=unaware), act.KillBroker)
+    fires(610, joiner(STARTING, broker=replace(booting, since=NOW - 19.0), store=unaware))
+    fires(610, joiner(STARTING, broker=booting, store=committed()))
+    fires(610, joiner(STARTING, broker=booting, store=None))
+    fires(610, joiner(STARTING, store=unaware))
+
+
+def test_593_holds_a_joiner_without_proof() -> None:
+    """593: it may be a member that nobody can hear; the status reports it, and a proof still promotes it."""
+    late = replace(joiner(READY).broker, since=NOW - Policy().master_wait_seconds)
+
+    assert fires(593, joiner(READY, broker=late)).held
+    fires(530, joiner(READY, broker=late, view=TOGETHER), act.WriteMarker)
+
+
+def test_595_waits_for_both_sides() -> None:
+    """595: listing the others is not enough, and what they said before the boot says nothing yet."""
+    unaware = committed(member(B, {B, C}), member(C, {B, C}))
+    fresh = broker(READY, Purpose.JOIN, target=B, cluster_id=ID, since=NOW - 5.0)
+
+    fires(595, joiner(READY, broker=fresh, view=TOGETHER, store=unaware))

@@ -1,0 +1,226 @@
+"""A member whose disk is gone, or is an old copy: it is replaced without a loss, or held."""
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core.model import Disk, DiskKind, DiskReport, Marker, Purpose, Stage
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.rules.announcement import announced_disk
+from rmqcluster.cluster.rules.engine import decide
+from rmqcluster.cluster.rules.tables import MEMBER_RULES
+from tests.cluster.rules.rule_checks import fires
+from tests.support.builders.rule_builder import (
+    AMNESIC,
+    BLANK,
+    DATA,
+    FOUNDING,
+    HALF_JOINED,
+    ID,
+    JOINING,
+    KNOWS_ALL,
+    LEASE_OF_B,
+    OTHER_ID,
+    READY,
+    STARTING,
+    A,
+    B,
+    C,
+    broker,
+    committed,
+    joinable,
+    member,
+    observe,
+    operation,
+    replaced,
+    says,
+    serving,
+    stored,
+)
+
+OLD = replace(DATA, generation=5, went_back=True)
+
+
+def test_232_goes_on_with_an_old_disk() -> None:
+    """232: the operator gave the newer disk up: this one counts on above all that is remembered of it."""
+    store = stored(operation=operation(OperationKind.ACCEPT), generations={A: 90})
+    o = observe(replace(OLD, marker=replace(DATA.marker, generations=((A, 80),))), store=store)  # type: ignore[type-var]
+
+    assert fires(232, o, act.RaiseGeneration, act.EndOperation).actions[0] == act.RaiseGeneration(91)
+
+
+def test_233_replaces_an_old_copy_like_a_lost_disk() -> None:
+    """233, 235, 240: a disk that went back in time takes every step of one that is gone (S4)."""
+    fires(235, replaced(OLD, ready=False))
+    fires(233, replaced(OLD), act.StartBroker)
+    for_the_operator = committed(member(B, findings=(f"{A} its disk was last on h",)), member(C), lease=LEASE_OF_B)
+    assert fires(240, observe(OLD, store=committed())).held is None
+    assert "replace rabbit@a" in str(fires(240, observe(OLD, store=for_the_operator)).held)
+    assert "accept rabbit@a" in str(fires(240, observe(OLD, store=stored(member(B, mutual=None)))).held)
+    assert fires(240, observe(OLD, store=None)).held is None
+
+
+def test_233_joins_when_its_old_self_is_forgotten() -> None:
+    """233: nobody lists it, and the replacement is its own: it joins as a new member (S4)."""
+    fires(233, replaced(AMNESIC), act.StartBroker)
+    fires(450, replaced(BLANK), act.StartBroker)
+
+
+@pytest.mark.parametrize("disk", [AMNESIC, BLANK])
+def test_235_waits_until_the_coordinator_says_so(disk: Any) -> None:
+    """235: nobody lists it, but its replicas may not be taken off yet: it waits for the record to say ready."""
+    fires(235, replaced(disk, ready=False))
+
+
+def test_235_waits_when_it_was_forgotten_before() -> None:
+    """235: also who joins by a turn of its own boots only when the monitor has read that nothing lists it."""
+    o = replaced(AMNESIC)
+    assert o.store is not None
+
+    fires(235, replace(o, store=replace(o.store, operation=operation(OperationKind.JOIN))))
+
+
+@pytest.mark.parametrize("disk", [AMNESIC, BLANK])
+def test_235_waits_until_it_is_forgotten(disk: Any) -> None:
+    """235: before it boots its old membership is forgotten: one word of somebody who still lists it keeps it down."""
+    store = committed(operation=operation(OperationKind.REPLACE))
+
+    fires(235, observe(disk, store=store))
+
+
+def test_236_holds_when_another_one_took_its_place() -> None:
+    """236: forgotten, its data gone, and as many members as expected without it: one more would be too many."""
+    others = {B, C, "rabbit@d"}
+    full = committed(*(member(n, others) for n in others), members=frozenset(others))
+
+    assert "NO PLACE" in str(fires(236, observe(AMNESIC, store=full)).held)
+
+
+def test_237_joins_when_it_was_forgotten_before() -> None:
+    """237: a member without its data whom nobody lists any more requests its turn to join: there is nothing to lose."""
+    o = replaced(AMNESIC)
+    assert o.store is not None
+    o = replace(o, store=replace(o.store, operation=None))
+
+    fires(237, o, act.StartOperation)
+    fires(233, replace(o, store=replace(o.store, operation=operation(OperationKind.JOIN, ready=True))), act.StartBroker)
+
+
+@pytest.mark.parametrize("disk", [BLANK, AMNESIC, OLD])
+def test_238_ends_a_join_whose_disk_was_lost(disk: Disk) -> None:
+    """238: it was let in, joined, and lost its disk: the record would keep its own replacement waiting."""
+    granted = operation(OperationKind.JOIN, ready=True)
+
+    fires(238, observe(disk, store=committed(operation=granted)), act.EndOperation)
+    replaced = observe(disk, store=committed(operation=replace(granted, kind=OperationKind.REPLACE)))
+    assert decide(MEMBER_RULES, replaced).rule in (240, 250)
+
+
+def test_240_holds_a_member_without_its_data() -> None:
+    """240: the marker says member and the data is gone: held, with or without Redis."""
+    assert fires(240, observe(AMNESIC)).held
+    assert fires(240, observe(AMNESIC, store=None)).held
+
+
+def test_240_says_what_the_monitor_found() -> None:
+    """240: for an operator only what needs one: what passes by itself is waited for."""
+    for_a_person = committed(member(B, findings=(f"{A} its disk was last on h",)), member(C), lease=LEASE_OF_B)
+    by_itself = committed(member(B, findings=(f"{A} waits for replicas",)), member(C), lease=LEASE_OF_B)
+
+    assert "replace rabbit@a" in str(fires(240, observe(AMNESIC, store=for_a_person)).held)
+    assert fires(240, observe(AMNESIC, store=by_itself)).held is None
+
+
+@pytest.mark.parametrize("disk", [BLANK, replace(HALF_JOINED, marker=Marker(OTHER_ID, Stage.JOINING, 1))])
+def test_250_holds_a_blank_disk_under_a_listed_name(disk: Any) -> None:
+    """250: members list the name and this disk never met their cluster: nothing boots."""
+    fires(250, observe(disk, store=committed()))
+
+
+def test_250_leaves_a_killed_join_alone() -> None:
+    """250: a join into that very cluster which was killed half way left only a name, no data: it joins again."""
+    fires(
+        450, observe(HALF_JOINED, store=committed(operation=operation(OperationKind.JOIN, ready=True))), act.StartBroker
+    )
+
+
+def test_250_waits_while_a_queue_lists_its_name() -> None:
+    """250: no member lists it, but the monitor found replicas of its old self: it asks for no join (S4)."""
+    found = joinable(None, findings=(f"{A} waits for other replicas",))
+
+    fires(250, observe(store=found))
+
+
+def test_255_holds_a_founding_under_a_listed_name() -> None:
+    """255: a wiped member that founded something meanwhile is still a wiped member: nothing boots."""
+    disk = replace(FOUNDING, marker=Marker(OTHER_ID, Stage.FOUNDING, 1))
+
+    fires(255, observe(disk, store=committed()))
+
+
+@pytest.mark.parametrize(
+    ("disk", "store", "told"),
+    [
+        (replace(FOUNDING, marker=Marker(OTHER_ID, Stage.FOUNDING, 1)), committed(), DiskKind.BLANK),
+        (replace(FOUNDING, marker=Marker(OTHER_ID, Stage.FOUNDING, 1)), stored(), DiskKind.UNCOMMITTED),
+        (FOUNDING, committed(), DiskKind.UNCOMMITTED),
+        (replace(JOINING, marker=Marker(OTHER_ID, Stage.JOINING, 1)), committed(), DiskKind.UNCOMMITTED),
+        (DATA, committed(), DiskKind.DATA),
+    ],
+    ids=["listed elsewhere", "listed by nobody", "the founding of this cluster", "a joiner", "a member"],
+)
+def test_255_is_announced_as_blank(disk: Any, store: Any, told: DiskKind) -> None:
+    """255: the holder replaces who is held like that, and only that: any other disk may be the one that is listed."""
+    assert announced_disk(observe(disk, store=store)) is told
+
+
+def test_280_holds_a_disk_that_redis_alone_remembers_newer() -> None:
+    """280: an old copy would outvote who knows more; the other disks, once heard, outrank Redis."""
+    disk, hint = replace(KNOWS_ALL, generation=5), {"generations": {A: 6}}
+    knows = {"mutual": None, "generations": ((A, 5),)}
+
+    assert "accept rabbit@a" in str(fires(280, observe(disk, store=stored(**hint))).held)
+    fires(280, observe(disk, store=stored(member(B, **knows), **hint)))
+    fires(340, observe(disk, store=stored(member(B, **knows), member(C, **knows), **hint)), act.StartBroker)
+    fires(340, observe(replace(disk, generation=6), store=stored(**hint)), act.StartBroker)
+    fires(340, observe(replace(disk, generation=None), store=stored(**hint)), act.StartBroker)
+
+
+def test_335_boots_what_was_restored_on_purpose() -> None:
+    """335: all disks are older than Redis remembers: they start, and the reason says what it cost."""
+    old, hints = replace(KNOWS_ALL, generation=5), {A: 50, B: 50, C: 50}
+    b, c = (says(n, cluster_id=ID, generation=5, generations=((A, 7),)) for n in (B, C))
+
+    restored = fires(335, observe(old, store=stored(b, c, generations=hints)), act.StartBroker)
+    assert "restored from an older copy" in restored.reason
+    joiner = observe(replace(JOINING, generation=5), store=stored(b, c, generations=hints))
+    assert decide(MEMBER_RULES, joiner).rule != 335
+    for heard in ((), (b,), (b, says(C))):
+        fires(280, observe(old, store=stored(*heard, generations=hints)))
+
+
+def test_280_takes_no_old_copy_for_a_witness() -> None:
+    """280: four of five are restored, and agree with each other."""
+    five = (A, B, C, "rabbit@d", "rabbit@e")
+    disk = Disk(True, Marker(ID, Stage.MEMBER, 1, members=five), 1, 5)
+    copies = (says(n, cluster_id=ID, generation=5, generations=((A, 5),)) for n in five[1:4])
+
+    fires(280, observe(disk, store=stored(*copies, generations=dict.fromkeys(five, 50))))
+
+
+def test_240_offers_nothing_destructive_while_a_majority_boots() -> None:
+    booting = (member(n, broker=STARTING, mutual=None, view=None) for n in (B, C))
+
+    assert fires(240, observe(OLD, store=stored(*booting))).held is None
+
+
+def test_505_stops_an_old_copy_that_is_found_late() -> None:
+    """505: Redis was silent at first; the peers' supervisors, asked directly, stop it, never Redis alone (S3)."""
+    said = {B: DiskReport(ID, 3, ((A, 6),))}
+    for phase in (STARTING, READY):
+        o = serving(disk=OLD, broker=broker(phase, Purpose.DATA), peer_disks=said)
+        assert "remember 6" in fires(505, o, act.StopBroker).reason
+        for others in ({}, {B: DiskReport(ID, 3, ((A, 5),))}, {B: DiskReport(OTHER_ID, 3, ((A, 6),))}):
+            assert decide(MEMBER_RULES, replace(o, peer_disks=others)).rule in (610, 640)

@@ -1,0 +1,206 @@
+"""Durable queues with one copy: which count, what shows them, and that no verdict changes, in no release."""
+
+import json
+import subprocess
+import sys
+from dataclasses import asdict, replace
+from pathlib import Path
+
+import pytest
+
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.broker.definitions.mistakes import mistakes
+from rmqcluster.cluster.core.model import Policy
+from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
+from rmqcluster.cluster.core.queues.notes import in_words
+from rmqcluster.cluster.core.queues.on_purpose import PARAMETER, is_classic_on_purpose
+from rmqcluster.cluster.core.queues.single_copies import SingleCopies, count
+from rmqcluster.cluster.status.model import Sources, Verdict
+from rmqcluster.cluster.status.queue_problems import queues_of
+from rmqcluster.cluster.status.summary import summarise
+from rmqcluster.cluster.status.text import status_text
+from rmqcluster.cluster.store import codec, fields
+from rmqcluster.deploy.rollout.survey import from_json, survey_of
+from rmqcluster.supervisor.api.metrics import metrics_text
+from rmqcluster.supervisor.api.page.document import page_html
+from tests.support.builders.status_builder import ALL, REBALANCE, A, B, C, said, status, store, view, without_c
+
+COOKIE, CONVERT = Secret("c"), "rmqcluster convert --all --plan"
+
+
+def classic(name, **more):
+    return QueueFacts("shop", name, QueueKind.CLASSIC, **{"leader": A} | more)
+
+
+def replicated(name, members, kind=QueueKind.QUORUM, **more):
+    nodes = frozenset(members)
+    return QueueFacts("/fog", name, kind, True, A, nodes, nodes, nodes, len(nodes), **more)
+
+
+def holder(*queues, running=ALL, **changes):
+    report = QueueReport(queues, ALL, running)
+    return said(A, notes=in_words(report), single_copies=count(report), **changes)
+
+
+def shown(*queues, **changes):
+    return status(store({A: holder(*queues), B: said(B), C: said(C)}, **changes))
+
+
+def samples(found):
+    return [line for line in metrics_text(found, None, 0).splitlines() if line.startswith("rmqcluster_queues_single")]
+
+
+MAIL, SPOOL = classic("mail", messages=300, unacknowledged=2), replicated("spool", {A}, messages=5)
+
+
+@pytest.mark.parametrize(
+    ("queue", "counts"),
+    [
+        (MAIL, True),
+        (classic("empty"), True),
+        (SPOOL, True),
+        (replicated("log", {A}, QueueKind.STREAM), True),
+        (classic("rmqcluster.held", unacknowledged=1), True),
+        (classic("rmqcluster.held"), False),
+        (classic("transient", durable=False), False),
+        (classic("events", auto_delete=True), False),
+        (classic("mirrored", mirrored=True), False),
+        (classic("cache", on_purpose=True), False),
+        (replicated("pair", {A, B}), False),
+    ],
+)
+def test_which_queues_count(queue, counts):
+    assert count(QueueReport((queue,), ALL, ALL)).queues == counts
+
+
+def test_text_json_page_and_metrics_show_them_and_it_stays_healthy():
+    found = shown(SPOOL, MAIL, classic("<b>\n"), classic("x"), classic("y"), classic("z", on_purpose=True, messages=9))
+    names = ["shop mail", "/fog spool", "shop <b>\\n", "shop x"]
+    line = "5 durable queues have one copy only (4 classic, 1 single-replica), with 307 messages: "
+    line += f"{', '.join(names)} and 1 more"
+    assert (found.verdict, found.reasons, found.notes) == (Verdict.HEALTHY, (), (line,))
+    assert (found.lacking, found.not_whole) == (shown().lacking, shown().not_whole)
+    assert all(part in status_text(found) for part in (line, CONVERT, "add_member"))
+    counted = {"queues": 5, "classic": 4, "messages": 307, "uncounted": 0, "on_purpose": 1, "largest": names}
+    assert found.as_json()["single_copies"] == counted | {"plugin_rows": 0}
+    page = page_html(found, A, (), 15, 0, outside=False)
+    assert f"<code>{CONVERT}</code>" in page
+    assert "307 messages: shop mail, /fog spool, shop &lt;b&gt;" in page
+    assert [float(line.split()[1]) for line in samples(found)] == [5, 307]
+
+
+def test_marked_queues_leave_nothing_to_do():
+    found = shown(replace(MAIL, on_purpose=True), replace(SPOOL, on_purpose=True))
+    assert (found.notes, found.do, found.single_copies) == ((), (), SingleCopies(on_purpose=2))
+
+
+def test_other_trouble_comes_first_and_messages_that_are_down_are_unknown():
+    announced = holder(MAIL, classic("down", leader=C), running=ALL - {C}, view=view(A, B))
+    reading = without_c()
+    found = status(replace(reading, announcements={**reading.announcements, A: announced}))
+    assert "with at least 302 messages" in found.notes[-1]
+    assert CONVERT not in str(found.do)
+    assert len(samples(found)) == 1
+    assert CONVERT not in str(shown(MAIL, operation=REBALANCE).do)
+
+
+def test_one_member_is_told_why_and_given_no_command():
+    alone = holder(MAIL, view=view(A, members=frozenset({A})))
+    found = summarise(Sources(Policy(size=1), store({A: alone})))
+    assert (found.verdict, found.do) == (Verdict.HEALTHY, ())
+    assert found.notes == (
+        "1 durable queue has one copy only (the cluster has one member), with 302 messages: shop mail",
+    )
+
+
+def test_an_older_lease_holder_leaves_the_count_unknown():
+    found = status(store({A: replace(holder(SPOOL), single_copies=None), B: said(B), C: said(C)}))
+    assert found.notes == ("1 single-replica queue: /fog spool",)
+    assert (found.as_json()["single_copies"], samples(found)) == (None, [])
+
+
+def test_the_count_travels_whatever_the_names():
+    announced = holder(*(classic(f"{number}" + "\x00😀" * 50) for number in range(2000)))
+    signed = codec.sign("key", announced, None, COOKIE)
+    assert codec.open_signed("key", signed, COOKIE, fields.announcement).value == announced
+
+
+OLD_READER = """
+import json, sys
+from rmqcluster.config.settings import Secret
+from rmqcluster.core.model import Lease, Policy, Record, StoreView
+from rmqcluster.rollout.survey import from_json, survey_of
+from rmqcluster.status.model import Sources
+from rmqcluster.status.summary import summarise
+from rmqcluster.store import codec, fields
+
+read = [codec.open_signed("key", raw, Secret("c"), fields.announcement).value for raw in json.load(sys.stdin)]
+said, first = {announced.node: announced for announced in read}, read[0]
+store = StoreView(
+    members=frozenset(said), master=first.node, record=Record("id-1", 1, first.node), announcements=said, epoch=14,
+    lease=Lease(first.node, first.instance, 14), heartbeats=dict.fromkeys(said, 12.0),
+)
+status = summarise(Sources(Policy(heartbeat_seconds=5, ttl_seconds=15), store))
+print(json.dumps([fields.__file__, status.verdict, status.exit_code, status.do, status.notes]))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", ["444c79a", "3e90991c"])
+def test_older_releases_stay_healthy(release, tmp_path):
+    packed = subprocess.check_output(["git", "archive", release, "rmqcluster"], cwd=Path(__file__).parents[3])
+    subprocess.run(["tar", "-x"], cwd=tmp_path, input=packed, check=True)
+    signed = [codec.sign("key", announced, None, COOKIE) for announced in (holder(MAIL, SPOOL), said(B), said(C))]
+    answer = subprocess.check_output(
+        [sys.executable, "-c", OLD_READER], cwd=tmp_path, input=json.dumps(signed).encode()
+    )
+    source, *judged = json.loads(answer)
+    assert Path(source).is_relative_to(tmp_path)
+    assert judged == ["healthy", 0, [], ["1 single-replica queue: /fog spool"]]
+
+
+@pytest.mark.parametrize(
+    ("mark", "name", "is_marked"),
+    [
+        ({"shop": ["other", "cache.*"]}, "cache.1", True),
+        ({"*": ["a[1]?"]}, "a[1]?", True),
+        ({"sh*": ["*"]}, "two\nlines", True),
+        ({"shop": ["a**b*c"]}, "a-b-b-c", True),
+        ({"shop": ["a*b*c"]}, "a-c", False),
+        ({"shop": ["ab*ba"]}, "aba", False),
+        ({"shop": ["*a" * 50 + "*b"]}, "a" * 255, False),
+        ({"shop": ["a[1]?"]}, "a1x", False),
+        ({"shop": ["cache.*"]}, "cache-1", False),
+        ({"shop": ["cache"]}, "cache.1", False),
+        ({"/": ["*"]}, "cache", False),
+        ({"shop": "*"}, "cache", False),
+        ({"shop": [None, 1]}, "1", False),
+        (["*"], "cache", False),
+        (None, "cache", False),
+    ],
+)
+def test_the_mark(mark, name, is_marked):
+    assert is_classic_on_purpose(mark, "shop", name) is is_marked
+
+
+@pytest.mark.parametrize(("value", "errors"), [({"shop": ["a*"]}, 0), ({}, 0), ({"shop": "a*"}, 1), (["a"], 1)])
+def test_a_malformed_mark_is_a_mistake_in_the_definitions(value, errors):
+    found = list(mistakes({"global_parameters": [{"name": PARAMETER, "value": value}]}))
+    assert len(found) == errors
+    assert all('give {"VHOST": [' in words for words in found)
+
+
+def test_the_list_of_queues_agrees():
+    row = {"vhost": "shop", "type": "classic", "node": A, "durable": True}
+    kinds = {"plain": {}, "cache": {}, "events": {"auto_delete": True}, "mirrored": {"synchronised_slave_nodes": [B]}}
+    kinds["unsynchronised"] = {"slave_nodes": [B], "synchronised_slave_nodes": []}
+    listed = queues_of([row | {"name": name} | more for name, more in kinds.items()], {"shop": ["cache"]})
+    assert [queue.name for queue in listed if queue.problem] == ["plain", "unsynchronised"]
+
+
+def test_a_survey_names_them():
+    queues = [MAIL, *map(classic, "abcd")]
+    document = asdict(survey_of(Sources(Policy(), store({A: holder(*queues), B: said(B), C: said(C)}))))
+    assert from_json(document).single_copies == "shop mail, shop a, shop b, shop c and 1 more"
+    del document["single_copies"]  # as an earlier release answers
+    assert from_json(document).single_copies == ""

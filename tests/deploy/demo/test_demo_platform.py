@@ -1,0 +1,362 @@
+"""The demo as a rollout's platform. Its supervisors are real processes that do nothing, or fail on request."""
+
+import json
+import os
+import tempfile
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from rmqcluster import __version__
+from rmqcluster.base.config.settings import TlsMode
+from rmqcluster.broker.version import find_scripts
+from rmqcluster.cli.main import run
+from rmqcluster.deploy.demo import acts, change, layout, node, passed_on, rabbitmq, services, setups, state, tasks, tls
+from rmqcluster.deploy.demo.platform import DemoPlatform, WantedDemo
+from rmqcluster.deploy.rollout import planner
+from rmqcluster.deploy.rollout.loop import request_restart
+from rmqcluster.deploy.rollout.model import Intent, Observed, StepKind, Underway
+from rmqcluster.deploy.rollout.survey import unanswered
+from rmqcluster.errors import ConfigurationError, OperationRefused
+from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.receivers import Webhook
+
+SUPERVISOR = """
+trap 'echo SIGTERM; exit' TERM
+grep fails "$RABBITMQ_CONFIG_FILE" && exit 78
+echo runs
+while :; do sleep 0.05; done
+"""
+
+
+class Rig:
+    def __init__(self, top):
+        self.top, self.directory, self.owner = top, top / "demo", layout.find_owner()
+
+    @property
+    def demo(self):
+        return state.load(self.directory)
+
+    def rabbitmq(self, version):
+        place = self.top / f"rabbitmq_server-{version}" / "sbin"
+        place.mkdir(parents=True, exist_ok=True)
+        for name in ("rabbitmq-server", "rabbitmq-env"):
+            (place / name).touch(0o755)
+        return find_scripts({}, place)
+
+    def wanted(self, size=None, version=None, with_tasks=False):
+        scripts = self.rabbitmq(version) if version else rabbitmq.of_demo(self.demo)
+        return WantedDemo(size or self.demo.size, scripts, setups.wanted_files(self.demo), with_tasks)
+
+    def platform(self, agreed=True, **wishes):
+        """As a new command finds it."""
+        made = DemoPlatform(self.demo, self.wanted(**wishes), self.owner, print)
+        if agreed:
+            made.commit()
+        return made
+
+    def edit(self, line):
+        file = self.directory / "rabbitmq.conf"
+        file.write_text(f"{line}\n")
+        later = file.stat().st_mtime + 1
+        os.utime(file, (later, later))
+
+    def runs_on(self, number):
+        """The last line of its configuration, its size and its RabbitMQ, at its next start."""
+        found = node.environment(self.demo, self.demo.node(number))
+        last = Path(found["RABBITMQ_CONFIG_FILE"]).read_text().splitlines()[-1]
+        return last, int(found["RMQCLUSTER_SIZE"]), find_scripts(found).version
+
+    def log(self, number):
+        return self.demo.log_file(number).read_text()
+
+    def files(self):
+        return {path: path.read_bytes() for path in self.directory.rglob("*") if path.is_file()}
+
+
+@pytest.fixture
+def rig(monkeypatch, returned_ports, needs_redis):
+    """Three running members, as an earlier release has started them."""
+    spawn = services.spawn
+    monkeypatch.setattr("rmqcluster.deploy.demo.proxy.is_installed", lambda: False)  # test_demo_proxy.py has a real one
+    monkeypatch.setattr(services, "spawn", lambda _, *more: spawn(["/bin/sh", "-c", SUPERVISOR], *more))
+    with tempfile.TemporaryDirectory(prefix="rmqdemo-") as name:
+        made = Rig(Path(name))
+        made.top.chmod(0o755)
+        monkeypatch.setenv(layout.DIRECTORY_VARIABLE, str(made.directory))
+        acts.create(made.directory, 3, made.owner, {}, made.rabbitmq("4.1.3"))
+        (made.directory / "rabbitmq.conf").write_text("heartbeat = 60\n")
+        (made.directory / setups.PLUGINS).unlink()
+        for number in (1, 2, 3):
+            acts.start_supervisor(made.demo, number, made.owner)
+            wait_until(lambda number=number: "runs" in made.log(number), PATIENCE_SECONDS, "it runs")
+        yield made
+        acts.stop_everything(made.demo, print)
+
+
+def begin(platform, name):
+    seat = platform.observe().seat(name)
+    platform.remember(Intent(underway={name: Underway(seat.revision, seat.instance, reversible=True)}))
+
+
+def test_the_record_of_an_earlier_release_opens_and_only_the_release_differs(rig):
+    file = rig.directory / layout.STATE_FILE
+    record = json.loads(file.read_text())
+    for name in ("removed", "intent", "tasks_stopped", "tasks_size", "tls", "redis_tls", "redis_tls_port", "tasks_tls"):
+        del record[name]
+    for one in record["nodes"]:
+        del one["setup"], one["previous"], one["amqps_port"], one["management_tls_port"], one["release"]
+    del record["redis"]["release"], record["epmd"]["release"]
+    file.write_text(json.dumps(record))
+    before = rig.platform(agreed=False).observe()
+
+    expected = True, (f"rmqcluster: an earlier release -> {__version__}",), "4.1.3"
+    assert [(one.deployed, one.differences, one.version) for one in before.seats[:3]] == [expected] * 3
+    assert rig.platform().observe() == before
+    assert (rig.directory / setups.PLUGINS).read_text() == setups.DEFAULT_PLUGINS
+    assert json.loads(file.read_text())["format"] == 1
+
+
+def test_a_member_of_another_release_differs_until_it_is_restarted(rig, monkeypatch):
+    monkeypatch.setattr(change, "_validated", lambda *_: (["refused by this release"], []))
+    assert change.checked(rig.demo, rig.wanted()).refusals == ()
+    state.save(rig.demo.with_node(replace(rig.demo.node(1), release="0.0.1")))
+    assert change.checked(rig.demo, rig.wanted()).refusals == ("refused by this release",)
+    platform = rig.platform()
+    differences = [one.differences for one in platform.observe().seats[:3]]
+    assert differences == [(f"rmqcluster: 0.0.1 -> {__version__}",), (), ()]
+    platform.deploy(["rmq1"])
+    assert rig.platform().observe().seat("rmq1").differences == ()
+
+
+def test_an_edit_since_an_earlier_release_started_is_rolled_out_with_no_way_back(rig):
+    rig.edit("heartbeat = 30")
+    rig.platform()
+    platform = rig.platform()
+    seat = platform.observe().seat("rmq1")
+    assert (seat.differences, seat.version) == (("rabbitmq.conf: edited since the start",), None)
+    platform.deploy(["rmq1"])
+    assert platform.observe().seat("rmq1").differences == ()
+
+
+def test_nothing_is_written_before_the_operator_has_agreed(rig):
+    before = rig.files()
+    platform = rig.platform(agreed=False, size=5, version="4.2.5")
+    platform.remember(Intent(spread=True))
+    found = platform.observe()
+    assert (found.size, found.version, found.intent.spread) == (5, "4.2.5", True)
+    assert rig.files() == before
+
+
+def test_a_change_reaches_only_the_member_that_is_deployed(rig):
+    rig.platform()
+    rig.edit("heartbeat = 30")
+    platform = rig.platform(size=5, version="4.2.5")
+    before = platform.observe().seat("rmq2")
+    platform.deploy(["rmq2"])
+    after = platform.observe().seat("rmq2")
+
+    assert "rabbitmq.conf: heartbeat 60 -> 30" in before.differences
+    assert (after.differences, after.size, after.version, after.runs) == ((), 5, "4.2.5", True)
+    assert after.revision != before.revision
+    assert after.instance != before.instance
+    assert "SIGTERM" in rig.log(2)
+    assert rig.runs_on(2) == ("heartbeat = 30", 5, "4.2.5")
+    assert rig.runs_on(1) == ("heartbeat = 60", 3, "4.1.3")
+    assert rig.platform().observe() == platform.observe()  # the next command asks for nothing, and continues
+
+
+def test_a_killed_member_is_not_deployed_and_one_that_exits_has_failed(rig):
+    rig.platform()
+    node.kill(rig.demo, 2)
+    rig.edit("this fails")
+    platform = rig.platform()
+    assert not platform.observe().seat("rmq2").deployed
+
+    platform.deploy(["rmq2"])
+    failure = wait_until(lambda: platform.observe().seat("rmq2").failure, PATIENCE_SECONDS, "it has exited")
+    assert failure.endswith("supervisor.log:\n  | this fails")  # nothing of its earlier runs
+    assert not rig.platform().observe().seat("rmq2").deployed
+
+
+def test_a_restart_first_starts_a_member_that_was_killed_meanwhile(rig):
+    restarting = DemoPlatform(rig.demo, None, rig.owner, print)
+    request_restart(restarting)
+    node.kill(rig.demo, 3)
+    first, *others = planner.steps(Observed(restarting.observe(), unanswered("not asked")))
+
+    assert (first.kind, first.names) == (StepKind.DEPLOY, ("rmq3",))
+    assert [step.names for step in others] == [("rmq1",), ("rmq2",)]
+
+
+def test_start_leaves_a_member_to_the_change_that_holds_the_lock(rig, monkeypatch):
+    awaited, changing = [], rig.platform()
+    monkeypatch.setattr(acts.watch, "await_members", lambda demo, numbers, *_, **__: awaited.append(numbers))
+    node.kill(rig.demo, 3)
+    with acts.exclusive(rig.directory):
+        acts.start_or_await(rig.directory, 3, lambda _waiting: changing.deploy(["rmq3"]))
+
+    assert awaited == [[3]]
+    assert rig.demo.node(3).supervisor == changing.demo.node(3).supervisor
+
+
+def test_a_rollback_restores_what_ran_before_the_first_attempt(rig):
+    rig.platform()
+    for line in ("this fails", "this fails too"):
+        rig.edit(line)
+        platform = rig.platform()
+        begin(platform, "rmq1")
+        platform.deploy(["rmq1"])
+    platform.roll_back("rmq1")
+
+    assert rig.runs_on(1) == ("heartbeat = 60", 3, "4.1.3")
+    assert platform.observe().seat("rmq1").runs
+    assert len(list(rig.demo.node_directory(1).glob("setups/*"))) == 1
+
+
+def test_a_restart_keeps_the_files(rig):
+    rig.platform()
+    rig.edit("heartbeat = 30")
+    platform = DemoPlatform(rig.demo, None, rig.owner, print)
+    platform.commit()
+    before = platform.observe().seat("rmq1")
+    platform.deploy(["rmq1"])
+    assert platform.observe().seat("rmq1").revision != before.revision
+    assert rig.runs_on(1)[0] == "heartbeat = 60"
+
+
+def test_a_supervisor_that_was_never_recorded_is_stopped_first(rig):
+    unrecorded = rig.demo.node(1).supervisor
+    state.save(rig.demo.with_node(replace(rig.demo.node(1), supervisor=None)))
+    rig.platform().deploy(["rmq1"])
+    assert not unrecorded.is_alive()
+
+
+def test_removed_members_return_with_their_ports_and_directories(rig):
+    rig.platform(size=5).deploy(["rmq4", "rmq5"])
+    grown = rig.demo
+    assert len(grown.ports()) == 3 + 5 * 4
+    node.kill(grown, 5)
+    platform = rig.platform(size=3)
+    platform.remove(["rmq4"])
+    platform.tidy()
+    assert [one.number for one in rig.demo.nodes] == [1, 2, 3]
+    assert not grown.node(4).is_up
+    assert (grown.node_directory(4) / "mnesia").is_dir()
+
+    rig.platform(size=5).deploy(["rmq5", "rmq4"])
+    assert [one.amqp_port for one in rig.demo.nodes] == [one.amqp_port for one in grown.nodes]
+    assert rig.demo.removed == ()
+
+
+def test_a_member_that_leaves_keeps_its_size(rig):
+    rig.platform(size=1).deploy(["rmq1", "rmq3"])
+    assert [rig.runs_on(number)[1] for number in (1, 3)] == [1, 3]
+
+
+@pytest.mark.parametrize(
+    ("wishes", "back"),
+    [
+        ({}, ""),
+        ({"size": 5}, "rmqcluster --demo up --nodes 3"),
+        ({"size": 1, "version": "4.2.5"}, "rmqcluster --demo up --nodes 3 --rabbitmq 4.1"),
+    ],
+)
+def test_an_unfinished_change_can_be_withdrawn(rig, wishes, back):
+    assert change.way_back(rig.platform(**wishes).demo) == back
+
+
+def test_tasks_follow_the_size_and_the_wish(rig):
+    def companion(**wishes):
+        return [(one.wanted, *one.differences) for one in rig.platform(**wishes).observe().companions if not one.early]
+
+    assert companion() == []
+    assert companion(with_tasks=True) == [(True, "not running: postgres, scheduler, worker1, worker2")]
+    running = state.ServiceState(0, rig.demo.node(1).supervisor)
+    state.save(replace(rig.demo, tasks=dict.fromkeys(tasks.missing(rig.demo), running)))
+    assert companion(with_tasks=True) == [(True, f"rmqcluster: an earlier release -> {__version__}")]
+    updated = dict.fromkeys(("scheduler", *tasks.WORKERS), replace(running, release=__version__))
+    state.save(replace(rig.demo, tasks={"postgres": running, **updated}))
+    assert companion(with_tasks=True) == []
+    assert companion(with_tasks=True, size=5) == [(True, "servers of scheduler and workers: 3 -> 5")]
+    assert companion() == [(False, "no longer wanted")]
+    with pytest.raises(OperationRefused, match="tasks are stopped"):
+        tasks.database(rig.directory)
+
+
+def test_a_missing_file_is_named_with_its_copy(rig):
+    rig.platform()
+    (rig.directory / "definitions.json").unlink()
+    with pytest.raises(ConfigurationError, match=r"demo/definitions\.json cannot be read.*node1/setups/first"):
+        rig.wanted()
+
+
+def test_the_plan_of_a_new_demo_creates_nothing(tmp_path, monkeypatch, capsys):
+    monkeypatch.setenv(layout.DIRECTORY_VARIABLE, str(tmp_path / "below" / "demo"))
+    assert run(["demo", "up", "--nodes", "5", "--plan", "--json"]) == 0
+    assert "rmq5" in json.loads(capsys.readouterr().out)["steps"][0]["names"]
+    assert run(["demo", "scale", "5"]) == 1
+    monkeypatch.setenv("TASKS", "perhaps")
+    assert run(["demo", "up"]) == 64
+    assert "TASKS has to be yes or no" in capsys.readouterr().err
+    assert not list(tmp_path.iterdir())
+
+
+def test_tls_comes_and_goes_in_two_changes_each_and_an_interrupted_one_is_continued(rig):
+    def change(goal):
+        wanted = replace(rig.wanted(), tls=tls.next_mode(rig.demo, goal))
+        platform = DemoPlatform(rig.demo, wanted, rig.owner, print)
+        planned = platform.observe()
+        platform.commit()
+        assert platform.observe() == planned
+        return platform, [(one.differences, bool(one.together)) for one in planned.seats[:3]]
+
+    members = ["rmq1", "rmq2", "rmq3"]
+    platform, seats = change(TlsMode.ONLY)
+    assert seats == [(("TLS: off -> both",), False)] * 3
+    platform.deploy(members[:2])
+    for goal in (None, TlsMode.ONLY):
+        platform, seats = change(goal)
+        assert (seats[1:], rig.demo.tls_in_use) == ([((), False), (("TLS: off -> both",), False)], "off")
+    platform.deploy(members[2:])
+    assert change(None)[1] == [((), False)] * 3
+
+    for goal, words, together in [
+        (TlsMode.ONLY, "both -> only", True),
+        (TlsMode.OFF, "only -> both", True),
+        (TlsMode.OFF, "both -> off", False),
+    ]:
+        platform, seats = change(goal)
+        assert seats == [((f"TLS: {words}",), together)] * 3
+        platform.deploy(members)
+    assert "RMQCLUSTER_TLS" not in node.environment(rig.demo, rig.demo.node(1))
+
+
+def test_settings_of_the_shell_reach_a_member_with_its_restart_and_stay_until_given_empty(rig):
+    url, limit = "RMQCLUSTER_NOTIFY_URL", "RMQCLUSTER_CONNECTIONS_MAX"
+
+    def platform_for(environ):
+        settings = passed_on.read(rig.demo.settings_directory()) | passed_on.requested(environ)
+        platform = DemoPlatform(rig.demo, replace(rig.wanted(), settings=settings), rig.owner, print)
+        platform.commit()
+        return platform
+
+    platform = platform_for({url: "http://127.0.0.1/canary", limit: "900"})
+    assert platform.observe().seat("rmq1").differences == (f"{url}: set", f"{limit}: 256 -> 900")
+    platform.deploy(["rmq1"])
+    restarted, waiting = (node.environment(rig.demo, rig.demo.node(number)) for number in (1, 2))
+    file = Path(restarted[f"{url}_FILE"])
+    assert (file.read_text(), file.stat().st_mode & 0o077, restarted[limit]) == ("http://127.0.0.1/canary", 0, "900")
+    assert not waiting.keys() & {f"{url}_FILE", limit}
+    assert "canary" not in f"{restarted}{rig.demo}"
+    assert platform_for({}).observe().seat("rmq1").differences == ()
+    assert platform_for({url: ""}).observe().seat("rmq1").differences == (f"{url}: removed",)
+
+
+def test_a_test_notification_leads_to_the_demo(rig):
+    with Webhook() as hook:
+        demo = setups.pinned(rig.demo, rig.owner)
+        passed_on.write(demo.settings_directory(demo.node(1)), {"RMQCLUSTER_NOTIFY_URL": hook.url}, rig.owner)
+        assert run(["--demo", "notify", "--test"]) == 0
+    assert f"DEMO_DIR={rig.directory} rmqcluster --demo status" in hook.posts[0]["text"]

@@ -1,0 +1,102 @@
+"""The command `demo up` on an existing demo whose supervisors do nothing, and whose cluster is always whole."""
+
+import io
+import json
+import os
+import signal
+from dataclasses import asdict
+
+import pytest
+
+from rmqcluster.base.config.load import load
+from rmqcluster.base.process.programs import Completed
+from rmqcluster.broker.node.files import DataVolume
+from rmqcluster.cli.demo import changes as demo_rollout
+from rmqcluster.cli.demo import commands
+from rmqcluster.cli.main import run
+from rmqcluster.cluster.core.model import Marker, Stage
+from rmqcluster.deploy.demo import change, node, platform, rabbitmq
+from rmqcluster.deploy.demo.platform import DemoPlatform
+from rmqcluster.deploy.rollout import loop
+from rmqcluster.deploy.rollout.survey import Survey, SurveyedMember
+from tests.deploy.demo.test_demo_platform import rig  # noqa: F401 - a fixture
+from tests.support.builders.flags_by_series import FLAGS
+
+FEATURES = {"enabled": sorted(FLAGS["4.1"]), "pending": [], "deprecated": []}
+
+
+@pytest.fixture
+def demo(rig, monkeypatch):  # noqa: F811
+    """`notes` are the options of each survey."""
+    rig.notes = []
+
+    def survey(arguments):
+        rig.notes.append(tuple(arguments))
+        members = {f"rmq{one.number}@localhost": SurveyedMember(one.is_up, one.is_up) for one in rig.demo.nodes}
+        return Completed(0, json.dumps(asdict(Survey(members, tuple(members)))).encode())
+
+    for where, name, value in (
+        (demo_rollout, "_survey", survey),
+        (platform, "run", lambda *_: Completed(0, json.dumps(FEATURES).encode())),
+        (change, "_validated", lambda *_: ([], [])),
+        (change, "made_whole", lambda demo, *_: demo),
+        (rabbitmq, "choose", lambda *_: rig.rabbitmq("4.2.5")),
+        (DemoPlatform, "_companions", lambda *_: ()),
+        (commands, "_settled_status", lambda _: 0),
+        (loop, "POLL_SECONDS", 0.05),
+        (loop, "WAIT_SECONDS", 30),
+    ):
+        monkeypatch.setattr(where, name, value)
+    monkeypatch.setattr("sys.stdin", io.StringIO())
+    monkeypatch.setenv("RABBITMQ", "auto")
+    return rig
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("killed", [(), (1, 2, 3)])
+def test_an_exported_series_upgrades_the_demo_only_with_consent(demo, monkeypatch, capsys, killed):
+    monkeypatch.setenv("RABBITMQ", "4.2")
+    for number in killed:
+        node.kill(demo.demo, number)
+    before = demo.demo
+
+    assert run(["demo", "up"]) == 1
+    assert "needs your consent (cannot be undone" in capsys.readouterr().err
+    assert demo.demo == before
+
+    assert run(["demo", "up", "--yes"]) == 0
+    assert [demo.runs_on(number)[2] for number in (1, 2, 3)] == ["4.2.5"] * 3
+
+
+def test_an_upgrade_that_was_agreed_to_continues_unasked(demo):
+    demo.platform(version="4.2.5").deploy(["rmq1"])
+
+    assert run(["demo", "up"]) == 0
+    assert demo.runs_on(3)[2] == "4.2.5"
+
+
+def test_a_stopped_member_gets_an_older_patch_release_only_with_consent(demo, capsys):
+    node.kill(demo.demo, 1)
+    disk = DataVolume(load(node.environment(demo.demo, demo.demo.node(1)), None))
+    disk.state_dir.mkdir(parents=True, exist_ok=True)
+    disk.write_marker(Marker("cluster", Stage.MEMBER, 1, version="4.1.8"))
+
+    assert run(["demo", "up"]) == 1
+    assert "needs your consent (a downgrade" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
+def test_a_signal_ends_the_note_and_says_how_to_continue(demo, monkeypatch, capsys, request, number):
+    before = signal.signal(number, signal.SIG_DFL)  # nohup leaves SIGHUP ignored
+    request.addfinalizer(lambda: signal.signal(number, before))
+
+    def deploy(*_):
+        assert signal.getsignal(number) is not signal.SIG_DFL, "the signal would end the command at once"
+        os.kill(os.getpid(), number)
+
+    monkeypatch.setattr(DemoPlatform, "deploy", deploy)
+    demo.edit("heartbeat = 30")
+
+    assert run(["demo", "up"]) == 128 + number
+    assert (demo.notes[-2][0], demo.notes[-1]) == ("--note", ("--end-note",))
+    assert "To continue it, type: " in capsys.readouterr().out

@@ -1,0 +1,24 @@
+"""What a rollout reads from the members' own words."""
+
+import pytest
+
+from rmqcluster.cluster.core.model import Policy
+from rmqcluster.cluster.status.model import Sources
+from rmqcluster.deploy.rollout.survey import survey_of
+from tests.support.builders.status_builder import BOOTING, A, B, C, said, store, view
+
+LOOP = "its broker exited 2 times, last: port 5672 is in use by another process"
+
+
+def surveyed(announcements):
+    return survey_of(Sources(policy=Policy(), store=store(announcements), store_address="redis:6379")).member(C)
+
+
+@pytest.mark.parametrize(("trouble", "failure"), [(LOOP, LOOP), ("the boot takes long", ""), ("", "")])
+def test_a_broker_that_exits_again_and_again_has_failed(trouble, failure):
+    others = {node: said(node, view(A, B)) for node in (A, B)}
+    assert surveyed({**others, C: said(C, **BOOTING, trouble=trouble, crash_loop=trouble == LOOP)}).failure == failure
+
+
+def test_earlier_exits_of_a_broker_that_runs_are_no_failure():
+    assert surveyed({A: said(A), B: said(B), C: said(C, trouble=LOOP, crash_loop=True)}).failure == ""

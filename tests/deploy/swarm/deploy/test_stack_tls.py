@@ -1,0 +1,294 @@
+"""TLS through the command `up`, on the in-memory Swarm."""
+
+import io
+import json
+import shutil
+import subprocess
+from dataclasses import replace
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+
+from rmqcluster.deploy.pki import issuing, local
+from rmqcluster.deploy.pki.checks import check
+from rmqcluster.deploy.pki.model import AuthorityStage, Leaf, PemFiles
+from rmqcluster.deploy.swarm.compose import stack_file
+from rmqcluster.deploy.swarm.deploy import report, tls
+from rmqcluster.deploy.swarm.project import tls_stages
+from rmqcluster.deploy.swarm.project.wanted import Project
+from tests.deploy.swarm.deploy.test_stack_up import WholeSwarm, swarm  # noqa: F401
+from tests.deploy.swarm.stack_places import GIVEN, add, assert_docker_takes, edit, made
+
+pytestmark = pytest.mark.ci
+
+BROKERS = ("rabbitmq1", "rabbitmq2", "rabbitmq3")
+NEEDED = (*BROKERS, "rabbitmq", "redis", "postgres")
+LOCAL = Path("tls/fog")
+
+
+class Operator:
+    def __init__(self, engine, run):
+        self.swarm, self.run = engine, run
+
+    def up(self, **variables):
+        self.swarm.changes.clear()
+        code, out, err = self.run("up", "--yes", **variables)
+        assert code == 0, err
+        return out + err
+
+    def refused(self, **variables):
+        self.swarm.changes.clear()
+        code, _, err = self.run("up", "--yes", **variables)
+        assert (code, self.swarm.changes) == (78, []), err
+        return err
+
+    def stages(self):
+        return {tls_stages.stage_of(self.swarm.there[name]) for name in BROKERS}
+
+    def descriptions(self):
+        return {name: json.loads(one.labels[stack_file.RENDERED_LABEL]) for name, one in self.swarm.there.items()}
+
+    def assert_all_can_talk(self):
+        """Whoever uses a port finds it open."""
+        there = self.descriptions()
+        environments = [one["environment"] for one in there.values()]
+        modes = {there[name]["environment"].get("RMQCLUSTER_TLS", "off") for name in BROKERS}
+        for one in (one for one in environments if "RMQCLUSTER_USER" in one):
+            assert ("off" if "amqps" in one.get("RMQCLUSTER_SERVERS", "") else "only") not in modes
+        postgres = str(there["postgres"]["command"])
+        assert "ssl=on" in postgres if "PGSSLMODE" in there["scheduler"]["environment"] else "hba_file" not in postgres
+        if not all(there[name]["environment"].get("REDIS_TLS") is None for name in BROKERS):
+            assert "--tls-port" in there["redis"]["command"]
+
+
+@pytest.fixture
+def operator(swarm, run):  # noqa: F811
+    return Operator(swarm, run)
+
+
+def own(name, hosts=NEEDED):
+    """The variables for files of another CA."""
+    files = local.ensure(Path(name), [Leaf("server", hosts, is_client=True)])["server"]
+    return {"TLS_CA": str(files.ca), "TLS_CERT": str(files.cert), "TLS_KEY": str(files.key)}
+
+
+def here(**variables):
+    return Project(Path.cwd(), {**GIVEN, "TLS": "1", **variables})
+
+
+def test_a_new_stack_has_only_tls_and_no_key_of_the_ca(operator):
+    add(Path.cwd(), services="app: {image: app, secrets: [tls_ca]}")
+    edit(Path("enabled_plugins"), "[", "[rabbitmq_stream,")
+    operator.up(TLS="1", TASKS="1", PUBLISH="1", TLS_NAMES="mq.example.org, 192.0.2.7")
+    there = operator.descriptions()
+    stack = tls.settled(here(TASKS="1"), operator.swarm).render()
+
+    assert operator.stages() == {"only"}
+    assert {port["target"]: port["published"] for port in there["rabbitmq2"]["ports"]} == {
+        5551: 5553,
+        5671: 5670,
+        15671: 15670,
+        15681: 15681,
+    }
+    assert there["app"]["names"]["tls_ca"] == there["redis"]["names"]["tls_ca"]
+    assert [port["target"] for port in there["redis"]["ports"]] == [6380]
+    assert [one for one in there["worker-small"]["secrets"] if "tls" in one] == ["tls_ca"]
+    assert {Path(one["file"]).name for one in stack["secrets"].values() if "file" in one} == {
+        *("ca.pem", "broker.pem", "redis.pem", "postgres.pem")
+    }
+    names = ("rabbitmq7", "rabbitmq", "manager1", "10.0.0.1", "mq.example.org", "192.0.2.7")
+    check(PemFiles(LOCAL / "ca.pem", LOCAL / "broker.pem", LOCAL / "broker.pem"), Leaf("", names, is_client=True))
+    assert "up to date" in operator.up()
+
+
+@pytest.mark.release
+def test_on_and_off_take_two_changes_each_and_no_port_closes_early(operator, monkeypatch):
+    operator.up(TASKS="1")
+    plain, deploy = operator.descriptions(), WholeSwarm.deploy
+    assert not Path("tls").exists()
+    monkeypatch.setattr(WholeSwarm, "deploy", lambda *given: (deploy(*given), operator.assert_all_can_talk()))
+
+    for value, stage, words, is_outage in (
+        ("1", "both", "TLS on, change 1 of 2", False),
+        ("1", "only", "TLS on, change 2 of 2", True),
+        ("0", "unused", "TLS off, change 1 of 2", True),
+        ("0", "off", "TLS off, change 2 of 2", False),
+    ):
+        said = operator.up(TLS=value)
+
+        assert operator.stages() == {stage}
+        assert words in said
+        assert ("[an outage]" in said) == is_outage
+    assert operator.descriptions() == plain
+
+
+def test_both_stays_and_closing_needs_consent(operator, monkeypatch):
+    monkeypatch.setattr("sys.stdin", io.StringIO("n\n"))
+    operator.up(TLS="both")
+    assert "up to date" in operator.up()
+
+    assert "This needs your consent (an outage" in operator.run("up", TLS="1")[2]
+    assert "change 2 of 2" in operator.run("up", "--plan")[1]
+    assert "cannot change at once" in operator.run("up", "--yes", REDIS_PASS="another-password")[2]
+    assert operator.swarm.changes == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("done", [1, 4])
+@pytest.mark.parametrize(("before", "after", "stage"), [("0", "1", "both"), ("both", "0", "unused")])
+def test_an_interrupted_first_change_is_finished_before_the_second(operator, monkeypatch, before, after, stage, done):
+    operator.up(TLS=before, TASKS="1")
+    deploy, left = WholeSwarm.deploy, iter(range(done - (stage == "unused")))
+
+    def interrupted(*given):
+        if next(left, None) is None:
+            raise KeyboardInterrupt
+        deploy(*given)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(WholeSwarm, "deploy", interrupted)
+        assert operator.run("up", "--yes", TLS=after)[0] != 0
+    operator.up()
+
+    assert operator.stages() == {stage}
+
+
+def test_another_manager_makes_no_second_ca(operator):
+    operator.up(TLS="1")
+    shutil.rmtree("tls")
+
+    assert "Copy the directory from the manager that deployed" in operator.refused()
+    assert "Copy the directory from the manager that deployed" in operator.refused(TLS="0")
+    assert not Path("tls").exists()
+    local.ensure(LOCAL, [])
+    assert "does not trust the CA" in operator.refused(TLS="1")
+
+
+@pytest.mark.release
+def test_renewed_certificates_roll_and_an_old_copy_does_not_undo_that(operator, monkeypatch):
+    operator.up(TLS="1")
+    shutil.copytree("tls", "copy")
+    monkeypatch.setattr(issuing, "LEAF_LIFE", issuing.LEAF_LIFE + timedelta(hours=1))
+    tls.renew(here(), operator.swarm)
+
+    assert "outage" not in operator.up()
+    assert {f"deploy {name}" for name in (*BROKERS, "redis", "postgres")} < set(operator.swarm.changes)
+    shutil.copytree("copy", "tls", dirs_exist_ok=True)
+    assert "the members have newer certificates" in operator.refused()
+
+
+@pytest.mark.release
+def test_members_whose_certificate_has_expired_restart_together(operator):
+    operator.up(TLS="1")
+    for name, one in operator.swarm.there.items():
+        operator.swarm.there[name] = replace(
+            one, labels={**one.labels, tls_stages.EXPIRES: "2001-01-01T00:00:00+00:00"}
+        )
+    tls.renew(here(), operator.swarm)
+
+    assert "together: their certificate has expired" in operator.up()
+
+
+@pytest.mark.release
+def test_a_new_ca_goes_on_only_when_the_stage_before_is_deployed(operator):
+    operator.up(TLS="1")
+    old = (LOCAL / "ca.pem").read_text()
+
+    for stage in AuthorityStage:
+        assert [tls.advance_authority(here(), operator.swarm) for _ in range(2)] == [stage, stage]
+        assert "outage" not in operator.up()
+    assert old not in (LOCAL / "ca.pem").read_text()
+
+
+@pytest.mark.release
+def test_the_operators_ca_replaces_the_local_one_in_three_steps(operator):
+    operator.up(TLS="1")
+    files = own("company")
+    Path("both.pem").write_text(Path(files["TLS_CA"]).read_text() + (LOCAL / "ca.pem").read_text())
+
+    assert "in three steps" in operator.refused(**files)
+    assert "does not trust the CA" in operator.refused(TLS_CA="both.pem")
+    assert "trusted beside the local CA" in operator.up(TLS_CERT="", TLS_KEY="")
+    assert "has now is not in" in operator.refused(**files)
+    operator.up(TLS_CA="both.pem")
+    operator.up(**files)
+    assert "Until then keep TLS_CA" in operator.refused(TLS="0", **dict.fromkeys(files, ""))
+
+
+def test_bad_files_and_settings_are_refused_before_any_change(operator):
+    operator.up()
+    good, other = own("good"), own("other", NEEDED[1:])
+
+    assert "not valid for rabbitmq1." in operator.refused(TLS="1", **other)
+    assert "does not belong" in operator.refused(**good | {"TLS_KEY": other["TLS_KEY"]})
+    assert "Set TLS_KEY" in operator.refused(TLS_KEY="")
+    assert "canary" not in operator.refused(TLS_KEY="-----BEGIN PRIVATE KEY-----canary")
+    assert "not valid for mq.example.org." in operator.refused(**good, TLS_NAMES="mq.example.org")
+    assert "give host names and IP addresses" in operator.refused(TLS_NAMES="https://mq")
+    assert "not valid for rabbitmq4, rabbitmq5." in operator.refused(TLS_NAMES="", RMQCLUSTER_SIZE="5")
+    assert "give 1, both or 0" in operator.refused(TLS="strict")
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "words"),
+    [
+        ("    user: postgres\n", "", "it needs `user: postgres`"),
+        ('"/usr/local/etc/redis/start.sh"]', '"-c"]', "without sh -c"),
+        ("    REDIS_HOST: redis\n", "    REDIS_HOST: redis\n    RMQCLUSTER_TLS_CA: /ca\n", "sets RMQCLUSTER_TLS_CA"),
+    ],
+)
+def test_a_stack_file_that_cannot_follow_is_refused(operator, old, new, words):
+    edit(Path("compose.yml"), old, new)
+
+    assert words in operator.refused(TLS="1")
+
+
+def test_settings_without_effect_are_named(operator):
+    with Path(".env").open("a") as file:
+        file.write("TLS_NAMES=mq\nRMQCLUSTER_TLS=only\nRABBITMQ1_AMQPS_PORT=1\nRABBITMQ2_TLS_CONSOLE_PORT=2\n")
+
+    assert "TLS_NAMES: not used, TLS is off" in operator.run("up", "--plan")[2]
+    said = operator.up(TLS="1", REDIS_HOST="cache.example.org")
+    assert [line.split(": ")[1] for line in said.splitlines() if "not used" in line] == [
+        *("RMQCLUSTER_TLS", "RABBITMQ1_AMQPS_PORT")
+    ]
+    assert "does not cover a Redis outside" in said
+    assert "does not cover a Redis outside" not in operator.up(REDIS_TLS="1")
+    assert operator.descriptions()["rabbitmq1"]["environment"]["REDIS_TLS"] == "1"
+
+
+def test_printed_addresses_are_those_of_tls(operator):
+    operator.up(TLS="both")
+    there = operator.swarm.there
+    there["rabbitmq1"] = replace(there["rabbitmq1"], ports={15672: 1, 15671: 2, 15681: 3})
+
+    assert report.consoles(operator.swarm, "fog") == ["rabbitmq1  https://10.0.0.1:2/"]
+    assert report.pages(operator.swarm, "fog") == ["page of rabbitmq1  https://10.0.0.1:3/"]
+    assert operator.run("haproxy")[1].count(" track members/") == 6
+    assert "5672" not in operator.run("haproxy", TLS="1")[1]
+
+
+@pytest.mark.parametrize("released", [False, True])
+def test_docker_takes_the_files_of_any_release(tmp_path, released):
+    project = Project(made(tmp_path, released=released), {**GIVEN, "TLS": "1", "TASKS": "1", "PUBLISH": "1"})
+
+    assert_docker_takes(tls.settled(project, WholeSwarm()).render(), tmp_path)
+
+
+@pytest.mark.parametrize("rules", ["host mine all all md5\n", None])
+def test_postgres_refuses_plain_before_its_own_rules(tmp_path, rules):
+    stack = tls.settled(Project(made(tmp_path), {**GIVEN, "TLS": "1"}), WholeSwarm()).render()
+    entrypoint = stack["services"]["postgres"]["entrypoint"]
+    script = entrypoint[entrypoint.index("tls") - 1].replace("/tmp/", "./").replace("/run/secrets", ".")
+    (tmp_path / "tls_postgres_key").write_text("key")
+    (tmp_path / "data").mkdir()
+    if rules:
+        (tmp_path / "data/pg_hba.conf").write_text(rules)
+
+    command = ["/bin/sh", "-c", script, "tls", "/bin/cat", "pg_hba.conf"]
+    said = subprocess.check_output(command, cwd=tmp_path, env={"PGDATA": "data"}, text=True)
+
+    assert said.startswith("hostnossl all all all reject\nhostnossl replication all all reject\n")
+    assert said.endswith(rules or "host all all all scram-sha-256\n")
+    assert (tmp_path / "tls.key").stat().st_mode & 0o777 == 0o600

@@ -1,0 +1,165 @@
+"""Which images `make build` takes, by a `docker` that has nothing and can pull nothing."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support.common import PATIENCE_SECONDS
+
+pytestmark = pytest.mark.ci
+
+TOP = Path(__file__).parents[4]
+DOCKER = """#!/bin/sh
+echo "BUILDKIT=$DOCKER_BUILDKIT $*" >>"$0.asked"
+case "$1 $2" in
+  "version " | "build "*) exit 0 ;;
+  "buildx version") exit "${BUILDX_CODE:-1}" ;;
+  "run "*) echo 4.3.6; exit 0 ;;
+  "image inspect") case $* in *here* | *Size* | *${HAS:-here}*) echo 1; exit 0 ;; esac ;;
+  "pull -q") echo "denied: log in first" >&2 ;;
+esac
+exit 1
+"""
+
+
+@pytest.fixture
+def programs(tmp_path: Path) -> Path:
+    """In front of the real ones; no stand-in can be made."""
+    for name, text in (("docker", DOCKER), ("debootstrap", "#!/bin/sh\nexit 1\n")):
+        (tmp_path / name).write_text(text)
+        (tmp_path / name).chmod(0o755)
+    return tmp_path
+
+
+def images(programs: Path, **variables: str) -> "subprocess.CompletedProcess[str]":
+    environment = {"PATH": f"{programs}:/usr/sbin:/usr/bin:/sbin:/bin", "TMPDIR": str(programs), **variables}
+    argv = [str(TOP / "scripts" / "images.sh"), "redis"]
+    return subprocess.run(argv, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False, env=environment)
+
+
+def test_an_image_that_is_here_is_taken(programs: Path) -> None:
+    """Nothing is pulled for it."""
+    done = images(programs, REDIS_IMAGE="here:1")
+
+    assert (done.returncode, done.stdout) == (0, "REDIS_IMAGE=here:1\n")
+
+
+def test_an_image_that_is_asked_for_has_no_stand_in(programs: Path) -> None:
+    """Another version would be met by the data of the one that was named: it ends with the reason instead."""
+    done = images(programs, REDIS_IMAGE="mine:1")
+
+    assert (done.returncode, done.stdout) == (1, "")
+    assert "mine:1 is not here and cannot be pulled: denied: log in first" in done.stderr
+    assert "no image for REDIS_IMAGE; load one, or set it to one that is there" in done.stderr
+    assert "stand-in" not in done.stderr
+
+
+def test_only_the_usual_image_has_a_stand_in(programs: Path) -> None:
+    """Where no official image can be pulled, one from Debian packages is tried, and that is said."""
+    done = images(programs)
+
+    assert done.returncode == 1
+    assert "redis:8-alpine is not here and cannot be pulled: denied: log in first" in done.stderr
+    assert "a stand-in takes its place" in done.stderr
+
+
+def test_a_stand_in_that_is_here_is_not_exchanged_for_a_newer_one(programs: Path) -> None:
+    assert images(programs, HAS="redis:trixie").stdout == "REDIS_IMAGE=rmqcluster/standin-redis:trixie\n"
+
+
+def build(programs: Path, text: str, **variables: str) -> tuple[int, str, str]:
+    """The exit code, what it said, and what `docker` was asked."""
+    (programs / "env").write_text(f"REDIS_IMAGE=here:2\nPOSTGRES_IMAGE=here:3\nPROXY_IMAGE=here:4\n{text}\n")
+    (programs / "docker.asked").touch()
+    environment = {"PATH": f"{programs}:/usr/bin:/bin", "ENV_FILE": str(programs / "env"), "TMPDIR": str(programs)}
+    environment |= {"BUILD_PYTHON": sys.executable, "HAS": "management", **variables}
+    done = subprocess.run([TOP / "scripts/build.sh"], capture_output=True, text=True, timeout=60, env=environment)
+    return done.returncode, done.stderr, (programs / "docker.asked").read_text()
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "IMAGE='a:1'\nTASKS=True",
+        '#IMAGE=b\nIMAGE="a:1"  \nTASKS=1 # with workers',
+        "export IMAGE=a:1\r\nexport TASKS=yes\r",
+    ],
+)
+def test_build_reads_dotenv_as_up_does(programs: Path, lines: str) -> None:
+    code, said, _ = build(programs, f"{lines}\nRABBITMQ_BASE=here:1")
+
+    assert code == 0, said
+    assert "build: building a:1 on here:1\n" in said
+    assert "build: building rmqcluster-scheduler:latest\n" in said
+
+
+def test_a_value_is_never_run(programs: Path) -> None:
+    _, said, _ = build(programs, "RABBITMQ_BASE='here$(echo b); echo c'")
+
+    assert "on here$(echo b); echo c\n" in said
+
+
+def test_an_external_server_needs_no_image(programs: Path) -> None:
+    code, said, asked = build(programs, "REDIS_HOST=redis.example\nPOSTGRES_HOST=postgres.example")
+
+    assert code == 0, said
+    assert "here:" not in asked
+
+
+@pytest.mark.parametrize(
+    ("line", "base", "named"),
+    [
+        ("", "rabbitmq:4.1-management-alpine", "no"),
+        ("RABBITMQ_SERIES=4.3", "rabbitmq:4.3-management-alpine", "no"),
+        ("RABBITMQ_SERIES=4.3\nRABBITMQ_VARIANT=ubuntu", "rabbitmq:4.3-management", "no"),
+        ("RABBITMQ_VARIANT=ubuntu", "rabbitmq:4.1-management", "no"),
+        ("RABBITMQ_SERIES=4.2\nRABBITMQ_VARIANT=alpine", "rabbitmq:4.2-management-alpine", "no"),
+        ("RABBITMQ_SERIES=4.3\nRABBITMQ_BASE=here:1", "here:1", "yes"),
+    ],
+)
+def test_the_base_follows_dotenv(programs: Path, line: str, base: str, named: str) -> None:
+    """A file from before there was a series keeps its meaning."""
+    assert f"BASE={base} --build-arg BASE_WAS_NAMED={named} " in build(programs, line)[2]
+
+
+def test_a_stand_in_of_another_series_is_announced(programs: Path) -> None:
+    code, said, _ = build(programs, "RABBITMQ_SERIES=4.2", HAS="rabbitmq:sid")
+
+    assert code == 0
+    assert "it has RabbitMQ 4.3.6\nbuild: warning: that is not RABBITMQ_SERIES=4.2" in said
+
+
+def test_a_wrong_series_builds_nothing(programs: Path) -> None:
+    code, said, asked = build(programs, "RABBITMQ_SERIES=latest")
+
+    assert (code, asked) == (78, "")
+    assert "RABBITMQ_SERIES: 'latest' is not a series" in said
+
+
+def test_a_new_stack_is_on_ubuntu(programs: Path) -> None:
+    assert "BASE=rabbitmq:4.3-management " in build(programs, (TOP / ".env.example").read_text())[2]
+
+
+@pytest.mark.parametrize("beside", ["", "RABBITMQ_BASE=here:1"])
+def test_a_wrong_variant_builds_nothing(programs: Path, beside: str) -> None:
+    code, said, asked = build(programs, f"RABBITMQ_VARIANT=debian\n{beside}")
+
+    assert (code, asked) == (78, "")
+    assert "RABBITMQ_VARIANT: 'debian' is not a variant; give ubuntu or alpine" in said
+
+
+def test_a_variant_beside_a_base_is_pointed_out(programs: Path) -> None:
+    code, said, asked = build(programs, "RABBITMQ_VARIANT=ubuntu\nRABBITMQ_BASE=here:1")
+
+    assert code == 0
+    assert "RABBITMQ_VARIANT=ubuntu is not used: RABBITMQ_BASE wins" in said
+    assert "BASE=here:1 " in asked
+
+
+@pytest.mark.parametrize(
+    ("given", "used"), [({"BUILDX_CODE": "0"}, 1), ({}, 0), ({"BUILDX_CODE": "0", "DOCKER_BUILDKIT": "0"}, 0)]
+)
+def test_buildkit_is_used_where_it_exists(programs: Path, given: dict[str, str], used: int) -> None:
+    assert f"BUILDKIT={used} build " in build(programs, "", **given)[2]

@@ -1,0 +1,58 @@
+"""Earlier releases, from this repository's history."""
+
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from rmqcluster.broker.version import find_scripts
+from tests.support.common import PATIENCE_SECONDS
+
+ROOT = Path(__file__).parents[2]
+
+
+def unpack(commit: str, place: Path) -> Path:
+    place.mkdir(exist_ok=True)
+    packed = subprocess.run(["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE, check=True)
+    subprocess.run(["tar", "-x"], cwd=place, input=packed.stdout, check=True)
+    return place
+
+
+@contextmanager
+def checked_out(commit: str) -> Iterator[Path]:
+    """A release that runs on this machine, readable by every user."""
+    with TemporaryDirectory(prefix="rmqcluster-release-") as name:
+        place = unpack(commit, Path(name))
+        place.chmod(0o755)
+        # These releases always prefer Debian's RabbitMQ; they have to run the one under test.
+        finder, debian = place / "rmqcluster/broker/version.py", '"/usr/lib/rabbitmq/bin"'
+        assert debian in finder.read_text()
+        finder.write_text(finder.read_text().replace(debian, repr(str(find_scripts(os.environ).directory))))
+        yield place
+
+
+def install_this_code(installed: Path) -> None:
+    """As pip or `git pull` does: in place, under the processes that run."""
+    shutil.copytree(ROOT / "rmqcluster", installed / "next", ignore=shutil.ignore_patterns("__pycache__"))
+    (installed / "rmqcluster").rename(installed / "previous")
+    (installed / "next").rename(installed / "rmqcluster")
+
+
+def python(release: Path | str, environment, *arguments: str) -> str:
+    """The output of a Python that has this release as its PYTHONPATH. Fails the test when it fails."""
+    with TemporaryDirectory() as empty:  # no .env, and no other rmqcluster
+        done = subprocess.run(
+            [sys.executable, *arguments],
+            env={**environment, "PYTHONPATH": str(release)},
+            cwd=empty,
+            capture_output=True,
+            text=True,
+            timeout=2 * PATIENCE_SECONDS,
+            check=False,
+        )
+    assert done.returncode == 0, f"{release} {arguments}: {done.stdout}{done.stderr}"
+    return done.stdout

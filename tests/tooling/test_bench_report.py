@@ -1,0 +1,59 @@
+"""What a run of the benchmark does to docs/benchmarks.md."""
+
+import importlib.util
+import re
+from pathlib import Path
+from runpy import run_path
+
+import pytest
+
+TOP = Path(__file__).parents[2]
+PAGE = (TOP / "docs" / "benchmarks.md").read_text()
+TITLES = re.findall(r"^### (.*)", PAGE, re.MULTILINE)
+
+
+@pytest.fixture
+def table():
+    """Without its package, which changes `sys.path`."""
+    spec = importlib.util.spec_from_file_location("bench_table", TOP / "bench" / "table.py")
+    module = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+    module.version = lambda: "4.2.5"
+    module.machine = lambda: "Another machine."
+    return module
+
+
+def test_a_run_replaces_one_table_and_keeps_its_remarks(table):
+    rows = [table.Row("rate", "2/s", "Celery: 4/s", "0.50", "≥ 1", False), table.Row("check", "ok", in_report=False)]
+    head, rest = PAGE.split("### Tasks\n")
+
+    page = table.report(PAGE, TITLES, "Tasks", "`--only tasks`", rows)
+
+    assert re.sub(r"(`--only tasks`), [\d-]+", r"\1", page) == (
+        f"{head}### Tasks\n\n`--only tasks`: Another machine.\n\n"
+        "| what | rmqcluster | peer | ratio |\n|---|---|---|---|\n| rate | 2/s | Celery: 4/s | 0.50 |\n"
+        + rest[rest.index("\nRemarks: ") :]
+    )
+    assert rows[0].with_verdict().endswith("| ≥ 1 | MISSED |")
+
+
+def test_a_machine_that_the_section_names_is_not_repeated(table):
+    old = "# Benchmarks\n\n## RabbitMQ 4.2\n\nMeasured on: Another machine.\n"
+
+    page = table.report(old, TITLES, "Tasks", "`--only tasks`", [table.Row("rate", "2/s")])
+
+    assert page.startswith(old)
+    assert page.count("Another machine.") == 1
+
+
+def test_every_table_has_its_command_and_its_method(table):
+    bodies = [body for section in table.parse(PAGE).values() for body in section.tables.values()]
+
+    assert len(bodies) == len(TITLES) > 10
+    assert [body for body in bodies if not body.startswith("`--only ") or table.REMARKS not in body] == []
+
+
+def test_a_caption_names_the_steal_time_of_its_own_run():
+    note = run_path(str(TOP / "bench" / "steal.py"))["caption_note"]
+    assert note([500, 500], [580, 520]) == ", 20 % steal time"
+    assert note([500, 500], [599, 501]) == ""
