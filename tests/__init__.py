@@ -1,0 +1,1 @@
+"""The tests mirror the packages. Suites of the whole system have directories of their own."""

@@ -1,4 +1,4 @@
-"""Makes `support` and `fakes` importable for the tests of every room, and puts the slow tests last."""
+"""Gives the tests their markers and ports, and puts the slow ones last."""
 
 import gc
 import os

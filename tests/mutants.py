@@ -267,7 +267,6 @@ def main() -> int:
     parser.add_argument("--quick", action="store_true", help="neither the longest tests nor the simulation")
     asked = parser.parse_args()
     signal.signal(signal.SIGPROF, _end)
-    sys.path[:0] = [str(ROOT), str(ROOT / "tests"), str(ROOT / "tests" / "core")]
     from tests.sim.run import run_seed
 
     began, count, living = time.monotonic(), 0, []

@@ -1,5 +1,6 @@
 """The backend for Django's tasks framework, on a real PostgreSQL in which the test plays scheduler and worker."""
 
+# ruff: noqa: F811 - fixtures
 import asyncio
 import inspect
 import json
@@ -10,7 +11,6 @@ from datetime import UTC, datetime, timedelta
 from importlib import import_module
 from uuid import uuid4
 
-import django
 import pytest
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
@@ -21,61 +21,23 @@ from rmqcluster.tasks import DoNotRetry, TaskFailed, Tasks
 from rmqcluster.tasks.definition import NAME, of_tables
 from rmqcluster.tasks.protocol import functions, lifecycle
 from rmqcluster.tasks.protocol.control import CurrentTask
-from rmqcluster.tasks.storage.database import connect, migrate
+from rmqcluster.tasks.storage.database import connect
+from tests.django import django_rig
+from tests.django.django_rig import (
+    OPTIONS,
+    PACKAGE,
+    Invoice,
+    configured,
+    database,  # noqa: F401 - a fixture
+    exceptions,
+    fail,
+    framework,
+    introduce,
+    signals,
+    total,
+    undeployed,
+)
 from tests.support.application_rig import add, server, url_of  # noqa: F401
-
-PACKAGE = "django_tasks" if django.VERSION < (6,) else "django.tasks"
-BACKEND = "rmqcluster.django.TaskBackend"
-OPTIONS = {"retries": 2, "concurrency": 5}
-if not settings.configured:
-    settings.configure()
-framework, signals, exceptions = (import_module(PACKAGE + part) for part in ("", ".signals", ".exceptions"))
-
-
-def configured(**options):
-    patient = {"BACKEND": BACKEND, "OPTIONS": OPTIONS | options}
-    default = {"BACKEND": BACKEND, "QUEUES": ["default", "mail"], "OPTIONS": options}
-    return override_settings(TASKS={"default": default, "patient": patient})
-
-
-class Invoice:
-    class DoesNotExist(Exception):
-        pass
-
-
-with configured():
-
-    @framework.task
-    def total(first, /, *more, priority=0, key=0):
-        return (first + sum(more), priority, key)
-
-    @framework.task(backend="patient")
-    def fail(how):
-        if how == "result":
-            return uuid4()
-        raise {"nested": Invoice.DoesNotExist, "builtin": KeyError}[how]("no")
-
-    @framework.task(backend="patient", takes_context=True)
-    async def introduce(context, word):
-        await asyncio.sleep(1 / len(word) / 1000)
-        result = context.task_result
-        return [word, result.id, context.attempt, result.status, result.args, result.task.priority]
-
-    urgent_total = total.using(priority=50)
-
-
-@pytest.fixture(scope="module")
-def database(server):  # noqa: F811
-    server.blank()
-    migrate(server.url)
-    server.query("create role web login password 'web'")
-    with configured(), Tasks(server.url) as tasks:
-        tasks.apply(of_tables(functions.tables(functions.find([__name__]))))
-        tasks.grant("web")
-    url = url_of(server, "web", "web")
-    with configured(database=url):
-        yield server
-    import_module("rmqcluster.django.database").client_of(url).close()
 
 
 def execute(database, statement, *values):
@@ -96,7 +58,7 @@ def claim(database, result):
 def work(database, result, failed="failed"):
     """Runs the claimed task as a worker does, and records that as the leader does."""
     [row] = execute(database, "select definition, payload, attempt, worker from task where id = %s", result.id)
-    function = functions.load([__name__])[result.task.module_path.replace(".", ":")]
+    function = functions.load([django_rig.__name__])[result.task.module_path.replace("django_rig.", "django_rig:")]
     call = function, row.payload, CurrentTask(result.id, row.attempt, "", row.definition)
     is_async = inspect.iscoroutinefunction(function.function)
     outcome = asyncio.run(lifecycle.call_async(*call)) if is_async else lifecycle.call(*call)
@@ -119,12 +81,12 @@ def end(database, result, state, error, output=None):
 
 def test_workers_find_each_task_once_with_the_options_of_its_backend():
     with configured():
-        tables = functions.tables(functions.find([__name__]))
+        tables = functions.tables(functions.find([django_rig.__name__]))
     assert tables == {
-        "add": {"function": "application_rig:add"},
-        f"{__name__}-total": {"function": f"{__name__}:total", "retries": 0},
-        f"{__name__}-fail": {"function": f"{__name__}:fail", "retries": 2},
-        f"{__name__}-introduce": {"function": f"{__name__}:introduce", **OPTIONS},
+        "add": {"function": "tests.support.application_rig:add"},
+        "tests-django-django_rig-total": {"function": f"{django_rig.__name__}:total", "retries": 0},
+        "tests-django-django_rig-fail": {"function": f"{django_rig.__name__}:fail", "retries": 2},
+        "tests-django-django_rig-introduce": {"function": f"{django_rig.__name__}:introduce", **OPTIONS},
     }
 
 
@@ -245,12 +207,8 @@ def test_what_a_worker_would_refuse_is_not_enqueued(database, args):
     assert database.query("select count(*) from task") == before
 
 
-def undeployed():
-    pass
-
-
 def test_a_task_that_was_not_deployed_says_what_to_type(database):
-    with pytest.raises(WrongArgument, match=f"definitions apply --app {__name__}"):
+    with pytest.raises(WrongArgument, match=f"definitions apply --app {django_rig.__name__}"):
         framework.task(undeployed).enqueue()
 
 

@@ -17,7 +17,7 @@ from rmqcluster.tasks import AsyncTasks, ConfigurationError, DatabaseUnavailable
 from rmqcluster.tasks.storage import records
 from rmqcluster.tasks.testing import FakeAsyncTasks, FakeTasks
 from rmqcluster.tasks.thread_pool import ThreadedPool
-from tests.django.test_django_backend import configured, database, exceptions, framework, signals, total, undeployed  # noqa: F401
+from tests.django.django_rig import configured, database, exceptions, framework, signals, total, undeployed  # noqa: F401
 from tests.support.application_rig import add, server  # noqa: F401
 
 # ruff: noqa: F811

@@ -1,4 +1,1 @@
 """A failover under load, counted message by message."""
-
-import sys
-from pathlib import Path

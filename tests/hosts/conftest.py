@@ -1,4 +1,4 @@
-"""The network is that of the failure matrix."""
+"""Keeps the output of a failed test readable."""
 
 import logging
 

@@ -3,28 +3,31 @@
 from contextlib import closing
 from dataclasses import replace
 from itertools import pairwise
-from pathlib import Path
 
 import pytest
-from idempotent_jobs import cube, linger, square
 
 from rmqcluster.deploy.demo import app, proc, tasks
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.losses import FREE_LOSS_RULE, FREE_LOSSES_MAX
 from rmqcluster.tasks.scheduling.leader import LEASE_SECONDS
-from tests.integration.test_cluster_shared_slots import client, of_earlier_release  # noqa: F401
+from tests.integration.workers_rig import client, of_earlier_release  # noqa: F401
 from tests.support.clusters.cluster import Cluster
 from tests.support.common import wait_until
+from tests.support.jobs import JOBS_DIRECTORY, load_jobs
 
 # ruff: noqa: F811
 pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
+idempotent_jobs = load_jobs("idempotent_jobs")
+cube = idempotent_jobs.cube
+linger = idempotent_jobs.linger
+square = idempotent_jobs.square
 SECONDS = 150
 
 
 @pytest.fixture(scope="module")
 def deployed():
     with closing(Cluster.formed(3)) as cluster:
-        cluster.demo = app.deploy(cluster.demo, cluster.owner, print, ["idempotent_jobs"], Path(__file__).parent)
+        cluster.demo = app.deploy(cluster.demo, cluster.owner, print, ["idempotent_jobs"], JOBS_DIRECTORY)
         with Tasks(tasks.url(cluster.demo)) as operator:
             operator.apply([replace(operator.definition(name), idempotent=True) for name in ("linger", "square")])
         yield cluster

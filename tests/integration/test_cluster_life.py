@@ -273,7 +273,7 @@ def test_a_bundle_shows_everything_but_secrets(formed: Cluster, tmp_path: Path) 
     assert formed.cli(1, "bundle", str(file)).returncode == 0
     with tarfile.open(file) as archive:
         found = {one.name: (archive.extractfile(one) or io.BytesIO()).read().decode() for one in archive}
-    assert json.loads(found["rmqcluster/cluster/status.json"])["verdict"]
+    assert json.loads(found["rmqcluster/status.json"])["verdict"]
     assert "tasks.normal" in found["rmqcluster/queues.txt"]
     assert formed.name(1) in found["rmqcluster/settings.txt"]
     secrets = [one.read_text().strip() for one in formed.demo.secret_file("admin").parent.iterdir()]

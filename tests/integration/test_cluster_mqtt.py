@@ -1,46 +1,25 @@
 """The MQTT recipe of the manual, with an application's account and names that the client chooses."""
 
 import re
-import socket
-import struct
-from contextlib import contextmanager
 
 import pytest
 
 from rmqcluster.deploy.demo import node, setups
-from tests.support.clusters.cluster import HOST, PROJECT
-from tests.support.common import PATIENCE_SECONDS, series_with_khepri
+from tests.integration.mqtt_client import (
+    PACKET_ID,
+    PUBACK,
+    PUBLISH_QOS_1,
+    SUBACK,
+    SUBSCRIBE,
+    receive,
+    send,
+    session,
+    text,
+)
+from tests.support.clusters.cluster import PROJECT
+from tests.support.common import series_with_khepri
 
-CONNECT, CONNACK, PUBLISH_QOS_1, PUBACK, SUBSCRIBE, SUBACK = 0x10, 0x20, 0x32, 0x40, 0x82, 0x90
-PERSISTENT_WITH_LOGIN = 0xC0
 QUORUM_VHOST = {"RMQCLUSTER_QUORUM_VHOSTS": "app1"}
-PACKET_ID = b"\0\1"
-
-
-def text(value):
-    return struct.pack("!H", len(value)) + value.encode()
-
-
-def send(stream, kind, body):
-    assert len(body) < 128, "a longer packet needs more bytes for its length"
-    stream.write(bytes([kind, len(body)]) + body)
-    stream.flush()
-
-
-def receive(stream):
-    kind, length = stream.read(2)
-    return kind, stream.read(length)
-
-
-@contextmanager
-def session(port, client, password):
-    """A persistent session of MQTT 3.1.1."""
-    with socket.create_connection((HOST, port), PATIENCE_SECONDS) as connection, connection.makefile("rwb") as stream:
-        header = text("MQTT") + bytes([4, PERSISTENT_WITH_LOGIN, 0, 0])
-        send(stream, CONNECT, header + text(client) + text("app1") + text(password))
-        kind, (_, refusal) = receive(stream)
-        assert (kind, refusal) == (CONNACK, 0)
-        yield stream
 
 
 def start_with_recipe(cluster, variables=None):

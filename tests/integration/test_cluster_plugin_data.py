@@ -15,7 +15,7 @@ from rmqcluster.broker.node import khepri_move
 from rmqcluster.broker.node.remote import Remote
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.deploy.demo import layout, tcp_ports
-from tests.integration.test_cluster_mqtt import (
+from tests.integration.mqtt_client import (
     PACKET_ID,
     PUBACK,
     PUBLISH_QOS_1,

@@ -12,7 +12,7 @@ import pytest
 from rmqcluster.base.timed_http import login
 from rmqcluster.client import Backoff, Consumer, DeadLetters, Returned, declare_queue
 from rmqcluster.client.topology import messages_in
-from tests.integration.test_cluster_retries import Handler, publish, remove, running
+from tests.integration.retries_rig import Handler, publish, remove, running
 from tests.support.clusters.cluster import HOST
 from tests.support.common import PATIENCE_SECONDS, wait_until
 

@@ -3,17 +3,16 @@
 import re
 import subprocess
 import sys
-import time
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from itertools import count
 from pathlib import Path
-from threading import Thread
 
 import pika
 import pytest
 
-from rmqcluster.client import Backoff, Consumer, DeadLetters, Publisher, Returned, Slices, declare_queue
+from rmqcluster.client import Backoff, Consumer, DeadLetters, Returned, Slices, declare_queue
 from rmqcluster.client.topology import messages_in
+from tests.integration.retries_rig import Handler, publish, remove, running
 from tests.support.clusters.cluster import await_ready
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
@@ -40,51 +39,6 @@ def slices(formed, servers):
     yield found
     found.close()
     remove(formed, found.exchange, found.dead, *found.queues, *(f"{one}.requeue" for one in found.queues))
-
-
-def remove(formed, *names):
-    with formed.channel(1) as channel:
-        for name in names:
-            channel.queue_delete(name)
-            channel.exchange_delete(name)
-
-
-def publish(servers, exchange, number, properties=None):
-    bodies = [str(one).encode() for one in range(number)]
-    with Publisher(servers) as publisher:
-        for body in bodies:
-            publisher.publish(exchange, "order.new", body, properties).result()
-    return bodies
-
-
-@contextmanager
-def running(consumer, handler, **options):
-    thread = Thread(target=consumer.run, args=(handler,), kwargs=options)
-    with consumer:
-        thread.start()
-        yield
-    thread.join(PATIENCE_SECONDS)
-
-
-class Handler:
-    """Fails for so many seconds from its first call, or until `repair`."""
-
-    def __init__(self, seconds=float("inf")):
-        self.seconds, self.failed, self.done, self.began = seconds, [], [], None
-
-    def __call__(self, delivery):
-        self.began = self.began or time.monotonic()
-        if time.monotonic() - self.began < self.seconds:
-            self.failed.append(delivery.body)
-            raise OSError("the database is down")
-        self.done.append(delivery)
-
-    def repair(self):
-        self.seconds = 0
-
-    def await_bodies(self, number):
-        wait_until(lambda: len(self.done) >= number, PATIENCE_SECONDS, f"{number} messages are handled")
-        return [one.body for one in self.done]
 
 
 def test_a_handler_that_fails_for_a_while_loses_nothing(servers, queue):

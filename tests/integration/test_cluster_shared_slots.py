@@ -1,35 +1,31 @@
 """Bad tasks among good ones in shared slots, with a real broker, PostgreSQL, scheduler and workers."""
 
-from contextlib import closing, contextmanager
-from pathlib import Path
+# ruff: noqa: F811 - fixtures
+from contextlib import closing
 
 import pytest
 
-import rmqcluster
-from rmqcluster.deploy.demo import app, proc, tasks
-from rmqcluster.tasks import Tasks
+from rmqcluster.deploy.demo import app, tasks
 from rmqcluster.tasks.separation import SEPARATION_RULE
+from tests.integration.workers_rig import (
+    client,  # noqa: F401 - a fixture
+    of_earlier_release,
+    restart,
+)
 from tests.support.clusters.cluster import Cluster
 from tests.support.common import wait_until
-from tests.support.releases import checked_out
+from tests.support.jobs import JOBS_DIRECTORY
 
 pytestmark = pytest.mark.slow
 SECONDS = 150
-BEFORE_SEPARATION = "a4d8dd7a"
 
 
 @pytest.fixture(scope="module")
 def deployed():
     with closing(Cluster.formed(1)) as cluster:
         cluster.demo = tasks.start(cluster.demo, cluster.owner, print)
-        cluster.demo = app.deploy(cluster.demo, cluster.owner, print, ["culprit_jobs"], Path(__file__).parent)
+        cluster.demo = app.deploy(cluster.demo, cluster.owner, print, ["culprit_jobs"], JOBS_DIRECTORY)
         yield cluster
-
-
-@pytest.fixture
-def client(deployed):
-    with Tasks(tasks.database(deployed.demo.directory), by="test") as opened:
-        yield opened
 
 
 def submit(client, name, *culprits):
@@ -45,23 +41,6 @@ def failed(client, ids):
 
 def retries_used(client, ids):
     return sum(client.look(task)["task"]["failures"] for task in ids)
-
-
-def restart(cluster, *names):
-    proc.end([process for name in names for process in tasks.processes(cluster.demo, name)], tasks.STOP_SECONDS)
-    cluster.demo = tasks.start(cluster.demo, cluster.owner, print)
-
-
-@contextmanager
-def of_earlier_release(cluster, *names):
-    with checked_out(BEFORE_SEPARATION) as release:
-        with pytest.MonkeyPatch.context() as patch:  # the demo starts the package that it finds there
-            patch.setattr(rmqcluster, "__file__", str(release / "rmqcluster/__init__.py"))
-            restart(cluster, *names)
-        try:
-            yield
-        finally:
-            restart(cluster, *names)
 
 
 @pytest.mark.parametrize("how", [pytest.param("grow", marks=pytest.mark.release), "block", "crash", "fork", "burn"])

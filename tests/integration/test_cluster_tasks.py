@@ -12,7 +12,6 @@ from http.client import HTTPConnection
 from pathlib import Path
 from unittest.mock import Mock
 
-import cluster_jobs
 import pika
 import pytest
 
@@ -30,7 +29,9 @@ from rmqcluster.tasks.scheduling.metrics import served
 from tests.chaos.tasks import PROCESSES, Trial
 from tests.support.clusters.cluster import HOST, Cluster
 from tests.support.common import ENDLESS_SECONDS, PATIENCE_SECONDS, wait_until
+from tests.support.jobs import JOBS_DIRECTORY, load_jobs
 
+cluster_jobs = load_jobs("cluster_jobs")
 LOAD_SECONDS = 20.0
 API_KEY = "canary-of-the-api-key"
 
@@ -54,7 +55,7 @@ def caller(formed: Cluster, trial: Trial, tmp_path: Path) -> Iterator[Tasks]:
     """With the role of applications, and workers that have `cluster_jobs`."""
     if trial.demo.app is None:
         (tmp_path / "api_key").write_text(f"{API_KEY}\n")
-        trial.demo = app.deploy(trial.demo, formed.owner, print, ["cluster_jobs"], Path(__file__).parent, tmp_path)
+        trial.demo = app.deploy(trial.demo, formed.owner, print, ["cluster_jobs"], JOBS_DIRECTORY, tmp_path)
     with Tasks(tasks.url_as(trial.demo, tasks.APP_USER, formed.secret("postgres-app"))) as found:
         yield found
 

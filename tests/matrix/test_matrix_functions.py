@@ -5,17 +5,19 @@ import sys
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-import cluster_jobs
 import pytest
 
 from rmqcluster.deploy.demo import app, layout, proc, tasks
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.storage.database import connect
-from tests.matrix.test_matrix_update import WITH_TASKS, checked_out
+from tests.matrix.update_rig import WITH_TASKS
 from tests.support.clusters.cluster import Cluster
 from tests.support.common import PATIENCE_SECONDS, child_process, never, wait_until
+from tests.support.jobs import load_jobs
+from tests.support.releases import checked_out
 
 pytestmark = pytest.mark.timeout(600)
+cluster_jobs = load_jobs("cluster_jobs")
 OLD_ACCOUNT, NEW = "worker3", ("scheduler", "worker1")
 HISTORY = {"task": "number", "attempt": "task, number", "history": "number", "audit": "number", "definition": "name"}
 # It keeps its connections, and with them the statements that it has prepared.

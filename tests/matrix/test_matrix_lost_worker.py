@@ -11,9 +11,10 @@ import pytest
 from rmqcluster.deploy.demo import layout, tasks
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import Definition
-from tests.matrix.test_matrix_update import ROOT, WITH_TASKS, checked_out
+from tests.matrix.update_rig import WITH_TASKS
 from tests.support.clusters.cluster import Cluster
 from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.releases import ROOT, checked_out
 
 pytestmark = pytest.mark.timeout(600)
 TODAY, WITH_FUNCTIONS = "today", "444c79a"

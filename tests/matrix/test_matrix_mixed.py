@@ -9,10 +9,11 @@ from pathlib import Path
 import pytest
 
 from rmqcluster.errors import ExitCode
-from tests.matrix.test_matrix_update import ROOT, announcements, checked_out
+from tests.matrix.update_rig import announcements
 from tests.support.clusters.cluster import Cluster
 from tests.support.clusters.scene import holder_number, publish, take, whole
 from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.releases import ROOT, checked_out
 
 pytestmark = pytest.mark.timeout(900)
 WITHOUT_CODES = "444c79a"

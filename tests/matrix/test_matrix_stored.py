@@ -17,14 +17,14 @@ from rmqcluster.deploy.demo import tasks
 from rmqcluster.deploy.demo.state import APP_ROLE, HOST
 from rmqcluster.operate.transfer.content import RawMessage, join_field, join_properties
 from rmqcluster.operate.transfer.mover import Mover
-from tests.deploy.demo import test_demo_frameworks as frameworks
-from tests.deploy.demo.test_demo_frameworks import sentry  # noqa: F401 - a fixture
-from tests.matrix import test_matrix_released as released
+from tests.matrix import released_rig as released
+from tests.support import frameworks_rig as frameworks
 from tests.support.clusters.demo_checks import logs_with_bugs, releases_of_members
 from tests.support.clusters.demo_site import DemoSite
 from tests.support.clusters.typed_demo import TypedDemo
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.conversion_rig import assert_nothing_is_left, kill_at
+from tests.support.frameworks_rig import sentry  # noqa: F401 - a fixture
 from tests.support.lived_in import CLASSIC, EVERYTHING, PASSWORD, QUORUM, USER, VHOST
 from tests.support.migration_rig import fill, take
 from tests.support.released_shop import MadeByHand, Manual

@@ -1,6 +1,5 @@
 """Row K17: a running cluster of an earlier release is updated member by member, under load."""
 
-import json
 import os
 import random
 import signal
@@ -20,6 +19,7 @@ from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import Definition
 from tests.chaos.load import SCHEDULERS
 from tests.chaos.tasks import Trial
+from tests.matrix.update_rig import WITH_TASKS, WITHOUT_GENERATIONS, announcements
 from tests.support.clusters.cluster import FAST, Cluster
 from tests.support.clusters.scene import goes_on, identity, publish, take
 from tests.support.common import PATIENCE_SECONDS, wait_until
@@ -27,7 +27,6 @@ from tests.support.drivers.traffic import counted
 from tests.support.releases import ROOT, checked_out, python
 
 pytestmark = pytest.mark.timeout(1200)
-WITHOUT_GENERATIONS, WITH_TASKS = "ec45033", "8181eb3"
 FORM = """
 from pathlib import Path
 from rmqcluster.demo import acts, layout, {ports} as ports
@@ -179,8 +178,3 @@ def submitting(trial: Trial) -> Iterator[None]:
         finally:
             done.set()
     running.result()
-
-
-def announcements(cluster: Cluster) -> list[dict[str, object]]:
-    with cluster.redis() as client:
-        return [json.loads(client.get(f"rabbitmq:node:{cluster.name(n)}:announcement")) for n in cluster.numbers]

@@ -12,13 +12,12 @@ from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.status.format import utc
 from rmqcluster.cluster.store.events import to_fields
 from rmqcluster.deploy.demo.tcp_ports import free_ports
+from tests.page.page_checks import VIEWPORT, WATCHING
 from tests.support.builders.remark_builder import older_event
 from tests.support.clusters.cluster import Cluster
 from tests.support.clusters.shared import pytest_runtest_makereport, shared  # noqa: F401 - the first is a hook
 
 EVENTS = "rabbitmq:events"
-VIEWPORT = {"width": 1120, "height": 800}
-WATCHING = 3  # the member whose page is open; it is never harmed
 
 
 def formed_with_a_past() -> Cluster:

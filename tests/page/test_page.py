@@ -3,33 +3,32 @@
 With SCREENSHOTS=1 the pictures of the documentation are taken on the way.
 """
 
-import base64
 import json
-import os
 import re
 import time
 import urllib.request
-from pathlib import Path
 
 import pytest
-from axe_playwright_python.sync_playwright import Axe
-from conftest import VIEWPORT, WATCHING
 from playwright.sync_api import Browser, HttpCredentials, Page, expect
 
 from rmqcluster.client import Bus, BusSettings
 from rmqcluster.cluster.core.model import Policy
 from rmqcluster.cluster.status.format import short_name
 from rmqcluster.deploy.demo import proc, tasks
+from tests.page.page_checks import (
+    FIRST_VIEW_BYTES_MAX,
+    PATIENCE_MS,
+    VIEWPORT,
+    WATCHING,
+    assert_everybody_can_use,
+    picture,
+)
 from tests.support.clusters.cluster import Cluster
-from tests.support.common import PATIENCE_SECONDS
 
 pytestmark = [pytest.mark.release, pytest.mark.alone]
 
-ASSETS = Path(__file__).parents[2] / "docs" / "assets"
-PICTURE_BYTES_MAX = FIRST_VIEW_BYTES_MAX = 60_000
 SEEN_SECONDS = 2.0  # from the death of a broker to the page that shows it
 LOST_SECONDS = Policy().ttl_seconds + 2.0  # the same for a member that nobody is left to tell of
-PATIENCE_MS = PATIENCE_SECONDS * 1000
 EVIL = "<img src=x onerror=document.title='hacked'>"
 
 
@@ -40,31 +39,6 @@ def card(page: Page, cluster: Cluster, number: int) -> str:
 
 def await_verdict(page: Page, word: str) -> None:
     page.locator("h1", has_text=word).wait_for(timeout=PATIENCE_MS)
-
-
-def picture(page: Page, name: str) -> None:
-    """Only on request: a normal run leaves the tree as it is."""
-    if os.environ.get("SCREENSHOTS"):
-        shot = {"format": "webp", "quality": 50}
-        taken = page.context.new_cdp_session(page).send("Page.captureScreenshot", shot)
-        data = base64.b64decode(taken["data"])
-        assert len(data) < PICTURE_BYTES_MAX
-        (ASSETS / f"page-{name}.webp").write_bytes(data)
-
-
-def assert_everybody_can_use(page: Page) -> None:
-    """In light and dark, wide and on a phone: axe finds nothing serious, and nothing is wider than the screen."""
-    before = page.viewport_size
-    for width in (1280, 390):
-        page.set_viewport_size({"width": width, "height": 840})
-        for scheme in ("light", "dark"):
-            page.emulate_media(color_scheme=scheme)  # type: ignore[arg-type]
-            found = [one for one in Axe().run(page).response["violations"] if one["impact"] in ("serious", "critical")]
-            assert [(one["id"], one["nodes"][0]["html"]) for one in found] == []
-        assert page.evaluate("document.documentElement.scrollWidth") <= width
-    page.emulate_media(color_scheme="light")
-    if before is not None:
-        page.set_viewport_size(before)
 
 
 def replacing(cluster: Cluster, number: int) -> str:

@@ -10,7 +10,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from rmqcluster.supervisor.api.server import ApiServer
-from tests.page.test_page import PATIENCE_MS, assert_everybody_can_use, picture
+from tests.page.page_checks import PATIENCE_MS, assert_everybody_can_use, picture
 from tests.support.builders.scenes import NOW, TOKEN, settings, snapshot
 from tests.support.builders.shown_reports import CLIENT, NO_LINKS, hostile, quiet, troubled
 

@@ -1,9 +1,10 @@
-"""The drivers use the rigs of the other suites."""
+"""Keeps the output of a failed test readable."""
 
 import logging
 
 import pytest
 
-pytest.register_assert_rewrite("robustness.faults", "robustness.validator")  # their failures show the values
-pytest.register_assert_rewrite("robustness.changes", "robustness.greetings", "robustness.life", "demo_checks")
+# Their failures show the values.
+pytest.register_assert_rewrite(*(f"tests.robustness.{name}" for name in ("changes", "faults", "greetings", "life")))
+pytest.register_assert_rewrite("tests.support.clusters.demo_checks", "tests.support.drivers.validator")
 logging.getLogger("pika").setLevel(logging.CRITICAL)  # every lost connection would be ten lines

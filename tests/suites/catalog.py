@@ -17,6 +17,7 @@ PLUGIN = {"PYTEST_PLUGINS": "tests.suites.plugin"}
 LISTING, SELECTION = "TEST_LISTING", "TEST_SELECTION"  # the plugin's variables; each names a file
 FAST, SLOW = "fast", "slow"
 BY_DIRECTORY = ("swarm", "robustness", "matrix", "kinds", "hosts", "versions", "page")
+DIVIDED = ("base", "cluster", "deploy", "operate", "supervisor", "tasks")  # their parts share no servers
 PROGRAMS = {"sim": "tests/sim/__main__.py", "mutants": "tests/mutants.py"}
 SUITES = (*BY_DIRECTORY, SLOW, FAST, *PROGRAMS)
 
@@ -40,9 +41,9 @@ class Case:
 
     @property
     def directory(self) -> str:
-        """The one directly below tests/, or nothing."""
-        name = self.path.partition("/")[2].partition("/")[0]
-        return "" if name.endswith(".py") else name
+        """The one directly below tests/, or a part of it such as `operate/backup`, or nothing."""
+        names = [name for name in self.path.split("/")[1:] if not name.endswith(".py")]
+        return "/".join(names[: 2 if names and names[0] in DIVIDED else 1])
 
     @property
     def suite(self) -> str:

@@ -5,7 +5,6 @@ import hashlib
 import json
 import re
 import subprocess
-from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import asdict, dataclass
@@ -22,7 +21,6 @@ WHOLE_PASS = "whole-pass"
 GIT_SECONDS = 60.0
 # The variables that choose what the tests run on, each with the values that mean its default.
 PLATFORM = {"RABBITMQ": ("auto", "4.2"), "SUITE": ("sid",), "ENGINE": (), "VERSIONS": ()}
-IMPORTED_TESTS = re.compile(rb"^\s*(?:from|import) [\w.]*\b(test_\w+)", re.MULTILINE)
 # Files that few tests read, by their suffix. They count only for a test file that holds this text.
 READ_BY_FEW = {".md": b".md", ".patch": b"past_faults"}
 
@@ -72,36 +70,26 @@ class Checkout:
         self.commit += "+" if self._git("status", "--porcelain") else ""
         names = self._git("ls-files", "-z", "--cached", "--others", "--exclude-standard").split("\0")
         self._tests: dict[str, bytes] = {}
-        self._by_module: dict[str, list[str]] = defaultdict(list)
         self._code, self._read_by_few = hashlib.sha256(), {suffix: hashlib.sha256() for suffix in READ_BY_FEW}
         self._fingerprints: dict[str, str] = {}
         for name in sorted(name for name in names if (root / name).is_file()):
             content = (root / name).read_bytes()
             if Path(name).match("test_*.py"):
                 self._tests[name] = content
-                self._by_module[Path(name).stem].append(name)
             else:
                 digest = self._read_by_few.get(Path(name).suffix, self._code)
                 digest.update(name.encode() + hashlib.sha256(content).digest())
 
     def fingerprint(self, path: str) -> str:
-        """Changes with everything but the test files that this one does not import, and what it does not read."""
+        """Changes with everything but the other test files, and what this one does not read."""
         if path not in self._fingerprints:
-            own = b"".join(self._tests[name] for name in sorted(self._with_imports(path)))
+            own = self._tests.get(path, b"")
             read = b"".join(self._read_by_few[suffix].digest() for suffix, sign in READ_BY_FEW.items() if sign in own)
             self._fingerprints[path] = hashlib.sha256(self._code.digest() + read + own).hexdigest()[:20]
         return self._fingerprints[path]
 
     def descends_from(self, commit: str) -> bool:
         return any(ancestor.startswith(commit) for ancestor in self._git("rev-list", "HEAD").split())
-
-    def _with_imports(self, path: str) -> set[str]:
-        names, unread = set(), {path} & self._tests.keys()
-        while unread:
-            names |= unread
-            modules = {module.decode() for name in unread for module in IMPORTED_TESTS.findall(self._tests[name])}
-            unread = {name for module in modules for name in self._by_module[module]} - names
-        return names
 
     def _git(self, *words: str) -> str:
         command = ["git", *words]

@@ -51,7 +51,7 @@ def _job_name(case: Case) -> str:
         return case.suite
     if case.group:
         return f"{case.suite}@{case.group}"
-    name = case.suite if case.directory in (case.suite, "") else f"{case.suite}-{case.directory}"
+    name = case.suite if case.directory in (case.suite, "") else f"{case.suite}-{case.directory.replace('/', '-')}"
     return f"{name}-alone" if "alone" in case.markers else name
 
 

@@ -9,10 +9,9 @@ from contextlib import contextmanager
 from tempfile import TemporaryDirectory
 from urllib.request import ProxyHandler, build_opener
 
-from rmqcluster.demo.state import HOST
-from rmqcluster.demo.tcp_ports import free_ports
-from rmqcluster.retry import Retry
-
+from rmqcluster.base.retry import Retry
+from rmqcluster.deploy.demo.state import HOST
+from rmqcluster.deploy.demo.tcp_ports import free_ports
 from rmqcluster.tasks import Tasks
 from tests.chaos.account import ENDS
 from tests.support.common import PATIENCE_SECONDS, child_process, wait_until

@@ -2,9 +2,8 @@
 
 from contextlib import closing
 
-from rmqcluster.protocol.values import is_extended
-
 from rmqcluster.tasks import Tasks
+from rmqcluster.tasks.protocol.values import is_extended
 from rmqcluster.tasks.storage.database import connect
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.released_shop import Shop

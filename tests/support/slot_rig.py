@@ -10,6 +10,7 @@ from tempfile import TemporaryDirectory
 
 from rmqcluster.tasks.protocol.messages import Limits, Offer, Result, Ticket
 from rmqcluster.tasks.worker.slots import Slots
+from tests.support.jobs import JOBS_DIRECTORY
 
 MIB = 1024 * 1024
 
@@ -19,7 +20,7 @@ def project() -> Iterator[Path]:
     with TemporaryDirectory() as top:
         place = Path(top)
         place.chmod(0o755)
-        shutil.copyfile(Path(__file__).with_name("slot_jobs.py"), place / "jobs.py")
+        shutil.copyfile(JOBS_DIRECTORY / "slot_jobs.py", place / "jobs.py")
         (place / "jobs.py").chmod(0o644)
         (place / "secrets").mkdir(0o700)
         yield place

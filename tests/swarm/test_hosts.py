@@ -13,7 +13,7 @@ from tests.support.clusters.network import NAMESPACES, PREFIX
 from tests.support.common import wait_until
 from tests.support.swarm.engine import CGROUPS
 from tests.support.swarm.hosts import Host
-from tests.support.swarm.images import Images
+from tests.support.swarm.images import PROJECT, Images
 from tests.support.swarm.swarms import RUNS, Swarm, remove_leftovers
 
 pytestmark = pytest.mark.alone
@@ -46,9 +46,8 @@ print(connection.getresponse().read().decode())
 """
 # A run that never gets to its end.
 MAKE_SWARM = """\
-import sys, time
-sys.path[:0] = sys.argv[1:]
-from swarms import Swarm
+import time
+from tests.support.swarm.swarms import Swarm
 swarm = Swarm(1)
 print("made", flush=True)
 time.sleep(600)
@@ -150,7 +149,7 @@ def test_a_failed_test_leaves_nothing_behind(images: Images) -> None:
 
 def test_a_killed_run_leaves_nothing_to_the_next() -> None:
     """What a run that was killed left behind is gone when the next one has begun."""
-    with subprocess.Popen([sys.executable, "-c", MAKE_SWARM, *sys.path], stdout=subprocess.PIPE) as child:
+    with subprocess.Popen([sys.executable, "-c", MAKE_SWARM], cwd=PROJECT, stdout=subprocess.PIPE) as child:
         assert child.stdout is not None
         assert child.stdout.readline() == b"made\n"
         child.kill()

@@ -121,7 +121,11 @@ def test_a_wrong_call_says_what_to_do(tasks, filled):
             f"Type: rmqcluster task definitions apply --app {__name__}",
             lambda: tasks.submit(task(unknown)),
         ),
-        (WrongArgument, "run application_rig:add.*--app", lambda: tasks.submit(task(name="add")(unknown))),
+        (
+            WrongArgument,
+            "run tests.support.application_rig:add.*--app",
+            lambda: tasks.submit(task(name="add")(unknown)),
+        ),
         (WrongArgument, "defined to run hello", lambda: tasks.submit(task(name="hello")(unknown))),
         (WrongArgument, "no task begins with 0000", lambda: tasks.result("0" * 32, SECONDS)),
     ):
@@ -336,8 +340,8 @@ def test_explain_names_what_the_workers_lack(tasks, filled, typed):
     for change, words in (
         ("select", "needs a newer release"),
         ("insert into worker_extension select id, false, '{}', '{}', true, seen_at from worker", "is draining"),
-        ("update worker_extension set draining = false", "start one with --app application_rig"),
-        ("update worker_extension set functions = '{application_rig:greet}'", "has the secret api_key"),
+        ("update worker_extension set draining = false", "start one with --app tests.support.application_rig"),
+        ("update worker_extension set functions = '{tests.support.application_rig:greet}'", "has the secret api_key"),
         ("update worker_extension set secrets = '{api_key}'", "RMQCLUSTER_SCHEDULER_USER"),
         ("update worker_extension set takes_direct_offers = true", "2 slots are there"),
     ):
@@ -347,7 +351,7 @@ def test_explain_names_what_the_workers_lack(tasks, filled, typed):
     assert (worker["draining"], worker["functions"]) == (False, 1)
     assert tasks.rows("select id from worker") == [{"id": worker["id"]}]
     listed = typed("definitions", "list")[1]
-    assert ("application_rig:greet" in listed, UNKNOWN_PROGRAM in listed) == (True, False)
+    assert ("tests.support.application_rig:greet" in listed, UNKNOWN_PROGRAM in listed) == (True, False)
 
 
 def test_a_module_is_applied_or_printed_where_the_extra_is_missing(tasks, filled, typed, tmp_path):

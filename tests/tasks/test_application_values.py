@@ -11,7 +11,7 @@ from rmqcluster.tasks import AsyncTasks, OperationRefused
 from rmqcluster.tasks.definition import of_tables
 from rmqcluster.tasks.protocol import functions, values
 from tests.support.application_rig import SECONDS, add, filled, finish, server, tasks, typed  # noqa: F401
-from tests.tasks.test_task_doubles import ID, Invoice, bill, zone  # noqa: F401
+from tests.tasks.invoices import ID, Invoice, bill, zone  # noqa: F401
 
 
 @pytest.mark.ci
@@ -28,10 +28,10 @@ def test_a_result_follows_the_annotation_where_the_function_is_imported(filled, 
 
     assert tasks.result(billed, SECONDS) == asyncio.run(from_another_client()) == invoice
     assert typed("wait", billed) == (0, f'{{"order":"{ID}","total":"1.50"}}', "")
-    monkeypatch.setattr("test_task_doubles.bill", add)
+    monkeypatch.setattr("tests.tasks.invoices.bill", add)
     with pytest.raises(OperationRefused, match="has a dataclass where its annotation has none"):
         tasks.result(billed, SECONDS)
-    monkeypatch.delattr("test_task_doubles.bill")
+    monkeypatch.delattr("tests.tasks.invoices.bill")
     assert tasks.result(billed, SECONDS) == vars(invoice)
 
 

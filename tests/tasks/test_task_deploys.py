@@ -13,29 +13,16 @@ from rmqcluster.deploy.swarm.deploy import app_definitions
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.project_name import project_name
 from tests.support.application_rig import filled, server, tasks, typed  # noqa: F401
+from tests.support.deploys_rig import (
+    KEPT,
+    NIGHTLY,
+    deploy,
+    no_definitions,  # noqa: F401 - a fixture
+    scheduled,
+    schedules,
+)
 
-
-def scheduled(name, module="shop.jobs"):
-    return Definition(name, function=f"{module}:{name}", schedule="0 3 1 1 *")
-
-
-KEPT, NIGHTLY = scheduled("kept"), scheduled("nightly", "reports")
 STOPS = "nightly: removed from this project, so its schedule (0 3 1 1 *) stops"
-
-
-@pytest.fixture(autouse=True)
-def no_definitions(tasks, filled):
-    filled.query("delete from definition; delete from definition_extension")
-
-
-def deploy(tasks, *definitions, project="shop"):
-    plan = tasks.plan_deploy(definitions, project)
-    tasks.deploy(plan)
-    return plan.lines()
-
-
-def schedules(tasks):
-    return {row["name"] for row in tasks.rows("select name from definition where enabled and next_run is not null")}
 
 
 def test_only_what_this_project_has_removed_stops_and_is_named_once(tasks):

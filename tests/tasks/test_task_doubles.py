@@ -1,12 +1,10 @@
 """`FakeTasks` and `FakeAsyncTasks`, as an application's tests use them."""
 
+# ruff: noqa: F811 - fixtures
 import asyncio
 import inspect
-import time
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
-from uuid import UUID
 
 import pytest
 
@@ -24,19 +22,12 @@ from rmqcluster.tasks import (
     task,
 )
 from rmqcluster.tasks.testing import FakeAsyncTasks, FakeTasks
-
-ID = UUID(int=7)
-
-
-@dataclass
-class Invoice:
-    order: UUID
-    total: Decimal
-
-
-@task
-def bill(order: UUID, items=()) -> Invoice:
-    return Invoice(order, Decimal(len(items)))
+from tests.tasks.invoices import (
+    ID,
+    Invoice,
+    bill,
+    zone,  # noqa: F401 - a fixture
+)
 
 
 @task
@@ -143,17 +134,6 @@ def test_with_asyncio():
         assert blocking.result(blocking.submit(who, key="k"), 1)[1] == "k"
 
     asyncio.run(main())
-
-
-@pytest.fixture
-def zone(monkeypatch):
-    def choose(name):
-        monkeypatch.setenv("TZ", name)
-        time.tzset()
-
-    yield choose
-    monkeypatch.undo()
-    time.tzset()
 
 
 @pytest.mark.parametrize("option", ["not_before", "deadline"])

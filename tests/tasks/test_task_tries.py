@@ -2,40 +2,19 @@
 # ruff: noqa: F811 - fixtures
 
 import re
-import time
 from contextlib import closing
 
 import pytest
 
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.protocol.messages import Offer, Release, TaskClaim, WorkerReport, decode, encode
-from rmqcluster.tasks.scheduling.leader import Dispatch, Heard, Leader
-from rmqcluster.tasks.scheduling.scheduler import _offer_of
+from rmqcluster.tasks.protocol.messages import Release, TaskClaim
 from rmqcluster.tasks.scheduling.store import PostgresStore
 from rmqcluster.tasks.storage.database import connect
 from rmqcluster.tasks.worker.seats import SharedSlot
-from rmqcluster.tasks.worker.worker import ABILITIES
 from tests.support.application_rig import SECONDS, filled, server, tasks, typed  # noqa: F401
-from tests.support.common import wait_until
+from tests.support.shared_slot_rig import Sharers
 from tests.support.slot_rig import project
-from tests.tasks.worker.test_slot_shared import Sharers
-
-FUNCTION = "shared_jobs:third_time"
-REPORT = WorkerReport("me", "me", "small", 1, (), (), 0.0, "", "scheduler", (FUNCTION,), abilities=ABILITIES)
-
-
-class Term:
-    def __init__(self, store):
-        self._store, self._leader = store, Leader(store, "scheduler", time.monotonic())
-
-    def hear(self, message):
-        return self._leader.work([Heard(message, "account", "address")], time.monotonic(), [], True)
-
-    def next_offer(self):
-        [act] = wait_until(lambda: [act for act in self.hear(REPORT) if isinstance(act, Dispatch)], SECONDS, "an offer")
-        task = act.task
-        offer = _offer_of(task, self._store.definition(task.name), *self._store.inputs([task.id])[task.id])
-        return decode(Offer.kind, encode(offer))
+from tests.tasks.tries_rig import FUNCTION, Term
 
 
 @pytest.mark.ci

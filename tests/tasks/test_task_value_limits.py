@@ -21,7 +21,7 @@ from typing_extensions import TypedDict
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.tasks.protocol.functions import payload_of
 from rmqcluster.tasks.protocol.values import PREFIX, UnfitValue, arguments_of, result_of, value_of
-from tests.tasks.test_task_values import ID, Page, Size, arrivals, taking
+from tests.tasks.values_rig import ID, Page, Size, arrivals, taking
 
 HUGE = Decimal("1e999999999")
 COLLIDING = [number * sys.hash_info.modulus for number in range(3000)]

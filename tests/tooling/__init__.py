@@ -1,0 +1,1 @@
+"""Tests of the project's own tools: test runners, rigs, benchmarks and releases."""

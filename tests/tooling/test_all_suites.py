@@ -18,7 +18,7 @@ from tests.support.common import wait_until
 
 pytestmark = pytest.mark.ci
 
-TESTS = Path(__file__).parent
+TESTS = Path(__file__).parents[1]
 SECONDS = 120.0
 SETTINGS = """
 [tool.pytest.ini_options]
@@ -89,7 +89,7 @@ class Project:
         for name, text in FILES.items():
             (root / name).parent.mkdir(parents=True, exist_ok=True)
             (root / name).write_text(text)
-        for name in ("suites", "inherited_signals.py"):
+        for name in ("suites", "support"):
             (root / "tests" / name).symlink_to(TESTS / name)
         self.git("init", "--quiet")
         self.commit()
@@ -159,16 +159,6 @@ def test_a_change_makes_stale_what_it_can_affect(project):
     (project.root / "product.py").write_text("# changed\n")
     assert project.run("matrix", "--skip-stale") == (0, [])
     assert project.listed("stale") == ["tests/matrix/test_a.py", "tests/matrix/test_b.py"]
-
-
-def test_a_file_is_stale_when_a_test_file_that_it_imports_changes(project):
-    for name, text in {"b": "from test_c import HELP", "c": "from test_d import HELP", "d": "HELP = 1"}.items():
-        (project.root / f"tests/matrix/test_{name}.py").write_text(f"{text}\ndef test_{name}(): pass\n")
-    assert project.run("matrix")[0] == 0
-
-    (project.root / "tests/matrix/test_d.py").write_text("HELP = 2\ndef test_d(): pass\n")
-
-    assert project.run("matrix") == (0, ["test_b", "test_c", "test_d"])
 
 
 def test_a_run_on_another_platform_has_records_of_its_own(project):
@@ -304,7 +294,7 @@ def test_an_unknown_name_is_refused(project):
 
 
 def test_every_directory_that_pytest_skips_is_a_suite(pytestconfig):
-    skipped = {name for name in pytestconfig.getini("norecursedirs") if (TESTS / name).is_dir()}
+    skipped = {Path(path).name for path in pytestconfig.getini("norecursedirs") if (TESTS / Path(path).name).is_dir()}
 
     assert skipped
     assert skipped <= set(catalog.BY_DIRECTORY)
@@ -327,7 +317,7 @@ def test_jobs_begin_with_the_fast_suite_and_only_some_run_side_by_side():
     jobs = schedule.in_order(schedule.jobs([case for case, _ in seconds_of_cases]), seconds)
 
     alone = ["fast", "matrix-alone", "robustness@journey"]
-    assert [job.name for job in jobs] == [*alone, "kinds", "robustness@swarm", "matrix", "slow-demo"]
+    assert [job.name for job in jobs] == [*alone, "kinds", "robustness@swarm", "matrix", "slow-deploy-demo"]
     kinds, swarm, matrix, _ = jobs[3:]
     assert [schedule.next_job(jobs[3:], [job]) for job in jobs[:3]] == [None] * 3
     assert schedule.next_job(jobs[:3], [matrix]) is None

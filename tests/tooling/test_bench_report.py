@@ -14,7 +14,7 @@ TITLES = re.findall(r"^### (.*)", PAGE, re.MULTILINE)
 
 @pytest.fixture
 def table():
-    """Without its package, which changes `sys.path`."""
+    """A copy of the module, which the test may change."""
     spec = importlib.util.spec_from_file_location("bench_table", TOP / "bench" / "table.py")
     module = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(module)

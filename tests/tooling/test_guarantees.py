@@ -86,7 +86,7 @@ def test_the_tests_of_one_guarantee_can_be_selected(tmp_path: Path) -> None:
     (tmp_path / "test_it.py").write_text(source)
     (tmp_path / "conftest.py").write_text("from tests.conftest import pytest_itemcollected")
     command = [sys.executable, "-m", "pytest", "--collect-only", "-q", "-m", 'proves(id="S1")']
-    environment = {"PYTHONPATH": f"{guarantees.TOP}:{guarantees.TOP}/tests", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    environment = {"PYTHONPATH": str(guarantees.TOP), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
 
     listed = subprocess.check_output(command, cwd=tmp_path, env=environment, text=True, timeout=60)
 

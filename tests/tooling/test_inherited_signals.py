@@ -58,7 +58,7 @@ def run_probe(project, arguments, inherit):
     (project / "tests/fast").mkdir(parents=True)
     (project / "tests/fast/test_probe.py").write_text(PROBE)
     shutil.copy(ROOT / "tests/conftest.py", project)
-    paths = os.pathsep.join(map(str, (ROOT, ROOT / "tests", project / "tests/fast")))
+    paths = os.pathsep.join(map(str, (ROOT, project / "tests/fast")))
     code = subprocess.run(
         [sys.executable, *arguments],
         cwd=project,

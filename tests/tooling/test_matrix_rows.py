@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.robustness.faults import FAULTS
 
-TESTS = Path(__file__).parent
+TESTS = Path(__file__).parents[1]
 REAL = ("integration", "matrix")  # `make test`, `make test-matrix`; what fakes and the simulation show proves no row
 REQUIRED = """
 A1 A2 A5 A9 A11 A12 B1 B2 B3 B4 B5 B7 B10 B11 B14 B17 C1 C2 C3 C7 C11 D1 D2 D3 D4 D6 D7

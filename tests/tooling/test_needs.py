@@ -12,9 +12,10 @@ from tests.support.common import PATIENCE_SECONDS
 
 pytestmark = pytest.mark.ci
 
-TESTS = Path(__file__).parent
+TESTS = Path(__file__).parents[1]
 SOURCE = """
-import needs, pytest
+import pytest
+from tests.support import needs
 
 @pytest.fixture
 def server(needs_redis): needs.assert_declared("redis")
@@ -48,7 +49,7 @@ def run_pytest(tmp_path):
     (tmp_path / "tests/integration/test_cluster.py").write_text("def test_cluster(): ...")
     variables = {
         "PATH": "",
-        "PYTHONPATH": f"{TESTS}:{TESTS.parent}",
+        "PYTHONPATH": str(TESTS.parent),
         "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
         "RABBITMQ": "none",
     }

@@ -68,7 +68,7 @@ def running(project: Path, text: str, *options: str) -> Iterator["subprocess.Pop
     (project / "pytest.ini").write_text("[pytest]\nmarkers =\n broker\n release\n slow\n")
     for part in PARTS:
         (project / f"test_{part}.py").write_text(text)
-    own = {"PYTHONPATH": str(ROOT / "tests"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "TEST_PORTS": "20000-20399"}
+    own = {"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "TEST_PORTS": "20000-20399"}
     command = [sys.executable, "-m", "pytest", "-p", "xdist.plugin", "-x", "-m", "not slow", *IN_PARALLEL, *options]
     with subprocess.Popen(command, cwd=project, env=os.environ | own, start_new_session=True) as run:
         try:

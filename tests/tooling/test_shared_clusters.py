@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-TESTS = Path(__file__).parent
+ROOT = Path(__file__).parents[2]
 CONFTEST = """
 import itertools
 import pytest
-from shared import pytest_runtest_makereport, shared
+from tests.support.clusters.shared import pytest_runtest_makereport, shared
 
 COUNT = itertools.count(1)
 
@@ -77,7 +77,7 @@ def test_after_a_failure_the_next_test_gets_a_new_cluster(tmp_path: Path) -> Non
             tmp_path,
             tmp_path,
         ],
-        env={**os.environ, "PYTHONPATH": os.pathsep.join((str(TESTS), str(TESTS / "integration"), *sys.path))},
+        env={**os.environ, "PYTHONPATH": str(ROOT)},
         cwd=tmp_path,
         capture_output=True,
         text=True,

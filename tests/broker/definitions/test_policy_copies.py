@@ -7,7 +7,7 @@ from rmqcluster.broker.definitions.comparison import compare
 from rmqcluster.broker.definitions.live import Live
 from rmqcluster.broker.definitions.rows import SECTIONS
 from rmqcluster.broker.definitions.wanted_rows import History
-from tests.operate.conversion.test_conversion_plan import DLX, LIFTED, QUORUM, for_quorum, of_all, policy, queue
+from tests.operate.conversion.plan_builder import DLX, LIFTED, QUORUM, for_quorum, of_all, policy, queue
 from tests.support.builders.broker_given import SETTINGS
 
 LAZY, OTHER_DLX = {"queue-mode": "lazy"}, {"dead-letter-exchange": "other"}

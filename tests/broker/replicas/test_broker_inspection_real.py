@@ -11,7 +11,7 @@ from rmqcluster.cluster.core.model import Purpose
 from rmqcluster.cluster.core.queues import on_purpose, single_copies
 from rmqcluster.cluster.core.queues.plugin_data import PluginData
 from rmqcluster.cluster.core.records import Boot
-from tests.broker.replicas.test_broker_upkeep_real import USER, channel, declare
+from tests.broker.replicas.upkeep_rig import USER, channel, declare
 from tests.support.broker_rig import rigs
 from tests.support.common import PATIENCE_SECONDS, rabbitmq_of, wait_until
 

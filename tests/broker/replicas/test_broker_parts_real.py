@@ -6,8 +6,8 @@ from rmqcluster.broker.erlang import as_json
 from rmqcluster.broker.workload.sampler import Sampler
 from rmqcluster.cluster.core.queues.parts import PartState
 from rmqcluster.deploy.demo.tcp_ports import free_ports
-from tests.broker.replicas.test_broker_streams_real import evaluate
-from tests.broker.replicas.test_broker_upkeep_real import USER, channel, declare
+from tests.broker.replicas.streams_rig import evaluate
+from tests.broker.replicas.upkeep_rig import USER, channel, declare
 from tests.support.broker_rig import rigs
 from tests.support.common import PATIENCE_SECONDS, wait_until
 

@@ -4,7 +4,8 @@ import pytest
 
 from rmqcluster.cluster.core.model import Purpose
 from rmqcluster.cluster.core.records import Boot
-from tests.broker.replicas.test_broker_upkeep_real import USER, channel, declare
+from tests.broker.replicas.streams_rig import evaluate
+from tests.broker.replicas.upkeep_rig import USER, channel, declare
 from tests.support.broker_rig import rigs
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
@@ -13,10 +14,6 @@ pytestmark = [pytest.mark.broker, pytest.mark.release, pytest.mark.xdist_group("
 NAME = 'rabbit_misc:r(<<"/fog">>, queue, <<"log">>)'
 FIELDS = '[{offset, 1, counter, ""}, {committed_offset, 2, counter, ""}, {epoch, 3, counter, ""}]'
 PROCESS = "element(2, hd(supervisor:which_children(osiris_server_sup)))"
-
-
-def evaluate(rig, expression):
-    rig.ctl.eval_json(f'{expression}, base64:encode(<<"null">>).', deadline_seconds=PATIENCE_SECONDS)
 
 
 def inspect(rig):

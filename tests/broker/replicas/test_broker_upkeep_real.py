@@ -6,9 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
 
-import pika
 import pytest
 
 from rmqcluster.broker.replicas.mnesia import Tables
@@ -19,6 +17,7 @@ from rmqcluster.cluster.core.queues import facts as q
 from rmqcluster.cluster.core.queues import growth
 from rmqcluster.cluster.core.records import Boot
 from rmqcluster.errors import CommandFailed
+from tests.broker.replicas.upkeep_rig import USER, channel, declare
 from tests.support.broker_rig import Rig, rigs
 from tests.support.common import PATIENCE_SECONDS, rabbitmq_of, series_with_mnesia, wait_until
 
@@ -27,11 +26,6 @@ pytestmark = pytest.mark.broker
 # Clients choose names: none may stop what is done for the others.
 QUEUES = ("q0", "q1", "q2", "q3", "q\0$(id)' .*[", "é" * 127)
 MESSAGES = 20  # in each queue
-USER = (
-    'rabbit_vhost:add(<<"/fog">>, <<"t">>),'
-    ' rabbit_auth_backend_internal:add_user(<<"tester">>, <<"canary">>, <<"t">>),'
-    ' rabbit_auth_backend_internal:set_permissions(<<"tester">>, <<"/fog">>, <<".*">>, <<".*">>, <<".*">>, <<"t">>).'
-)
 
 
 @contextmanager
@@ -51,24 +45,6 @@ def three() -> Iterator[tuple[Rig, Rig, Rig]]:
             declare(on_two, "log", "stream")
             declare(on_two, "old", "classic")
         yield one, two, three
-
-
-@contextmanager
-def channel(rig: Rig) -> Iterator[Any]:
-    credentials = pika.PlainCredentials("tester", "canary")
-    where = pika.ConnectionParameters("127.0.0.1", rig.settings.amqp_port, "/fog", credentials, socket_timeout=10)
-    connection = pika.BlockingConnection(where)
-    try:
-        made = connection.channel()
-        made.confirm_delivery()
-        yield made
-    finally:
-        if connection.is_open:
-            connection.close()
-
-
-def declare(on: Any, name: str, kind: str, arguments: dict[str, Any] | None = None) -> None:
-    on.queue_declare(name, durable=True, arguments={"x-queue-type": kind, **(arguments or {})})
 
 
 def publish(rig: Rig) -> None:

@@ -1,6 +1,6 @@
 """What `explain` says of the rows above the one that matched, for a few situations.
 
-`python tests/cluster/core/test_why_not.py` rewrites `why_not.txt`: a change of a rule is a change of that file.
+`python -m tests.cluster.core.test_why_not` rewrites `why_not.txt`: a change of a rule is a change of that file.
 """
 
 from collections.abc import Iterator

@@ -9,37 +9,23 @@ from rmqcluster.cluster.core import actions as act
 from rmqcluster.cluster.core import older_releases, repairs
 from rmqcluster.cluster.core.model import ChangeNote
 from rmqcluster.cluster.core.operations import KINDS, OperationKind
-from rmqcluster.cluster.core.queues import notes
-from rmqcluster.cluster.core.queues.facts import STUCK_SECONDS, QueueHistory, QueueKind
+from rmqcluster.cluster.core.queues.facts import STUCK_SECONDS, QueueHistory
 from rmqcluster.cluster.core.remarks import NoteKind
 from rmqcluster.cluster.store.fields import REMARK_LIMIT
+from tests.cluster.rules.repair_builder import DOWN, KNOWN, SUSPECT, UNTRACKED, USED_UP, notes_of, status_of
 from tests.cluster.rules.rule_checks import fires
 from tests.support.builders.monitor_builder import holder
-from tests.support.builders.rule_builder import ALL, DATA, NOW, A, B, C, member, operation, queue, report
-from tests.support.builders.status_builder import said, status, store
+from tests.support.builders.rule_builder import ALL, DATA, NOW, A, B, C, member, operation, report
 
 KIND = OperationKind.REPAIR_STREAMS
-KNOWN = frozenset(OperationKind)
 PEERS = (member(B, operations=KNOWN), member(C, operations=KNOWN))
 WITH_OLDER_PEER = (PEERS[0], member(C, operations=KNOWN - {KIND}))
-DOWN = queue("events", kind=QueueKind.STREAM, online=ALL - {C}, caught_up=ALL - {C})
-SUSPECT = replace(DOWN, lost_actions=frozenset({(C, 7)}))
-UNTRACKED = replace(SUSPECT, untracked=True, stuck=frozenset({C}))
 LONG_NAMED = replace(UNTRACKED, name="n" * 255)
-USED_UP = (900.0, 800.0, 700.0)  # seconds ago
 
 
 def seeing(stream=UNTRACKED, tries=(), announced=PEERS, **in_store):
     o = holder(announced=announced, **in_store)
     return replace(o, queues=replace(report(stream), repair_tries={(KIND, stream.label): tries}), queues_at=NOW)
-
-
-def notes_of(o):
-    return (*repairs.notes(o, repairs.diagnose(o.queues)), *notes.in_words(o.queues))
-
-
-def status_of(o):
-    return status(store({A: replace(said(A), notes=notes_of(o)), B: said(B), C: said(C)}, paused=o.store.paused))
 
 
 @pytest.mark.parametrize("o", [seeing(), seeing(tries=USED_UP[1:]), seeing(change=ChangeNote("up"))])

@@ -20,8 +20,8 @@ from rmqcluster.cluster.core.queues.temporary import StrandedQueues
 from rmqcluster.cluster.core.remarks import NoteKind
 from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.cluster.store.fields import REMARK_LIMIT
+from tests.cluster.rules.repair_builder import KNOWN, UNTRACKED, USED_UP, notes_of, status_of
 from tests.cluster.rules.rule_checks import fires
-from tests.cluster.rules.test_monitor_repairs import KNOWN, UNTRACKED, USED_UP, notes_of, status_of
 from tests.support.builders.monitor_builder import holder
 from tests.support.builders.rule_builder import ALL, NOW, A, B, C, member, operation, queue, report
 from tests.support.builders.status_builder import said, status, store

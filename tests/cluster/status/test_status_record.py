@@ -14,7 +14,7 @@ from rmqcluster.cluster.status.model import Sources, Verdict
 from rmqcluster.cluster.status.summary import summarise
 from rmqcluster.cluster.status.text import health_text, status_text
 from rmqcluster.cluster.status.warnings import NO_REPORT
-from tests.cluster.status.test_status_situations import SITUATIONS
+from tests.cluster.status.situations import SITUATIONS
 from tests.support.builders.status_builder import ALL, REPLACE, A, B, C, said, status, store, view, without_c
 
 KEYS = ["verdict", "reasons", "next", "do", "cluster_id", "size", "epoch", "master", "paused", "members", "redis"]

@@ -73,7 +73,7 @@ def situations():
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(status_builder, "summarise", recording)
         patch.setattr(failure_cases, "summarise", recording)
-        runpy.run_path(str(Path(__file__).with_name("test_status_situations.py")))
+        runpy.run_path(str(Path(__file__).with_name("situations.py")))
         for case in failure_cases.CASES.values():
             case()
         for hold in HOLDS:

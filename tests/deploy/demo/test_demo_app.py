@@ -1,5 +1,6 @@
 """`demo app` and `demo env`: what is refused before anything changes, and the manual's example on a real demo."""
 
+# ruff: noqa: F811 - fixtures
 import json
 import os
 import re
@@ -7,7 +8,6 @@ import shutil
 import stat
 import subprocess
 import sys
-import tempfile
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -15,21 +15,25 @@ from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
-from rmqcluster.base.process.procfs import identify
 from rmqcluster.base.retry import Retry
 from rmqcluster.cli.main import run
-from rmqcluster.deploy.demo import acts, layout, packages, state, tasks
+from rmqcluster.deploy.demo import packages, state, tasks
 from rmqcluster.deploy.demo.state import APP_ROLE, HOST
 from rmqcluster.deploy.demo.tcp_ports import free_ports
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.storage.database import DatabaseUnavailable, connect
+from tests.deploy.demo.app_rig import (
+    JOBS,
+    as_application,
+    idle,  # noqa: F401 - a fixture
+    result,
+)
 from tests.support.clusters.typed_demo import typed_demo
 from tests.support.common import PATIENCE_SECONDS, child_process, wait_until
 
 ROOT = Path(__file__).parents[3]
 SHOP = ROOT / "tests/examples/shop"
-JOBS = "from rmqcluster.tasks import task\n@task({})\ndef job(): pass\n"
 MORE = """
 
 @task(retries=0)
@@ -43,19 +47,6 @@ def nap(seconds):
     return "rested"
 """
 OPEN = "import sys, itsdangerous as i; print([i.URLSafeSerializer(sys.argv[1]).loads(one) for one in sys.argv[2:]])"
-
-
-@pytest.fixture
-def idle(monkeypatch, returned_ports, needs_erlang, needs_redis):
-    """A demo whose only member seems to run."""
-    with tempfile.TemporaryDirectory(prefix="rmq demo's ") as name:
-        Path(name).chmod(0o755)
-        made = acts.create(Path(name) / ".demo", 1, layout.find_owner(), {})
-        made = made.with_node(replace(made.node(1), supervisor=identify(os.getpid())))
-        state.save(made)
-        monkeypatch.chdir(name)
-        monkeypatch.delenv(layout.DIRECTORY_VARIABLE, raising=False)
-        yield made
 
 
 @pytest.mark.ci
@@ -171,15 +162,6 @@ def orders_of(links, key, libraries):
     tokens = [link.rpartition("/")[2] for link in links]
     environment = {"PYTHONPATH": str(libraries)}
     return json.loads(subprocess.check_output([sys.executable, "-c", OPEN, key, *tokens], env=environment))
-
-
-def as_application(demo):
-    return tasks.url_as(demo.state, tasks.APP_USER, demo.state.secret_file(APP_ROLE).read_text().strip())
-
-
-def result(demo, name, *arguments):
-    with Tasks(as_application(demo)) as client:
-        return client.wait(client.submit(name, json.dumps(arguments)), PATIENCE_SECONDS)
 
 
 @pytest.mark.broker

@@ -11,9 +11,9 @@ from rmqcluster.deploy.demo import app, app_definitions, layout
 from rmqcluster.deploy.demo.state import DemoApp
 from rmqcluster.errors import ConfigurationError, NotRunning
 from rmqcluster.tasks.definition import Definition
-from tests.deploy.demo.test_demo_app import idle  # noqa: F401
+from tests.deploy.demo.app_rig import idle  # noqa: F401
 from tests.support.application_rig import filled, server, tasks  # noqa: F401
-from tests.tasks.test_task_deploys import KEPT, NIGHTLY, deploy, no_definitions, scheduled, schedules  # noqa: F401
+from tests.support.deploys_rig import KEPT, NIGHTLY, deploy, no_definitions, scheduled, schedules  # noqa: F401
 
 SHOP = "/shop"
 

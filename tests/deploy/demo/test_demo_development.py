@@ -19,7 +19,7 @@ from rmqcluster.deploy.demo.edits import EditWatcher
 from rmqcluster.deploy.demo.state import DemoApp, ServiceState
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.tasks import Tasks
-from tests.deploy.demo.test_demo_app import as_application, idle, result  # noqa: F401
+from tests.deploy.demo.app_rig import as_application, idle, result  # noqa: F401
 from tests.support.clusters.typed_demo import typed_demo
 from tests.support.common import PATIENCE_SECONDS, wait_until
 

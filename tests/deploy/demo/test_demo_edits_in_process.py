@@ -14,7 +14,7 @@ from rmqcluster.deploy.rollout.results import document, last_words
 from rmqcluster.errors import Busy, ExitCode
 from rmqcluster.operate.definitions import planning, provisioning
 from rmqcluster.operate.definitions.applying import Agreed
-from tests.deploy.demo.test_demo_platform import rig  # noqa: F401
+from tests.deploy.demo.platform_rig import rig  # noqa: F401
 
 
 @pytest.mark.parametrize("more", [lambda site: site.edit("heartbeat = 1"), lambda site: node.kill(site.demo, 2)])

@@ -1,35 +1,24 @@
 """The Django and the FastAPI example on a real demo, by the commands of their pages."""
 
-import gzip
-import json
-import os
+# ruff: noqa: F811 - fixtures
 import re
-import shutil
-import signal
-import subprocess
-import sys
-import sysconfig
-import threading
-from contextlib import closing, contextmanager
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from pathlib import Path
-from urllib.error import HTTPError
-from urllib.request import ProxyHandler, Request, build_opener
+from contextlib import closing
 from uuid import uuid4
 
 import pytest
 
 from rmqcluster.deploy.demo import tasks
-from rmqcluster.deploy.demo.state import HOST
-from rmqcluster.deploy.demo.tcp_ports import free_ports
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.storage.database import connect
 from tests.support.clusters.typed_demo import typed_demo
 from tests.support.common import PATIENCE_SECONDS, wait_until
-
-ROOT = Path(__file__).parents[3]
-PAGES = {"billing": ROOT / "docs/django.md", "notes": ROOT / "docs/fastapi.md"}
-INSTALL_SECONDS, ROUNDS = 600, 4
+from tests.support.frameworks_rig import (
+    PAGES,
+    ROOT,
+    ROUNDS,
+    sentry,  # noqa: F401 - a fixture
+    served,
+)
 
 
 @pytest.mark.parametrize("name", PAGES)
@@ -38,27 +27,6 @@ def test_the_page_shows_the_whole_example(name):
     paths = [path for path in project.rglob("*") if path.suffix in (".py", ".txt", ".toml") and path.stat().st_size]
     shown = re.findall(r"^`([\w/]+\.\w+)`:\n\n```\w*\n(.*?)```", PAGES[name].read_text(), re.M | re.S)
     assert dict(shown) == {str(path.relative_to(project)): path.read_text() for path in paths}
-
-
-class SentryMock(BaseHTTPRequestHandler):
-    def do_POST(self):
-        body = self.rfile.read(int(self.headers["Content-Length"]))
-        lines = (gzip.decompress(body) if self.headers["Content-Encoding"] == "gzip" else body).splitlines()
-        self.server.events += [json.loads(line) for line in lines if b'"exception"' in line]
-        self.send_response(200)
-        self.end_headers()
-
-    def log_message(self, *_):
-        pass
-
-
-@pytest.fixture
-def sentry():
-    with ThreadingHTTPServer((HOST, 0), SentryMock) as server:
-        server.events = []
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        yield server
-        server.shutdown()
 
 
 def await_failures(sentry, kind, count):
@@ -76,50 +44,6 @@ def await_failures(sentry, kind, count):
 def demo():
     with typed_demo(1) as running:
         yield running
-
-
-def own_environment(place):
-    """A virtual environment for the page's `pip install`, which sees the tests' packages and changes none."""
-    subprocess.run([sys.executable, "-m", "venv", "--without-pip", place], check=True)
-    [packages] = place.glob("lib/*/site-packages")
-    (packages / "tests.pth").write_text(f"{ROOT}\n{sysconfig.get_path('purelib')}\n")
-    return f'python() {{ {place}/bin/python "$@"; }}; pip() {{ python -m pip "$@"; }}'
-
-
-@contextmanager
-def served(demo, name, sentry, tmp_path):
-    """Types all that the page has before "In another terminal". Gives a function that asks the web server."""
-    project = shutil.copytree(ROOT / "tests/examples" / name, tmp_path / name)
-    (project / ".demo").symlink_to(demo.directory)
-    [port] = free_ports(1, demo.state.ports())
-    blocks = re.findall(r"^```sh\n(.*?)^```", PAGES[name].read_text().partition("In another terminal")[0], re.M | re.S)
-    commands = f'{own_environment(tmp_path / "venv")}; rmqcluster() {{ {sys.executable} -m rmqcluster "$@"; }}\n'
-    script = commands + "".join(blocks).replace("8000", str(port))
-    environment = demo.environment | {"SENTRY_DSN": f"http://key@{HOST}:{sentry.server_port}/1", "no_proxy": HOST}
-
-    def ask(path, body=None, kind="application/x-www-form-urlencoded"):
-        request = Request(f"http://{HOST}:{port}{path}", body and body.encode(), {"Content-Type": kind})
-        try:
-            with build_opener(ProxyHandler({})).open(request, timeout=PATIENCE_SECONDS) as answer:
-                return json.load(answer)
-        except HTTPError as error:
-            with error:
-                return error.code
-
-    def serves():
-        assert shell.poll() is None, "a command of the page has failed"
-        try:
-            return ask("/") == 404
-        except OSError:
-            return False
-
-    with subprocess.Popen(["bash", "-ec", script], cwd=project, env=environment, start_new_session=True) as shell:
-        try:
-            wait_until(serves, INSTALL_SECONDS, "the web server answers")
-            yield ask
-        finally:
-            if shell.poll() is None:
-                os.killpg(shell.pid, signal.SIGKILL)
 
 
 def kill_connections(demo, database):

@@ -12,8 +12,8 @@ from rmqcluster.cli.main import run
 from rmqcluster.deploy.demo import tasks
 from rmqcluster.deploy.demo.state import APP_ROLE
 from rmqcluster.errors import OperationRefused
-from tests.deploy.demo.test_demo_app import JOBS as TASK
-from tests.deploy.demo.test_demo_app import idle, result  # noqa: F401 - a fixture
+from tests.deploy.demo.app_rig import JOBS as TASK
+from tests.deploy.demo.app_rig import idle, result  # noqa: F401 - a fixture
 from tests.support.clusters.typed_demo import typed_demo
 
 PYPROJECT = '[project]\nname = "shop"\nversion = "1.2"\ndependencies = ["itsdangerous", "rmqcluster[tasks]"]\n'

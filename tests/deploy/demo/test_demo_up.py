@@ -19,7 +19,7 @@ from rmqcluster.deploy.demo import change, node, platform, rabbitmq
 from rmqcluster.deploy.demo.platform import DemoPlatform
 from rmqcluster.deploy.rollout import loop
 from rmqcluster.deploy.rollout.survey import Survey, SurveyedMember
-from tests.deploy.demo.test_demo_platform import rig  # noqa: F401 - a fixture
+from tests.deploy.demo.platform_rig import rig  # noqa: F401 - a fixture
 from tests.support.builders.flags_by_series import FLAGS
 
 FEATURES = {"enabled": sorted(FLAGS["4.1"]), "pending": [], "deprecated": []}

@@ -14,10 +14,10 @@ from rmqcluster.deploy.demo import tasks
 from rmqcluster.deploy.demo.state import HOST
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.storage.database import connect
-from tests.deploy.demo.test_demo_frameworks import INSTALL_SECONDS, own_environment
 from tests.deploy.demo.wagtail_editor import PAGES
 from tests.support.clusters.typed_demo import typed_demo
 from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.frameworks_rig import INSTALL_SECONDS, own_environment
 
 pytestmark = [pytest.mark.broker, pytest.mark.release, pytest.mark.timeout(1500)]
 

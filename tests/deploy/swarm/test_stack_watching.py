@@ -127,7 +127,7 @@ def test_a_bundle_ends_up_on_this_host(typed: Run, deployed: EngineServer) -> No
 def test_a_bundle_without_a_member_has_swarms_view(typed: Run) -> None:
     code, _, err = typed("bundle", "b.tar.gz")
 
-    assert (code, names_in("b.tar.gz")) == (0, ["rmqcluster/services.txt", "rmqcluster/cluster/status.txt"])
+    assert (code, names_in("b.tar.gz")) == (0, ["rmqcluster/services.txt", "rmqcluster/status.txt"])
     assert "only Swarm's view" in err
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
 from rmqcluster.broker.http import api_path
-from tests.operate.conversion.test_conversion_routing import member, vhost  # noqa: F401 - fixtures
+from tests.operate.conversion.routing_rig import member, vhost  # noqa: F401 - fixtures
 from tests.support.common import wait_until
 
 pytestmark = pytest.mark.slow

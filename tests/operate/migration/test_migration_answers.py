@@ -15,7 +15,7 @@ from rmqcluster.operate.migration.planner import decide
 from rmqcluster.operate.migration.progress import blockers, progress
 from rmqcluster.operate.migration.queues import TargetFacts
 from rmqcluster.operate.migration.source import SourceBroker
-from tests.operate.migration.test_migration_plan import ADA, EMPTY, binding, exchange, limits, permission, policy, queue
+from tests.operate.migration.plan_builder import ADA, EMPTY, binding, exchange, limits, permission, policy, queue
 
 KEYS = {"max-length": 5, "expires": 9, "overflow": "drop-head", "dead-letter-exchange": "in", "delivery-limit": 3}
 ARGUMENTS = {f"x-{key}": value for key, value in KEYS.items()} | {"x-dead-letter-routing-key": "k"}

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.operate.migration.test_migration_plan import binding, exchange, named, permission, plan, policy, queue, types
+from tests.operate.migration.plan_builder import binding, exchange, named, permission, plan, policy, queue, types
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import pytest
 from rmqcluster.broker.definitions.name_patterns import fits
 from rmqcluster.operate.migration.source import forwarder_rights
 from rmqcluster.operate.transfer.forwarding import LOCK_QUEUE
-from tests.operate.migration.test_migration_plan import (
+from tests.operate.migration.plan_builder import (
     binding,
     exchange,
     limits,

@@ -5,7 +5,7 @@ import base64
 import pytest
 
 from rmqcluster.operate.migration.erlang_hash import phash2
-from tests.operate.migration.test_migration_plan import binding, named, plan, queue
+from tests.operate.migration.plan_builder import binding, named, plan, queue
 
 # Each as RabbitMQ holds it, with what `erlang:phash2/2` says of it, as JSON, and on the wire.
 VOID = [(b"a", "void", "undefined")], 972185960, {"a": "undefined"}, b"\1aV"

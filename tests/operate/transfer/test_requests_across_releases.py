@@ -31,7 +31,7 @@ PAIRS = [*((THIS, stack) for stack in RELEASES), (UNSIGNED, THIS), (SIGNED, THIS
 def sources(tmp_path_factory):
     unpacked = {commit: releases.unpack(commit, tmp_path_factory.mktemp(commit)) for commit in (UNSIGNED, SIGNED)}
     for source in unpacked.values():  # their scripts ask the members by their names in a stack
-        script = source / "rmqcluster/deploy/swarm/purge.py"
+        script = source / "rmqcluster/swarm/purge.py"
         assert "in MEMBERS[" in script.read_text()
         script.write_text(script.read_text().replace("in MEMBERS[", 'in ["127.0.0.1"]['))
     return {THIS: releases.ROOT, **unpacked}

@@ -1,10 +1,10 @@
 """The URLs, and the real child process against receivers on loopback."""
 
+# ruff: noqa: F811 - fixtures
 import json
 import ssl
 from base64 import b64encode
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -14,25 +14,20 @@ from rmqcluster.base.commands import PLAIN
 from rmqcluster.base.config.load import load
 from rmqcluster.base.config.receivers import Receiver, receiver_at
 from rmqcluster.base.config.settings import Secret
-from rmqcluster.base.process.children import Children
-from rmqcluster.base.process.interpreter import Interpreter
 from rmqcluster.cli.main import run
 from rmqcluster.errors import ConfigurationError, ExitCode
-from rmqcluster.supervisor.notify.delivery import Courier
 from rmqcluster.supervisor.notify.messages import Notification, Origin
+from tests.supervisor.notify.delivery_rig import (
+    HEARTBEAT,
+    NOTIFY,
+    courier,  # noqa: F401 - a fixture
+)
 from tests.support.certificates import Authority
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.receivers import TOKEN, MailServer, Webhook
 
-NOTIFY, HEARTBEAT = "RMQCLUSTER_NOTIFY_URL", "RMQCLUSTER_HEARTBEAT_URL"
 MESSAGE = Notification("news", Origin("shop", "rabbit@a", "a", PLAIN, ""), ("größe " * 200,), {"event": "test"})
 ADDRESSES = "from=mq@example.org&to=ops+mq@example.org,b@example.org"
-
-
-@pytest.fixture
-def courier():
-    with closing(Interpreter()) as python:
-        yield Courier(Children(), python, {NOTIFY: TOKEN})
 
 
 @pytest.fixture(scope="module")

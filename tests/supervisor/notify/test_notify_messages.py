@@ -7,24 +7,12 @@ from dataclasses import replace
 
 import pytest
 
-from rmqcluster.base.commands import Advice, Command, Shell, with_names
+from rmqcluster.base.commands import Advice, Command
 from rmqcluster.cluster.core.risks import Risk, RiskKind
-from rmqcluster.cluster.core.workload.report import RemedyStep, Subject, SubjectType, WarningKind, WorkloadWarning
 from rmqcluster.cluster.status.warnings import warning_json
 from rmqcluster.supervisor.notify import messages
+from tests.supervisor.notify.message_builder import NAMES, ORIGIN, about
 from tests.support.common import PATIENCE_SECONDS
-
-ORIGIN = messages.Origin("shop", "rabbit@a", "manager1", Shell(option="--demo"), "Type these here.", "id-1")
-NAMES = ["orders", "<!channel>", "@here", "````*a*", "it's <b> &amp; \\<", "https://a.example", "\r\nBcc: <a>", "$'<ü"]
-
-
-def about(name):
-    remedy = (
-        RemedyStep(f"purge {name}", command=with_names("purge", name, vhost=name)),
-        RemedyStep("limit it", row=json.dumps({"name": name})),
-    )
-    queue = Subject(SubjectType.QUEUE, "/", name)
-    return WorkloadWarning(WarningKind.BACKLOG, queue, f"{name} grows", f"account {name} publishes", remedy=remedy)
 
 
 @pytest.mark.parametrize("name", NAMES)

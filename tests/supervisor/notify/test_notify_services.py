@@ -12,9 +12,9 @@ from rmqcluster.supervisor.notify.courier import seconds_to_wait
 from rmqcluster.supervisor.notify.delivery import WAIT_SECONDS_MAX, requested_wait_seconds
 from rmqcluster.supervisor.notify.formats import post_for
 from tests.supervisor.notify import service_mocks
+from tests.supervisor.notify.delivery_rig import courier as courier
+from tests.supervisor.notify.message_builder import NAMES, ORIGIN, about
 from tests.supervisor.notify.service_mocks import Service
-from tests.supervisor.notify.test_notify_delivery import courier as courier
-from tests.supervisor.notify.test_notify_messages import NAMES, ORIGIN, about
 
 MOCKS = {
     "json": service_mocks.slack,

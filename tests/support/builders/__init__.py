@@ -1,0 +1,1 @@
+"""Observations, reports and settings for tests that need no server."""

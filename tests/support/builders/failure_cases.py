@@ -1,6 +1,6 @@
 """The screens that `docs/failure-cases.md` quotes, each made by the code itself from the situation that it is about.
 
-Run as a program it writes them into the document: `PYTHONPATH=.:tests/cluster/core python tests/support/builders/failure_cases.py`.
+Run as a program it writes them into the document: `python -m tests.support.builders.failure_cases`.
 """
 
 import re

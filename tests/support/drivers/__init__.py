@@ -1,0 +1,1 @@
+"""One way to harm, load and check a cluster, wherever it runs."""

@@ -1,0 +1,1 @@
+"""Real Swarms in network namespaces, with their images and stacks."""

@@ -2,7 +2,6 @@
 
 import json
 from dataclasses import replace
-from unittest.mock import Mock
 
 import pytest
 
@@ -19,33 +18,12 @@ from rmqcluster.tasks.protocol.messages import (
     Offer,
     Result,
     TaskClaim,
-    WorkerReport,
     decode,
     encode,
 )
 from rmqcluster.tasks.protocol.pace import gather_seconds
-from rmqcluster.tasks.scheduling.leader import Dispatch, Heard, Leader, Reply, TaskStore
-
-RESIZE = Definition("resize", function="shop:resize", secrets=("key",))
-WAITING = Task("id", "resize", "small", "normal", 3, 5.0, needs=RESIZE.needs)
-
-
-def report(worker, address=None, **changes):
-    able = WorkerReport(worker, worker, "small", 1, (), (), 0.0, "", "scheduler", ("shop:resize",), ("key",))
-    return Heard(replace(able, **changes), "account", address or worker)
-
-
-class Term:
-    def __init__(self, *waiting, offered=()):
-        self.tasks = {one.id: one for one in (*waiting, *offered)}
-        self.store = Mock(TaskStore, offered=lambda: offered, endings=list, definitions=lambda: {"resize": RESIZE})
-        self.store.waiting = lambda *_: [one for one in self.tasks.values() if one.state is State.WAITING]
-        self.store.commit = lambda changes, _: self.tasks.update({one.task.id: one.task for one in changes})
-        self.leader = Leader(self.store, "scheduler", 0.0)
-        self.work = self.leader.work
-
-    def offers(self, heard, now):
-        return [(act.to, act.task.attempt) for act in self.work(heard, now) if isinstance(act, Dispatch)]
+from rmqcluster.tasks.scheduling.leader import Heard, Reply
+from tests.tasks.scheduling.offers_rig import RESIZE, WAITING, Term, report
 
 
 @pytest.mark.parametrize("unable", [{"functions": ()}, {"secrets": ()}, {"trusts": ""}, {"trusts": "another"}])

@@ -11,7 +11,7 @@ from rmqcluster.tasks.protocol.messages import IDEMPOTENT, RESERVED_OFFERS, Barr
 from rmqcluster.tasks.scheduling.rounds import Heard
 from rmqcluster.tasks.scheduling.rules import Case, LeaseEnded, decide
 from rmqcluster.tasks.worker.assignments import UNCONFIRMED_MAX, Assignments, Send, Start
-from tests.tasks.scheduling.test_task_direct_offers import WAITING, Term, report
+from tests.tasks.scheduling.offers_rig import WAITING, Term, report
 
 HARMLESS = replace(WAITING, is_idempotent=True)
 

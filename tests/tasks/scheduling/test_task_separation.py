@@ -16,7 +16,7 @@ from rmqcluster.tasks.storage.database import connect
 from tests.support.application_rig import filled, server, tasks, typed  # noqa: F401
 from tests.tasks.task_world import World
 from tests.tasks.task_world_workers import Broken
-from tests.tasks.test_task_tries import FUNCTION, Term
+from tests.tasks.tries_rig import FUNCTION, Term
 
 RUNNING = Task("id", "job", "small", "normal", 1, 5, State.RUNNING, 1, "token", "me", concurrency=100)
 KILLED = Result("me", RUNNING.ticket, "job", "too big", False, -9, 0.0, 0.0, 0, "", b"", is_shared_failure=True)

@@ -131,7 +131,7 @@ def test_extended_values_need_a_worker_that_reads_them_and_hide_no_other_task(ta
     assert [task.needs.words for task in store.waiting({"add": 2})] == [{VALUES}, set()]
     assert [task.id for task in store.waiting({"add": 1}, {"add"})] == [plain]
     assert [task.needs for task in store.waiting({"hello": 1})] == [None]
-    report = WorkerReport("w", "w", "small", 1, (), (), 0.0, "", "", ("application_rig:add",))
+    report = WorkerReport("w", "w", "small", 1, (), (), 0.0, "", "", ("tests.support.application_rig:add",))
     store.commit([], [Heard(report, "worker1", "")])
     assert "(values): update" in tasks.explain(extended)
     assert "its turn" in tasks.explain(plain)

@@ -9,8 +9,8 @@ from rmqcluster.tasks.protocol.messages import RunLog, Ticket
 from rmqcluster.tasks.worker.live_logs import AGAIN_SECONDS, LiveLogs
 from rmqcluster.tasks.worker.masking import Masker
 from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.shared_slot_rig import Sharers
 from tests.support.slot_rig import Caller, project
-from tests.tasks.worker.test_slot_shared import Sharers
 
 pytestmark = pytest.mark.ci
 

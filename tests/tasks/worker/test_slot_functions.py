@@ -281,7 +281,7 @@ def test_a_project_that_only_root_can_read(place: Path) -> None:
 
 ELSEWHERE = """
 from contextlib import closing
-from slot_rig import *
+from tests.support.slot_rig import *
 with project() as place, closing((caller := Caller(place)).slots):
     warm = caller.value("about")["warm"]
     assert caller.value("can_read", [[f"/proc/{warm}/mem"]]) == []
@@ -301,7 +301,7 @@ with project() as place, closing((caller := Caller(place)).slots):
 )
 def test_with_fewer_privileges(how: str) -> None:
     """Neither has CAP_SYS_PTRACE."""
-    environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(Path(__file__).parent)}
+    environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(Path(__file__).parents[3])}
     argv = ["setpriv", *how.split(), sys.executable, "-c", ELSEWHERE]
     done = subprocess.run(argv, env=environment, cwd="/", capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 0, done.stderr

@@ -4,7 +4,6 @@ import json
 import shutil
 from contextlib import closing
 from datetime import timedelta
-from pathlib import Path
 
 import pytest
 
@@ -12,13 +11,14 @@ from rmqcluster.tasks import RetryIn, current_task, on_task_failure, on_task_sta
 from rmqcluster.tasks.protocol.messages import Limits
 from rmqcluster.tasks.worker.home import IDLE_SECONDS
 from tests.support.common import PATIENCE_SECONDS, doubling, wait_until
+from tests.support.jobs import JOBS_DIRECTORY
 from tests.support.slot_rig import Caller, project
 
 TOKEN = "canary-of-the-env-file"
 
 
 def started(place, **options):
-    shutil.copyfile(Path(__file__).with_name("life_jobs.py"), place / "jobs.py")
+    shutil.copyfile(JOBS_DIRECTORY / "life_jobs.py", place / "jobs.py")
     return Caller(place, environment={"RECORD": str(place / "record"), "TOKEN": TOKEN}, **options)
 
 

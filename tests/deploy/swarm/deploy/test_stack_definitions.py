@@ -11,7 +11,7 @@ from rmqcluster.deploy.rollout.definitions import arguments
 from rmqcluster.deploy.rollout.model import DefinitionsPlan, RolloutPlan
 from rmqcluster.deploy.swarm.deploy.platform import Probe
 from rmqcluster.errors import OperationRefused
-from tests.deploy.swarm.deploy.test_stack_rollout import ROLLED, operator, swarm  # noqa: F401
+from tests.deploy.swarm.deploy.rollout_rig import ROLLED, operator, swarm  # noqa: F401
 
 APPLIED = "provision --edits-only --no-conversion --yes --json"
 ROW = {"action": "add", "cause": "edit", "section": "queues", "name": "/fog q", "text": "add queue /fog q"}

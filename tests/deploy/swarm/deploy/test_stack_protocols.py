@@ -8,8 +8,8 @@ from rmqcluster.deploy.swarm.deploy import report, tls
 from rmqcluster.deploy.swarm.project import wanted
 from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.errors import ConfigurationError
-from tests.deploy.swarm.deploy.test_stack_tls import here, operator  # noqa: F401
-from tests.deploy.swarm.deploy.test_stack_up import swarm  # noqa: F401
+from tests.deploy.swarm.deploy.tls_rig import here, operator  # noqa: F401
+from tests.deploy.swarm.deploy.up_rig import swarm  # noqa: F401
 from tests.deploy.swarm.stack_places import GIVEN, assert_docker_takes, edit, made
 
 ALL = "rabbitmq_mqtt,rabbitmq_stomp,rabbitmq_stream,rabbitmq_web_mqtt,rabbitmq_web_stomp"

@@ -13,8 +13,8 @@ from rmqcluster.deploy.swarm.project import wanted
 from rmqcluster.deploy.swarm.project.proxy_wiring import CERTIFIED_NAMES, CONFIGURATION
 from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.errors import ConfigurationError, NotRunning
-from tests.deploy.swarm.deploy.test_stack_tls import BROKERS, NEEDED, operator, own  # noqa: F401
-from tests.deploy.swarm.deploy.test_stack_up import swarm  # noqa: F401
+from tests.deploy.swarm.deploy.tls_rig import BROKERS, NEEDED, operator, own  # noqa: F401
+from tests.deploy.swarm.deploy.up_rig import swarm  # noqa: F401
 from tests.deploy.swarm.stack_fakes import FakeEngine, node, task
 from tests.deploy.swarm.stack_places import GIVEN, add, assert_docker_takes, edit, made
 

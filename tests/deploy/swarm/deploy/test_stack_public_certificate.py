@@ -8,8 +8,8 @@ import pytest
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from rmqcluster.deploy.pki import checks
-from tests.deploy.swarm.deploy.test_stack_tls import BROKERS, operator  # noqa: F401
-from tests.deploy.swarm.deploy.test_stack_up import swarm  # noqa: F401
+from tests.deploy.swarm.deploy.tls_rig import BROKERS, operator  # noqa: F401
+from tests.deploy.swarm.deploy.up_rig import swarm  # noqa: F401
 from tests.support.public_ca import PublicCa
 
 pytestmark = pytest.mark.ci

@@ -13,8 +13,8 @@ from rmqcluster.deploy.swarm.compose.stack_label import RENDERED_LABEL
 from rmqcluster.deploy.swarm.deploy import acts, deployment, replaced_secrets
 from rmqcluster.deploy.swarm.deploy.platform import SwarmPlatform
 from rmqcluster.deploy.swarm.deploy.replaced_secrets import ServiceSecrets, compared
-from tests.deploy.swarm.deploy.test_stack_rotate import CA, ENV, killed, stack, with_tls  # noqa: F401 - fixtures
-from tests.deploy.swarm.deploy.test_stack_up import running, swarm  # noqa: F401 - fixtures
+from tests.deploy.swarm.deploy.rotation_rig import CA, ENV, killed, stack, with_tls  # noqa: F401 - fixtures
+from tests.deploy.swarm.deploy.up_rig import running, swarm  # noqa: F401 - fixtures
 from tests.deploy.swarm.stack_places import GIVEN, edit
 from tests.support.engine_server import TEMPLATE
 

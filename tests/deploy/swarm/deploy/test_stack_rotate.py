@@ -1,5 +1,6 @@
 """The command `rotate` on the in-memory Swarm."""
 
+# ruff: noqa: F811 - fixtures
 import io
 import re
 from dataclasses import replace
@@ -10,54 +11,26 @@ import pytest
 
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.cli.swarm import changes as swarm_changes
-from rmqcluster.cli.swarm import rotate as swarm_rotate
 from rmqcluster.cli.swarm.changes import _say_addresses
 from rmqcluster.deploy.rollout.survey import Survey
 from rmqcluster.deploy.swarm.deploy import credentials, deployment
 from rmqcluster.deploy.swarm.deploy.platform import Probe, SwarmPlatform
 from rmqcluster.deploy.swarm.project import environment
-from tests.deploy.swarm.deploy.test_stack_tls import own
-from tests.deploy.swarm.deploy.test_stack_up import running, swarm  # noqa: F401 - fixtures
+from tests.deploy.swarm.deploy.rotation_rig import (
+    CA,
+    ENV,
+    PREVIOUS,
+    killed,  # noqa: F401 - a fixture
+    stack,  # noqa: F401 - a fixture
+    with_tls,  # noqa: F401 - a fixture
+)
+from tests.deploy.swarm.deploy.tls_rig import own
+from tests.deploy.swarm.deploy.up_rig import running, swarm  # noqa: F401 - fixtures
 from tests.deploy.swarm.stack_places import GIVEN, edit
 
 pytestmark = pytest.mark.ci
 
 COMPOSE, COOKIE = Path("compose.yml"), "RABBITMQ_ERLANG_COOKIE"
-ENV, PREVIOUS, CA = Path(".env"), Path(".previous.env"), Path("tls/fog/ca.pem")
-
-
-class Killed(BaseException):
-    pass
-
-
-@pytest.fixture
-def stack(running, monkeypatch):  # noqa: F811
-    monkeypatch.setattr(swarm_rotate, "place", swarm_changes.place)
-    monkeypatch.setattr(credentials, "add_to_redis", lambda *_: running.changes.append("teach redis"))
-    monkeypatch.setattr(credentials, "set_in_postgres", lambda *_: running.changes.append("teach postgres"))
-    return running
-
-
-@pytest.fixture
-def with_tls(swarm, monkeypatch):  # noqa: F811
-    monkeypatch.setenv("TLS", "1")
-
-
-@pytest.fixture
-def killed(stack, run, monkeypatch):
-    """Runs a command until it calls that function."""
-
-    def die(*_):
-        raise Killed
-
-    def at(owner, function, *arguments):
-        with monkeypatch.context() as patch:
-            patch.setattr(owner, function, die)
-            with pytest.raises(Killed):
-                run(*arguments)
-        stack.changes.clear()
-
-    return at
 
 
 def changed(before):
@@ -219,7 +192,7 @@ def test_a_secret_with_a_fixed_name_is_not_passed_off_as_rotated(stack, run):
 
 
 @pytest.fixture
-def provided(swarm, run):  # noqa: F811
+def provided(swarm, run):
     """Deploys with a secret of the operator's in place of a variable."""
 
     def deploy(variable):
@@ -272,7 +245,7 @@ def test_a_member_that_got_another_own_cookie_can_go_back(provided, run):
 @pytest.mark.parametrize("adopting", [False, True])
 def test_up_names_no_login_before_an_adoption(stack, run, monkeypatch, adopting):
     monkeypatch.setattr(swarm_changes, "_say_addresses", _say_addresses)
-    monkeypatch.setattr("stack_swarm.Survey", partial(Survey, adopting=adopting))
+    monkeypatch.setattr("tests.deploy.swarm.stack_swarm.Survey", partial(Survey, adopting=adopting))
 
     code, out, _ = run("up")
 

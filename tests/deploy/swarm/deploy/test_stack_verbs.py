@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from rmqcluster.cli import main
-from tests.deploy.swarm.deploy.test_stack_up import running, swarm  # noqa: F401 - fixtures
+from tests.deploy.swarm.deploy.up_rig import running, swarm  # noqa: F401 - fixtures
 
 
 @pytest.fixture

@@ -4,8 +4,8 @@ import pytest
 
 from rmqcluster.deploy.swarm.compose.stack_label import ServiceChange
 from rmqcluster.errors import OperationRefused
-from tests.deploy.swarm.deploy.test_stack_rollout import Operator, swarm  # noqa: F401
-from tests.deploy.swarm.deploy.test_stack_workers import with_secrets
+from tests.deploy.swarm.deploy.rollout_rig import Operator, swarm  # noqa: F401
+from tests.deploy.swarm.deploy.workers_rig import with_secrets
 from tests.deploy.swarm.stack_places import made
 
 TASKS = {"TASKS": "1", "WORKER_SECRETS": "keys"}

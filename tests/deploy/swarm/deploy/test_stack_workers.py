@@ -11,7 +11,8 @@ from rmqcluster.deploy.swarm.project import tls_wiring
 from rmqcluster.deploy.swarm.project import wanted as project
 from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.errors import ConfigurationError, OperationRefused
-from tests.deploy.swarm.deploy.test_stack_rollout import Operator, swarm  # noqa: F401 - a fixture
+from tests.deploy.swarm.deploy.rollout_rig import Operator, swarm  # noqa: F401 - a fixture
+from tests.deploy.swarm.deploy.workers_rig import with_secrets
 from tests.deploy.swarm.stack_fakes import task
 from tests.deploy.swarm.stack_places import GIVEN, add, assert_docker_takes, edit, made
 
@@ -21,13 +22,6 @@ DRAIN = "RMQCLUSTER_WORKER_DRAIN_SECONDS"
 
 def render(place, **variables):
     return Project(place, GIVEN | {"TASKS": "1"} | variables).render()
-
-
-def with_secrets(place, **values):
-    (place / "keys").mkdir(exist_ok=True)
-    for name, value in values.items():
-        (place / "keys" / name).write_text(value)
-    return place
 
 
 @pytest.mark.parametrize(

@@ -15,35 +15,11 @@ from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.facts import EngineUnavailable, InUse, Missing
 from rmqcluster.errors import CommandFailed, ExitCode
+from tests.deploy.swarm.engine.container_builder import SPEC, node_of, service_of, task_of
 from tests.support.common import ENDLESS_SECONDS
 from tests.support.engine_server import EngineServer, frame
 
 HERE = "rabbitmq1 on this host"
-SPEC: dict[str, Any] = {
-    "ContainerSpec": {
-        "Image": "rmqcluster@sha256:1",
-        "Args": ["serve"],
-        "Hostname": "rabbitmq1",
-        "Env": ["REDIS_HOST=redis"],
-        "User": "rabbitmq",
-        "StopGracePeriod": 30,
-        "StopSignal": "SIGINT",
-        "ReadOnly": True,
-        "CapabilityDrop": ["ALL"],
-        "Healthcheck": {"Test": ["CMD", "rmqcluster", "healthcheck"]},
-        "Mounts": [
-            {"Type": "volume", "Source": "fog_rabbitmq1_data", "Target": "/var/lib/rabbitmq"},
-            {"Type": "tmpfs", "Target": "/tmp"},
-        ],
-        "Secrets": [{"SecretID": "s1", "File": {"Name": "redis_pass"}}],
-        "Configs": [{"ConfigID": "c1", "File": {"Name": "/etc/rabbitmq/rabbitmq.conf"}}],
-    },
-    "Resources": {"Limits": {"MemoryBytes": 1}},
-    "RestartPolicy": {"Condition": "any"},
-    "Placement": {"Constraints": ["node.labels.manager-master == true"]},
-    "Networks": [{"Target": "n1", "Aliases": ["rabbitmq", "rabbitmq1"]}],
-    "LogDriver": {"Name": "json-file"},
-}
 
 
 def visiting(*argv: str) -> dict[str, Any]:
@@ -219,15 +195,6 @@ def test_a_host_that_cannot_deploy_is_told_why(
     assert bool(engine.swarm_trouble()) is bool(words)
 
 
-def node_of(state: str = "ready", availability: str = "active", key: str = "n1") -> dict[str, Any]:
-    return {
-        "ID": key,
-        "Spec": {"Role": "manager", "Availability": availability},
-        "Description": {"Hostname": f"host of {key}"},
-        "Status": {"State": state, "Addr": "10.0.0.1"},
-    }
-
-
 @pytest.mark.parametrize(
     ("state", "availability", "is_up", "is_ready"),
     [
@@ -246,14 +213,6 @@ def test_up_and_ready_are_two_things(
     (found,) = engine.nodes()
 
     assert (found.is_up, found.is_ready) == (is_up, is_ready)
-
-
-def service_of(name: str, template: dict[str, Any] | None = None, **spec: Any) -> dict[str, Any]:
-    return {
-        "ID": f"id-{name}",
-        "Version": {"Index": 7},
-        "Spec": {"Name": f"fog_{name}", "TaskTemplate": template or SPEC, "Labels": {}, **spec},
-    }
 
 
 def test_a_service_is_its_tasks_description_apart_from_placement(server: EngineServer, engine: Engine) -> None:
@@ -281,16 +240,6 @@ def test_a_service_says_its_ports_and_how_many_tasks_it_wants(server: EngineServ
 
     assert (services["a"].ports, services["a"].replicas) == ({15672: 15674}, 1)
     assert (services["b"].ports, services["b"].replicas) == ({}, 0)
-
-
-def task_of(key: str, state: str = "running", wanted: str = "running", node: str = "n1") -> dict[str, Any]:
-    return {
-        "ID": key,
-        "NodeID": node,
-        "DesiredState": wanted,
-        "CreatedAt": f"2026-01-01T00:00:0{key[-1]}.5Z",
-        "Status": {"State": state, "Message": "started", "ContainerStatus": {"ContainerID": f"container of {key}"}},
-    }
 
 
 def test_a_visitor_that_has_ended_is_replaced(server: EngineServer, engine: Engine) -> None:

@@ -2,7 +2,7 @@
 
 import subprocess
 
-from tests.deploy.swarm.images.test_stack_image_facts import manager  # noqa: F401
+from tests.deploy.swarm.images.manager_rig import manager  # noqa: F401
 
 
 def test_they_leave_files_for_their_owner_alone(manager, tmp_path):  # noqa: F811

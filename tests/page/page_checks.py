@@ -1,0 +1,41 @@
+"""How the status page is opened, checked for accessibility and photographed."""
+
+import base64
+import os
+from pathlib import Path
+
+from axe_playwright_python.sync_playwright import Axe
+from playwright.sync_api import Page
+
+from tests.support.common import PATIENCE_SECONDS
+
+VIEWPORT = {"width": 1120, "height": 800}
+WATCHING = 3  # the member whose page is open; it is never harmed
+ASSETS = Path(__file__).parents[2] / "docs" / "assets"
+PICTURE_BYTES_MAX = FIRST_VIEW_BYTES_MAX = 60_000
+PATIENCE_MS = PATIENCE_SECONDS * 1000
+
+
+def picture(page: Page, name: str) -> None:
+    """Only on request: a normal run leaves the tree as it is."""
+    if os.environ.get("SCREENSHOTS"):
+        shot = {"format": "webp", "quality": 50}
+        taken = page.context.new_cdp_session(page).send("Page.captureScreenshot", shot)
+        data = base64.b64decode(taken["data"])
+        assert len(data) < PICTURE_BYTES_MAX
+        (ASSETS / f"page-{name}.webp").write_bytes(data)
+
+
+def assert_everybody_can_use(page: Page) -> None:
+    """In light and dark, wide and on a phone: axe finds nothing serious, and nothing is wider than the screen."""
+    before = page.viewport_size
+    for width in (1280, 390):
+        page.set_viewport_size({"width": width, "height": 840})
+        for scheme in ("light", "dark"):
+            page.emulate_media(color_scheme=scheme)  # type: ignore[arg-type]
+            found = [one for one in Axe().run(page).response["violations"] if one["impact"] in ("serious", "critical")]
+            assert [(one["id"], one["nodes"][0]["html"]) for one in found] == []
+        assert page.evaluate("document.documentElement.scrollWidth") <= width
+    page.emulate_media(color_scheme="light")
+    if before is not None:
+        page.set_viewport_size(before)
