@@ -28,7 +28,7 @@ from rmqcluster.client.ledger import Ledger
 from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.deploy.demo import acts, layout, node, proc, services, watch
 from rmqcluster.deploy.demo.state import ADMIN_USER, HOST, DemoState, NodeState, common_environment
-from tests.support import broker_of
+from tests.support.common import broker_of
 
 POLL_SECONDS = 0.05
 LIMIT_SECONDS = 120.0

@@ -23,8 +23,8 @@ from tests.support.common import PATIENCE_SECONDS
 PACKAGE = Path(rmqcluster.__file__).parent
 ADVICE = (Command("revive rmq2@localhost"), Command("status"), Command("history", "NO_COLOR=1"))
 # A member's errors reach the operator as text, through `from_member`.
-OF_MEMBERS = ("broker", "client", "core", "store")
-NOT_ADVICE = {"cli/parts/local.py", "swarm/deploy/inside.py"}  # they speak of the shell that they open
+OF_MEMBERS = ("broker/", "client/", "cluster/core/", "cluster/store/")
+NOT_ADVICE = {"cli/parts/local.py", "deploy/swarm/deploy/inside.py"}  # they speak of the shell that they open
 CONNECTION_NAME = "rmqcluster swarm up"  # in PostgreSQL's list of connections
 
 
@@ -232,7 +232,9 @@ def test_no_message_has_another_spelling(texts):
 
 @pytest.mark.ci
 def test_a_message_names_a_command_by_its_record_unless_it_is_a_members_error(texts):
-    assert {str(file) for file, text in texts if commands_in(text) and file.parts[0] not in OF_MEMBERS} <= NOT_ADVICE
+    assert {
+        str(file) for file, text in texts if commands_in(text) and not str(file).startswith(OF_MEMBERS)
+    } <= NOT_ADVICE
 
 
 @pytest.mark.ci

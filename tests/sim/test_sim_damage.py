@@ -7,8 +7,8 @@ import pytest
 from rmqcluster.cluster.control import guards
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.operate.losses import losses
+from tests.sim.operations_rig import follower, held, holder, run, run_until, running_cluster
 from tests.sim.run import converge
-from tests.sim.test_sim_operations import follower, held, holder, run, run_until, running_cluster
 
 
 def damage(world, *nodes):

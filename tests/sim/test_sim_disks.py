@@ -1,30 +1,22 @@
 """Old copies of volumes, and counters that fail, under the production supervisor."""
 
-from dataclasses import replace
-
 import pytest
 
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Marker, Stage
-from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.errors import ConfigurationError
 from tests.sim.brokers import Cluster, Db
+from tests.sim.disks_rig import (
+    an_old_copy_that_redis_alone_knows_waits_for_the_operator,
+    events,
+    restart,
+    restoring_the_last_volume_too_releases_the_held_ones,
+    run,
+    snapshot,
+)
 from tests.sim.kernel import Violation
 from tests.sim.process import SimVolume
 from tests.sim.run import converge
-from tests.sim.test_sim_scenarios import running_cluster
-from tests.sim.world import World
-
-
-def restart(world: World, *nodes: str) -> None:
-    """Each is killed and started again, so that there is an older copy of its volume."""
-    for node in nodes:
-        world.processes[node].kill()
-        world.start(node)
-        world.kernel.run_until(world.kernel.now + 30.0)
-
-
-def events(world: World, kind: str, words: str) -> list[str]:
-    return [event.actor for event in world.state.events if event.kind == kind and words in event.text]
+from tests.sim.scenarios_rig import running_cluster
 
 
 def test_an_old_copy_is_replaced_beside_members_that_serve() -> None:
@@ -81,32 +73,6 @@ def test_an_old_copy_that_heard_nobody_is_stopped_when_it_does() -> None:
     assert world.checker.acts.aside == [node]
 
 
-def test_an_old_copy_that_redis_alone_knows_waits_for_the_operator() -> None:
-    """The others are down: it is held, and boots once it is accepted; it is refused for a member that serves."""
-    world = running_cluster()
-    node = world.names[2]
-    assert not world.operator.ask(OperationKind.ACCEPT, node)
-    restart(world, node)
-    world.processes[node].kill()
-    world.kernel.run_until(world.kernel.now + 30.0)  # both others get every message: the copy's vote can lose none
-    for name in world.names[:2]:
-        world.processes[name].kill()
-    world.put_back(node)
-    world.kernel.run_until(world.kernel.now + 30.0)
-    world.start(node)
-    world.kernel.run_until(world.kernel.now + 60.0)
-    said = world.processes[node].agent.snapshot
-    assert said is not None
-    assert said.decision.rule == 280
-    assert world.operator.ask(OperationKind.ACCEPT, node)
-    world.kernel.run_until(world.kernel.now + 10.0)
-
-    assert world.processes[node].broker.phase is BrokerPhase.STARTING
-    assert world.state.operation is None
-    converge(world)
-    assert world.checker.acts.aside == []
-
-
 @pytest.mark.ci
 def test_what_was_restored_together_starts() -> None:
     """Old copies of all volumes are no fault but a restore: they serve, and the history says what was done."""
@@ -126,16 +92,6 @@ def test_what_was_restored_together_starts() -> None:
 
     assert set(events(world, "boot", "restored from an older copy")) == set(world.names)
     assert world.checker.acts.aside == []
-
-
-def run(world: World, seconds: float) -> None:
-    world.kernel.run_until(world.kernel.now + seconds)
-
-
-def snapshot(world: World, *nodes: str) -> None:
-    """Of the volumes of running members."""
-    for node in nodes:
-        world.copies[node] = replace(world.disks[node]), dict(world.disks[node].db.logs)
 
 
 @pytest.mark.ci
@@ -178,24 +134,6 @@ def test_two_restored_volumes_stay_down_before_and_after_the_newer_disk_returns(
         world.start(newer)
 
 
-def test_restoring_the_last_volume_too_releases_the_held_ones() -> None:
-    """They have heard the newest generations by then, and the first to boot must not pass for a newer disk."""
-    world = running_cluster()
-    snapshot(world, *world.names)
-    run(world, 90.0)
-    for queue in world.clusters[0].queues.values():
-        queue.destroyed = True  # what came after the copies is gone, and was to be
-    for nodes in (world.names[:2], world.names[2:]):
-        for node in nodes:
-            world.processes[node].kill()
-            world.put_back(node)
-            world.start(node)
-        run(world, 40.0)
-    converge(world)
-
-    assert set(events(world, "boot", "restored from an older copy")) == set(world.names)
-
-
 def test_a_counter_that_cannot_be_written_stops_no_boot(monkeypatch: pytest.MonkeyPatch) -> None:
     """The cluster forms and survives restarts without it, and each member reports it."""
 
@@ -222,3 +160,11 @@ def test_what_may_be_emptied_may_be_put_aside() -> None:
 
     with pytest.raises(Violation, match="nobody asked"):
         world.checker.acts.sets_aside(process)
+
+
+def test_an_old_copy_that_redis_alone_knows_waits_for_the_operator() -> None:
+    an_old_copy_that_redis_alone_knows_waits_for_the_operator()
+
+
+def test_restoring_the_last_volume_too_releases_the_held_ones() -> None:
+    restoring_the_last_volume_too_releases_the_held_ones()

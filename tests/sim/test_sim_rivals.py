@@ -6,7 +6,7 @@ import pytest
 
 from rmqcluster.cluster.core.model import BrokerPhase
 from tests.sim.run import converge
-from tests.sim.test_sim_scenarios import COLD_START_SECONDS, new_world, running_cluster
+from tests.sim.scenarios_rig import COLD_START_SECONDS, new_world, running_cluster
 from tests.sim.world import World
 from tests.support.memory_store import MemoryStore
 

@@ -4,8 +4,8 @@ import pytest
 
 from rmqcluster.cluster.status.model import Status, Verdict
 from rmqcluster.supervisor.api.document import status_of
+from tests.sim.operations_rig import follower, holder, is_back, lose_disk, run, run_until, running_cluster
 from tests.sim.status_checks import SETTINGS
-from tests.sim.test_sim_operations import follower, holder, is_back, lose_disk, run, run_until, running_cluster
 from tests.sim.world import World
 
 GIB = 2**30

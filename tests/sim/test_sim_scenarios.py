@@ -8,14 +8,12 @@ import pytest
 
 from rmqcluster.cluster.core.model import BrokerPhase, Policy, Stage
 from tests.sim.brokers import Cluster, Db, SimDisk
-from tests.sim.faults import Options
 from tests.sim.kernel import Fiber, Violation
 from tests.sim.process import SimProcess
 from tests.sim.run import converge
+from tests.sim.scenarios_rig import COLD_START_SECONDS, new_world, running_cluster
 from tests.sim.world import World
 
-SEED = 5
-COLD_START_SECONDS = 30.0
 WHOLE_AFTER_HANG_SECONDS = 60.0
 PAST_THE_CLAIM_SECONDS = Policy().claim_seconds + 10.0
 LOCAL_READS = ("volume.read", "broker.state")
@@ -29,21 +27,6 @@ STEPS = pytest.mark.parametrize(
         pytest.param(True, 1, id="every", marks=pytest.mark.slow),
     ],
 )
-
-
-def new_world(**options: object) -> World:
-    """Three blank nodes that start together, and nothing goes wrong by itself."""
-    world = World(SEED, Options(commands_fail=False, **options))  # type: ignore[arg-type]
-    world.schedule()
-    return world
-
-
-def running_cluster(**options: object) -> World:
-    """A whole, provisioned cluster of three."""
-    world = new_world(**options)
-    world.kernel.run_until(COLD_START_SECONDS)
-    assert world.checker.missing() == ""
-    return world
 
 
 def founder_of_a_quiet_start() -> tuple[str, int]:

@@ -5,8 +5,8 @@ import pytest
 from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.supervisor.api.document import status_of
 from tests.sim.run import converge
+from tests.sim.scenarios_rig import running_cluster
 from tests.sim.status_checks import SETTINGS
-from tests.sim.test_sim_scenarios import running_cluster
 
 HANG_SECONDS, NOTICED_SECONDS = 70.0, 55.0
 

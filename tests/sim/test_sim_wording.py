@@ -10,8 +10,8 @@ from rmqcluster.cluster.core.remarks import BlockerKind, Code, HoldKind
 from rmqcluster.cluster.status.history import read_past
 from rmqcluster.cluster.status.model import Sources
 from rmqcluster.supervisor.agent import agent
-from tests.sim import test_sim_disks as disks
-from tests.sim import test_sim_operations as operations
+from tests.sim import disks_rig as disks
+from tests.sim import operations_rig as operations
 from tests.sim.operator import Operator
 from tests.sim.run import run_seed
 from tests.sim.world import World
@@ -91,9 +91,9 @@ def seeds():
     ("scenario", "met"),
     [
         (seeds, {BlockerKind.WAITS, BlockerKind.OPERATOR, Code.LOST, Code.MOVED, Code.MINORITY, Code.STOP_REQUESTED}),
-        (disks.test_an_old_copy_that_redis_alone_knows_waits_for_the_operator, {HoldKind.OLD_COPY}),
-        (disks.test_restoring_the_last_volume_too_releases_the_held_ones, {HoldKind.ROLLBACK, Code.RESTORED}),
-        (operations.test_forgotten_while_down_waits_for_a_rejoin, {HoldKind.FORGOTTEN}),
+        (disks.an_old_copy_that_redis_alone_knows_waits_for_the_operator, {HoldKind.OLD_COPY}),
+        (disks.restoring_the_last_volume_too_releases_the_held_ones, {HoldKind.ROLLBACK, Code.RESTORED}),
+        (operations.forgotten_while_down_waits_for_a_rejoin, {HoldKind.FORGOTTEN}),
     ],
     ids=["seeds", "an old copy", "a restore", "a forgotten member"],
 )

@@ -22,7 +22,7 @@ from rmqcluster.deploy.demo.state import HOST
 from rmqcluster.deploy.demo.tcp_ports import free_ports
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
-ROOT = Path(__file__).parents[3]
+ROOT = Path(__file__).parents[2]
 PAGES = {"billing": ROOT / "docs/django.md", "notes": ROOT / "docs/fastapi.md"}
 INSTALL_SECONDS, ROUNDS = 600, 4
 

@@ -57,10 +57,10 @@ def outcomes(tmp_path_factory):
     """Of a copy of the program with three more rows and their fields, and the stack's files of an earlier release."""
     top = tmp_path_factory.mktemp("trial")
     package = shutil.copytree(TOP / "rmqcluster", top / "rmqcluster")
-    insert(package / "config/table.py", "\nROWS = ", ROWS)
-    insert(package / "core/model.py", "    frozen_seconds: float", "    trial_seconds: float = 5.0\n")
+    insert(package / "base/config/table.py", "\nROWS = ", ROWS)
+    insert(package / "cluster/core/model.py", "    frozen_seconds: float", "    trial_seconds: float = 5.0\n")
     fields = "    trial_user: str | None = None\n    trial_key: Secret | None = None\n"
-    insert(package / "config/settings.py", "    http_port: int", fields)
+    insert(package / "base/config/settings.py", "    http_port: int", fields)
     place = shutil.copytree(package / "assets", top / "stack")
     shutil.copytree(TOP / "tests/deploy/swarm/released", place, dirs_exist_ok=True)
     (place / ".env").write_text(re.sub(r"(?m)^(\w+)=$", r"\1=filled-with-sixteen", EXAMPLE))

@@ -7,8 +7,8 @@ from rmqcluster.broker.definitions.comparison import compare
 from rmqcluster.broker.definitions.live import Live
 from rmqcluster.broker.definitions.rows import SECTIONS
 from rmqcluster.broker.definitions.wanted_rows import History
-from tests.operate.conversion.plan_builder import DLX, LIFTED, QUORUM, for_quorum, of_all, policy, queue
 from tests.support.builders.broker_given import SETTINGS
+from tests.support.builders.conversion_builder import DLX, LIFTED, QUORUM, for_quorum, of_all, policy, queue
 
 LAZY, OTHER_DLX = {"queue-mode": "lazy"}, {"dead-letter-exchange": "other"}
 SOURCE = policy("p", DLX | LAZY, "^o")

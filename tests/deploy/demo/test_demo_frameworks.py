@@ -1,4 +1,4 @@
-"""The Django and the FastAPI example on a real demo, by the commands of their pages."""
+"""The Django and the FastAPI example on a real demo, by the commands of django.md and fastapi.md."""
 
 # ruff: noqa: F811 - fixtures
 import re

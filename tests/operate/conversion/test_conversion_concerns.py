@@ -9,7 +9,7 @@ import pytest
 
 from rmqcluster.operate.conversion.facts import ConversionFacts, MemberFacts, VhostFacts
 from rmqcluster.operate.conversion.planner import decide
-from tests.operate.conversion.plan_builder import (
+from tests.support.builders.conversion_builder import (
     DLX,
     GIB,
     OURS,

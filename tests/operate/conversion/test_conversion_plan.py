@@ -10,7 +10,7 @@ from rmqcluster.cluster.core.queues.room import MOVER_MARGIN_BYTES
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.conversion.facts import MemberFacts, parse
 from rmqcluster.operate.conversion.planner import decide, with_file_edits
-from tests.operate.conversion.plan_builder import (
+from tests.support.builders.conversion_builder import (
     DLX,
     GIB,
     LIFTED,
