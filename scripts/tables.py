@@ -217,6 +217,7 @@ def api() -> str:
 def _described(public: Any) -> list[str]:
     if not inspect.isclass(public):
         return _function(public, public.__name__)
+    importlib.import_module(public.__module__)  # it may be a released path
     [source] = ast.parse(inspect.getsource(public)).body
     fields = [ast.unparse(one) for one in source.body if isinstance(one, ast.AnnAssign)]
     generic = ", ".join(one.__name__ for one in getattr(public, "__parameters__", ()))
