@@ -58,7 +58,7 @@ def outcomes(tmp_path_factory):
     top = tmp_path_factory.mktemp("trial")
     package = shutil.copytree(TOP / "rmqcluster", top / "rmqcluster")
     insert(package / "base/config/table.py", "\nROWS = ", ROWS)
-    insert(package / "cluster/core/model.py", "    frozen_seconds: float", "    trial_seconds: float = 5.0\n")
+    insert(package / "base/config/policy.py", "    frozen_seconds: float", "    trial_seconds: float = 5.0\n")
     fields = "    trial_user: str | None = None\n    trial_key: Secret | None = None\n"
     insert(package / "base/config/settings.py", "    http_port: int", fields)
     place = shutil.copytree(package / "assets", top / "stack")
