@@ -5,7 +5,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from .catalog import FAST, PROGRAMS, PYTEST, Case
+from tests.suites.catalog import FAST, PROGRAMS, PYTEST, Case
 
 SWARM_SUITES = ("swarm", "kinds")
 UNKNOWN_SECONDS = 60.0  # the guess for a test that has never run
@@ -51,7 +51,7 @@ def _job_name(case: Case) -> str:
         return case.suite
     if case.group:
         return f"{case.suite}@{case.group}"
-    name = case.suite if case.directory in (case.suite, "") else f"{case.suite}-{case.directory}"
+    name = case.suite if case.directory in (case.suite, "") else f"{case.suite}-{case.directory.replace('/', '-')}"
     return f"{name}-alone" if "alone" in case.markers else name
 
 

@@ -8,7 +8,6 @@ from decimal import Decimal
 from zoneinfo import ZoneInfo
 
 import pytest
-from application_rig import add, filled, server, tasks, typed  # noqa: F401
 
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import State
@@ -19,6 +18,7 @@ from rmqcluster.tasks.scheduling.leader import Change, Heard
 from rmqcluster.tasks.scheduling.rules import Transition
 from rmqcluster.tasks.scheduling.store import PostgresStore
 from rmqcluster.tasks.storage.database import Deposed, connect
+from tests.support.application_rig import add, filled, server, tasks, typed  # noqa: F401
 
 
 @pytest.fixture
@@ -131,7 +131,7 @@ def test_extended_values_need_a_worker_that_reads_them_and_hide_no_other_task(ta
     assert [task.needs.words for task in store.waiting({"add": 2})] == [{VALUES}, set()]
     assert [task.id for task in store.waiting({"add": 1}, {"add"})] == [plain]
     assert [task.needs for task in store.waiting({"hello": 1})] == [None]
-    report = WorkerReport("w", "w", "small", 1, (), (), 0.0, "", "", ("application_rig:add",))
+    report = WorkerReport("w", "w", "small", 1, (), (), 0.0, "", "", ("tests.support.application_rig:add",))
     store.commit([], [Heard(report, "worker1", "")])
     assert "(values): update" in tasks.explain(extended)
     assert "its turn" in tasks.explain(plain)
