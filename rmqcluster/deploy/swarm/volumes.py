@@ -21,6 +21,7 @@ IN_USE_SECONDS = 60.0  # containers of a stack that was just removed may still b
 POLL_SECONDS = 1.0
 IN_USE = 409
 NOT_THERE = 404
+MODULE = "rmqcluster.swarm.volumes"  # its released name, which every image knows
 IS_FREE = "--is-free"
 
 

@@ -10,6 +10,7 @@ from rmqcluster.deploy.swarm.deploy import drain
 from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.facts import ROLE_LABEL, STACK_LABEL, WORKER_ROLE, InUse, Missing
+from rmqcluster.deploy.swarm.volumes import MODULE as VOLUMES_MODULE
 from rmqcluster.errors import CommandFailed
 
 DOWN_SECONDS = 90.0  # a stop grace and a half
@@ -91,7 +92,7 @@ def _await_gone(left: Callable[[], int], what: str, stack: str, say: Say) -> Non
 
 def remove_volumes(engine: Engine, stack: str, image: str, say: Say) -> bool:
     """Remove them on all hosts, and report hosts that could not be reached or failed. True if none is left."""
-    argv = ["python3", "-m", "rmqcluster.swarm.volumes", stack]
+    argv = ["python3", "-m", VOLUMES_MODULE, stack]
     found = containers.on_hosts(engine, stack, image, argv, VOLUMES_SECONDS)
     by_hand = f"docker volume ls -q --filter label={STACK_LABEL}={stack} | xargs -r docker volume rm"
     done = True

@@ -132,7 +132,7 @@ def _external_volumes(engine: Engine, name: str, stack: stack_file.Stack, deploy
         keys = [one.get("source") for one in service.get("volumes") or ()]
         declared = {key: (stack.get("volumes") or {}).get(key) or {} for key in keys}
         for volume in (one.get("name") or key for key, one in declared.items() if one.get("external")):
-            argv = ["python3", "-m", volumes.__name__, volumes.IS_FREE, volume]
+            argv = ["python3", "-m", volumes.MODULE, volumes.IS_FREE, volume]
             for node in (one for one in engine.nodes() if one.is_ready and preflight.fulfils(one, constraints)):
                 said = containers.on_hosts(engine, name, service["image"], argv, ANSWER_SECONDS, [node.id]).get(node.id)
                 if said is None or said.code != 0:
