@@ -438,7 +438,7 @@ def test_logins_that_tell_no_vhost_wait_for_any_fence(shop, version, reader, met
 @pytest.mark.release
 def test_a_vhost_without_mqtt_clients_here_is_listed_for_retained_messages(member, shop):
     """Only that tells a plan that a dead member may have some."""
-    rows = member.evaluate(f"""{plugin_tables.DEFINITION}
+    rows = member.evaluate(f"""ReadPlugins = {plugin_tables.DEFINITION},
         [Rows || #{{retained := Stores}} <- maps:values(ReadPlugins([node()])),
             [<<"{shop.vhost}">>, Rows] <- Stores]""")
 

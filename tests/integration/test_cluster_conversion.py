@@ -1,6 +1,5 @@
 """`convert` on real brokers, under ordinary clients and a steady stream of dead letters."""
 
-import base64
 import http.client
 import json
 import re
@@ -89,9 +88,9 @@ def test_clients_and_dead_letters_lose_nothing(formed, home):
 def test_provisioning_keeps_a_default_queue_type_that_the_file_does_not_name(formed, home, metadata, kept):
     home.api("PUT", f"vhosts/{VHOST}", {"default_queue_type": "quorum"})
     settings = load(formed.environment(1), None, role="client")
-    file = base64.b64encode(json.dumps({"vhosts": [{"name": VHOST, "metadata": metadata}]}).encode()).decode()
+    file = json.dumps({"vhosts": [{"name": VHOST, "metadata": metadata}]}).encode()
 
     remote = Remote(settings, formed.environment(1), [])
-    assert remote.evaluate(settings.node, settings.cookie, ctl._IMPORT % file, PATIENCE_SECONDS) == ""
+    assert remote.evaluate(settings.node, settings.cookie, ctl._importing(file), PATIENCE_SECONDS) == ""
 
     assert home.api("GET", f"vhosts/{VHOST}")["metadata"]["default_queue_type"] == kept

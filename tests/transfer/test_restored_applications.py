@@ -1,6 +1,5 @@
 """After a restore on a real broker, an application is routed as before, and can declare and unbind."""
 
-import base64
 import json
 import os
 from datetime import UTC, datetime
@@ -12,7 +11,6 @@ from support import PATIENCE_SECONDS, wait_until
 from transfer_rig import numbered
 
 from rmqcluster.broker.definitions import live
-from rmqcluster.broker.erlang import as_json
 from rmqcluster.broker.http import api_path
 from rmqcluster.broker.node import ctl
 from rmqcluster.broker.node.remote import Remote
@@ -168,8 +166,8 @@ def test_a_file_s_null_is_a_void_and_its_text_is_another_binding(place):
     place.channel.queue_bind("q", "amq.match", "", {"region": None})
     assert seen() == [void]
 
-    assert evaluate(ctl._IMPORT % base64.b64encode(json.dumps({"bindings": [void, text]}).encode()).decode()) == ""
+    assert evaluate(ctl._importing(json.dumps({"bindings": [void, text]}).encode())) == ""
     assert len(bindings(place, "amq.match")) == 2
 
-    evaluate(live.REMOVE % as_json([["bindings", text]]))
+    evaluate(live.removal([["bindings", text]]))
     assert seen() == [void]

@@ -1,12 +1,10 @@
 """The meter's own logic, in an Erlang VM without a broker."""
 
 import subprocess
-from pathlib import Path
 
 import pytest
 
-from rmqcluster.broker.erlang import SMALL_VM
-from rmqcluster.broker.workload import sampler
+from rmqcluster.broker.erlang import DIRECTORY, SMALL_VM
 
 pytestmark = pytest.mark.erlang
 
@@ -17,7 +15,7 @@ def assert_in_erlang(module, matches):
             || M <- [rmqcluster_meter_tools, {module}]],
         {matches}, halt(0)
     catch _:Why -> erlang:display(Why), halt(1) end."""
-    argv, sources = ["erl", *SMALL_VM, "-noshell", "-eval", program], Path(sampler.__file__).parent / "meter"
+    argv, sources = ["erl", *SMALL_VM, "-noshell", "-eval", program], DIRECTORY / "meter"
     done = subprocess.run(argv, cwd=sources, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 

@@ -34,7 +34,6 @@ from rmqcluster.broker.definitions.live import Live
 from rmqcluster.broker.definitions.policy_copies import is_copy
 from rmqcluster.broker.definitions.reading import Definitions
 from rmqcluster.broker.definitions.wanted_rows import History, Wanted
-from rmqcluster.broker.erlang import as_json
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.cluster.core.differences import MemberFiles, stamp_wanted
 from rmqcluster.cluster.core.queues.facts import QueueReport
@@ -325,7 +324,7 @@ class Provisioner:
     def _remove(self, left: Sequence[RowDifference]) -> None:
         things = {one.key: wanted_rows.thing(one.section, one.row) for one in left}
         if others := sorted((one for one in left if not things[one.key]), key=lambda one: one.section != "bindings"):
-            expression = live.REMOVE % as_json([[one.section, one.row] for one in others])
+            expression = live.removal([[one.section, one.row] for one in others])
             self._acts.eval_json(expression, deadline_seconds=leftovers.REMOVE_SECONDS)
         if guarded := list(filter(None, things.values())):
             self._acts.remove(guarded)

@@ -15,19 +15,14 @@ from rmqcluster.broker.definitions import reading as definitions
 from rmqcluster.broker.definitions.desired import with_own_vhosts, with_policies
 from rmqcluster.broker.definitions.reading import Definitions
 from rmqcluster.broker.definitions.task_topology import with_tasks
+from rmqcluster.broker.erlang import called, function
 from rmqcluster.broker.version import Scripts
 from rmqcluster.errors import CommandFailed, ConfigurationError
 
 _ERLANG_SECONDS = 5.0
 _PLAIN = re.compile(r"(\s|%[^\n]*\n)*\[\s*([a-z]\w*\s*(,\s*[a-z]\w*\s*)*)?\]\s*\.\s*")  # it needs no Erlang
 _STRING = re.compile(r'".*')
-_CONSULT = """
-[File] = init:get_plain_arguments(),
-io:put_chars(case file:consult(File) of
-    {ok, [Terms]} when is_list(Terms) -> "";
-    {ok, _} -> "1: there must be one list, which ends with ].";
-    {error, Reason} -> file:format_error(Reason) end),
-halt()."""
+_CONSULT = called(function("conf/consult")) + "."
 
 
 def check(settings: Settings, scripts: Scripts) -> Definitions | None:
@@ -97,7 +92,7 @@ def _consult(file: Path, runner: Children, environment: Mapping[str, str], secon
         if needs_cleaning(file):
             read = Path(stack.enter_context(tempfile.TemporaryDirectory()), file.name)
             read.write_bytes(read_text(file).encode(ENCODING))
-        argv = ["erl", "-noinput", "-boot", "no_dot_erlang", "-eval", " ".join(_CONSULT.split()), "-extra", str(read)]
+        argv = ["erl", "-noinput", "-boot", "no_dot_erlang", "-eval", _CONSULT, "-extra", str(read)]
         done = runner.run(argv, env=environment, deadline_seconds=seconds)
     if done.code != 0:
         raise CommandFailed(f"Erlang did not read {file}", timed_out=done.timed_out)

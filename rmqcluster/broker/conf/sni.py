@@ -11,7 +11,7 @@ from rmqcluster.base.atomic import write_file
 from rmqcluster.base.config.public_certificate import name_pattern, served_names
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.broker.conf import plugins
-from rmqcluster.broker.erlang import quoted
+from rmqcluster.broker.erlang import called, function, quoted
 from rmqcluster.broker.version import Scripts
 
 _APPLICATION = "rmqcluster_sni"
@@ -24,17 +24,10 @@ _TLS_OPTIONS = (
     "rabbitmq_web_mqtt.ssl_config",
     "rabbitmq_web_stomp.ssl_config",
 )
-# `cacertfile` stays, so client certificates are still verified by the cluster's CA alone.
+_CHOOSE_CERTIFICATE = function("conf/choose_certificate")
 _ENTRY = """
 {{mapping, "rmqcluster.sni.{options}", "{options}.sni_fun", [{{default, "on"}}]}}.
-{{translation, "{options}.sni_fun", fun(_) ->
-    fun(Name) ->
-        case re:run(Name, {pattern}, [{{capture, none}}]) of
-            match -> [{{certfile, {cert}}}, {{keyfile, {key}}}];
-            nomatch -> undefined
-        end
-    end
-end}}.
+{{translation, "{options}.sni_fun", fun(_) -> {sni_fun} end}}.
 """
 
 
@@ -48,7 +41,8 @@ def write(directory: Path, settings: Settings, scripts: Scripts) -> dict[str, st
         return {}
     pattern = quoted(name_pattern(names, settings.host))
     cert, key = (_code_points(str(path)) for path in (settings.tls.public_cert, settings.tls.public_key))
-    schema = "".join(_ENTRY.format(options=options, pattern=pattern, cert=cert, key=key) for options in _TLS_OPTIONS)
+    sni_fun = called(_CHOOSE_CERTIFICATE, pattern, cert, key)
+    schema = "".join(_ENTRY.format(options=options, sni_fun=sni_fun) for options in _TLS_OPTIONS)
     place = directory / "applications"
     for name, content in ((f"ebin/{_APPLICATION}.app", _RESOURCE), (f"priv/schema/{_APPLICATION}.schema", schema)):
         file = place / f"{_APPLICATION}-1" / name

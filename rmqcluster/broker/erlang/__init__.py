@@ -1,5 +1,7 @@
-"""Erlang expressions: values in them, and the programs that evaluate them on a broker.
+"""All of rmqcluster's Erlang, the expressions that call it, and the programs that evaluate those on a broker.
 
+A file named `rmqcluster_*.erl` is a module, which a broker compiles and keeps. Any other holds one `fun`, which is
+interpreted and leaves no code behind. It gets its values, and the funs of other files, as arguments.
 No name of a queue or node can become code.
 """
 
@@ -7,27 +9,7 @@ import base64
 import json
 from pathlib import Path
 
-# `rabbitmqctl eval` does the same with four times the processor time, most of it to load itself (measured).
-_EVALUATE = """
-Read = fun Read(Text) -> case io:get_chars("", 65536) of
-    eof -> lists:append(lists:reverse(Text)); More -> Read([More | Text]) end end,
-Fail = fun(Format, Words) -> io:format(standard_error, Format, Words), halt(1) end,
-Node = list_to_atom(os:getenv("RABBITMQ_NODENAME")),
-net_kernel:connect_node(Node) =:= true orelse Fail("~s cannot be reached: it is down, or has another cookie", [Node]),
-{ok, Tokens, _} = erl_scan:string(Read([])),
-{ok, Parsed} = erl_parse:parse_exprs(Tokens),
-case rpc:call(Node, erl_eval, exprs, [Parsed, []]) of
-    {value, Value, _} -> io:format("~tp~n", [Value]), halt(0);
-    {badrpc, Why} -> Fail("~0tp", [Why]) end."""
-
-# A function that compiles the text of a module on the node `Compiler`, and returns {Name, Code}.
-COMPILE = """fun(Compiler, Text, Timeout) ->
-    Forms = fun Again([]) -> []; Again(Tokens) ->
-        {Form, [Dot | Rest]} = lists:splitwith(fun(Token) -> element(1, Token) =/= dot end, Tokens),
-        {ok, Parsed} = erl_parse:parse_form(Form ++ [Dot]), [Parsed | Again(Rest)] end,
-    {ok, Scanned, _} = erl_scan:string(binary_to_list(Text)),
-    {ok, Name, Code} = erpc:call(Compiler, compile, forms, [Forms(Scanned), [return_errors, no_ssa_opt]], Timeout),
-    {Name, Code} end"""
+DIRECTORY = Path(__file__).parent
 
 # A broker drops a node that is silent for its own `net_ticktime`, and Erlang's default is a tick every 15 s. Four ticks
 # a second suit every broker. The caller's deadline ends the wait for a silent one.
@@ -46,7 +28,7 @@ def evaluator(host: str, flags: str) -> list[str]:
     those of the tools, for distribution over TLS.
     """
     name = ["-name", f"undefined@{host}"] if "." in host else ["-sname", "undefined"]
-    program = " ".join(_EVALUATE.split())
+    program = f"{called(_EVALUATE)}."
     return ["erl", *SMALL_VM, "-noshell", "-boot", "start_clean", *name, *_TICKS, *flags.split(), "-eval", program]
 
 
@@ -65,8 +47,48 @@ def function_in(path: Path) -> str:
 
     Call it on import: after a supervisor has given up root, its own files may be unreadable.
     """
-    code = " ".join(line for line in path.read_text().splitlines() if not line.lstrip().startswith("%"))
-    return f"({code.strip().removesuffix('.')})"
+    lines = map(str.strip, path.read_text().splitlines())
+    code = " ".join(line for line in lines if line and not line.startswith("%"))
+    return f"({code.removesuffix('.')})"
+
+
+def function(name: str) -> str:
+    """`function_in` for a file of this package, such as `node/facts`."""
+    return function_in(DIRECTORY / f"{name}.erl")
+
+
+def modules_in(directory: str) -> list[str]:
+    """The sources of the modules in a directory of this package. A supervisor has to call it on import too."""
+    return [path.read_text() for path in sorted((DIRECTORY / directory).glob("rmqcluster_*.erl"))]
+
+
+def called(fun: str, *arguments: str | int) -> str:
+    """A call of `fun`. The arguments are Erlang: give values with `as_json`, and code for other nodes with `quoted`."""
+    return f"{fun}({', '.join(map(str, arguments))})"
+
+
+def inlined(fun: str, *arguments: str | int) -> str:
+    """As `called`, for the fun of a file, which has one clause. A comprehension binds its parameters.
+
+    The interpreter is slower at funs within a fun: an inspection would take twice the processor time (measured).
+    """
+    parameters, body = fun.removeprefix("(fun(").removesuffix(")").split(") ->", 1)
+    return f"hd([begin{body} || {{{parameters}}} <- [{{{', '.join(map(str, arguments))}}}]])"
+
+
+def json_answer(value: str) -> str:
+    """The whole expression that answers with `value`, in the form that `Ctl` reads."""
+    return f"base64:encode(iolist_to_binary(rabbit_json:encode({value})))."
+
+
+def json_call(fun: str, *arguments: str | int) -> str:
+    """The whole expression that answers with the result of a file's `fun`."""
+    return json_answer(inlined(fun, *arguments))
+
+
+def asking(fun: str, seconds: float) -> str:
+    """A fun that calls `fun` on the given nodes, and maps those that answered in time to their answers."""
+    return f"({called(_ASKING, ON_NODES, quoted(fun), round(1000 * seconds))})"
 
 
 def quoted(text: str) -> str:
@@ -78,3 +100,9 @@ def quoted(text: str) -> str:
 def as_json(value: object) -> str:
     """An Erlang expression whose value is `value`, JSON objects as maps and texts as binaries."""
     return f'rabbit_json:decode(base64:decode(<<"{base64.b64encode(json.dumps(value).encode()).decode()}">>))'
+
+
+COMPILE = function("compile_module")
+ON_NODES = function("on_nodes")
+_ASKING = function("asking")
+_EVALUATE = function("evaluate")

@@ -1,9 +1,11 @@
 %% Calls the function with this source on each node. Returns {Node, Value}, where Value is null if the call failed.
 %% It travels as a parsed expression, since a function runs only on nodes with the very same code.
 fun(Targets, Source, Arguments, Timeout) ->
-    {ok, Scanned, _} = erl_scan:string("apply(" ++ Source ++ ", Arguments)."),
-    {ok, Call} = erl_parse:parse_exprs(Scanned),
+    {ok, Scanned, _} = erl_scan:string(Source ++ "."),
+    {ok, [{'fun', At, {clauses, [{clause, _, Parameters, [], Body}]}}]} = erl_parse:parse_exprs(Scanned),
+    %% [begin Body end || {Parameters} <- Arguments], for the reason that `inlined` gives in __init__.py.
+    Call = [{lc, At, {block, At, Body}, [{generate, At, {tuple, At, Parameters}, {var, At, 'Arguments'}}]}],
     Reached = [rabbit_data_coercion:to_atom(Target) || Target <- Targets],
-    Replies = erpc:multicall(Reached, erl_eval, exprs, [Call, [{'Arguments', Arguments}]], Timeout),
-    lists:zip(Reached, [case Reply of {ok, {value, Value, _}} -> Value; _ -> null end || Reply <- Replies])
+    Replies = erpc:multicall(Reached, erl_eval, exprs, [Call, [{'Arguments', [list_to_tuple(Arguments)]}]], Timeout),
+    lists:zip(Reached, [case Reply of {ok, {value, [Value], _}} -> Value; _ -> null end || Reply <- Replies])
 end.

@@ -1,26 +1,15 @@
-"""Calls the Erlang modules in `conversion/` inside a broker."""
+"""Calls the Erlang modules in `erlang/conversion/` inside a broker."""
 
 from collections.abc import Callable
 from functools import cache
-from importlib.resources import files
 from typing import Any
 
-from rmqcluster.broker.erlang import COMPILE, as_json, quoted
+from rmqcluster.broker.erlang import COMPILE, as_json, function, json_call, modules_in, quoted
 from rmqcluster.cluster.core.queues import room
 
 Evaluate = Callable[[str, str, float], Any]  # node, expression, seconds
 
-# A broker compiles them once, and passes them on to the others.
-_CALL = """
-[Sources, Module, Given] = %s,
-CompileOn = %s,
-Load = fun(Source) ->
-    {Name, Code} = CompileOn(node(), Source, infinity),
-    {module, _} = code:load_binary(Name, "", Code), {Name, Code} end,
-global:trans({rmqcluster_code, self()}, fun() -> case persistent_term:get(rmqcluster_code, none) of
-    {Sources, _} -> ok;
-    _ -> persistent_term:put(rmqcluster_code, {Sources, lists:map(Load, Sources)}) end end, [node()]),
-base64:encode(iolist_to_binary(rabbit_json:encode(apply(binary_to_atom(Module), run, Given))))."""
+_CALL = function("conversion/run")
 
 # The mover judges room by the values that a conversion's plan uses.
 _ROOM = f"""
@@ -35,11 +24,10 @@ unknown_disk_remedy() -> {quoted(room.UNKNOWN_DISK_REMEDY)}.
 
 def call(module: str, *arguments: object) -> str:
     """The expression for the `run` function of that module. Arguments and result are JSON."""
-    return _CALL % (as_json([_sources(), module, arguments]), COMPILE)
+    return json_call(_CALL, COMPILE, as_json(_sources()), as_json(module), as_json(arguments))
 
 
 @cache
 def _sources() -> list[str]:
     """Always all of them: loading another set would replace the code of a fence that is up."""
-    modules = (path for path in (files(__package__) / "conversion").iterdir() if path.name.endswith(".erl"))
-    return [_ROOM, *(path.read_text() for path in sorted(modules, key=lambda path: path.name))]
+    return [_ROOM, *modules_in("conversion")]

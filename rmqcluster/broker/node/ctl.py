@@ -32,7 +32,7 @@ from rmqcluster.broker.conf.generated import FOUNDING_VHOST
 from rmqcluster.broker.definitions import leftovers
 from rmqcluster.broker.definitions.applied import stamp_in
 from rmqcluster.broker.definitions.leftovers import Thing
-from rmqcluster.broker.erlang import as_json, direct_call, evaluator, function_in
+from rmqcluster.broker.erlang import as_json, called, direct_call, evaluator, function, json_call, quoted
 from rmqcluster.broker.replicas.commands import Replicas
 from rmqcluster.broker.replicas.mnesia import Tables
 from rmqcluster.broker.replicas.part_repairs import PartRepairs
@@ -52,43 +52,10 @@ EVAL_SECONDS = 15.0
 CLOSE_SECONDS = 5.0
 _ANSWER = re.compile(r'^<<"([A-Za-z0-9+/=]*)">>\s*$', re.MULTILINE)
 
-# Not for a broker that has just begun to boot: a query for its users loads its registry of feature flags. The boot
-# does the same, and both deadlock (seen on 3.10.8).
-_FACTS = """
-true = is_pid(whereis(rabbit)),
-_ = code:ensure_loaded(rabbit_nodes),
-Fun = fun(New, Old) -> case erlang:function_exported(rabbit_nodes, New, 0) of
-    true -> rabbit_nodes:New(); false -> rabbit_nodes:Old() end end,
-Text = fun(Nodes) -> [atom_to_binary(Node, utf8) || Node <- Nodes] end,
-Global = fun(Name) -> case rabbit_runtime_parameters:value_global(Name) of
-    not_found -> null; Value -> Value end end,
-Users = [proplists:get_value(user, User) || User <- rabbit_auth_backend_internal:list_users()],
-base64:encode(iolist_to_binary(rabbit_json:encode(#{
-    members => Text(Fun(list_members, all)), running => Text(Fun(list_running, all_running)),
-    ours => Global(rmqcluster), broker_cluster_id => Global(internal_cluster_id), users => Users,
-    alarms => [iolist_to_binary([atom_to_list(What), " ", atom_to_list(Node)])
-        || {{resource_limit, What, Node}, _} <- rabbit_alarm:get_alarms()],
-    vhosts => rabbit_vhost:list_names(), queues => length(rabbit_amqqueue:list(<<"%s">>))})))."""
-
-# As the broker's own `load_definitions` and its HTTP API read it, but a vhost's row without a default queue type keeps
-# the one that it has: RabbitMQ would reset it, and so undo a conversion.
-_IMPORT_CONTENT = """
-KeepType = fun(#{<<"name">> := Name} = Row) ->
-    Metadata = maps:get(<<"metadata">>, Row, #{}),
-    case catch {maps:get(<<"default_queue_type">>, Metadata, null), vhost:get_metadata(rabbit_vhost:lookup(Name))} of
-        {Given, #{default_queue_type := Type}} when is_binary(Type), Given =:= null orelse Given =:= <<"undefined">> ->
-            Row#{<<"metadata">> => Metadata#{<<"default_queue_type">> => Type}};
-        _ -> Row end end,
-Said = (catch begin {ok, Content} = rabbit_json:try_decode(base64:decode(<<"%s">>)),
-    rabbit_definitions:import_parsed(Typed(case Content of
-        #{<<"vhosts">> := Rows} -> Content#{<<"vhosts">> := lists:map(KeepType, Rows)}; _ -> Content end)) end),
-base64:encode(iolist_to_binary(rabbit_json:encode(
-    case Said of ok -> <<>>; _ -> unicode:characters_to_binary(io_lib:format("~0tp", [Said])) end)))."""
-_IMPORT = TYPED + _IMPORT_CONTENT
-_DEFAULT_VHOST = """
-_ = [rpc:call(Node, application, set_env, [rabbit, default_vhost, %s]) || Node <- [node() | nodes()]],
-base64:encode(<<"null">>)."""
-_CLOSE_SOCKETS = function_in(Path(__file__).with_name("close_sockets.erl")) + "()."
+_FACTS = json_call(function("node/facts"), f"<<{quoted(FOUNDING_VHOST)}>>")
+_IMPORT = function("definitions/import")
+_DEFAULT_VHOST = function("node/set_default_vhost")
+_CLOSE_SOCKETS = called(function("node/close_sockets")) + "."
 _REASON_LIMIT = 300
 
 _ENDS_AT = ContextVar("ends_at", default=math.inf)  # monotonic seconds; each thread has its own
@@ -187,7 +154,7 @@ class Ctl:
 
     def facts(self, node: str = "") -> dict[str, Any]:
         """members, running, alarms, ours ({cluster_id, stamp} or None), broker_cluster_id, users, vhosts, queues."""
-        return dict(self.read_json(_FACTS % FOUNDING_VHOST, node=node))
+        return dict(self.read_json(_FACTS, node=node))
 
     def view(self) -> View:
         """Whom this member's broker lists; needs no account."""
@@ -234,7 +201,7 @@ class Ctl:
 
         Takes 13 s for 1.2 MiB, usually 1 s (measured on 4.0.5).
         """
-        expression = _IMPORT % base64.b64encode(definitions).decode()
+        expression = _importing(definitions)
         said = self.eval_json(expression, deadline_seconds=IMPORT_SECONDS)
         if said != "":
             raise CommandFailed(f"{self._node} refused the definitions: {str(said)[:_REASON_LIMIT]}")
@@ -249,7 +216,7 @@ class Ctl:
 
     def set_default_vhost(self, name: str) -> None:
         """For all members that run, until they are restarted."""
-        self.eval_json(_DEFAULT_VHOST % as_json(name))
+        self.eval_json(json_call(_DEFAULT_VHOST, as_json(name)))
 
     def delete_vhost(self, name: str) -> None:
         self.run("rabbitmqctl", "delete_vhost", name, deadline_seconds=APP_SECONDS)
@@ -260,8 +227,12 @@ class Ctl:
 
     def remove(self, things: Sequence[Thing]) -> frozenset[Thing]:
         """Delete accounts, permissions, and queues that are empty and unused. Returns those that stay."""
-        expression = leftovers.REMOVE % as_json(list(things))
+        expression = json_call(leftovers.REMOVE, as_json(list(things)))
         return leftovers.read(self.eval_json(expression, deadline_seconds=leftovers.REMOVE_SECONDS))
+
+
+def _importing(definitions: bytes) -> str:
+    return json_call(_IMPORT, TYPED, f'<<"{base64.b64encode(definitions).decode()}">>')
 
 
 def _flat(expression: str) -> str:

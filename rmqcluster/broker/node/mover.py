@@ -1,4 +1,4 @@
-"""What the mover inside the brokers (`conversion/rmqcluster_mover.erl`) is asked, and what it answers."""
+"""What the mover inside the brokers (`erlang/conversion/rmqcluster_mover.erl`) is asked, and what it answers."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass

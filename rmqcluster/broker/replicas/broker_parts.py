@@ -2,23 +2,22 @@
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from pathlib import Path
 from typing import Any
 
-from rmqcluster.broker.erlang import as_json, function_in, quoted
+from rmqcluster.broker.erlang import ON_NODES, as_json, called, function, json_answer, quoted
 from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
 
 CALL_SECONDS = 5.0
 REBUILD_SECONDS = 120.0
 TOOL_SECONDS = 20.0  # what the tool itself may add to a call
-_ON_NODES, _DOWN_PARTS, _COUNT_TRY, _START, _REBUILD = (
-    function_in(Path(__file__).parent / f"parts/{name}.erl")
-    for name in ("on_nodes", "down_parts", "count_try", "start_parts", "rebuild_replica")
-)
+_DOWN_PARTS = function("parts/down_parts")
+_COUNT_TRY = function("parts/count_try")
+_START = function("parts/start_parts")
+_REBUILD = function("parts/rebuild_replica")
 
 
-def _call(function: str, nodes: str, arguments: str, seconds: float) -> str:
-    return f"maps:from_list({_ON_NODES}({nodes}, {quoted(function)}, {arguments}, {round(1000 * seconds)}))"
+def _call(fun: str, nodes: str, arguments: str, seconds: float) -> str:
+    return f"maps:from_list({called(ON_NODES, nodes, quoted(fun), arguments, round(1000 * seconds))})"
 
 
 READ = f"fun(Asked, QuorumQueues) -> {_call(_DOWN_PARTS, 'Asked', '[QuorumQueues]', CALL_SECONDS)} end"
@@ -39,9 +38,9 @@ def rebuild(replica: DownPart) -> str:
     return _expression(_REBUILD, [replica.node], [replica.vhost, replica.name], REBUILD_SECONDS)
 
 
-def _expression(function: str, nodes: Iterable[str], arguments: list[object], seconds: float) -> str:
-    call = _call(function, as_json(sorted(nodes)), as_json(arguments), seconds)
-    return f"base64:encode(iolist_to_binary(rabbit_json:encode({call})))."
+def _expression(fun: str, nodes: Iterable[str], arguments: list[object], seconds: float) -> str:
+    call = _call(fun, as_json(sorted(nodes)), as_json(arguments), seconds)
+    return json_answer(call)
 
 
 def parse_down(by_node: Mapping[str, Any]) -> tuple[DownPart, ...]:

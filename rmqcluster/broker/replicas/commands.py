@@ -14,7 +14,7 @@ from functools import partial
 from typing import Protocol, TypeVar
 
 from rmqcluster.base.retry import Retry
-from rmqcluster.broker.erlang import as_json
+from rmqcluster.broker.erlang import as_json, function, json_call
 from rmqcluster.broker.replicas import disks, inspection, stream_coordinator
 from rmqcluster.cluster.core.placement import Replica, Steps
 from rmqcluster.cluster.core.queues import facts as q
@@ -40,125 +40,16 @@ TAKEN_AT_ONCE = 50  # replicas that are added, and removed, between two inspecti
 _POLL_SECONDS = 0.5
 _PROGRESS_SECONDS = 20.0  # replicas that are catching up delay the next ones (4.3)
 
-# A transfer returns before its election. Elections that begin together wait for each other's writes, and publishers for
-# all of them. So each is awaited, for half a second at most. When the time for that is up, the rest begin together.
-_MOVE = """
-Moves = %s,
-Now = fun() -> erlang:monotonic_time(millisecond) end,
-PacedUntil = Now() + %d,
-Await = fun Again({Group, Host} = Heir, Until) ->
-    Now() >= Until orelse Heir =:= rpc:call(Host, ra_leaderboard, lookup_leader, [Group], 500)
-        orelse begin timer:sleep(5), Again(Heir, Until) end end,
-Running = [atom_to_binary(N, utf8) || N <- case erlang:function_exported(rabbit_nodes, list_running, 0) of
-    true -> rabbit_nodes:list_running(); false -> rabbit_nodes:all_running() end],
-Move = fun([VHost, Name, From, To]) ->
-    case rabbit_amqqueue:lookup(rabbit_misc:r(VHost, queue, Name)) of
-        {ok, Q} ->
-            {Ra, _} = amqqueue:get_pid(Q),
-            Node = fun(Text) -> binary_to_existing_atom(Text, utf8) end,
-            lists:member(To, Running) andalso
-                ok =:= (catch ra:transfer_leadership({Ra, Node(From)}, {Ra, Node(To)})) andalso
-                Await({Ra, Node(To)}, min(Now() + 500, PacedUntil));
-        _ -> true end end,
-Lock = {rebalance_queues, self()},
-Answer = case global:set_lock(Lock, [node() | nodes()], 0) of
-    false -> busy;
-    true -> try length([M || M <- Moves, Move(M) =/= true]) after global:del_lock(Lock) end end,
-base64:encode(iolist_to_binary(rabbit_json:encode(Answer)))."""
-
-# RabbitMQ's statistics end with a question to the application controller, which while the VM stops answers nobody: five
-# seconds of every stop (3.10.8). So they end here, while it still answers; a broker without them has no such handler.
-_TRANSFER_LEADERS = """
-_ = [code:ensure_loaded(M) || M <- [rabbit_nodes, rabbit_khepri]],
-_ = gen_event:delete_handler(rabbit_event, rabbit_mgmt_db_handler, []),
-Running = case erlang:function_exported(rabbit_nodes, list_running, 0) of
-    true -> rabbit_nodes:list_running(); false -> rabbit_nodes:all_running() end,
-Heirs = rabbit_maintenance:filter_out_drained_nodes_local_read(Running -- [node()]),
-Nodes = fun(Q) -> case maps:get(nodes, amqqueue:get_type_state(Q), []) of
-    Map when is_map(Map) -> maps:keys(Map); List -> List end end,
-Give = fun(Q, Turn) ->
-    case [N || N <- Nodes(Q), lists:member(N, Heirs)] of
-        [] -> Turn;
-        Fit ->
-            {Ra, _} = amqqueue:get_pid(Q),
-            To = lists:nth(Turn rem length(Fit) + 1, lists:sort(Fit)),
-            _ = (catch ra:transfer_leadership({Ra, node()}, {Ra, To})),
-            Turn + 1 end end,
-Given = lists:foldl(Give, 0, rabbit_amqqueue:list_local_leaders()),
-_ = case Heirs =/= [] andalso erlang:function_exported(rabbit_khepri, transfer_leadership, 1) of
-    true -> (catch rabbit_khepri:transfer_leadership(Heirs)); false -> ok end,
-base64:encode(iolist_to_binary(rabbit_json:encode(Given)))."""
-
-RESTART_REPLICAS = """
-Nodes = fun(Q) -> case maps:get(nodes, amqqueue:get_type_state(Q), []) of
-    Map when is_map(Map) -> maps:keys(Map); List -> List end end,
-_ = [catch rabbit_quorum_queue:restart_server({Ra, node()}) || Q <- rabbit_amqqueue:list(),
-    amqqueue:get_type(Q) =:= rabbit_quorum_queue, lists:member(node(), Nodes(Q)),
-    {Ra, _} <- [amqqueue:get_pid(Q)], whereis(Ra) =:= undefined],
-base64:encode(<<"null">>)."""
-
-# Queue by queue: one that fails, or has an unusual name, does not affect the others.
-_ADD_MEMBERS = """
-Node = binary_to_existing_atom(%s, utf8),
-Exactly = fun(Name) ->
-    iolist_to_binary([$^, [io_lib:format("\\\\x~2.16.0b", [Byte]) || <<Byte>> <= Name], "\\\\z"]) end,
-VHost = Exactly(%s),
-_ = [catch rabbit_quorum_queue:grow(Node, VHost, Exactly(Name), all) || Name <- %s],
-base64:encode(<<"null">>)."""
-
-_ADD_STREAMS = """
-Node = binary_to_existing_atom(%s, utf8),
-_ = [catch rabbit_stream_queue:add_replica(%s, Name, Node) || Name <- %s],
-base64:encode(<<"null">>)."""
-
-_REMOVE_STREAMS = """
-Node = binary_to_existing_atom(%s, utf8),
-_ = [catch rabbit_stream_queue:delete_replica(%s, Name, Node) || Name <- %s],
-base64:encode(<<"null">>)."""
-
-# `rabbitmq-queues shrink` of 4.3 refuses a node that is not a running member.
-_DELETE_MEMBERS = """
-Node = binary_to_atom(%s, utf8),
-Keys = [rpc:async_call(node(), rabbit_quorum_queue, delete_member, [VHost, Name, Node]) || [VHost, Name] <- %s],
-_ = [rpc:yield(Key) || Key <- Keys],
-base64:encode(<<"null">>)."""
-
-# 3.10 keeps the forgotten node as a voter of the stream coordinator, and refuses to delete replicas on nodes that are
-# down unless the coordinator itself is asked.
-_DELETE_STREAMS = """
-Node = binary_to_atom(%s, utf8),
-_ = code:ensure_loaded(rabbit_stream_coordinator),
-Delete = fun(VHost, Name) ->
-    {ok, Q} = rabbit_amqqueue:lookup(rabbit_misc:r(VHost, queue, Name)),
-    rabbit_stream_coordinator:delete_replica(maps:get(name, amqqueue:get_type_state(Q)), Node) end,
-_ = [catch Delete(VHost, Name) || [VHost, Name] <- %s],
-_ = (catch ra:remove_member({rabbit_stream_coordinator, node()}, {rabbit_stream_coordinator, Node})),
-base64:encode(<<"null">>)."""
-
-# No majority may be left to agree to the deletion: then only its record is deleted (4.x takes a queue, 3.10 its name).
-_DELETE_QUEUES = """
-User = <<"rmqcluster">>,
-Delete = fun(VHost, Name) ->
-    Resource = rabbit_misc:r(VHost, queue, Name),
-    Known = case rabbit_amqqueue:lookup(Resource) of {ok, Q} -> [Q]; _ -> [] end,
-    case catch [{ok, _} = rabbit_amqqueue:delete(Found, false, false, User) || Found <- Known] of
-        [_] -> ok;
-        _ -> [catch rabbit_amqqueue:internal_delete(What, User) || What <- Known ++ [Resource]] end end,
-_ = [catch Delete(VHost, Name) || [VHost, Name] <- %s],
-base64:encode(<<"null">>)."""
-
-_WHO_LISTS = """
-Node = binary_to_atom(%s, utf8),
-_ = code:ensure_loaded(rabbit_nodes),
-{List, Running} = case erlang:function_exported(rabbit_nodes, list_members, 0) of
-    true -> {list_members, rabbit_nodes:list_running()}; false -> {all, rabbit_nodes:all_running()} end,
-Answers = lists:zip(Running, erpc:multicall(Running, rabbit_nodes, List, [], 10000)),
-Streams = case whereis(rabbit_stream_coordinator) =/= undefined
-        andalso ra:members({rabbit_stream_coordinator, node()}, 10000) of
-    {ok, Coordinators, _} -> [<<"the stream coordinator">> || {_, Where} <- Coordinators, Where =:= Node];
-    _ -> [] end,
-base64:encode(iolist_to_binary(rabbit_json:encode([N || {N, Answer} <- Answers, case Answer of
-    {ok, Listed} -> lists:member(Node, Listed); _ -> true end] ++ Streams)))."""
+_MOVE = function("replicas/move_leaders")
+_TRANSFER_LEADERS = json_call(function("replicas/give_up_leaders"))
+RESTART_REPLICAS = json_call(function("replicas/restart_replicas"))
+_ADD_MEMBERS = function("replicas/add_quorum_replicas")
+_ADD_STREAMS = function("replicas/add_stream_replicas")
+_REMOVE_STREAMS = function("replicas/remove_stream_replicas")
+_DELETE_MEMBERS = function("replicas/remove_quorum_replicas")
+_DELETE_STREAMS = function("replicas/forget_stream_replicas")
+_DELETE_QUEUES = function("replicas/delete_queues")
+_WHO_LISTS = function("replicas/who_lists")
 
 
 class Tools(Protocol):
@@ -267,9 +158,9 @@ class Replicas:
         self._move(tuple(steps.lead[:NAMES_AT_ONCE]))
         for (kind, node, vhost), names in _grouped(steps.remove[:TAKEN_AT_ONCE]).items():
             if kind is QueueKind.QUORUM:
-                expression = _DELETE_MEMBERS % (as_json(node), as_json([[vhost, name] for name in names]))
+                expression = json_call(_DELETE_MEMBERS, as_json(node), as_json([[vhost, name] for name in names]))
             else:
-                expression = _REMOVE_STREAMS % (as_json(node), as_json(vhost), as_json(names))
+                expression = json_call(_REMOVE_STREAMS, as_json(node), as_json(vhost), as_json(names))
             self._tools.eval_json(expression, deadline_seconds=SHRINK_SECONDS)
         for (kind, node, vhost), names in _grouped(steps.add[:TAKEN_AT_ONCE]).items():
             self._add(Growth(kind, node, vhost, frozenset(names)))
@@ -334,7 +225,9 @@ class Replicas:
 
     def _listing(self, node: str) -> list[str]:
         """Who lists `node`: running members, including those that did not answer, and the stream coordinator."""
-        answer = self._tools.read_json(_WHO_LISTS % as_json(node), deadline_seconds=inspection.DEADLINE_SECONDS)
+        answer = self._tools.read_json(
+            json_call(_WHO_LISTS, as_json(node)), deadline_seconds=inspection.DEADLINE_SECONDS
+        )
         return [str(name) for name in answer] if isinstance(answer, list) else [self._node]
 
     def _take_off(self, report: QueueReport, node: str, delete: bool) -> None:
@@ -347,27 +240,29 @@ class Replicas:
         held = [queue for queue in report.queues if queue.is_replicated and node in queue.members]
         lost = [[queue.vhost, queue.name] for queue in held if delete and queue.members == {node}]
         for some in _chunks(lost, NAMES_AT_ONCE):
-            self._tools.eval_json(_DELETE_QUEUES % as_json(some), deadline_seconds=SHRINK_SECONDS)
+            self._tools.eval_json(json_call(_DELETE_QUEUES, as_json(some)), deadline_seconds=SHRINK_SECONDS)
         held = [queue for queue in held if queue.members != {node}]
         quorum = [[queue.vhost, queue.name] for queue in held if queue.kind is QueueKind.QUORUM]
         for some in _chunks(quorum, NAMES_AT_ONCE):
-            self._tools.eval_json(_DELETE_MEMBERS % (as_json(node), as_json(some)), deadline_seconds=SHRINK_SECONDS)
+            self._tools.eval_json(
+                json_call(_DELETE_MEMBERS, as_json(node), as_json(some)), deadline_seconds=SHRINK_SECONDS
+            )
         streams = [[queue.vhost, queue.name] for queue in held if queue.kind is QueueKind.STREAM]
         for some in _chunks(streams, NAMES_AT_ONCE) if streams else ([],):
-            expression = _DELETE_STREAMS % (as_json(node), as_json(some))
+            expression = json_call(_DELETE_STREAMS, as_json(node), as_json(some))
             self._tools.eval_json(expression, deadline_seconds=SHRINK_SECONDS)
 
     def _add(self, replicas: Growth) -> None:
         for names in _chunks(sorted(replicas.names), GROWN_AT_ONCE):
-            template = _ADD_MEMBERS if replicas.kind is QueueKind.QUORUM else _ADD_STREAMS
-            expression = template % (as_json(replicas.node), as_json(replicas.vhost), as_json(names))
+            add = _ADD_MEMBERS if replicas.kind is QueueKind.QUORUM else _ADD_STREAMS
+            expression = json_call(add, as_json(replicas.node), as_json(replicas.vhost), as_json(names))
             self._tools.eval_json(expression, deadline_seconds=GROW_COMMAND_SECONDS)
 
     def _move(self, moves: tuple[Move, ...]) -> None:
         for some in _chunks(moves, NAMES_AT_ONCE):
             paced_ms = 1000 * PACED_SECONDS * len(some) / len(moves)
             wanted = as_json([[move.vhost, move.name, move.source, move.to] for move in some])
-            answer = self._tools.eval_json(_MOVE % (wanted, paced_ms), deadline_seconds=MOVE_SECONDS)
+            answer = self._tools.eval_json(json_call(_MOVE, wanted, int(paced_ms)), deadline_seconds=MOVE_SECONDS)
             if answer == "busy":
                 raise CommandFailed("another rebalance of queues is in progress (rebalance_in_progress)")
 

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from rmqcluster.base.retry import Retry
-from rmqcluster.broker.erlang import as_json
+from rmqcluster.broker.erlang import as_json, called, function, json_call
 from rmqcluster.broker.replicas import inspection
 from rmqcluster.broker.replicas.commands import DRAIN_SECONDS, RESTART_REPLICAS, Replicas
 from rmqcluster.cluster.core import placement
@@ -22,55 +22,12 @@ COORDINATOR_SECONDS = 60.0
 STOP_SECONDS = 60.0
 _POLL_SECONDS = 0.5
 
-# Unlike a drain, this leaves the replicas running: of two, each is needed to remove the other.
-_MARK = """
-rabbit_maintenance:mark_as_being_drained(),
-base64:encode(<<"null">>)."""
-
-_CLOSE_CLIENTS = """
-_ = (catch rabbit_maintenance:suspend_all_client_listeners()),
-_ = rabbit_maintenance:close_all_client_connections(),
-base64:encode(<<"null">>)."""
-
-# Sets Coordinator: `none` in a cluster that never had a stream, else what `ra:members` answers.
-_FIND_COORDINATOR = """
-Name = rabbit_stream_coordinator,
-Staying = [binary_to_atom(N, utf8) || N <- %s],
-Coordinator = case [{Name, N} || N <- Staying ++ nodes() ++ [node()],
-        is_pid(rpc:call(N, erlang, whereis, [Name], 2000))] of
-    [] -> none;
-    [First | _] -> ra:members(First, 10000) end,"""
-
-# The coordinator's leader adds running members by itself, but some versions check only once a minute.
-_PLACE_COORDINATOR = """
-Placed = case Coordinator of
-    none -> true;
-    {ok, Members, {_, Leader} = Id} ->
-        case {Staying -- [N || {_, N} <- Members], lists:member(Leader, Staying)} of
-            {[], true} -> true;
-            {[], false} -> catch ra:transfer_leadership(Id, {Name, hd(Staying)}), false;
-            _ -> ra:cast_aux_command(Id, maybe_resize_coordinator_cluster), false end;
-    _ -> false end,
-base64:encode(iolist_to_binary(rabbit_json:encode(Placed)))."""
-
-# In one expression: the coordinator takes a member back as long as its application runs.
-_STOP = """
-_ = case Coordinator of
-    none -> ok;
-    {ok, _, Leader} ->
-        case ra:remove_member(Leader, {Name, node()}, 10000) of
-            {ok, _, _} -> catch ra:force_delete_server(coordination, {Name, node()});
-            {error, not_member} -> ok end end,
-ok = rabbit:stop(),
-base64:encode(<<"null">>)."""
-
-_COORDINATOR_NEEDS = """
-Node = binary_to_atom(%s, utf8),
-Needs = case Coordinator of
-    none -> false;
-    {ok, Members, _} -> lists:member({Name, Node}, Members) andalso length(Members) < 3;
-    _ -> true end,
-base64:encode(iolist_to_binary(rabbit_json:encode(Needs)))."""
+_MARK = json_call(function("node/mark_drained"))
+_CLOSE_CLIENTS = json_call(function("node/close_clients"))
+_FIND_COORDINATOR = function("streams/find_coordinator")
+_PLACE_COORDINATOR = function("streams/place_coordinator")
+_STOP = function("node/leave")
+_COORDINATOR_NEEDS = function("streams/coordinator_needs")
 
 
 class NodeTools(Protocol):
@@ -144,14 +101,15 @@ class Relocation:
 
         The virtual machine has to run meanwhile: Khepri needs its vote to go from two members to one.
         """
-        find, heir = _FIND_COORDINATOR % as_json(sorted(staying)), min(staying)
-        self._tools.eval_json(find + _STOP, deadline_seconds=STOP_SECONDS)
+        coordinator = called(_FIND_COORDINATOR, as_json(sorted(staying)))
+        heir = min(staying)
+        self._tools.eval_json(json_call(_STOP, coordinator), deadline_seconds=STOP_SECONDS)
         theirs = _On(self._tools, heir)
         replicas = Replicas(theirs, heir, placement.DEFAULT_TARGET, sleep=self._sleep, monotonic=self._monotonic)
         report = replicas.queues()
         if late := (*q.dies_with(report, self._node), *q.replicas_on(report, self._node)):
             raise CommandFailed(f"{listed(tuple(dict.fromkeys(late)))} came to {self._node} at the last moment")
-        question = find + _COORDINATOR_NEEDS % as_json(self._node)
+        question = json_call(_COORDINATOR_NEEDS, coordinator, as_json(self._node))
         if theirs.read_json(question, deadline_seconds=inspection.DEADLINE_SECONDS) is not False:
             raise CommandFailed(f"the stream coordinator still needs {self._node}")
         replicas.forget(self._node)
@@ -182,7 +140,7 @@ class Relocation:
 
     def _place_coordinator(self, staying: frozenset[str]) -> None:
         """Until the stream coordinator has a replica on each of these members, and its leader on one of them."""
-        expression = _FIND_COORDINATOR % as_json(sorted(staying)) + _PLACE_COORDINATOR
+        expression = json_call(_PLACE_COORDINATOR, called(_FIND_COORDINATOR, as_json(sorted(staying))))
         placed = self._within(COORDINATOR_SECONDS).until(
             lambda: self._tools.read_json(expression, deadline_seconds=inspection.DEADLINE_SECONDS) is True
         )

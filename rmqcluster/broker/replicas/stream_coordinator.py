@@ -2,32 +2,31 @@
 
 from collections import defaultdict
 from dataclasses import replace
-from pathlib import Path
 from typing import Any
 
-from rmqcluster.broker.erlang import as_json, function_in
+from rmqcluster.broker.erlang import as_json, function, json_answer, json_call
 from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.errors import CommandFailed
 
 DEADLINE_SECONDS = 30.0
-_LOST_ACTIONS = function_in(Path(__file__).parent / "streams/lost_actions.erl")
-_DRAIN = function_in(Path(__file__).parent / "streams/drain_streams.erl")
-_MOVE = function_in(Path(__file__).parent / "streams/move_coordinator.erl")
+_LOST_ACTIONS = function("streams/lost_actions")
+_DRAIN = function("streams/drain_streams")
+_MOVE = function("streams/move_coordinator")
 
 
 def lost_actions(running: frozenset[str]) -> str:
     """The expression that lists what the coordinator waits for in vain. It gives null if that cannot be read."""
-    return _encoded(f"try {_LOST_ACTIONS}({as_json(sorted(running))}) catch _:_ -> null end")
+    return json_answer(f"try {_LOST_ACTIONS}({as_json(sorted(running))}) catch _:_ -> null end")
 
 
 def move_leader(heirs: frozenset[str]) -> str:
     """The expression that hands the coordinator's leadership to one of `heirs`. It gives true if that has begun."""
-    return _encoded(f"{_MOVE}({as_json(sorted(heirs))})")
+    return json_call(_MOVE, as_json(sorted(heirs)))
 
 
 def drain() -> str:
     """The expression that moves stream leaders and stream clients off this broker. It gives the streams that stay."""
-    return _encoded(f"{_DRAIN}({round(DEADLINE_SECONDS)})")
+    return json_call(_DRAIN, round(DEADLINE_SECONDS))
 
 
 def with_lost_actions(report: QueueReport, answer: Any) -> QueueReport:
@@ -45,7 +44,3 @@ def with_lost_actions(report: QueueReport, answer: Any) -> QueueReport:
         for queue in report.queues
     )
     return replace(report, queues=tuple(queues))
-
-
-def _encoded(expression: str) -> str:
-    return f"base64:encode(iolist_to_binary(rabbit_json:encode({expression})))."

@@ -15,9 +15,9 @@ from rmqcluster.base.retry import Retry
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import printable
 from rmqcluster.broker.admin.admin_api import AdminApi
-from rmqcluster.broker.argument_types import EXACT
+from rmqcluster.broker.argument_types import EXACT, TYPED
 from rmqcluster.broker.definitions.export import without_helpers
-from rmqcluster.broker.erlang import as_json
+from rmqcluster.broker.erlang import as_json, json_call
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, RmqclusterError
 from rmqcluster.operate.backup import exact
 from rmqcluster.operate.backup.contents import Row
@@ -99,7 +99,8 @@ def _import(broker: _Broker, section: str, rows: list[Row]) -> None:
     broker.api.declare({section: [row for row in rows if EXACT not in row]})
     typed = [row for row in rows if EXACT in row]
     for start in range(0, len(typed), _TYPED_AT_ONCE):
-        if reason := broker.evaluate(exact.IMPORT % as_json({section: typed[start : start + _TYPED_AT_ONCE]})):
+        definitions = as_json({section: typed[start : start + _TYPED_AT_ONCE]})
+        if reason := broker.evaluate(json_call(exact.IMPORT, TYPED, definitions)):
             raise CommandFailed(f"RabbitMQ refused the {section}: {printable(str(reason), 300)}")
 
 
@@ -115,7 +116,7 @@ def _grow(broker: _Broker, replicas: list[dict[str, str]]) -> None:
 REQUESTS: Mapping[str, Callable[[_Broker, Any], Any]] = {
     "read": _read,
     "plugins": lambda broker, _: broker.api.plugins(),
-    "backlogs": lambda broker, queues: broker.evaluate(exact.BACKLOGS % as_json(queues)),
+    "backlogs": lambda broker, queues: broker.evaluate(json_call(exact.BACKLOGS, as_json(queues))),
     "declare": _declare,
     "grow": _grow,
 }

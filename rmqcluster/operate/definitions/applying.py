@@ -1,6 +1,5 @@
 """Hands definitions to the lease holder, which imports them; then converts the queues that have to be."""
 
-import base64
 import json
 import uuid
 from dataclasses import dataclass, replace
@@ -56,6 +55,6 @@ def _import(session: Session, examined: Examined, agreed: list[str], say: Say) -
     check_free(view)
     request = {"name": name, "agreed": agreed}
     content = json.dumps({**request, "definitions": source.definitions, "quorum_vhosts": source.quorum_vhosts})
-    expression = live.HAND_OVER % base64.b64encode(content.encode()).decode()
+    expression = live.handing_over(content)
     on_a_broker(session, view, expression)
     return ask(session, OperationRequest(OperationKind.APPLY, why=name), follow=True, say=say)

@@ -40,7 +40,7 @@ Leaders = maps:from_list([begin
     {Name, %(leader)s} end || {Name, Log} <- [%(followers)s]]),
 {ok, Tokens, _} = erl_scan:string(%(expression)s),
 {ok, Parsed} = erl_parse:parse_exprs(Tokens),
-{value, {Replicas, _, _, _}, _} = erl_eval:exprs(Parsed, [{'Leaders', Leaders}, {'Probe', true}]),
+{value, {Replicas, _, _, _}, _} = erl_eval:exprs(Parsed, [{'Leading', Leaders}, {'Probes', true}]),
 [io:format("[\\"~s\\", ~b]~n", [Name, At]) || {Name, follower, true, _, At, true} <- Replicas],
 halt().
 """
@@ -52,7 +52,7 @@ def reached(tmp_path_factory):
     directory = tmp_path_factory.mktemp("followers")
     (directory / "ra.erl").write_text(RA)
     followers = ", ".join(f"{{{name}, {{{', '.join(map(str, log))}}}}}" for name, log in FOLLOWERS.items())
-    values = {"leader": f"{{{TERM}, leader, {GOAL}}}", "followers": followers, "expression": quoted(_ON_NODE)}
+    values = {"leader": f"{{{TERM}, leader, {GOAL}}}", "followers": followers, "expression": quoted(f"{_ON_NODE}.")}
     command = ["erl", "-noinput", "-eval", SECOND_ROUND % values]
     return dict(map(json.loads, subprocess.check_output(command, cwd=directory, text=True, timeout=60).splitlines()))
 

@@ -215,7 +215,7 @@ def test_the_time_for_awaiting_elections_does_not_grow_with_the_queues(count: in
     tools = Mock()
     Replicas(tools, A, 3)._move(tuple(Move("/", f"q{number}", A, B) for number in range(count)))
 
-    allowed_ms = re.findall(r"PacedUntil = Now\(\) \+ (\d+)", str(tools.eval_json.call_args_list))
+    allowed_ms = re.findall(r"PacedMs\} <- \S+ (\d+)", str(tools.eval_json.call_args_list))
     assert sum(map(int, allowed_ms)) == pytest.approx(1000 * PACED_SECONDS, abs=10)
 
 

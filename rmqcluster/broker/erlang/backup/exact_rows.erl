@@ -1,0 +1,34 @@
+%% Returns [ClusterId, Queues, Exchanges, Bindings], as JSON in base64.
+%% The rows that JSON does not describe fully. Bindings may differ in their types alone, so all with arguments come.
+fun(ExactField, RingField) ->
+    true = is_pid(whereis(rabbit)),
+    Json = fun(Term) -> iolist_to_binary(rabbit_json:encode(Term)) end,
+
+    Exact = fun(Table) ->
+        Imported = (catch rabbit_misc:to_amqp_table(rabbit_json:decode(Json(rabbit_misc:amqp_table(Table))))),
+        case is_list(Imported) andalso lists:sort(Imported) =:= lists:sort(Table) of
+            true -> #{};
+            false -> #{ExactField => base64:encode(rabbit_binary_generator:generate_table(Table))} end end,
+
+    Ring = fun(_, _, Type) when Type =:= direct; Type =:= fanout; Type =:= topic; Type =:= headers -> #{};
+        (VHost, Name, _) -> case catch rabbit_exchange_type_consistent_hash:ring_state(VHost, Name) of
+            {ok, {chx_hash_ring, _, Buckets, _}} -> #{RingField => lists:foldr(fun
+                ({_, {resource, _, Kind, To}}, [[Kind, To, Weight] | Later]) -> [[Kind, To, Weight + 1] | Later];
+                ({_, {resource, _, Kind, To}}, Later) -> [[Kind, To, 1] | Later] end,
+                [], lists:sort(maps:to_list(Buckets)))};
+            _ -> #{} end end,
+
+    Named = fun({resource, VHost, _, Name}, Fields) -> [Fields#{vhost => VHost, name => Name} || Fields =/= #{}] end,
+    Queues = [Row || Q <- rabbit_amqqueue:list(), Row <- Named(amqqueue:get_name(Q), Exact(amqqueue:get_arguments(Q)))],
+    Exchanges = [Row || X <- rabbit_exchange:list(), {resource, VHost, _, Name} = Resource <- [element(2, X)],
+        Row <- Named(Resource, maps:merge(Exact(element(7, X)), Ring(VHost, Name, element(3, X))))],
+
+    Bindings = [(Exact(Table))#{vhost => VHost, source => Source, destination => To, destination_type => Kind,
+            routing_key => Key, arguments => rabbit_misc:amqp_table(Table)}
+        || {binding, {resource, VHost, _, Source}, Key, {resource, _, Kind, To}, [_ | _] = Table}
+            <- rabbit_binding:list_explicit()],
+
+    Encoded = fun(Rows) -> lists:join(",", [Text || Row <- Rows, Text <- [catch Json(Row)], is_binary(Text)]) end,
+    base64:encode(iolist_to_binary(["[", Json(rabbit_runtime_parameters:value_global(internal_cluster_id)),
+        [[",[", Encoded(Rows), "]"] || Rows <- [Queues, Exchanges, Bindings]], "]"]))
+end.

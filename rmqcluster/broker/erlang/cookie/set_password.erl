@@ -1,0 +1,8 @@
+%% Gives an account this password, unless it has it or does not exist.
+fun(User, Password) ->
+    ok = case {rabbit_auth_backend_internal:lookup_user(User),
+               rabbit_auth_backend_internal:user_login_authentication(User, [{password, Password}])} of
+        {{error, not_found}, _} -> ok; {_, {ok, _}} -> ok;
+        _ -> rabbit_auth_backend_internal:change_password(User, Password, <<"rmqcluster">>) end,
+    null
+end.

@@ -1,0 +1,5 @@
+%% Is the metadata in Khepri?
+fun() ->
+    _ = code:ensure_loaded(rabbit_khepri),
+    erlang:function_exported(rabbit_khepri, is_enabled, 0) andalso rabbit_khepri:is_enabled()
+end.

@@ -1,0 +1,37 @@
+%% What a running cluster holds, and how it is configured. Bindings comes from definitions/bindings.erl.
+%% Settings are read as text, under their names in rabbitmq.conf. A node that does not answer is left out.
+%% RabbitMQ's export lacks the internal exchanges, so their names are added.
+fun(Bindings) ->
+    Text = fun(Term) when is_binary(Term) -> Term;
+        (Term) -> unicode:characters_to_binary(io_lib:format("~0tp", [Term])) end,
+
+    Node = fun(N) ->
+        Call = fun(M, F, A) -> erpc:call(N, M, F, A, 5000) end,
+        Env = fun(Key, Default) -> Call(application, get_env, [rabbit, Key, Default]) end,
+        Loads = Env(load_definitions, none) =/= none orelse Env(definitions, []) =/= []
+            orelse Call(application, get_env, [rabbitmq_management, load_definitions, none]) =/= none,
+        Discovery = proplists:get_value(peer_discovery_backend, Env(cluster_formation, []),
+            rabbit_peer_discovery_classic_config),
+        #{version => unicode:characters_to_binary(Call(rabbit_misc, version, [])),
+          directory => unicode:characters_to_binary(Env(data_dir, Call(application, get_env, [mnesia, dir, ""]))),
+          plugins => Call(rabbit_plugins, read_enabled, [Env(enabled_plugins_file, none)]),
+          settings => #{
+            cluster_partition_handling => Text(Env(cluster_partition_handling, ignore)),
+            'cluster_formation.peer_discovery_backend' => Text(Discovery),
+            load_definitions => Text(Loads),
+            'loopback_users.guest' => Text(lists:member(<<"guest">>, Env(loopback_users, []))),
+            'quorum_queue.continuous_membership_reconciliation.enabled' =>
+                Text(Env(quorum_membership_reconciliation_enabled, false)),
+            default_vhost => Text(Env(default_vhost, <<"/">>)),
+            net_ticktime => Text(Call(net_kernel, get_net_ticktime, []))}} end,
+
+    Nodes = [{N, catch Node(N)} || N <- [node() | nodes()]],
+    Mirrored = [[VHost, element(4, amqqueue:get_name(Q))] || VHost <- rabbit_vhost:list_names(),
+        Q <- rabbit_amqqueue:list(VHost), [_ | _] <- [catch amqqueue:get_slave_pids(Q)]],
+    Internal = [#{vhost => element(2, Name), name => element(4, Name), internal => true} || X <- rabbit_exchange:list(),
+        [{name, Name}, {internal, true}] <- [rabbit_exchange:info(X, [name, internal])]],
+    Definitions = maps:update_with(exchanges, fun(Listed) ->
+        Listed ++ Internal end, rabbit_definitions:all_definitions()),
+    #{definitions => Definitions#{bindings => Bindings()},
+        nodes => maps:from_list([One || {_, Found} = One <- Nodes, is_map(Found)]), mirrored => Mirrored}
+end.

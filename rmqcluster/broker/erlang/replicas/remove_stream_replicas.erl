@@ -1,0 +1,6 @@
+%% Removes these streams' replicas from a running node.
+fun(NodeName, VHost, Names) ->
+    Node = binary_to_existing_atom(NodeName, utf8),
+    _ = [catch rabbit_stream_queue:delete_replica(VHost, Name, Node) || Name <- Names],
+    null
+end.
