@@ -29,8 +29,9 @@ fun(Only, MarkName, AllowUnknownDisk) ->
 
     Types = #{rabbit_classic_queue => classic, rabbit_quorum_queue => quorum, rabbit_stream_queue => stream},
     Type = fun(Q) -> maps:get(amqqueue:get_type(Q), Types, amqqueue:get_type(Q)) end,
-    Plugins = Try(fun() ->
-        lists:usort(lists:append([Call(N, rabbit_plugins, enabled_plugins, []) || N <- Running])) end),
+    EnabledOn = fun(N) ->
+        Call(N, rabbit_plugins, read_enabled, [Call(N, rabbit_plugins, enabled_plugins_file, [])]) end,
+    Plugins = Try(fun() -> lists:usort(lists:flatmap(EnabledOn, Running)) end),
     Queues = maps:from_list([{amqqueue:get_name(Q), Q}
         || Q <- rabbit_db_queue:get_all_durable() ++ rabbit_amqqueue:list()]),
     RaName = fun(Q) -> case amqqueue:get_vhost(Q) of <<"/">> -> [<<"%2F_">>, Name(Q)]; V -> [V, "_", Name(Q)] end end,
