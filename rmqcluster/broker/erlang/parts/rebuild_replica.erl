@@ -3,8 +3,10 @@
 %% Its files move only after the others have committed its removal. The new replica has another id, and no vote until
 %% it has caught up. If this ends halfway, the next try or the growth of missing replicas completes it.
 fun(VHost, Name) ->
+    %% RabbitMQ 3.13 has no `ra:key_metrics` with a timeout.
+    Metrics = fun({_, Host} = Server) -> erpc:call(Host, ra, key_metrics, [Server], 1000) end,
     AwaitCommit = fun Again(Leader, {Index, Term} = Entry, Tries) ->
-        case ra:key_metrics(Leader, 1000) of
+        case Metrics(Leader) of
             #{term := Term, commit_index := Committed} when Committed >= Index -> ok;
             #{term := Term} when Tries > 0 -> timer:sleep(250), Again(Leader, Entry, Tries - 1);
             _ -> error(removal_not_committed)
@@ -39,7 +41,7 @@ fun(VHost, Name) ->
             {ok, Removal, Remover} -> AwaitCommit(Remover, Removal, 20);
             {error, not_member} ->
                 {ok, _, Current} = ra:members(Others, 5000),
-                #{last_index := Last, term := CurrentTerm} = ra:key_metrics(Current, 1000),
+                #{last_index := Last, term := CurrentTerm} = Metrics(Current),
                 AwaitCommit(Current, {Last, CurrentTerm}, 20)
         end,
         UId = ra_directory:uid_of(quorum_queues, Ra),
