@@ -1,0 +1,98 @@
+"""The Erlang is in files, compiles without a warning, and calls only what each RabbitMQ has."""
+
+import ast
+import os
+import re
+import subprocess
+
+import pytest
+
+from rmqcluster.broker import erlang
+from rmqcluster.broker.version import find_scripts
+from rmqcluster.deploy.demo import rabbitmq
+from scripts import xref
+
+FUNS = [path for path in erlang.DIRECTORY.rglob("*.erl") if not path.name.startswith("rmqcluster_")]
+
+
+def is_long(text):
+    return len(text.splitlines()) > 2 or len(text) > 240
+
+
+def problems_on(scripts, directory):
+    xref.write_modules(directory)
+    return xref.problems(xref.undefined_calls(directory, scripts), xref.guarded_calls(scripts.version))
+
+
+def test_no_python_module_holds_long_erlang():
+    """The exception only gives Python's constants to the modules of a conversion."""
+    assert [text.splitlines()[0] for _, text in xref.inline_erlang() if is_long(text)] == ["-module(rmqcluster_room)."]
+
+
+def test_erlang_is_recognised_in_strings_but_not_in_docstrings():
+    code = '"""See ra:members(Id)."""\nA = f"ra:members({server})"\nB = "[N |" "| N <- nodes()]"\nC = "note: (none)"'
+
+    assert list(xref.erlang_strings(ast.parse(code))) == ["ra:members(Given)", "[N || N <- nodes()]"]
+
+
+def test_all_erlang_files_are_where_the_wheel_takes_them_from():
+    assert set(xref.PACKAGE.rglob("*.erl")) == {*erlang.DIRECTORY.glob("*.erl"), *erlang.DIRECTORY.glob("*/*.erl")}
+
+
+def test_no_fun_has_a_comment_after_code():
+    """It compiles, but a fun travels as one line, and the comment would swallow the rest."""
+    assert FUNS
+    assert [path for path in FUNS if "%" in re.sub(r'"(\\.|[^"\\])*"', "", erlang.function_in(path))] == []
+
+
+def test_an_unlisted_call_and_a_stale_entry_are_both_problems():
+    assert xref.problems({("a", "m:new/0"), ("a", "m:known/0")}, {("a", "m:known/0"), ("b", "m:new/0")}) == [
+        "a calls m:new/0, which does not exist",
+        "guarded.toml is stale: m:new/0 exists, or b does not call it",
+    ]
+
+
+@pytest.mark.erlang
+@pytest.mark.ci
+def test_it_compiles_and_only_planted_calls_are_unguarded(tmp_path):
+    calls = "ra:a(), erpc:call(node(), ra, b, [1], 5), apply(ra, c, []), Ask(ra, d, [1, 2]), fun ra:e/3"
+    xref.write_fun(tmp_path, "planted", f"fun(Ask) -> {calls} end.")
+
+    assert problems_on(find_scripts(os.environ), tmp_path) == [
+        f"planted calls ra:{function}, which does not exist" for function in ("a/0", "b/1", "c/0", "d/2", "e/3")
+    ]
+
+
+@pytest.mark.erlang
+@pytest.mark.release
+def test_a_warning_is_an_error(tmp_path):
+    xref.write_fun(tmp_path, "planted", "%% A comment.\nfun(Unused) -> ok end.")
+
+    with pytest.raises(xref.NotCompiled, match=r"planted.erl:2: variable 'Unused' is unused"):
+        xref.undefined_calls(tmp_path, find_scripts(os.environ))
+
+
+@pytest.mark.erlang
+@pytest.mark.release
+@pytest.mark.parametrize("series", ["3.10", "3.13", "4.1", "4.2"])
+def test_every_call_exists_or_is_guarded(series, tmp_path):
+    """The newest series is checked in its image, by the Swarm tests."""
+    assert problems_on(rabbitmq.choose(series, print), tmp_path) == []
+
+
+@pytest.mark.erlang
+@pytest.mark.release
+def test_every_call_exists_or_is_guarded_on_4_0(tmp_path, monkeypatch):
+    """Debian 13 has it. Its package is only unpacked, and read with the Erlang of 4.1, which is OTP 27 too."""
+    mirror = os.environ.get("DEBIAN_MIRROR") or "http://deb.debian.org/debian"
+    keyring = "/usr/share/keyrings/debian-archive-keyring.gpg"
+    (tmp_path / "sources.list").write_text(f"deb [signed-by={keyring}] {mirror} trixie main\n")
+    (tmp_path / "lists/partial").mkdir(parents=True)
+    places = {"Etc::sourcelist": "sources.list", "Etc::sourceparts": "none", "State::lists": "lists", "Cache": "."}
+    apt = ["apt-get", *(f"--option=Dir::{option}={tmp_path / name}" for option, name in places.items())]
+    for command in ([*apt, "update"], [*apt, "download", "rabbitmq-server"], ["sh", "-c", "dpkg --extract *.deb ."]):
+        subprocess.run(command, cwd=tmp_path, timeout=xref.SECONDS, check=True)
+    [home] = tmp_path.glob("usr/lib/rabbitmq/lib/rabbitmq_server-4.0.*")
+    monkeypatch.setenv("PATH", rabbitmq.choose("4.1", print).first_on_path(os.environ)["PATH"])
+
+    assert problems_on(find_scripts({}, home), tmp_path) == []
