@@ -59,7 +59,7 @@ export RABBITMQ ?= auto
 .PHONY: help setup client demo-setup tools all plan up scale rotate finalize convert down render restart clean build env status health rabbitmq redis postgres rabbitmq-cli redis-cli \
 	postgres-cli logs logs-follow tasks workers submit debug monitor rabbitmq-ui rabbitmq-purge redis-flush redis-clear-cluster \
 	postgres-create-db postgres-drop-db backup restore demo demo-status demo-kill demo-start demo-down test-quick test test-slow test-smoke test-failover test-swarm \
-	test-versions test-matrix test-page test-all lint bench sim chaos mutants past-faults docs
+	test-versions test-matrix test-page test-all lint xref bench sim chaos mutants past-faults docs
 
 help: ## show this list
 	@printf 'usage: make TARGET\n'
@@ -258,6 +258,9 @@ test-all: setup ## every suite, for hours, as root; goes on where it stopped (LI
 
 chaos: setup ## random faults under load for MINUTES=10; exit 1 on a lost message (TARGET=demo|swarm SEED= TASKS=1)
 	@$(PYTHON) -m tests.chaos --target '$(TESTED)' --minutes '$(or $(MINUTES),10)' $(if $(SEED),--seed '$(SEED)') $(if $(call is_on,$(TASKS)),--tasks)
+
+xref: setup ## compile the Erlang, and find its calls that a RabbitMQ lacks (RABBITMQ=4.1, or RMQCLUSTER_RABBITMQ_DIR=)
+	@$(PYTHON) -m scripts.xref
 
 lint: ## ruff, mypy, the import rules, the status page's JavaScript and CSS, the workflows and scripts, and the links of the documentation
 	@scripts/setup.sh lint
