@@ -1,0 +1,23 @@
+"""Loads the janitor into this member's broker. Its Erlang modules remove a lost member's temporary queues."""
+
+from collections.abc import Callable
+from typing import Any
+
+from rmqcluster.broker.erlang import COMPILE, as_json, function, json_call, modules_in
+from rmqcluster.cluster.core.queues.temporary import JanitorNote
+
+DEADLINE_SECONDS = 90.0
+STALL_SECONDS = 1.0  # how much longer a broker may be silent than its host
+_SOURCES = modules_in("janitor")
+_ENSURE = function("janitor/ensure")
+
+
+def ensure(
+    read_json: Callable[..., Any], removes_unreachable: bool, peer_timeout_seconds: float = 0.0
+) -> list[JanitorNote]:
+    """Start the janitor, or tell a running one its setting. Returns its notes. Safe to repeat. Raises CommandFailed."""
+    drops_links = removes_unreachable and peer_timeout_seconds > 0
+    silence_ms = round(1000 * (peer_timeout_seconds + STALL_SECONDS)) if drops_links else 0
+    sources = f"fun() -> {as_json(_SOURCES)} end"
+    expression = json_call(_ENSURE, COMPILE, sources, as_json(removes_unreachable), silence_ms)
+    return [JanitorNote(*row) for row in read_json(expression, deadline_seconds=DEADLINE_SECONDS)]
