@@ -4,13 +4,13 @@ import json
 import os
 
 import pytest
-from broker_rig import rigs
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.cluster.core.model import Purpose
 from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
 from rmqcluster.cluster.core.records import Boot
 from rmqcluster.deploy.demo import rabbitmq
+from tests.support.broker_rig import rigs
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow]
 
