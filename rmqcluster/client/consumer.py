@@ -205,6 +205,12 @@ class Consumer:
     def _holds(self, delivery: Delivery) -> bool:
         return self._in_work.get(key_of(delivery)) is delivery
 
+    def _leave_to_close(self, delivery: Delivery) -> None:
+        """Let it return with the channel. After a reject it could come here again, and would count as two returns."""
+        with self._settled:
+            del self._in_work[key_of(delivery)]
+            self._settled.notify_all()
+
     def _failed(self, delivery: Delivery, error: BaseException, backoff: Backoff) -> None:
         """It stays unacknowledged while it waits, so it survives this process.
 

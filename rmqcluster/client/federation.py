@@ -16,7 +16,7 @@ import pika
 from pika.adapters.blocking_connection import BlockingChannel
 
 from rmqcluster.client.consumer import CLOSE_SECONDS, Consumer, Delivery
-from rmqcluster.client.errors import Closed, DeliveryLost, Full, Nacked, Refused, Unknown, Unsent
+from rmqcluster.client.errors import Closed, Full, Nacked, Refused, Unknown, Unsent
 from rmqcluster.client.lifecycle import PublishFuture, on_fork, untrack
 from rmqcluster.client.outgoing import upload_seconds
 from rmqcluster.client.publisher import TIMEOUT_SECONDS, TRY_HEADER, Publisher, Receipt, identified, settle
@@ -229,8 +229,7 @@ class FederatedConsumer:
                 if delivery not in self._offers:
                     continue
                 self._offers.remove(delivery)
-            with suppress(DeliveryLost):
-                delivery.reject(requeue=True)
+            consumer._leave_to_close(delivery)
 
     def _is_settled(self, delivery: Delivery) -> bool:
         return delivery not in self._offers or self._closed
