@@ -204,3 +204,15 @@ def test_leaving_gives_the_claim_up(claim: Claim, a: Member):
     """A founder that leaves takes its claim with it."""
     assert a.store.apply(Leave(final=False))
     assert a.store.snapshot().claim is None
+
+
+def test_only_the_next_instance_of_its_node_drops_a_claim(bench: Bench, claim: Claim, a: Member, b: Member):
+    """Otherwise a founder that has restarted would wait for its own claim to expire."""
+    successor = Member(bench, "a", "successor")
+    for member in (a, b, successor):  # the name is not the successor's yet
+        member.write_heartbeat()
+        assert claim_of(b) == claim
+
+    bench.expire("owner", a.node)
+    successor.write_heartbeat()
+    assert b.store.snapshot().claim is None
