@@ -393,6 +393,16 @@ def test_a_leak_that_reaches_the_limit_stays_one_warning():
     assert "256 of at most 256" in watched.report.warnings[0].text
 
 
+@pytest.mark.parametrize("measure", ["connections", "channels"])
+def test_a_leak_that_grows_again_below_its_peak_stays_one_warning(measure):
+    watched = Watched().run(lambda t: of_client(**{measure: 1 + t // 10}), HOUR)
+    watched.run(lambda t: of_client(**{measure: 1 + (t - HOUR) // 10}), 30 * MINUTE)
+    assert (len(watched.began), watched.ended) == (1, [])
+    assert watched.report.warnings[0].follow_up.peak < 200
+
+    assert watched.run(lambda t: of_client(**{measure: 20 + t % 60}), 6 * MINUTE).ended
+
+
 def test_a_policy_keeps_what_the_present_one_says():
     present = PolicySample("shop", "all", 7, {"dead-letter-exchange": "dlx"})
     watched = Watched().run(lambda t: replace(growing(t, policy="all"), policies=(present,)), 17 * MINUTE)

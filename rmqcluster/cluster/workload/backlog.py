@@ -36,8 +36,10 @@ def findings(check: Check) -> Findings:
 def regrows(check: Check, warning: WorkloadWarning) -> bool:
     """Is it about a backlog that is on its way up again, as after a purge?"""
     trend = check.trends.get((KIND, warning.subject, ""))
-    if trend is None or warning.kind is not KIND:
-        return False
+    return trend is not None and warning.kind is KIND and is_rising(check, trend, warning)
+
+
+def is_rising(check: Check, trend: Trend, warning: WorkloadWarning) -> bool:
     rose_lately = check.now - trend.rose_at <= warning.pause_seconds / PAUSE_SLICES
     return rose_lately and (trend.rose_at > trend.fell_at or trend.recent_rate() > 0)
 

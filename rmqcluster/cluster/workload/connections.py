@@ -17,7 +17,7 @@ from rmqcluster.cluster.core.workload.report import (
     WorkloadWarning,
 )
 from rmqcluster.cluster.core.workload.sample import ClientSample, LimitSample, LimitScope
-from rmqcluster.cluster.workload import remedies, words
+from rmqcluster.cluster.workload import backlog, remedies, words
 from rmqcluster.cluster.workload.check import MINUTE, Check, Findings, is_ours
 
 KIND = WarningKind.CONNECTIONS
@@ -52,6 +52,13 @@ def findings(check: Check) -> Findings:
     for row in rows:
         if not (row.is_worker and row.main_connections.get("connect_rate") == _WORKERS_CONNECTION):
             yield from _churn(check, row, _account(row.account) in raised)
+
+
+def regrows(check: Check, warning: WorkloadWarning) -> bool:
+    """Is it about a leak that goes on below its peak, as after a restart of the application?"""
+    leak = warning.follow_up
+    trend = check.trends.get((KIND, warning.subject, f"{leak.measure} {leak.address}"))
+    return trend is not None and warning.kind is KIND and backlog.is_rising(check, trend, warning)
 
 
 def _account(name: str) -> Subject:
@@ -90,10 +97,10 @@ def _leak(
     trend = check.trend((KIND, _account(row.account), f"{measure} {row.address}"), count, [LEAK_SECONDS])
     window = trend.windows[0]
     followed = raised.follow_up if raised else FollowUp()
-    if (followed.measure, followed.address) == (leak.measure, leak.address) and followed.peak is not None:
-        grows = count > followed.peak
-    else:
-        grows = trend.change > 0 and window.rises(0.05) and window.growth >= LEAKED
+    grows = trend.change > 0 and window.rises(0.05) and window.growth >= LEAKED
+    if raised and (followed.measure, followed.address) == (leak.measure, leak.address) and followed.peak is not None:
+        is_peak_old = check.before.quiet_seconds.get(raised.id, 0.0) > raised.pause_seconds
+        grows = count > followed.peak or (is_peak_old and grows)
     if grows:
         text = f"An application keeps opening {measure} without closing them. It has {count:,} now."
         warning = _warning(check, _client(row, measure), text, "Opened by", (RemedyStep(_CLOSE_THEM), remedies.TOP))

@@ -120,13 +120,17 @@ def _follow_up(
             quiet_seconds[warning.id] = quiet
         # One sample is never enough: a queue that restarts may count no message for a moment.
         elif not quiet or (
-            warning.id not in over and (quiet + elapsed <= warning.pause_seconds or backlog.regrows(check, warning))
+            warning.id not in over and (quiet + elapsed <= warning.pause_seconds or _regrows(check, warning))
         ):
             has_stopped = quiet > 0 and _has_stopped(check, warning, quiet + elapsed)
             ends_at = now.unix + max(0.0, warning.pause_seconds - quiet) if has_stopped else None
             warnings.append(replace(warning, confirmed=True, ends_at=ends_at))
             quiet_seconds[warning.id] = quiet + elapsed
     return warnings, quiet_seconds
+
+
+def _regrows(check: Check, warning: WorkloadWarning) -> bool:
+    return backlog.regrows(check, warning) or connections.regrows(check, warning)
 
 
 def _has_stopped(check: Check, warning: WorkloadWarning, quiet_seconds: float) -> bool:
