@@ -93,6 +93,9 @@ def test_a_stack_that_is_down_is_reclaimed_from_a_manager_without_volumes(images
         store_data(terminal, swarm.hosts[0])
         terminal.type("rmqcluster down --yes")
 
+        start_with_empty_directory(terminal, {"TASKS": "no"})
+        assert "Set RMQCLUSTER_SIZE=1" in terminal.type("rmqcluster up --reclaim-volumes --yes", code=78)
+
         start_with_empty_directory(terminal, settings)
         assert_up_is_refused(terminal)
         reclaim(terminal, swarm.hosts[0])

@@ -271,3 +271,13 @@ def test_old_volumes_are_reclaimed_only_with_the_option(swarm, run, monkeypatch)
     assert f"RABBITMQ_ERLANG_COOKIE={cookie}\n" in Path(".env").read_text()
     assert cookie not in out + err
     assert "up to date" in run("up", "--plan")[1]
+
+
+def test_volumes_of_another_size_are_not_reclaimed(swarm, run, monkeypatch):
+    def read(*arguments):
+        return b'{"members": ["rabbit@rabbitmq5"]}' if "marker" in arguments[-1][0] else b"the-cookie-of-the-lost-file"
+
+    monkeypatch.setattr(volume_files, "read", read)
+    before = Path(".env").read_text()
+    assert "Set RMQCLUSTER_SIZE=5" in run("up", "--reclaim-volumes", "--yes")[2]
+    assert (swarm.changes, Path(".env").read_text()) == ([], before)

@@ -6,13 +6,16 @@ PostgreSQL keeps only a hash of its password, so it gets the new one. RabbitMQ a
 
 import shlex
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 
 from rmqcluster.base.commands import RECLAIM, UP, Command
 from rmqcluster.base.config.keyring import COOKIE_FILE, KEYRING_FILE
 from rmqcluster.base.config.settings import Secret
-from rmqcluster.deploy.rollout.model import COOKIE
+from rmqcluster.base.strict_json import parse_json
+from rmqcluster.deploy.rollout.model import COOKIE, SIZES
 from rmqcluster.deploy.swarm import host_job
 from rmqcluster.deploy.swarm.compose import stack_file
 from rmqcluster.deploy.swarm.deploy.inside import POSTGRES
@@ -36,6 +39,8 @@ class MemberVolume:
     place: str
     cookies: tuple[Secret, ...] = ()  # its own, then those of an unfinished rotation
     trouble: str = ""  # why it is unknown what it holds
+    member: str = ""
+    read_marker: Callable[[], bytes] = bytes  # each reading takes a job on its host
 
 
 def member_volumes(engine: Engine, prepared: Prepared) -> Iterator[MemberVolume]:
@@ -50,13 +55,15 @@ def member_volumes(engine: Engine, prepared: Prepared) -> Iterator[MemberVolume]
             if volume is None or not preflight.fulfils(node, constraints):
                 continue
             place = f"{volume} on {node.name}"
+            read = partial(volume_files.read, engine, stack, service["image"], node, volume)
             try:
-                content = volume_files.read(engine, stack, service["image"], node, volume, (COOKIE_FILE, KEYRING_FILE))
+                content = read((COOKIE_FILE, KEYRING_FILE))
             except EngineUnavailable as error:
                 yield MemberVolume(place, trouble=str(error))
                 continue
             if cookies := content.decode("ascii", "replace").split():
-                yield MemberVolume(place, tuple(map(Secret, cookies)))
+                read_marker = partial(read, [f"mnesia/rmqcluster/rabbit@{member}/marker.json"])
+                yield MemberVolume(place, tuple(map(Secret, cookies)), member=member, read_marker=read_marker)
 
 
 def refusal(engine: Engine, prepared: Prepared, deployed: Collection[str]) -> str | None:
@@ -105,6 +112,16 @@ def common_cookie(volumes: Sequence[MemberVolume]) -> Secret:
     )
 
 
+def last_size(volumes: Iterable[MemberVolume]) -> int | None:
+    """The member with the lowest number is believed, since those that `scale` has removed keep their old volumes."""
+    for volume in sorted(volumes, key=lambda volume: volume.member):
+        with suppress(EngineUnavailable, KeyError, TypeError, ValueError):
+            nodes = parse_json(volume.read_marker())["members"]
+            highest = max(MEMBERS.index(str(node).partition("@")[2]) + 1 for node in nodes)
+            return min(size for size in SIZES if size >= highest)
+    return None
+
+
 def edits(engine: Engine, prepared: Prepared, environ: Mapping[str, str]) -> tuple[dict[str, str], list[str]]:
     """What `.env` has to get, and the lines for the plan. Changes nothing. Raises ConfigurationError."""
     notes = ["PostgreSQL gets POSTGRES_PASS of .env."] if POSTGRES in prepared.stack["services"] else []
@@ -114,7 +131,16 @@ def edits(engine: Engine, prepared: Prepared, environ: Mapping[str, str]) -> tup
     cookie = common_cookie(volumes)
     if environ.get(COOKIE, cookie.value) != cookie.value:
         raise ConfigurationError(f"{COOKIE} is set in the environment, where it wins over .env. Unset it")
-    places = ", ".join(volume.place for volume in volumes if cookie in volume.cookies)
+    own_volumes = [volume for volume in volumes if cookie in volume.cookies]
+    size = last_size(own_volumes)
+    if size is None:
+        notes.append(f"The volumes do not tell the cluster's size. Check that it was {prepared.project.size}.")
+    elif size != prepared.project.size:
+        raise ConfigurationError(
+            f"the volumes belong to a cluster of size {size}, not {prepared.project.size}. Nothing was changed. "
+            f"Set RMQCLUSTER_SIZE={size} in .env; you can scale afterwards. Then type:  {RECLAIM}"
+        )
+    places = ", ".join(volume.place for volume in own_volumes)
     return {COOKIE: cookie.value}, [f".env gets the Erlang cookie of {places}.", *notes]
 
 
