@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from rmqcluster.base.config.settings import TlsMode
-from rmqcluster.broker.conf.operator_conf import ConfSetting
+from rmqcluster.broker.conf.operator_conf import ConfSetting, find
 from rmqcluster.broker.conf.plugin_listeners import MQTT, STOMP
 from rmqcluster.cluster.core.admission import AGENT_REQUEST
 
@@ -12,6 +12,7 @@ PLUGINS = (MQTT, STOMP)
 AMQP = "amqp"
 CONTROL_SOCKET = "/run/haproxy.sock"
 CHECK_MILLISECONDS = 800
+ERLANG_TICK_SECONDS = 60
 IS_TLS = {TlsMode.OFF: (False,), TlsMode.BOTH: (False, True), TlsMode.ONLY: (True,)}
 
 _GENERAL = """\
@@ -90,6 +91,13 @@ class ProxySetup:
     bind: str = ""  # the address; by default all
     socket: str = CONTROL_SOCKET
     peer_timeout_seconds: float = 0.0  # the proxy tolerates any silence that the brokers tolerate of each other
+
+
+def tolerated_seconds(peer_timeout_seconds: float, given: Sequence[ConfSetting]) -> float:
+    """How long the brokers wait for a silent host. Without a peer timeout, only `net_ticktime` applies."""
+    ticktime = find(given, "net_ticktime")
+    tick_seconds = int(ticktime.value) if ticktime and ticktime.value.isdecimal() else ERLANG_TICK_SECONDS
+    return peer_timeout_seconds or tick_seconds
 
 
 def listener_name(protocol: str, *, is_tls: bool) -> str:

@@ -55,7 +55,7 @@ def _proxy_of_hosts(target: HostsTarget) -> ProxySetup:
         members,
         haproxy.same_ports(members, ports),
         is_management_tls=management.tls is not None,
-        peer_timeout_seconds=settings.peer_timeout_seconds,
+        peer_timeout_seconds=haproxy.tolerated_seconds(settings.peer_timeout_seconds, given),
     )
 
 

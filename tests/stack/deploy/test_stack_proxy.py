@@ -126,3 +126,10 @@ def test_a_given_certificate_needs_its_names(operator, with_addresses):  # noqa:
     assert "not valid for rabbitmq-proxy, *.rabbitmq-proxy.internal" in refusal
     assert "PROXY=0" in refusal
     assert "@rabbitmq-proxy:5671/" in operator.up(**own("second", (*NEEDED, *CERTIFIED_NAMES)))
+
+
+@pytest.mark.parametrize(("conf", "seconds"), [("net_ticktime = 12\n", 12), ("# nothing\n", 60)])
+def test_without_a_peer_timeout_it_waits_for_the_tick_time(tmp_path, conf, seconds):
+    (made(tmp_path) / "rabbitmq.conf").write_text(conf)
+    setup = Project(tmp_path, GIVEN | {"RMQCLUSTER_PEER_TIMEOUT_SECONDS": "0"}).proxy_setup()
+    assert setup.peer_timeout_seconds == seconds
