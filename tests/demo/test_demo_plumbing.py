@@ -154,6 +154,7 @@ def test_the_url_that_is_printed_is_whole_in_a_shell(demo: state.DemoState) -> N
     shown = subprocess.run(["sh", "-c", command], capture_output=True, text=True, check=True).stdout.strip()
 
     assert password not in line
+    assert line == next(printed for printed in _addresses(demo) if "amqp://" in printed)
     assert shown == f"amqp://app1:{password}@127.0.0.1:{demo.node(1).amqp_port}/app1"
 
 

@@ -260,9 +260,10 @@ def _status(as_json: bool) -> int:
     return int(cluster_status.main(["--demo", *(["--json"] if as_json else [])], standalone_mode=False))
 
 
-def _member_line(one: NodeState, mode: TlsMode, vhost: str) -> str:
-    plain = f"http://{HOST}:{one.management_port}/  {one.amqp_address(TlsMode.OFF)}/{vhost}"
-    encrypted = f"https://{HOST}:{one.management_tls_port}/  {one.amqp_address(mode)}/{vhost}"
+def _member_line(one: NodeState, mode: TlsMode) -> str:
+    """It has no AMQP URL: a reader would copy that, and it would lack the login."""
+    plain = f"http://{HOST}:{one.management_port}/  AMQP port {one.amqp_port}"
+    encrypted = f"https://{HOST}:{one.management_tls_port}/  AMQPS port {one.amqps_port}"
     urls = {TlsMode.OFF: plain, TlsMode.BOTH: f"{encrypted}  {plain}", TlsMode.ONLY: encrypted}
     return f"{one.name}  {urls[mode]}"
 
@@ -279,10 +280,11 @@ def _addresses(found: DemoState) -> list[str]:
     own = [found.settings[name] for name in state.OWN_VHOST if name in found.settings]
     vhost = own[0] if own else "%2Ffog"
     account = f"RMQCLUSTER_USER=app1 RMQCLUSTER_PASSWORD_FILE={secrets / 'application'}"
-    servers, members, trust = ",".join(addresses), [_member_line(one, mode, vhost) for one in found.nodes], ""
+    servers, members, trust = ",".join(addresses), [_member_line(one, mode) for one in found.nodes], ""
     members += plugin_ports.address_lines(found)
     if proxied:
-        members.append(f"proxy, to any member:  {'  '.join(proxied.values())}")
+        ports = (f"{name.upper()} port {found.proxy_ports[name]}" for name in proxied)
+        members.append(f"proxy, to any member:  {'  '.join(ports)}")
     elif not proxy.is_installed():
         members.append(
             f"the URL below reaches only the first member. For one that fails over, install haproxy, then {DEMO}"

@@ -154,6 +154,8 @@ def queues(picture: Picture) -> Iterator[Note]:
         if note.kind.disruptive and not (everybody and is_fresh):
             command = "check these queues again once all members are back" if is_fresh else ""
         then = note.kind.follows if note.kind is NoteKind.REPAIR_DUE or (by_itself and not is_stuck) else ""
+        if note.kind is NoteKind.SHORT and any(member.drained for member in picture.members):
+            then = ""  # its replicas are only stopped, and start when it is revived
         what = picture.quoted(shown(note.what)) if note.kind is NoteKind.LINK_DOWN else shown(note.what)
         yield Note(what, then, command, harmless=note.kind.harmless, by_monitor=True)
 

@@ -5,7 +5,7 @@ written as an escape of the language that it stands in, and a pasted command or 
 """
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import accumulate
 
@@ -115,11 +115,13 @@ def warning_ended(warning: WorkloadWarning, origin: Origin) -> Notification:
     return Notification(f"warning ended: {warning.kind}", origin, details, fields)
 
 
-def verdict(status: Status, unix_seconds: float, origin: Origin) -> Notification:
+def verdict(status: Status, unix_seconds: float, origin: Origin, returned: Sequence[str] = ()) -> Notification:
+    """`returned` are members that were away a moment ago. The status may show only their after-effects."""
     condition, (do, dont) = condition_of(status).shown, status.to_do
     details = (
         f"{_prose(status.headline)} Seen at {utc(unix_seconds)}.",
         *(f"  {_prose(reason)}" for reason in status.reasons),
+        *(f"  {_prose(node)} was not seen to serve during part of the last minute, and is back" for node in returned),
         *(f"DON'T {_prose(advice)}" for advice in dont),
         *(f"DO    {_advice(advice)}" for advice in do),
         *(f"NEXT  {_prose(step)}" for step in status.next),

@@ -16,7 +16,7 @@ from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.core.workload.report import WorkloadReport, WorkloadWarning
 from rmqcluster.cluster.status.model import Status
 from rmqcluster.supervisor.notify import messages
-from rmqcluster.supervisor.notify.conditions import FLAPPING_CHANGES, Condition, Damper, condition_of
+from rmqcluster.supervisor.notify.conditions import FLAPPING_CHANGES, WINDOW_SECONDS, Condition, Damper, condition_of
 from rmqcluster.supervisor.notify.messages import Notification, Origin
 from rmqcluster.supervisor.notify.reminders import RISK_TOPICS, Reminders
 
@@ -61,6 +61,7 @@ class Outbox:
         self.reminders = Reminders(told_risks)
         self._told_at: deque[float] = deque(maxlen=FLAPPING_CHANGES)
         self._damper = Damper(started_at)
+        self._away_at: dict[str, float] = {}  # when each member was last not seen to serve
         self._notices: list[Notice] = []
         self._warnings: dict[str, WorkloadWarning] | None = None
         self._receipts: deque[tuple[str, str]] = deque(maxlen=RECEIPTS_MAX)  # one may come before its report
@@ -84,11 +85,15 @@ class Outbox:
 
     def see_verdict(self, now: float, status: Status, unix_seconds: float, origin: Origin) -> None:
         seen = condition_of(status)
+        self._away_at |= {member.node: now for member in status.members if not member.serves}
         known = next((Condition[notice.news] for notice in self._notices if notice.topic == VERDICT), self.told)
         if self._damper.is_news(now, seen, known, self._told_at, is_changing=status.change is not None):
             self._drop(VERDICT)
             if seen is not self.told:
-                self._notices.insert(0, Notice(VERDICT, seen.name, messages.verdict(status, unix_seconds, origin), now))
+                lately_away = {node for node, at in self._away_at.items() if now - at <= WINDOW_SECONDS}
+                returned = [member.node for member in status.members if member.serves and member.node in lately_away]
+                message = messages.verdict(status, unix_seconds, origin, returned)
+                self._notices.insert(0, Notice(VERDICT, seen.name, message, now))
 
     def see_warnings(self, now: float, report: WorkloadReport | None, origin: Origin) -> None:
         """Those of the first report are left to the members that saw them begin: their receipts may be long gone."""
