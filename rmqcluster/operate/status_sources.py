@@ -35,7 +35,7 @@ from rmqcluster.deploy.demo.layout import default_directory
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError, StoreUnavailable
 from rmqcluster.operate.session import Session
 from rmqcluster.supervisor.api.document import FROM_MONITOR
-from rmqcluster.supervisor.api.task_health import read_task_health
+from rmqcluster.supervisor.api.task_health import as_deployed, read_task_health
 
 ANSWER_SECONDS = 2.0
 ANSWER_BYTES_MAX = 1024 * 1024
@@ -60,7 +60,10 @@ def read_status(
     tasks: TaskHealth | None = None,
 ) -> Status:
     """One reading of the cluster, and with `stack` of its tasks, unless given. Raises ConfigurationError only."""
-    sources = replace(read_sources(session), tasks=tasks or (read_tasks(session) if stack else TaskHealth()))
+    sources = read_sources(session)
+    if tasks or stack:
+        health = as_deployed(tasks or read_tasks(session), session.settings.scheduler, sources.store)
+        sources = replace(sources, tasks=health)
     if session.demo and not state.load(default_directory()).redis.is_up:
         sources = replace(sources, store_fix=f"start it: {DEMO}")
     sources = replace(sources, stopped_services=stopped_services, has_unloaded_project=has_unloaded_project)

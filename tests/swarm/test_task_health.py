@@ -98,3 +98,15 @@ def test_a_scheduler_that_the_brokers_refuse_is_reported(stack: Stack) -> None:
 def test_workers_without_a_scheduler_are_reported(stack: Stack) -> None:
     scale(stack, 0, "scheduler")
     assert_all_say(stack, "no scheduler answers", "no_scheduler", 1)
+
+
+def test_the_loss_of_all_task_services_is_reported_until_tasks_are_turned_off(stack: Stack) -> None:
+    for name in ("scheduler", *WORKER_SERVICES):
+        edit = "--constraint-add=node.labels.nowhere==true", "--update-parallelism=0", "--update-order=stop-first"
+        stack.swarm.manager.docker("service", "update", "--detach", *edit, f"{NAME}_{name}")
+    assert_all_say(stack, "no worker runs either", "no_scheduler", 1)
+    wait_until(lambda: "DEGRADED" in notified(stack), 3 * SECONDS, "it is notified")
+
+    stack.set(TASKS="no")
+    stack.succeeds("up", "--yes")
+    wait_until(lambda: json.loads(get(stack, "/status"))["verdict"] == "healthy", SECONDS, "the page is healthy")

@@ -95,7 +95,7 @@ def status(session: Session, watch: bool, fail_on_warning: bool, manager: Manage
     """Verdict, members, facts, NEXT, DO, warnings. Exits 0 healthy, 1 degraded, 2 unavailable or unknown."""
 
     def exit_code(reading: Status) -> int:
-        fails = fail_on_warning and needs_attention(reading.workload)
+        fails = fail_on_warning and (bool(reading.warning_notes) or needs_attention(reading.workload))
         return int(max(reading.exit_code, ExitCode.DEGRADED if fails else ExitCode.OK))
 
     def document() -> tuple[int, object]:

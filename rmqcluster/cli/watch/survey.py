@@ -18,9 +18,12 @@ NOTE_SECONDS = 60.0
 @click.option("--note", metavar="TEXT", help="Show this change in the status for a minute.")
 @click.option("--node", default="", metavar="N", help="The member that the change restarts now.")
 @click.option("--end-note", is_flag=True, help="The change has ended.")
+@click.option("--schedulers", type=click.IntRange(0), hidden=True, help="From `up`: how many it has deployed.")
 @command_options()
-def survey(session: Session, note: str | None, node: str, end_note: bool, as_json: bool) -> None:  # noqa: ARG001
+def survey(session: Session, note: str | None, node: str, end_note: bool, schedulers: int | None, **_: object) -> None:
     """Print the members' state as JSON, for a rollout."""
+    if schedulers is not None:
+        session.store.note_schedulers(schedulers)
     echo_json(surveyed(session, note, node, end_note), indent=None)
 
 

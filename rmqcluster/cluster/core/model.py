@@ -190,6 +190,7 @@ class StoreView:
     at: float = 0.0  # monotonic time at which the reading was asked for
     warnings: tuple[str, ...] = ()
     change: ChangeNote | None = None
+    schedulers: int | None = None  # that a stack's `up` has deployed
 
 
 @dataclass(frozen=True, slots=True)

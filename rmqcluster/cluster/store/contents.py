@@ -195,5 +195,6 @@ def view_of(s: Contents, node: str) -> StoreView:
         went_back_epoch=s.get(keys.went_back),
         paused=s.get(keys.paused),
         change=s.get(keys.change),
+        schedulers=s.get(keys.schedulers),
         next_expiry_seconds=min((end for end in ends if end is not None), default=None),
     )

@@ -55,6 +55,7 @@ KEYS = (
         "Redis went back to an older copy; nothing disruptive begins until the epoch is above this one"),
     Key("cluster:paused", "signed JSON", "as asked", "an operator", "why automatic actions are paused"),
     Key("cluster:change", "signed JSON", "as asked", "`up`", "the planned change that is under way, for `status`"),
+    Key("cluster:schedulers", "signed JSON", "-", "a stack's `up`", "how many schedulers it has deployed"),
     Key("cluster:operation", "signed JSON", "its deadline", "requester, executor", "the one disruptive operation"),
     Key("monitor:lease", "signed JSON", "TTL", "the monitor", "who acts for the cluster, and its epoch"),
     Key("monitor:workload", "signed JSON", f"{WORKLOAD_SECONDS} s", "the monitor; any member restores it",
@@ -73,6 +74,7 @@ class Keys:
         self.roll_call, self.went_back = f"{cluster}:roll_call", f"{cluster}:went_back"
         self.operation, self.paused = f"{cluster}:operation", f"{cluster}:paused"
         self.change = f"{cluster}:change"
+        self.schedulers = f"{cluster}:schedulers"
         self.workload = f"{prefix}:monitor:workload"
         self.lease, self.events = f"{prefix}:monitor:lease", f"{prefix}:events"
 

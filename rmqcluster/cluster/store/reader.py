@@ -29,12 +29,15 @@ DECODERS: Mapping[str, Part] = {
     "change": fields.change,
     "paused": fields.plain(fields.text),
     "written": fields.plain(fields.seconds),
-    **dict.fromkeys(("epoch", "went_back", "generation"), fields.plain(fields.number)),
+    **dict.fromkeys(("epoch", "went_back", "generation", "schedulers"), fields.plain(fields.number)),
 }
 """How each signed value is read, by its name in `Keys`. All others are plain text for people, and only hints."""
 
 SETS = ("members", "known")
-TEXTS = ("master", "record", "founding", "lease", "operation", "epoch", "went_back", "roll_call", "paused", "change")
+TEXTS = (
+    *("master", "record", "founding", "lease", "operation", "epoch", "went_back", "roll_call", "paused", "change"),
+    "schedulers",
+)
 
 
 @dataclass(slots=True)

@@ -192,6 +192,9 @@ class RedisStore:
     def end_change(self) -> None:
         self._act(lambda contents: contents.drop(self._keys.change))
 
+    def note_schedulers(self, count: int) -> None:
+        self._act(lambda contents: contents.put(self._keys.schedulers, count))
+
     def announced_with(self, cookie: Secret) -> list[Announcement]:
         """The announcements that are signed with this cookie."""
         found = self._read()[0]

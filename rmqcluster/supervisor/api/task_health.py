@@ -14,6 +14,7 @@ from typing import Any
 
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.timed_http import TimedConnection, ask, resolved
+from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.core.task_health import HEALTHY, SchedulerReport, TaskHealth, TaskState
 from rmqcluster.supervisor.api.postgres import postgres_word
 
@@ -58,6 +59,14 @@ def conclude(reports: Sequence[SchedulerReport], *, do_workers_run: bool) -> Sch
     return best
 
 
+def as_deployed(health: TaskHealth, scheduler: Address | None, store: StoreView | None) -> TaskHealth:
+    """Without any scheduler or worker, only the record of `up` tells an outage from a stack without tasks."""
+    is_service = scheduler is not None and scheduler[0] == SCHEDULER_SERVICE
+    if health.report is None and is_service and store is not None and store.schedulers:
+        return replace(health, report=SchedulerReport(TaskState.NO_SCHEDULER, "no worker runs either"))
+    return health
+
+
 def _addresses(name: str, port: int) -> list[Address]:
     try:
         return sorted(set(resolved(name, port, NAME_SECONDS)))[:SCHEDULERS_MAX]
@@ -98,6 +107,7 @@ class TaskWatch:
         self._read = read
         self._monotonic = monotonic
         self._fault_since = math.inf
+        self._readings = 0
         self.health = TaskHealth()
         self.lasting_health = TaskHealth()  # for notifications: a restart of PostgreSQL should wake nobody
 
@@ -107,4 +117,6 @@ class TaskWatch:
         self._fault_since = min(self._fault_since, now) if self.health.has_fault else math.inf
         if not self.health.has_fault or now - self._fault_since >= NOTIFY_AFTER_SECONDS:
             self.lasting_health = self.health
-        return READ_SECONDS if self.health.report or self.health.has_fault else WITHOUT_TASKS_SECONDS
+        self._readings += 1
+        is_starting = self._readings * READ_SECONDS < WITHOUT_TASKS_SECONDS  # Redis may not have been read yet
+        return READ_SECONDS if self.health.report or self.health.has_fault or is_starting else WITHOUT_TASKS_SECONDS

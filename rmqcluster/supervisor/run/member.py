@@ -70,7 +70,7 @@ from rmqcluster.supervisor.agent.watcher import LISTEN_SECONDS, ExpiryWatcher, W
 from rmqcluster.supervisor.agent.workload_watch import WorkloadWatch
 from rmqcluster.supervisor.api.lookups import Ask, lookups
 from rmqcluster.supervisor.api.server import ApiServer
-from rmqcluster.supervisor.api.task_health import TaskWatch, read_task_health
+from rmqcluster.supervisor.api.task_health import TaskWatch, as_deployed, read_task_health
 from rmqcluster.supervisor.notify.delivery import Courier
 from rmqcluster.supervisor.run.notifier import Notifier
 from rmqcluster.supervisor.run.start import failure_recorded, settle_cookie
@@ -246,7 +246,7 @@ def _run(site: Site, python: Interpreter) -> int:
     janitor_watch = _janitor_watch(site, ctl, worker)
     steppers.append(Stepper("janitor", janitor_watch.step, site.journal))
     janitor_watch.wake = steppers[-1].wake
-    task_watch = TaskWatch(lambda: read_task_health(settings.scheduler, os.environ))
+    task_watch = TaskWatch(partial(_read_tasks, settings, agent))
     steppers.append(Stepper("tasks", task_watch.step, site.journal))
 
     def snapshot(tasks: TaskHealth) -> Snapshot | None:
@@ -278,6 +278,11 @@ def _disk_steppers(site: Site, agent: Agent) -> list[Stepper]:
     agent.disk_health = probe.health
     agent.file_watch = files
     return [Stepper("disk", probe.step, site.journal), checking]
+
+
+def _read_tasks(settings: Settings, agent: Agent) -> TaskHealth:
+    health = read_task_health(settings.scheduler, os.environ)
+    return as_deployed(health, settings.scheduler, agent.snapshot.observation.store if agent.snapshot else None)
 
 
 def _janitor_watch(site: Site, ctl: Ctl, worker: StoreWorker) -> JanitorWatch:

@@ -95,6 +95,7 @@ def finish(prepared: Prepared, platform: SwarmPlatform, inside: Inside, previous
     `previous` is the file that may hold the secrets from before a rotation.
     """
     engine, name, stack = inside.engine, prepared.project.stack, prepared.stack
+    platform.note_schedulers()
     platform.probe.close()  # it has borrowed secrets and configs
     platform.await_companions([one for one in stack["services"] if one not in platform.deployed.intersection(EARLY)])
     drain.stop_replaced(engine, name)

@@ -46,6 +46,7 @@ from rmqcluster.deploy.swarm.facts import (
     PROXY,
     PROXY_ROLE,
     ROLE_LABEL,
+    SCHEDULER_ROLE,
     STACK_LABEL,
     Missing,
     Service,
@@ -55,7 +56,7 @@ from rmqcluster.deploy.swarm.images import image_facts
 from rmqcluster.deploy.swarm.project import tls_stages
 from rmqcluster.deploy.swarm.project.preflight import fulfils
 from rmqcluster.deploy.swarm.project.wanted import brokers
-from rmqcluster.errors import OperationRefused
+from rmqcluster.errors import ExitCode, OperationRefused
 
 INTENT_LABEL = "rmqcluster.intent"
 EARLY = (REDIS, POSTGRES)
@@ -112,6 +113,15 @@ class SwarmPlatform:
 
     def invoke(self, arguments: Sequence[str], seconds: float) -> Completed:
         return self.probe.invoke(self._source(arguments), arguments, seconds)
+
+    def note_schedulers(self) -> None:
+        """Through Redis, since a setting would restart the brokers whenever TASKS is switched."""
+        service = self._wanted.get(SCHEDULER_ROLE)
+        count = stack_file.expected_tasks(service) if service else 0
+        count = 1 if count is None else count  # as of a global service
+        answer = self.invoke(("survey", f"--schedulers={count}"), RUN_SECONDS)
+        if answer.code not in (ExitCode.OK, ExitCode.USAGE):  # an earlier release has no use for it
+            self._say(f"the members could not be told whether to expect schedulers. Once Redis answers, type:  {UP}")
 
     def define(self, arguments: Sequence[str], say: Say) -> Completed:
         handed = self._prepared.definitions if self._prepared else None
