@@ -3,10 +3,10 @@
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from cluster import Cluster, await_ready
-from support import PATIENCE_SECONDS, wait_until
 
 from rmqcluster.client import Federation
+from tests.support.clusters.cluster import Cluster, await_ready
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 QUEUE = "app1.closing"
 

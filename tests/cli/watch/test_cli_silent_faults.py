@@ -4,12 +4,12 @@ import json
 from unittest.mock import Mock
 
 import pytest
-from cli_bench import NODES, Bench, Run
-from shown_reports import quiet
 
 from rmqcluster.cluster.core.risks import Risk, RiskKind
 from rmqcluster.cluster.status import risks
 from rmqcluster.supervisor.api import task_health
+from tests.cli.cli_bench import NODES, Bench, Run
+from tests.support.builders.shown_reports import quiet
 
 pytestmark = pytest.mark.redis
 

@@ -3,11 +3,11 @@
 from dataclasses import replace
 
 import pytest
-from status_builder import C, coordinator, said, status, store, without_c
 
 from rmqcluster.base.commands import PLAIN
 from rmqcluster.supervisor.notify.messages import Origin
 from rmqcluster.supervisor.notify.outbox import Outbox
+from tests.support.builders.status_builder import C, coordinator, said, status, store, without_c
 
 SHORT = coordinator("3 queues at 2/3 replicas")
 
