@@ -1,4 +1,4 @@
-"""Row K17: what release 0.9.1 stored opens after an update, and the programs of its manual still run.
+"""Row K17: what an earlier release stored opens after an update, and the programs of its manual still run.
 
 That release's own code writes everything, on one demo of one member. Each test can run alone, but together they need
 this order. The journey updates three members under load, and `test_migration_update` has the journal of a migration.
@@ -28,11 +28,14 @@ from tests.support.frameworks_rig import sentry  # noqa: F401 - a fixture
 from tests.support.lived_in import CLASSIC, EVERYTHING, PASSWORD, QUORUM, USER, VHOST
 from tests.support.migration_rig import fill, take
 from tests.support.released_shop import MadeByHand, Manual
-from tests.support.released_values import ShopWithValues
+from tests.support.released_values import ShopWithKeys, ShopWithValues
 from tests.support.releases import ROOT, checked_out, install_this_code, python
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(1800), pytest.mark.xdist_group("stored")]
-COMMIT, VERSION = "a4d8dd7a", "0.9.1"
+RELEASES = {
+    "0.9.1": ("a4d8dd7a", ShopWithValues, ["../fog.zip"]),
+    "0.14.0": ("5bd46867", ShopWithKeys, ["../backups", "--keep", "3"]),
+}
 DEPOT, BACKLOG = "depot", 5000  # a virtual host of its own, since an unfinished conversion keeps its clients out
 POLICY = {"vhost": "/fog", "name": "brief", "pattern": "^brief$", "definition": {"message-ttl": 1000}}
 MARK = {"name": "rmqcluster_classic", "value": {VHOST: ["ma*"]}}
@@ -49,29 +52,32 @@ class UpdatedDemo:
     installed: Path  # the release's manual and examples, with this checkout's package
     shop: ShopWithValues
     by_hand: MadeByHand
+    backup: str
 
 
-@pytest.fixture(scope="module")
-def updated():
-    with checked_out(COMMIT) as release, checked_out(COMMIT) as installed, released.demo_of(installed, 1) as demo:
+@pytest.fixture(scope="module", params=RELEASES)
+def updated(request):
+    version = request.param
+    commit, shop_class, backup_arguments = RELEASES[version]
+    with checked_out(commit) as release, checked_out(commit) as installed, released.demo_of(installed, 1) as demo:
         manual = Manual(release)
-        shop, by_hand = ShopWithValues(release, manual, demo.top / "shop"), MadeByHand(demo.servers, demo.management)
+        shop, by_hand = shop_class(release, manual, demo.top / "shop"), MadeByHand(demo.servers, demo.management)
         demo.cwd = shop.place
-        assert VERSION in demo.run("--version")
+        assert version in demo.run("--version")
         by_hand.move_in()
         apply_definitions(demo)
         demo.run("demo", "app", *shop.modules, "--secrets", "secrets")
         shop.open(tasks.url_as(demo.state, tasks.APP_USER, released.secret(demo, APP_ROLE)), tasks.url(demo.state))
         python(release, released.settings(demo), "-c", manual.program("# An application, with pika") + released.GIVE_UP)
         export_messages(demo)
-        demo.run("--demo", "backup", "../fog.zip")
+        demo.run("--demo", "backup", *backup_arguments)
         interrupt_conversion(demo)
-        assert releases_of_members(demo.state) == [VERSION]
+        assert releases_of_members(demo.state) == [version]
 
         install_this_code(installed)
         demo.run("demo", "up", "--yes")
         assert releases_of_members(demo.state) == [__version__]
-        yield UpdatedDemo(demo, installed, shop, by_hand)
+        yield UpdatedDemo(demo, installed, shop, by_hand, backup_arguments[0])
         assert logs_with_bugs(demo.directory) == []
 
 
@@ -150,7 +156,7 @@ def test_k17_its_backup_is_restored(updated):
     updated.by_hand.remove()
     updated.shop.empty_side_tables()
 
-    updated.demo.run("--demo", "restore", "../fog.zip", "--yes")
+    updated.demo.run("--demo", "restore", updated.backup, "--yes")
 
     updated.by_hand.assert_restored()
     updated.shop.assert_as_opened(ROOT)

@@ -1,6 +1,7 @@
-"""The shop of `released_shop`, with what release 0.9.1 also stores: extended values, and rows in the side tables."""
+"""The shop of `released_shop`, with what later releases also store: extended values, and rows in the side tables."""
 
 from contextlib import closing
+from uuid import UUID
 
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.protocol.values import is_extended
@@ -43,6 +44,7 @@ from shop.billing import INVOICE, audit, bill
 """
 BILL = f"{IMPORTS}with Tasks() as tasks: print(tasks.submit(bill, INVOICE))"
 AUDIT = f"{IMPORTS}with Tasks() as tasks: print(tasks.submit(audit))"
+BILL_ONCE = f"{IMPORTS}with Tasks() as tasks: print(tasks.submit(bill, INVOICE, unique_key='march'))"
 CHECK_BILLS = f"{IMPORTS}with Tasks() as tasks: assert tasks.gather(sys.argv[1:], 100) == [INVOICE] * 2"
 # The other side tables describe only the workers and tasks that are running.
 LASTING_ROWS = (
@@ -91,3 +93,18 @@ class ShopWithValues(Shop):
 
     def _has_audit_log(self, tasks):
         return any("the audit has begun" in run["log"] for run in tasks.look(self._audit)["attempts_without_result"])
+
+
+class ShopWithKeys(ShopWithValues):
+    """Also has a waiting task that holds a unique key, and whose id counts its positional arguments."""
+
+    def open(self, application_url, operator_url):
+        super().open(application_url, operator_url)
+        self._holder = self._run(self._release, BILL_ONCE).strip()
+        assert UUID(self._holder).version == 8
+
+    def assert_as_opened(self, code):
+        assert self._run(code, BILL_ONCE).strip() == self._holder
+        super().assert_as_opened(code)
+        successor = self._run(code, f"{CHECK_BILLS}\n{BILL_ONCE}", self._bills[0], self._holder).strip()
+        assert UUID(successor) != UUID(self._holder)

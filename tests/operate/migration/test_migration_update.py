@@ -19,6 +19,7 @@ from tests.support.releases import ROOT, checked_out, python
 
 pytestmark = [pytest.mark.release, pytest.mark.broker, pytest.mark.timeout(1500)]
 WITHOUT_SIGNATURES = "a4d8dd7a"
+WITH_SIGNATURES = "5bd46867"
 DEMO_UP = (
     "import sys; from rmqcluster.demo import tcp_ports; from rmqcluster.cli.main import run;"
     "tcp_ports.FIRST_PORT, tcp_ports.LAST_PORT = {}, {}; sys.exit(run(['demo', 'up', '--nodes', '1']))"
@@ -26,9 +27,9 @@ DEMO_UP = (
 
 
 @pytest.fixture
-def earlier_demo():
+def earlier_demo(release):
     """The demo, and the directory with the rmqcluster that runs it."""
-    with checked_out(WITHOUT_SIGNATURES) as installed, TemporaryDirectory(prefix="rmqcluster-test-") as name:
+    with checked_out(release) as installed, TemporaryDirectory(prefix="rmqcluster-test-") as name:
         demo = TypedDemo(Path(name))
         demo.top.chmod(0o755)
         demo.cwd = name
@@ -42,7 +43,8 @@ def earlier_demo():
                 acts.down(demo.directory, print)
 
 
-def test_forwarding_goes_on_and_the_password_goes_only_to_a_named_source(earlier_demo):
+@pytest.mark.parametrize("release", [WITHOUT_SIGNATURES, WITH_SIGNATURES])
+def test_forwarding_goes_on_and_the_password_goes_only_to_a_named_source(earlier_demo, release):
     demo, installed = earlier_demo
     site = DemoSite(demo)
 
@@ -65,8 +67,9 @@ def test_forwarding_goes_on_and_the_password_goes_only_to_a_named_source(earlier
         demo.run("demo", "rotate", "cookie", "--yes")
         forwards_more()
 
-        assert "No password was sent" in site.migrate("--finish", code=1)
-        site.migrate("--from", source.url, "--vhost", VHOST, "--yes")
+        if release == WITHOUT_SIGNATURES:
+            assert "No password was sent" in site.migrate("--finish", code=1)
+            site.migrate("--from", source.url, "--vhost", VHOST, "--yes")
         site.migrate("--finish")
 
         rig.assert_nothing_is_left(source.api)
