@@ -172,6 +172,11 @@ def test_the_all_clear_follows_an_outage_of_everything(world):
     assert world.run(40) + world.run(30, DEGRADED) + world.run(200, HEALTHY) == [(B, "healthy")]
 
 
+def test_the_last_verdict_is_stored_in_the_released_format(world, tmp_path):
+    world.run(60, UNAVAILABLE)
+    assert [file.read_text() for file in tmp_path.rglob("notified-verdict")] == ["UNAVAILABLE"] * len(NODES)
+
+
 def test_a_start_that_does_not_succeed_is_told(world):
     world.start(*NODES)
     assert world.run(300, UNAVAILABLE) == [(B, "unavailable")]
