@@ -1,6 +1,7 @@
 """Members of this release and of 0.14.0 read each other's report on the workload."""
 
 import os
+from dataclasses import replace
 
 import pytest
 
@@ -32,4 +33,5 @@ def test_a_report_passes_through_the_release_whole(tmp_path):
         for raw in (signed, rewritten)
     )
     assert len(theirs.warnings) == len(troubled().warnings) > 0
-    assert theirs == ours
+    assert [gap.kinds for gap in theirs.unchecked] == [("refused",)], "that release does not look for refusals"
+    assert replace(theirs, unchecked=()) == ours

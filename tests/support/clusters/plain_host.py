@@ -134,7 +134,7 @@ class PlainHost:
         with self.log.open("ab") as log:
             self.service = subprocess.Popen(
                 [*self._enter, *argv],
-                env=environment | dict(line.split("=", 1) for line in lines),
+                env=environment | dict(line.split("=", 1) for line in lines if not line.startswith("#")),
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

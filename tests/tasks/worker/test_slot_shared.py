@@ -172,7 +172,8 @@ def test_a_function_that_is_missing_or_not_async_does_not_run(sharers):
         task(concurrency=2)(lambda: None)
 
 
-def test_a_slot_that_is_killed_is_replaced_and_each_task_has_one_result(sharers):
+def test_a_slot_that_is_killed_is_replaced_and_each_task_has_one_result(sharers, monkeypatch):
+    monkeypatch.chdir(sharers.place)  # where its successor looks for the module
     pid = sharers.value()["pid"]
     _, *tickets = sharers.begin("hang", "hang")
     os.kill(sharers.slots._running[tickets[0]].process.pid, signal.SIGKILL)
@@ -180,7 +181,7 @@ def test_a_slot_that_is_killed_is_replaced_and_each_task_has_one_result(sharers)
         ("the process that ran it has ended", False, True)
     }
     wait_until(lambda: not identify(pid), PATIENCE_SECONDS, "the end of their process")
-    assert len(sharers.results(*(sharers.start(others=3) for _ in range(3)))) == 3
+    assert [result.error for result in sharers.results(*(sharers.start(others=3) for _ in range(3)))] == [""] * 3
 
 
 def test_the_tasks_of_a_slot_know_it_by_an_id_that_no_other_slot_has(sharers):
