@@ -324,7 +324,7 @@ tests:
             exp_annotations:
               summary: "A disk or memory alarm is coming, and will block all publishers"
               description: "When, which queues cause it, and the remedy: rmqcluster status"
-              runbook: docs/troubleshooting.md#warning-alarm
+              runbook: docs/warnings.md#warning-alarm
       - {eval_time: 2m, alertname: RabbitMQAlarmAhead}
       - eval_time: 2m
         alertname: RabbitMQResourcesLow
@@ -333,7 +333,7 @@ tests:
             exp_annotations:
               summary: "A member is running out of file descriptors or Erlang processes"
               description: "Which member, who uses most, and the remedy: rmqcluster status"
-              runbook: docs/troubleshooting.md#warning-resources
+              runbook: docs/warnings.md#warning-resources
       - {eval_time: 3m, alertname: RabbitMQResourcesLow}
       - eval_time: 3m
         alertname: RabbitMQMessagesDropped
@@ -342,7 +342,7 @@ tests:
             exp_annotations:
               summary: "Messages are dropped as unroutable, or by a delivery limit"
               description: "Which exchange or queue, and the remedy: rmqcluster status"
-              runbook: docs/troubleshooting.md#warning-dropped
+              runbook: docs/warnings.md#warning-dropped
       - {eval_time: 4m, alertname: RabbitMQMessagesDropped}
       - eval_time: 4m
         alertname: RabbitMQMessagesUnacknowledged
@@ -351,7 +351,7 @@ tests:
             exp_annotations:
               summary: "A consumer holds messages and acknowledges none"
               description: "Which queue, which consumer, and the remedy: rmqcluster status"
-              runbook: docs/troubleshooting.md#warning-unacknowledged
+              runbook: docs/warnings.md#warning-unacknowledged
       - {eval_time: 5m, alertname: RabbitMQMessagesUnacknowledged}
       - eval_time: 5m
         alertname: RabbitMQRedeliveryLoop
@@ -360,7 +360,7 @@ tests:
             exp_annotations:
               summary: "The same messages are delivered over and over"
               description: "Which queue, which consumer, and the remedy: rmqcluster status"
-              runbook: docs/troubleshooting.md#warning-redelivery
+              runbook: docs/warnings.md#warning-redelivery
       - {eval_time: 6m, alertname: RabbitMQRedeliveryLoop}
       - eval_time: 6m
         alertname: RabbitMQBacklogGrows
@@ -369,7 +369,7 @@ tests:
             exp_annotations:
               summary: "A backlog keeps growing"
               description: "Which queue, who publishes to it, and the remedy: rmqcluster status"
-              runbook: docs/troubleshooting.md#warning-backlog
+              runbook: docs/warnings.md#warning-backlog
       - {eval_time: 7m, alertname: RabbitMQBacklogGrows}
       - eval_time: 7m
         alertname: RabbitMQConnectionsMisused
@@ -378,7 +378,7 @@ tests:
             exp_annotations:
               summary: "Connections or channels leak, are opened for each message, or are close to a limit"
               description: "Which account, from where, and the remedy: rmqcluster status"
-              runbook: docs/troubleshooting.md#warning-connections
+              runbook: docs/warnings.md#warning-connections
       - {eval_time: 8m, alertname: RabbitMQConnectionsMisused}
       - eval_time: 8m
         alertname: RabbitMQLinkDown
@@ -387,7 +387,7 @@ tests:
             exp_annotations:
               summary: "A shovel or federation link is down"
               description: "Which link, why, and the remedy: rmqcluster status"
-              runbook: docs/troubleshooting.md#warning-link
+              runbook: docs/warnings.md#warning-link
       - {eval_time: 9m, alertname: RabbitMQLinkDown}
       - eval_time: 9m
         alertname: RabbitMQApplicationRefused
@@ -396,7 +396,7 @@ tests:
             exp_annotations:
               summary: "An application is refused again and again"
               description: "Which account, RabbitMQ's reason, and the remedy: rmqcluster status"
-              runbook: docs/troubleshooting.md#warning-refused
+              runbook: docs/warnings.md#warning-refused
       - {eval_time: 10m, alertname: RabbitMQApplicationRefused}
 
   - name: Nothing has ever been checked

@@ -232,7 +232,7 @@ groups:
         annotations:
           summary: "A disk or memory alarm is coming, and will block all publishers"
           description: "When, which queues cause it, and the remedy: rmqcluster status"
-          runbook: docs/troubleshooting.md#warning-alarm
+          runbook: docs/warnings.md#warning-alarm
 
       - alert: RabbitMQResourcesLow
         expr: max(rmqcluster_warnings{kind="resources"}) > 0
@@ -240,7 +240,7 @@ groups:
         annotations:
           summary: "A member is running out of file descriptors or Erlang processes"
           description: "Which member, who uses most, and the remedy: rmqcluster status"
-          runbook: docs/troubleshooting.md#warning-resources
+          runbook: docs/warnings.md#warning-resources
 
       - alert: RabbitMQMessagesDropped
         expr: max(rmqcluster_warnings{kind="dropped"}) > 0
@@ -248,7 +248,7 @@ groups:
         annotations:
           summary: "Messages are dropped as unroutable, or by a delivery limit"
           description: "Which exchange or queue, and the remedy: rmqcluster status"
-          runbook: docs/troubleshooting.md#warning-dropped
+          runbook: docs/warnings.md#warning-dropped
 
       - alert: RabbitMQMessagesUnacknowledged
         expr: max(rmqcluster_warnings{kind="unacknowledged"}) > 0
@@ -256,7 +256,7 @@ groups:
         annotations:
           summary: "A consumer holds messages and acknowledges none"
           description: "Which queue, which consumer, and the remedy: rmqcluster status"
-          runbook: docs/troubleshooting.md#warning-unacknowledged
+          runbook: docs/warnings.md#warning-unacknowledged
 
       - alert: RabbitMQRedeliveryLoop
         expr: max(rmqcluster_warnings{kind="redelivery"}) > 0
@@ -264,7 +264,7 @@ groups:
         annotations:
           summary: "The same messages are delivered over and over"
           description: "Which queue, which consumer, and the remedy: rmqcluster status"
-          runbook: docs/troubleshooting.md#warning-redelivery
+          runbook: docs/warnings.md#warning-redelivery
 
       - alert: RabbitMQBacklogGrows
         expr: max(rmqcluster_warnings{kind="backlog"}) > 0
@@ -272,7 +272,7 @@ groups:
         annotations:
           summary: "A backlog keeps growing"
           description: "Which queue, who publishes to it, and the remedy: rmqcluster status"
-          runbook: docs/troubleshooting.md#warning-backlog
+          runbook: docs/warnings.md#warning-backlog
 
       - alert: RabbitMQConnectionsMisused
         expr: max(rmqcluster_warnings{kind="connections"}) > 0
@@ -280,7 +280,7 @@ groups:
         annotations:
           summary: "Connections or channels leak, are opened for each message, or are close to a limit"
           description: "Which account, from where, and the remedy: rmqcluster status"
-          runbook: docs/troubleshooting.md#warning-connections
+          runbook: docs/warnings.md#warning-connections
 
       - alert: RabbitMQLinkDown
         expr: max(rmqcluster_warnings{kind="link"}) > 0
@@ -288,7 +288,7 @@ groups:
         annotations:
           summary: "A shovel or federation link is down"
           description: "Which link, why, and the remedy: rmqcluster status"
-          runbook: docs/troubleshooting.md#warning-link
+          runbook: docs/warnings.md#warning-link
 
       - alert: RabbitMQApplicationRefused
         expr: max(rmqcluster_warnings{kind="refused"}) > 0
@@ -296,7 +296,7 @@ groups:
         annotations:
           summary: "An application is refused again and again"
           description: "Which account, RabbitMQ's reason, and the remedy: rmqcluster status"
-          runbook: docs/troubleshooting.md#warning-refused
+          runbook: docs/warnings.md#warning-refused
 
       # No kind is checked, or one that was checked in the last day no longer is. Older brokers never allow them all.
       - alert: RabbitMQWarningsUnchecked
