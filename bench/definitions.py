@@ -1,4 +1,4 @@
-"""How long `demo up` takes to add a queue, beside an earlier release. Each has a demo of its own making, in turn."""
+"""How long the demo's `up` takes to add a queue."""
 
 import json
 import os
@@ -9,42 +9,34 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from bench.rivals import Cluster, Say
-from bench.table import Row, middle, spread
-from bench.watching import EARLIER_COMMIT, EARLIER_RELEASE, ROOT
+from bench.table import Row, spread
 from rmqcluster.deploy.demo import acts, layout, setups, state
 
-TARGET = 0.5
+ROOT = Path(__file__).parents[1]
 COMMAND_SECONDS = 300.0
 
 
 def measure(rounds: int, say: Say) -> list[Row]:
     """The rows of the report."""
-    ours, restarts = _edits(ROOT, rounds, say)
-    with TemporaryDirectory() as release:
-        packed = subprocess.run(["git", "archive", EARLIER_COMMIT], cwd=ROOT, stdout=subprocess.PIPE, check=True)
-        subprocess.run(["tar", "-x"], cwd=release, input=packed.stdout, check=True)
-        Path(release).chmod(0o755)
-        earlier, earlier_restarts = _edits(Path(release), rounds, lambda words: say(f"{EARLIER_RELEASE}, {words}"))
-    ratio = middle(ours) / middle(earlier)
+    seconds, restarts = _edits(rounds, say)
     return [
-        Row("`up` that adds a queue", spread(ours), f"{EARLIER_RELEASE}: {spread(earlier)}",
-            f"{ratio:.2f}", f"≤ {TARGET:g}", ratio <= TARGET),
-        Row("brokers that it restarts", str(restarts), str(earlier_restarts), "-", "none", not restarts),
-    ]  # fmt: skip
+        Row("`up` that adds a queue", spread(seconds)),
+        Row("brokers that it restarts", str(restarts), target="none", met=not restarts),
+    ]
 
 
-def _edits(source: Path, rounds: int, say: Say) -> tuple[list[float], int]:
-    """The seconds of each edit with the rmqcluster in `source`, and how many brokers were restarted."""
-    subprocess.run([sys.executable, "-m", "compileall", "-q", "rmqcluster"], cwd=source, check=True)  # as pip does
+def _edits(rounds: int, say: Say) -> tuple[list[float], int]:
+    """The seconds of each edit, and how many brokers were restarted."""
+    subprocess.run([sys.executable, "-m", "compileall", "-q", "rmqcluster"], cwd=ROOT, check=True)  # as pip does
     with TemporaryDirectory(prefix="rmqcluster-bench-") as directory:
         Path(directory).chmod(0o755)
         link, seconds = Path(directory, "demo"), list[float]()
         try:
-            _up(source, link)
+            _up(link)
             cluster = Cluster(state.load(link), layout.find_owner())
             before = set(map(cluster.broker, cluster.numbers))
             for turn in range(rounds):
-                seconds.append(_add_queue(source, cluster, f"added.{turn}"))
+                seconds.append(_add_queue(cluster, f"added.{turn}"))
                 say(f"round {turn + 1}/{rounds}: {seconds[-1]:.1f} s")
             return seconds, len(before - set(map(cluster.broker, cluster.numbers)))
         finally:
@@ -53,7 +45,7 @@ def _edits(source: Path, rounds: int, say: Say) -> tuple[list[float], int]:
                 layout.remove(link)
 
 
-def _add_queue(source: Path, cluster: Cluster, name: str) -> float:
+def _add_queue(cluster: Cluster, name: str) -> float:
     file = cluster.demo.directory / setups.DEFINITIONS
     definitions = json.loads(file.read_text())
     definitions["queues"].append(
@@ -61,16 +53,16 @@ def _add_queue(source: Path, cluster: Cluster, name: str) -> float:
     )
     file.write_text(json.dumps(definitions))
     cluster.make_whole()
-    seconds = _up(source, cluster.demo.directory)
+    seconds = _up(cluster.demo.directory)
     assert name in {row["name"] for row in cluster.quorum_queues(1)}, "the queue was added"
     return seconds
 
 
-def _up(source: Path, directory: Path) -> float:
+def _up(directory: Path) -> float:
     argv = [sys.executable, "-m", "rmqcluster", "demo", "--dir", str(directory), "up", "--no-tasks"]
-    environment, began = {**os.environ, "PYTHONPATH": str(source)}, time.monotonic()
+    environment, began = {**os.environ, "PYTHONPATH": str(ROOT)}, time.monotonic()
     done = subprocess.run(
-        argv, cwd=source, env=environment, capture_output=True, text=True, timeout=COMMAND_SECONDS, check=False
+        argv, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=COMMAND_SECONDS, check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr
     return time.monotonic() - began

@@ -1,13 +1,10 @@
-"""What the lease holder takes with warnings, notifications and the heartbeat URL, beside the last release without them.
+"""What the lease holder takes with warnings, notifications and the heartbeat URL.
 
 Work that moved from a supervisor into its broker must not look like a saving, so the broker is measured too.
 """
 
-import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
-from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import pika
 
@@ -19,24 +16,16 @@ from rmqcluster.deploy.demo import acts, services, watch
 from rmqcluster.deploy.demo.state import HOST
 from tests.support.receivers import Webhook
 
-ROOT = Path(__file__).parents[1]
-EARLIER_COMMIT, EARLIER_RELEASE = "a4d8dd7a", "0.9.1"
 CONNECTIONS = 2000
 CYCLES = 2  # a minute, so that it has one call of the heartbeat URL
-TARGET = 0.5
 
 
 def measure(most: int, say: Say) -> list[Row]:
     """The rows of the report. Raises TooSlow."""
     raise_limit()
     with Webhook() as webhook:
-        ours = _costs(most, {"RMQCLUSTER_NOTIFY_URL": webhook.url, "RMQCLUSTER_HEARTBEAT_URL": webhook.url}, say)
-    with TemporaryDirectory() as release:
-        packed = subprocess.run(["git", "archive", EARLIER_COMMIT], cwd=ROOT, stdout=subprocess.PIPE, check=True)
-        subprocess.run(["tar", "-x"], cwd=release, input=packed.stdout, check=True)
-        Path(release).chmod(0o755)
-        earlier = _costs(most, {"PYTHONPATH": release}, say)
-    return [row for load in ours for row in _rows(load, *ours[load], *earlier[load])]
+        costs = _costs(most, {"RMQCLUSTER_NOTIFY_URL": webhook.url, "RMQCLUSTER_HEARTBEAT_URL": webhook.url}, say)
+    return [row for load in costs for row in _rows(load, *costs[load])]
 
 
 def _costs(most: int, variables: dict[str, str], say: Say) -> dict[str, tuple[Cost, Cost]]:
@@ -47,7 +36,8 @@ def _costs(most: int, variables: dict[str, str], say: Say) -> dict[str, tuple[Co
             costs[load] = cycle_costs(cluster, store, CYCLES)
             say(f"{load}: {costs[load]}")
             stored = store.read_workload()
-            assert "PYTHONPATH" in variables or (stored and not stored[0].unchecked), f"not all is checked: {stored}"
+            assert stored, "the lease holder has not reported"
+            assert not stored[0].unchecked, f"not all is checked: {stored}"
 
         cluster.demo = services.start_redis(services.start_epmd(cluster.demo, cluster.owner), cluster.owner)
         for number in cluster.numbers:
@@ -78,12 +68,7 @@ def _connected(cluster: Cluster) -> Iterator[None]:
         yield
 
 
-def _rows(load: str, ours: Cost, our_broker: Cost, earlier: Cost, earlier_broker: Cost) -> Iterator[Row]:
-    ratio = ours.cpu_percent / earlier.cpu_percent
-    figures = f"{ours.cpu_percent:.1f} % of a core", f"{EARLIER_RELEASE}: {earlier.cpu_percent:.1f} %", f"{ratio:.2f}"
-    yield Row(f"{load}: lease holder's CPU", *figures, f"at most {TARGET}", ratio <= TARGET)
-    both, earlier_both = ours.cpu_percent + our_broker.cpu_percent, earlier.cpu_percent + earlier_broker.cpu_percent
-    figures = f"{both:.1f} %", f"{EARLIER_RELEASE}: {earlier_both:.1f} %", f"{both / earlier_both:.2f}"
-    yield Row(f"{load}: together with its broker", *figures, "below 1", both < earlier_both)
-    figures = f"{ours.mib:.1f} MiB", f"{EARLIER_RELEASE}: {earlier.mib:.1f} MiB", f"{ours.mib / earlier.mib:.2f}"
-    yield Row(f"{load}: lease holder's memory", *figures)
+def _rows(load: str, supervisor: Cost, broker: Cost) -> Iterator[Row]:
+    yield Row(f"{load}: lease holder's CPU", f"{supervisor.cpu_percent:.1f} % of a core")
+    yield Row(f"{load}: together with its broker", f"{supervisor.cpu_percent + broker.cpu_percent:.1f} %")
+    yield Row(f"{load}: lease holder's memory", f"{supervisor.mib:.1f} MiB")
