@@ -19,7 +19,7 @@ from tests.support.common import rabbitmq_of
 TOP = Path(__file__).parents[3]
 REDIS = "redis.example.org"
 SECRETS = {name: secrets.token_hex(24) for name in ("REDIS_PASSWORD", "COOKIE_SECRET", "ADMIN_PASSWORD")}
-SOURCE = "'rmqcluster @ git+https://HOST/PATH/rmqcluster.git'"
+SOURCE = '"rmqcluster @ git+file://localhost$PWD"'
 
 
 def blocks(page):
