@@ -61,11 +61,23 @@ is_led_here(_, _) ->
 put_back(Queue, Bindings) ->
     case rabbit_db_queue:create_or_get(Queue) of
         {created, _} ->
-            [rabbit_binding:add(Binding, <<"rmqcluster">>) || Binding <- Bindings],
+            Until = deadline(),
+            Unbound = [Binding || Binding <- Bindings, not bind(Binding, Until)],
             Label = rabbit_misc:rs(amqqueue:get_name(Queue)),
-            rmqcluster_janitor:note(cleanup, "put back the durable ~ts, which an older queue of that name had deleted", [Label]);
+            rmqcluster_janitor:note(
+                cleanup, "put back the durable ~ts, which an older queue of that name had deleted", [Label]),
+            Unbound =/= [] andalso rmqcluster_janitor:note(
+                trouble, "could not put back ~b bindings of the ~ts; declare them again", [length(Unbound), Label]);
         {existing, _} ->
             ok
+    end.
+
+%% A write times out while the metadata store elects a leader, as it may when the lost member returns.
+bind(Binding, Until) ->
+    case rabbit_binding:add(Binding, <<"rmqcluster">>) of
+        ok -> true;
+        {error, timeout} -> timer:sleep(pause_ms()), now_ms() < Until andalso bind(Binding, Until);
+        _ -> false
     end.
 
 deadline() -> now_ms() + guard_ms().
