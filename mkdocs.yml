@@ -61,14 +61,13 @@ nav:
       - connect.md
       - proxy.md
       - applications.md
+      - tasks.md
       - functions.md
-      - values.md
-      - async-tasks.md
-      - development.md
+      - submit.md
       - deploy-app.md
+      - workers.md
       - django.md
       - fastapi.md
-      - tasks.md
   - Understand:
       - concepts.md
       - glossary.md

@@ -258,7 +258,7 @@ BLOCKS = {
     "docs/python.md": {"api": api},
     "docs/redis.md": {"keys": keys, "acl": acl},
     "image/redis-start.sh": {"rights": lambda: f"rights='{rights()}'"},
-    "docs/tasks.md": {"tasks": task_rules, "settings": lambda: settings(TASK_SETTINGS)},
+    "docs/tasks.md": {"tasks": task_rules},
     "docs/architecture.md": {"layers": layers},
     "docs/commands.md": {"commands": commands},
     "docs/http.md": {"routes": routes, "status": status},
