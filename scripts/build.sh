@@ -6,6 +6,7 @@
 #   TASKS=1            builds the schedulers' image too: SCHEDULER_IMAGE, rmqcluster-scheduler:latest
 #   WORKER_APP=module  builds the workers' image with the code in WORKER_APP_FROM, which is relative to BUILD_DIRECTORY
 #   REGISTRY=host/path pushes it there, and the stack is deployed by the digest that the registry gives
+# STANDIN, BUILD_NETWORK and DEBIAN_MIRROR come from the environment only: see docs/swarm.md.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 

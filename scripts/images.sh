@@ -83,7 +83,8 @@ adapt_to_machine() {
 
 install_debootstrap() {
   command -v apt-get >/dev/null || return 1
-  say "installing debootstrap"
+  say "a stand-in needs the package debootstrap, which will now be installed on this host with apt-get"
+  say "to remove it afterwards, type:  apt-get remove debootstrap"
   quietly apt-get -q update || say "the package lists could not be refreshed; going on with those that are there"
   DEBIAN_FRONTEND=noninteractive quietly apt-get -q -y install --no-install-recommends debootstrap
 }
@@ -91,7 +92,7 @@ install_debootstrap() {
 make_debian() {
   local suite=$1 debian=$2
   [[ $(made_from "$debian") == "$(debian_hash)" ]] && return 0
-  ((EUID == 0)) || die "a stand-in is made by root. Type:  sudo $PWD/scripts/images.sh, or load the official images"
+  ((EUID == 0)) || die "a stand-in is made by root. Run the build as root, or load the official images"
   command -v debootstrap >/dev/null || install_debootstrap || die "no debootstrap. Type:  apt-get install debootstrap"
   say "making $debian (debootstrap, about 30 s)"
   work=$(mktemp -d)
@@ -143,7 +144,18 @@ choose() {
   return 1
 }
 
-docker version >/dev/null 2>&1 || die "no Docker engine answers. Start it, or set DOCKER_HOST"
+require_engine() {
+  local trouble
+  command -v docker >/dev/null || die "the program docker is not on PATH. Install it (Debian: docker.io)"
+  trouble=$(docker version 2>&1 >/dev/null) && return 0
+  # It exits with 1 for every reason, so only its words tell.
+  if [[ ${trouble,,} == *"permission denied while trying to connect"* ]]; then
+    die "this user may not use Docker's socket. Join the group docker, then log in again:  sudo usermod -aG docker \"\$USER\""
+  fi
+  die "no Docker engine answers. Start it, or set DOCKER_HOST"
+}
+
+require_engine
 parts=("$@")
 ((${#parts[@]})) || parts=(broker redis postgres proxy)
 for part in "${parts[@]}"; do

@@ -4,6 +4,7 @@ Only `docker stack deploy` is missing in the API: it is run as a program, and it
 if it fails, never parsed.
 """
 
+import errno
 import json
 import shutil
 import threading
@@ -306,7 +307,21 @@ def docker_errors(place: str = "") -> Iterator[None]:
         words = f"Docker did not answer within {ANSWER_SECONDS} s: it is busy, or something that it depends on hangs"
         raise EngineUnavailable(f"{words}. See: docker ps; journalctl -u docker") from error
     except (DockerException, OSError, HTTPError) as error:
+        if _is_socket_denied(error):
+            raise EngineUnavailable(
+                f"this user may not use Docker's socket: {place}permission denied. "
+                'Join the group docker, then log in again:  sudo usermod -aG docker "$USER"'
+            ) from error
         raise EngineUnavailable(f"no Docker engine answers: {place}{error}. Start it, or set DOCKER_HOST") from error
+
+
+def _is_socket_denied(error: BaseException | None) -> bool:
+    """The SDK wraps the system's error several times. One for a file has its name, and a firewall's is EPERM."""
+    while error is not None:
+        if isinstance(error, PermissionError):
+            return error.errno == errno.EACCES and error.filename is None
+        error = error.__cause__ or error.__context__
+    return False
 
 
 def _timed(chunk: bytes) -> tuple[bytes, bytes]:

@@ -1,5 +1,7 @@
 """Which images `make build` takes, by a `docker` that has nothing and can pull nothing."""
 
+import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -69,6 +71,16 @@ def test_a_stand_in_that_is_here_is_not_exchanged_for_a_newer_one(programs: Path
     assert images(programs, HAS="redis:trixie").stdout == "REDIS_IMAGE=rmqcluster/standin-redis:trixie\n"
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root makes a stand-in")
+def test_a_package_for_the_host_is_announced_first(programs: Path) -> None:
+    (programs / "debootstrap").rename(programs / "apt-get")
+    for name in ("bash", "dirname", "sha256sum", "cut", "cat", "mktemp", "tail"):
+        (programs / name).symlink_to(shutil.which(name))
+    said = images(programs, PATH=str(programs), STANDIN="trixie").stderr
+
+    assert said.index("debootstrap, which will now be installed on this host") < said.index("failed: apt-get")
+
+
 def build(programs: Path, text: str, **variables: str) -> tuple[int, str, str]:
     """The exit code, what it said, and what `docker` was asked."""
     (programs / "env").write_text(f"REDIS_IMAGE=here:2\nPOSTGRES_IMAGE=here:3\nPROXY_IMAGE=here:4\n{text}\n")
@@ -93,6 +105,13 @@ def test_build_reads_dotenv_as_up_does(programs: Path, lines: str) -> None:
     assert code == 0, said
     assert "build: building a:1 on here:1\n" in said
     assert "build: building rmqcluster-scheduler:latest\n" in said
+
+
+def test_without_tasks_their_images_are_left_out(programs: Path) -> None:
+    code, said, asked = build(programs, "TASKS=no\nPOSTGRES=no")
+
+    assert code == 0, said
+    assert (asked.count(" build "), "scheduler" in asked, "here:3" in asked) == (1, False, False)
 
 
 def test_a_value_is_never_run(programs: Path) -> None:
