@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, cast
 import click
 
 from rmqcluster.base.commands import Command
+from rmqcluster.base.config import parse
 from rmqcluster.cli import validate
 from rmqcluster.cli.app_environment import echo_environment
 from rmqcluster.cli.demo import app as demo_app
@@ -33,23 +34,48 @@ if TYPE_CHECKING:
     from rmqcluster.operate.targets.stack import StackTarget
 
 
+def _checked_vhosts(_context: click.Context, _option: click.Parameter, text: str | None) -> str | None:
+    try:
+        return None if text is None else ",".join(parse.vhosts(text)) or "none"
+    except ValueError as allowed:
+        raise click.BadParameter(f"give {allowed}") from None
+
+
 @click.command()
 @click.argument("directory", metavar="[DIR]", required=False, type=click.Path(path_type=Path, file_okay=False))
 @click.option("--overwrite", is_flag=True, help="Also replace files that were changed; never .env.")
+@click.option("--single-host", is_flag=True, help="Run everything on one host, without labels.")
+@click.option(
+    "--quorum-vhosts",
+    metavar="NAMES",
+    callback=_checked_vhosts,
+    help="Virtual hosts whose durable queues are quorum queues by default: names with commas, or all.",
+)
+@click.option("--no-tasks", is_flag=True, help="Leave out schedulers, workers and PostgreSQL.")
 @target_options()
-def init(target: ClusterTarget, directory: Path | None, overwrite: bool) -> None:
+def init(
+    target: ClusterTarget,
+    directory: Path | None,
+    overwrite: bool,
+    single_host: bool = False,
+    quorum_vhosts: str | None = None,
+    no_tasks: bool = False,
+) -> None:
     """Write a stack's files, .env and .gitignore into DIR, by default here. Edits are kept.
 
     A new .env gets strong random secrets, and an existing one those that are missing.
+    An option that would change the settings of an existing .env is refused.
     """
     if isinstance(target, DemoTarget):
         raise not_for_demo(target, "The demo writes its own files")
     refuse_inside_stack(target)
     from rmqcluster.cli.swarm.directory import write_files
+    from rmqcluster.deploy.swarm.project import init_choices
 
     if named(click.get_current_context()).stack is not None:
         directory = _directory_of_named_stack(cast("StackTarget", target), directory)
-    write_files(directory or Path(), overwrite=overwrite)
+    choices = init_choices.as_settings(single_host=single_host, quorum_vhosts=quorum_vhosts, no_tasks=no_tasks)
+    write_files(directory or Path(), overwrite=overwrite, choices=choices)
 
 
 def _directory_of_named_stack(stack: "StackTarget", typed: Path | None) -> Path:

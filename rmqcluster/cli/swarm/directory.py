@@ -1,14 +1,16 @@
 """`rmqcluster swarm init`, `build` and `haproxy`: the stack without a checkout."""
 
 import os
+from collections.abc import Mapping
 from pathlib import Path
 
 import click
 
+from rmqcluster.base.commands import shell_word
 from rmqcluster.broker.conf.haproxy import configuration
 from rmqcluster.cli.swarm.group import project_here, stack_target, swarm, write_env
-from rmqcluster.deploy.swarm.project import directory, gitignore
-from rmqcluster.deploy.swarm.project.wanted import COMPOSE
+from rmqcluster.deploy.swarm.project import directory, environment, gitignore, init_choices
+from rmqcluster.deploy.swarm.project.wanted import COMPOSE, dotenv
 from rmqcluster.errors import OperationRefused
 
 
@@ -20,8 +22,10 @@ def init(place: Path, overwrite: bool) -> None:
     write_files(place, overwrite=overwrite)
 
 
-def write_files(place: Path, *, overwrite: bool) -> None:
+def write_files(place: Path, *, overwrite: bool, choices: Mapping[str, str] | None = None) -> None:
     try:
+        if choices:
+            _refuse_change(dotenv(place, os.environ), choices)
         missing, different = directory.compare(place)
         directory.copy([*missing, *(different if overwrite else [])], place)
     except OSError as error:
@@ -34,7 +38,16 @@ def write_files(place: Path, *, overwrite: bool) -> None:
         click.echo(f"kept, though this version has others: {', '.join(different)} (--overwrite replaces them)")
     for line in gitignore.protect(place, os.environ):
         click.echo(line)
-    write_env(place)
+    write_env(place, choices)
+
+
+def _refuse_change(path: Path, choices: Mapping[str, str]) -> None:
+    """A stack may run with this file: even an added line could remove its database or convert its queues."""
+    if path.exists() and (names := init_choices.unmet(choices, environment.read(path, {}))):
+        lines = " and ".join(f"{name}={shell_word(choices[name])}" for name in names)
+        raise OperationRefused(
+            f"{path} exists, and init never changes its settings. Nothing was done. Set {lines} in it yourself"
+        )
 
 
 @swarm.command("build")

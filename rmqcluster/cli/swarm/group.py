@@ -1,7 +1,7 @@
 """`rmqcluster swarm …`: the stack on Docker Swarm, from any of its managers. Behind the make targets."""
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, nullcontext
 from datetime import UTC, datetime
 from pathlib import Path
@@ -87,8 +87,8 @@ def keep_from_git() -> None:
         say(line, err=True)
 
 
-def write_env(directory: Path) -> None:
-    """As the command `env`, in this directory."""
+def write_env(directory: Path, choices: Mapping[str, str] | None = None) -> None:
+    """As the command `env`, in this directory. Only a new file gets the `choices`."""
     path = project.dotenv(directory, os.environ)
     if path.exists():
         found = project_to_deploy(directory)
@@ -97,7 +97,7 @@ def write_env(directory: Path) -> None:
         added = f"got random values for {', '.join(missing)}" if missing else "has all secrets"
         say(f"{path} {added}; its other values are unchanged (mode 600)")
         return
-    names = environment.write(directory / project.EXAMPLE, path)
+    names = environment.write(directory / project.EXAMPLE, path, choices)
     say(f"{path} is written (mode 600), with random values for {', '.join(names)}")
     there = "" if directory.resolve() == Path.cwd() else f"cd {shell_word(str(directory))} && "
     choose_shell(open_target(chosen(Named(swarm=True), Endpoint.REDIS, directory, os.environ)))  # as typed there

@@ -92,7 +92,7 @@ def why_absent(stack: str, part: str, services: Mapping[str, Service]) -> str:
     """For a running stack without its `redis`, `postgres` or `scheduler`: what it has instead, and what to do."""
     described = "".join(one.labels.get(RENDERED_LABEL, "") for one in services.values())
     if part == "scheduler":
-        return f"stack {stack} runs no schedulers. Set TASKS=1 in .env, then type:  {BUILD_UP}"
+        return f"stack {stack} runs no schedulers. Set TASKS=1 in .env, remove any POSTGRES=no, then type:  {BUILD_UP}"
     if part == "redis" and '"REDIS_HOST":"redis"' not in described:
         return f"stack {stack} uses an external Redis (REDIS_URL or REDIS_HOST in .env). Use redis-cli with that"
     if part == "redis" or '"POSTGRES_HOST":"postgres"' in described:

@@ -27,7 +27,9 @@ def edits(
     Raises WrongArgument and ConfigurationError.
     """
     if not project.has_tasks:
-        raise ConfigurationError(f"the stack has no workers. Set TASKS=1 in .env, then type:  {Chain(INIT, BUILD)}")
+        raise ConfigurationError(
+            f"the stack has no workers. Set TASKS=1 in .env, remove any POSTGRES=no, then type:  {Chain(INIT, BUILD)}"
+        )
     try:
         names = parse.modules(" ".join(modules))
     except ValueError as allowed:

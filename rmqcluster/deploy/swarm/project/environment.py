@@ -4,7 +4,7 @@ import os
 import re
 import secrets
 import stat
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -19,16 +19,22 @@ ALIASES = {"PG_USER": "POSTGRES_USER", "PG_PASS": "POSTGRES_PASS"}
 PROXY_SWITCH = "PROXY"
 SECRET_BYTES = 24  # 192 bits; written as 32 characters that never need quoting
 EMPTY_SECRET = re.compile(r"^(?P<name>[A-Z][A-Z0-9_]*_(?:PASS|PASSWORD|COOKIE|TOKEN))=\s*$")
+_SECTION = re.compile(r"# --- (?P<title>.+) -+")
+_PREFACE = (
+    "# The stack's settings and secrets. Keep a copy in a safe place: no backup includes this file.",
+    "# .env.example explains these and all other settings. Set them here, then run `rmqcluster up`.",
+)
 
 
-def write(example: Path, target: Path) -> tuple[str, ...]:
-    """`target` from `example`, every empty password, cookie and token filled in. Returns their names.
+def write(example: Path, target: Path, choices: Mapping[str, str] | None = None) -> tuple[str, ...]:
+    """`target` with what `example` sets, every empty password, cookie and token filled in. Returns their names.
 
+    `choices` replace or add values.
     Raises OperationRefused if `target` exists: its secrets may be those of a running stack.
     """
     names = []
-    lines = []
-    for line in _read(example).splitlines():
+    lines = [*_PREFACE]
+    for line in _without_explanations(_with_choices(example, choices or {}), str(example)):
         found = EMPTY_SECRET.match(line)
         if found:
             names.append(found["name"])
@@ -42,6 +48,26 @@ def write(example: Path, target: Path) -> tuple[str, ...]:
             "Edit it, or move it away first"
         ) from error
     return tuple(names)
+
+
+def _with_choices(example: Path, choices: Mapping[str, str]) -> bytes:
+    text = _read(example)
+    for name in choices:  # each belongs in the section that explains it
+        if not re.search(rf"(?m)^{name}=", text):
+            text = re.sub(rf"(?m)^#(?={name}=)", "", text, count=1)
+    return env_file.with_values(text.encode(), str(example), choices)
+
+
+def _without_explanations(content: bytes, file_name: str) -> Iterator[str]:
+    """The assignments, below the titles of their sections."""
+    lines = [line.decode() for line in content.splitlines()]
+    previous_end = 0
+    for assignment in env_file.parse(content, file_name).assignments:
+        comments = lines[previous_end : assignment.first - 1]
+        if titles := [section["title"] for section in map(_SECTION.fullmatch, comments) if section]:
+            yield from ("", f"# {titles[-1]}")
+        yield from lines[assignment.first - 1 : assignment.last]
+        previous_end = assignment.last
 
 
 def _create(path: Path, lines: Iterable[str]) -> None:

@@ -156,7 +156,8 @@ def test_no_setting_of_the_example_is_ignored_in_silence(tmp_path):
     written, before = (place / ".env").read_text(), project.find(place, {})
     assert before.warnings == ()
     plain = before.render()
-    shown = dict(re.findall(r"^#([A-Z][A-Z0-9_]*)=(.*)$", written, re.MULTILINE))
+    shown = dict(re.findall(r"^#([A-Z][A-Z0-9_]*)=(.*)$", (place / ".env.example").read_text(), re.MULTILINE))
+    assert len(shown) > 100
     other = {"SINGLE_HOST": "1", "PUBLISH": "1", "POSTGRES": "no", "RMQCLUSTER_SIZE": "5"}
     for name in shown.keys() - {"REGISTRY", "RABBITMQ_BASE"}:  # `build` reads these
         value = other.get(name) or {"PLACEMENT": "node.id == x", "MEMORY": "77M"}.get(name.split("_")[-1], "77")

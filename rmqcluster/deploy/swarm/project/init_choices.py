@@ -1,0 +1,33 @@
+"""The options of `init`, as settings of `.env`. Pure."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from rmqcluster.base.config import parse, table
+from rmqcluster.deploy.swarm.project.wiring import given
+
+# How each is read, and what holds without its line.
+_MEANINGS: dict[str, tuple[parse.Parser[Any], object]] = {
+    "SINGLE_HOST": (parse.boolean, False),
+    "TASKS": (parse.boolean, False),
+    "POSTGRES": (parse.boolean, True),
+    table.QUORUM_VHOSTS.name: (parse.vhosts, ()),
+}
+
+
+def as_settings(*, single_host: bool, quorum_vhosts: str | None, no_tasks: bool) -> dict[str, str]:
+    choices = {}
+    if single_host:
+        choices["SINGLE_HOST"] = "1"
+    if quorum_vhosts is not None:
+        choices[table.QUORUM_VHOSTS.name] = quorum_vhosts
+    if no_tasks:
+        choices |= {"TASKS": "no", "POSTGRES": "no"}
+    return choices
+
+
+def unmet(choices: Mapping[str, str], variables: Mapping[str, str]) -> list[str]:
+    """Names of the choices for which `variables` mean something else. Raises ConfigurationError for a bad value."""
+    return [
+        name for name in choices if given(variables, name, *_MEANINGS[name]) != given(choices, name, *_MEANINGS[name])
+    ]

@@ -1,0 +1,86 @@
+"""The short `.env` of `init`, and the options that shape it."""
+
+import shlex
+from pathlib import Path
+
+import pytest
+
+from rmqcluster.cli import main
+from rmqcluster.deploy.swarm import build_settings
+from rmqcluster.deploy.swarm.compose import stack_file
+from rmqcluster.deploy.swarm.project import environment, wanted
+from tests.support.checklist import PUBLISHED_PORTS
+
+pytestmark = pytest.mark.usefixtures("run")
+DOTENV = Path(".env")
+OPTIONS = ["--single-host", "--quorum-vhosts", "all", "--no-tasks"]
+
+
+def test_the_options_decide_what_is_built_and_deployed() -> None:
+    assert main.run(["init", *OPTIONS]) == 0
+    project = wanted.find(Path.cwd(), {})
+    stack = project.render()
+    member = stack["services"]["rabbitmq2"]
+    build = build_settings.settings(project)
+
+    assert project.warnings == ()
+    assert set(stack["services"]) == {"rabbitmq1", "rabbitmq2", "rabbitmq3", "rabbitmq-proxy", "redis"}
+    assert member["deploy"]["placement"]["constraints"] == [wanted.ON_ANY_MANAGER]
+    assert member["environment"]["RMQCLUSTER_QUORUM_VHOSTS"] == "all"
+    assert (build["PARTS"], build["TASKS"], build["HAS_APP"]) == ("broker redis proxy", "", "")
+    assert DOTENV.read_text().count("\nTASKS=") == 1
+    assert f"{shlex.split(PUBLISHED_PORTS)[1]}: 15672\n" in stack_file.text(stack)
+    assert project.having({"TASKS": "1", "POSTGRES": "yes"}).without_secrets() == []
+
+
+@pytest.mark.ci
+def test_options_that_an_existing_file_meets_are_accepted() -> None:
+    main.run(["init", *OPTIONS])
+    environment.set_values(DOTENV, {"SINGLE_HOST": "yes", "TASKS": ""})
+    before = DOTENV.read_bytes()
+
+    assert main.run(["init", *OPTIONS]) == 0
+    assert DOTENV.read_bytes() == before
+
+
+@pytest.mark.parametrize(
+    ("option", "lines"),
+    [
+        ("--single-host", "SINGLE_HOST=1"),
+        ("--quorum-vhosts=all", "RMQCLUSTER_QUORUM_VHOSTS=all"),
+        ("--no-tasks", "TASKS=no and POSTGRES=no"),
+    ],
+)
+def test_an_option_never_changes_an_existing_file(option: str, lines: str, capsys) -> None:
+    DOTENV.write_text("TASKS=1\n")
+
+    assert main.run(["init", "--overwrite", option]) == 1
+    assert f"Nothing was done. Set {lines} in it" in capsys.readouterr().err
+    assert (list(Path().iterdir()), DOTENV.read_text()) == ([DOTENV], "TASKS=1\n")
+
+
+@pytest.mark.parametrize("names", ["", "all,shop", "shop,", "shop\nTLS=1"])
+def test_wrong_virtual_hosts_write_nothing(names: str) -> None:
+    assert main.run(["init", "--quorum-vhosts", names]) == 64
+    assert list(Path().iterdir()) == []
+
+
+def test_a_name_stays_text() -> None:
+    names = r"it's #1 $HOME \1,é"
+
+    assert main.run(["init", "--quorum-vhosts", names]) == 0
+    assert environment.read(DOTENV, {})["RMQCLUSTER_QUORUM_VHOSTS"] == names
+
+
+@pytest.mark.ci
+def test_a_long_file_deploys_the_same_and_stays_long() -> None:
+    main.run(["init"])
+    values = environment.read(DOTENV, {})
+    of_short_file = wanted.find(Path.cwd(), {}).render()
+    example = Path(".env.example").read_text().splitlines()
+    long_text = "".join(f"{line}{values.get(line[:-1], '')}\n" for line in example)
+    DOTENV.write_text(long_text)
+
+    assert main.run(["init", "--overwrite"]) == 0
+    assert DOTENV.read_text() == long_text
+    assert wanted.find(Path.cwd(), {}).render() == of_short_file
