@@ -14,6 +14,7 @@ from rmqcluster.cli.main import cli
 from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 from rmqcluster.deploy.demo import passed_on
 from rmqcluster.errors import ExitCode
+from tests.support import checklist
 
 TOP = Path(__file__).parent.parent
 
@@ -123,6 +124,12 @@ def test_commands_in_the_documents_parse() -> None:
 @pytest.mark.parametrize("line", ["drain 2 --fast", "drain 2 3", "--demo stop", "task submits", "up --stack"])
 def test_a_wrong_command_is_noticed(line: str) -> None:
     assert _mistake(line)
+
+
+def test_every_command_of_the_checklist_has_an_expected_output() -> None:
+    """tests/swarm/test_checklist.py types them."""
+    assert list(checklist.EXPECTED) == checklist.COMMANDS
+    assert checklist.UNEXPECTED.keys() <= checklist.EXPECTED.keys()
 
 
 def test_the_manual_uses_no_released_spelling() -> None:

@@ -1,4 +1,4 @@
-"""A webhook and a mail server on loopback, which keep what they get."""
+"""A webhook and a mail server, by default on loopback, which keep what they get."""
 
 import email
 import email.policy
@@ -14,8 +14,8 @@ TOKEN = "s3cret-t0ken"
 
 
 class _Receiver(socketserver.ThreadingTCPServer):
-    def __init__(self, handler, tls):
-        super().__init__(("127.0.0.1", 0), handler)
+    def __init__(self, handler, tls, host="127.0.0.1"):
+        super().__init__((host, 0), handler)
         self.port, self.closing = self.server_address[1], threading.Event()
         if tls:
             self.socket = tls.wrap_socket(self.socket, server_side=True)
@@ -30,10 +30,10 @@ class _Receiver(socketserver.ThreadingTCPServer):
 class Webhook(_Receiver):
     """`posts` are JSON documents, and `calls` the paths of GETs. With the `status` None, it never answers."""
 
-    def __init__(self, status: int | None = 200, tls: ssl.SSLContext | None = None) -> None:
+    def __init__(self, status: int | None = 200, tls: ssl.SSLContext | None = None, host: str = "127.0.0.1") -> None:
         self.status, self.posts, self.calls, self.headers = status, [], [], {}
-        super().__init__(_Http, tls)
-        self.url = f"{'https://localhost' if tls else 'http://127.0.0.1'}:{self.port}/{TOKEN}"
+        super().__init__(_Http, tls, host)
+        self.url = f"{'https://localhost' if tls else 'http://' + host}:{self.port}/{TOKEN}"
 
     def conditions(self):
         return [post["condition"] for post in self.posts if post["event"] == "verdict"]

@@ -8,6 +8,7 @@ from datetime import datetime
 from pathlib import Path
 
 from rmqcluster.base.atomic import sync_directory
+from rmqcluster.base.commands import shell_word
 from rmqcluster.errors import CommandFailed, OperationRefused
 from rmqcluster.operate.backup import archive, retention
 from rmqcluster.operate.backup.archive import UnusableBackup
@@ -57,6 +58,9 @@ def create(path: Path) -> None:
             sync_directory(path.parent)
     except FileExistsError as error:
         raise _refusal(f"--keep needs a directory, and {path} is not one. Choose another name") from error
+    except FileNotFoundError as error:
+        advice = f"Mount its disk, or type:  mkdir -p {shell_word(str(path.absolute().parent))}"
+        raise CommandFailed(f"the directory {path} cannot be created: {error.strerror}. {advice}") from error
     except OSError as error:
         raise CommandFailed(f"the directory {path} cannot be created: {error.strerror}") from error
 

@@ -18,6 +18,7 @@ from rmqcluster.operate.backup.database import DatabaseFacts, TaskDatabase
 from rmqcluster.operate.backup.retention import BackupGeneration, RowCount
 from rmqcluster.tasks.storage.schema import LANDMARK
 from tests.support.backup_rig import binding, exchange, queue, user
+from tests.support.checklist import COMMANDS
 
 DIRECTORY = Path("kept")
 BACKUP, RESTORE = ("backup", "kept", "--keep", "2"), ("restore", "kept")
@@ -198,10 +199,19 @@ def test_a_file_that_cannot_be_deleted_is_reported(run, two_nights, monkeypatch)
     assert (code, f"{path(1)} could not be deleted" in said, numbers()) == (1, True, [1, 2, 3])
 
 
+def test_the_line_of_the_checklist_needs_no_preparation(run):
+    [words] = [command.split()[1:] for command in COMMANDS if command.startswith("rmqcluster backup")]
+
+    assert not Path(words[1]).is_absolute()
+    assert run(*words)[0] == 0
+    assert len(os.listdir(words[1])) == 1
+
+
 def test_mistaken_arguments(run):
     run("backup", "b.zip")
     assert "--keep needs a directory" in run("backup", "b.zip", "--keep", "2")[1]
-    assert "No such file or directory" in run("backup", "unmounted/fog", "--keep", "2")[1]
+    advice = f"No such file or directory. Mount its disk, or type:  mkdir -p {Path.cwd()}/unmounted"
+    assert advice in run("backup", "unmounted/fog", "--keep", "2")[1]
     assert "--keep" in run("backup", "kept", "--keep", "0")[1]
     assert "add: --keep" in run("backup", ".")[1]
     assert "has no backups" in run("restore", ".")[1]
