@@ -103,6 +103,8 @@ class Wiring:
         if "-----" in path:
             raise ConfigurationError(f"{name} takes the path of a PEM file, not its content. Correct it in .env")
         file = directory / os.path.expanduser(path)  # noqa: PTH111 - pathlib's can raise
+        if not os.access(file, os.R_OK):
+            raise ConfigurationError(f"{name}: {printable(str(file))} cannot be read. Correct the path in .env")
         self.stack["secrets"][NOTIFY_CA_KEY] = {"file": str(file)}
         self.used.add(name)
         for service in self._of(BROKER_ROLE):
