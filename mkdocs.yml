@@ -31,6 +31,7 @@ markdown_extensions:
 nav:
   - Home: index.md
   - Operate:
+      - compose.md
       - swarm.md
       - own-stack.md
       - hosts.md

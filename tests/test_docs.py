@@ -77,7 +77,8 @@ def test_make_targets_in_the_documents_exist() -> None:
     targets = set(re.findall(r"^([a-z-]+):.*##", (TOP / "Makefile").read_text(), re.MULTILINE))
 
     assert set(re.findall(r"[`\n]make ([a-z]+(?:-[a-z]+)*)", pages)) <= targets
-    assert readme.index("make demo") < readme.index("make test") < 400
+    first_screen = "\n".join(readme.splitlines()[:24])
+    assert re.findall(r"```sh\n(.*)\n```", first_screen) == ["docker compose -f compose.dev.yml up --wait", "make test"]
 
 
 def _pages(*left_out: str) -> dict[str, str]:
