@@ -1,6 +1,9 @@
 # The stack for Docker Swarm. `rmqcluster up` deploys it. By hand, where `up` has made the secrets once:
 #   rmqcluster render | docker stack deploy --resolve-image never -c - fog
 #
+# It is not for Compose. For a cluster on this machine, type in a checkout (docs/compose.md):
+#   docker compose -f compose.dev.yml up --wait
+#
 # Variables come from the environment, which `make` fills from .env; .env.example explains each. HASH_… are the exception:
 # a Swarm secret or config cannot be changed, so each has a hash of its content in its name, and `make` computes it. The
 # secret NAME holds the variable of the same name in capitals.
@@ -205,30 +208,30 @@ volumes:
 
 configs:
   rabbitmq_conf:
-    name: ${STACK:-fog}_rabbitmq_conf_${HASH_RABBITMQ_CONF:?deploy with make up, or what make render prints}
+    name: ${STACK:-fog}_rabbitmq_conf_${HASH_RABBITMQ_CONF:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}
     file: ./rabbitmq.conf
   enabled_plugins:
-    name: ${STACK:-fog}_enabled_plugins_${HASH_ENABLED_PLUGINS:?deploy with make up, or what make render prints}
+    name: ${STACK:-fog}_enabled_plugins_${HASH_ENABLED_PLUGINS:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}
     file: ./enabled_plugins
   definitions:
-    name: ${STACK:-fog}_definitions_${HASH_DEFINITIONS:?deploy with make up, or what make render prints}
+    name: ${STACK:-fog}_definitions_${HASH_DEFINITIONS:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}
     file: ./definitions.json
   redis_conf:
-    name: ${STACK:-fog}_redis_conf_${HASH_REDIS_CONF:?deploy with make up, or what make render prints}
+    name: ${STACK:-fog}_redis_conf_${HASH_REDIS_CONF:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}
     file: ./redis.conf
   redis_start:
-    name: ${STACK:-fog}_redis_start_${HASH_REDIS_START:?deploy with make up, or what make render prints}
+    name: ${STACK:-fog}_redis_start_${HASH_REDIS_START:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}
     file: ./image/redis-start.sh
   postgresql_conf:
-    name: ${STACK:-fog}_postgresql_conf_${HASH_POSTGRESQL_CONF:?deploy with make up, or what make render prints}
+    name: ${STACK:-fog}_postgresql_conf_${HASH_POSTGRESQL_CONF:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}
     file: ./postgresql.conf
   postgres_start:
-    name: ${STACK:-fog}_postgres_start_${HASH_POSTGRES_START:?deploy with make up, or what make render prints}
+    name: ${STACK:-fog}_postgres_start_${HASH_POSTGRES_START:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}
     file: ./image/postgres-start.sh
 
 secrets:
-  rabbitmq_erlang_cookie: {external: true, name: "${STACK:-fog}_rabbitmq_erlang_cookie_${HASH_RABBITMQ_ERLANG_COOKIE:?deploy with make up, or what make render prints}"}
-  redis_pass: {external: true, name: "${STACK:-fog}_redis_pass_${HASH_REDIS_PASS:?deploy with make up, or what make render prints}"}
-  redis_admin_pass: {external: true, name: "${STACK:-fog}_redis_admin_pass_${HASH_REDIS_ADMIN_PASS:?deploy with make up, or what make render prints}"}
-  mq_admin_pass: {external: true, name: "${STACK:-fog}_mq_admin_pass_${HASH_MQ_ADMIN_PASS:?deploy with make up, or what make render prints}"}
-  postgres_pass: {external: true, name: "${STACK:-fog}_postgres_pass_${HASH_POSTGRES_PASS:?deploy with make up, or what make render prints}"}
+  rabbitmq_erlang_cookie: {external: true, name: "${STACK:-fog}_rabbitmq_erlang_cookie_${HASH_RABBITMQ_ERLANG_COOKIE:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}"}
+  redis_pass: {external: true, name: "${STACK:-fog}_redis_pass_${HASH_REDIS_PASS:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}"}
+  redis_admin_pass: {external: true, name: "${STACK:-fog}_redis_admin_pass_${HASH_REDIS_ADMIN_PASS:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}"}
+  mq_admin_pass: {external: true, name: "${STACK:-fog}_mq_admin_pass_${HASH_MQ_ADMIN_PASS:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}"}
+  postgres_pass: {external: true, name: "${STACK:-fog}_postgres_pass_${HASH_POSTGRES_PASS:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}"}

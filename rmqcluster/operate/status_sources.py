@@ -114,6 +114,7 @@ def _read(session: Session, directly: Callable[[StoreView | None, Trouble], Sour
 def _from_store(session: Session, store: StoreView, started_at: float) -> Sources:
     """Redis holds what the brokers see; the history adds since when."""
     return Sources(
+        is_plain_container=session.settings.setup.is_plain,
         policy=session.settings.policy,
         store=store,
         store_age_seconds=time.monotonic() - started_at,
@@ -173,6 +174,7 @@ def _directly(
         store_address=settings.redis.address,
         store_trouble=trouble[0],
         store_fix=trouble[1],
+        is_plain_container=settings.setup.is_plain,
         last_contact_seconds=min(contacts, default=None),
         views=ask_brokers(settings, brokers),
         reports={node: report for node, document in documents.items() if (report := _report(node, document))},

@@ -7,6 +7,8 @@ from rmqcluster.base.config import table
 from rmqcluster.deploy.swarm.project import proxy_wiring, wiring, worker_wiring
 from rmqcluster.deploy.swarm.project.unused_settings import OF_COMMANDS
 
+# Without a dash, which some versions of `docker stack deploy` take for the start of a default.
+WHERE_TO_GO = "this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md"
 TOP = Path(__file__).parents[2]
 
 
@@ -51,7 +53,7 @@ def test_each_secret_is_named_after_its_variable() -> None:
 
     assert len(declared) == 5
     for key, name in declared:
-        assert name == f"${{STACK:-fog}}_{key}_${{HASH_{key.upper()}:?deploy with make up, or what make render prints}}"
+        assert name == f"${{STACK:-fog}}_{key}_${{HASH_{key.upper()}:?{WHERE_TO_GO}}}"
     assert set(re.findall(r"_FILE: /run/secrets/(\w+)", text)) == {key for key, _ in declared}
     assert not re.findall(r"(?:PASS|PASSWORD|COOKIE|TOKEN): ", text)
 
@@ -63,7 +65,7 @@ def test_each_config_is_named_after_its_content() -> None:
 
     assert len(declared) == 7
     for key, name, file in declared:
-        assert name == f"${{STACK:-fog}}_{key}_${{HASH_{key.upper()}:?deploy with make up, or what make render prints}}"
+        assert name == f"${{STACK:-fog}}_{key}_${{HASH_{key.upper()}:?{WHERE_TO_GO}}}"
         assert (TOP / file).is_file()
 
 

@@ -47,7 +47,7 @@ def test_tasks_go_to_a_scheduler(forwarded):
 @pytest.mark.parametrize(("module", "words"), [("drill", "drill"), ("bus", "bus peers")])
 def test_an_applications_servers_win_over_a_stacks_directory(monkeypatch, tmp_path, module, words):
     """They need no Redis, so none is named."""
-    (tmp_path / "compose.yml").write_text("services:\n  rabbitmq1:\n    image: rmqcluster\n")
+    (tmp_path / "compose.yml").write_text("services:\n  rabbitmq1:\n    deploy: {labels: {rmqcluster.role: broker}}\n")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("RMQCLUSTER_SERVERS", "amqp://127.0.0.1:1")
 

@@ -10,6 +10,7 @@ from urllib.parse import unquote, urlsplit
 
 from rmqcluster.base.config import parse, table, variables
 from rmqcluster.base.config.accounts import AccountSettings, accounts_in, general
+from rmqcluster.base.config.container_setup import container_setup
 from rmqcluster.base.config.policy import Policy
 from rmqcluster.base.config.secrets import read_secret_file
 from rmqcluster.base.config.settings import (
@@ -78,6 +79,7 @@ def load(
         accounts=accounts,
         variables=variables.passed_on(reader),
         tls=tls,
+        setup=container_setup({**environ, table.SETUP.name: reader.optional(table.SETUP) or ""}),
     )
     settings = replace(
         settings, http_token=_http_token(reader, settings.http_token), vhost=_shared_vhost(reader, settings)

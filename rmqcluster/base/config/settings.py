@@ -5,6 +5,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any, Generic
 
+from rmqcluster.base.config.container_setup import ContainerSetup
 from rmqcluster.base.config.parse import Parser, T
 from rmqcluster.base.config.policy import Policy, Removal
 
@@ -186,6 +187,7 @@ class Settings:
     transient_queues: bool | None = None
     mqtt_quorum_sessions: bool | None = None
     advertised_stream_tls_port: int | None = None
+    setup: ContainerSetup = ContainerSetup.NONE
 
     @property
     def host(self) -> str:

@@ -159,6 +159,8 @@ HOST_ID = _node.shown(
     "RMQCLUSTER_HOST_ID", None, parse.pattern(r"[A-Za-z0-9_.:-]{1,128}", "up to 128 of A-Z a-z 0-9 _ . : -")
 )
 """identity of the machine; in a stack file {{.Node.Hostname}}:{{.Node.ID}}"""
+SETUP = _node.shown("RMQCLUSTER_SETUP", None, parse.choice("compose", "stack"), record=None)
+"""compose or stack: the kind of file that runs this container without `up`; by default, advice covers both"""
 RABBITMQ_DIR = _node.shown("RMQCLUSTER_RABBITMQ_DIR", None, parse.absolute_path)
 """the RabbitMQ to run: its installation directory, or a conda environment; default: the one on PATH, else Debian's"""
 LOG = _general.shown("RMQCLUSTER_LOG", "text", parse.choice("text", "json"), services=MEMBERS)

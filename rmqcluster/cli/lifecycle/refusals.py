@@ -7,6 +7,8 @@ import click
 from click.core import ParameterSource
 
 from rmqcluster.base.commands import DemoCommand
+from rmqcluster.base.config.container_setup import ContainerSetup
+from rmqcluster.cli import in_containers
 from rmqcluster.cli.terminal import say
 from rmqcluster.errors import WrongArgument
 from rmqcluster.operate.targets.base import ClusterTarget
@@ -20,6 +22,8 @@ def as_stack(target: ClusterTarget, on_hosts: str) -> "StackTarget":
     """For a target that is not the demo. Raises WrongArgument for plain hosts, with `on_hosts` as the advice."""
     if isinstance(target, HostsTarget):
         refuse_inside_stack(target)
+        if target.setup is not ContainerSetup.NONE:
+            raise WrongArgument(in_containers.advice(target.setup, _verb(), on_hosts))
         raise _not_on_hosts(target, on_hosts)
     return cast("StackTarget", target)
 

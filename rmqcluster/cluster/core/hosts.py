@@ -24,11 +24,14 @@ class ClusterKind(Enum):
     HOSTS = auto()
 
 
-def cluster_kind_of(*members: tuple[str, str | None]) -> ClusterKind:
+def cluster_kind_of(*members: tuple[str, str | None], is_plain_container: bool = False) -> ClusterKind:
     """By each member's node name and host id, which the demo and the stack give a form of their own.
 
     A plain host's id is its name, which may look like the id in the demo or in a stack of an earlier release.
+    A plain stack file gives the same ids as `up`, and its members are operated like those on plain hosts.
     """
+    if is_plain_container:
+        return ClusterKind.HOSTS
     for node, host_id in members:
         if not host_id:
             continue

@@ -76,6 +76,7 @@ class Sources:
     swarm_error: str = ""  # why it is unknown which services have stopped
     proxies: ProxyCount | None = None
     tasks: TaskHealth = field(default_factory=TaskHealth)
+    is_plain_container: bool = False  # Compose or a plain stack file runs the members
 
 
 @dataclass(frozen=True, slots=True)

@@ -220,7 +220,8 @@ class Picture:
     def cluster_kind(self) -> ClusterKind:
         announced = self.sources.store.announcements if self.sources.store else {}
         return cluster_kind_of(
-            *((node, said.host) for node, said in (*self.sources.reports.items(), *announced.items()))
+            *((node, said.host) for node, said in (*self.sources.reports.items(), *announced.items())),
+            is_plain_container=self.sources.is_plain_container,
         )
 
     def quoted(self, text: str) -> str:

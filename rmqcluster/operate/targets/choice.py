@@ -18,6 +18,8 @@ from rmqcluster.errors import ConfigurationError, WrongArgument
 DEFAULT_STACK, COMPOSE, DOTENV = "fog", "compose.yml", ".env"
 _STACK_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
 _FIRST_MEMBER = re.compile(r"""[\r\n][ \t]+["']?rabbitmq1["']?[ \t]*:""")
+_ROLE_LABEL = "rmqcluster.role"  # by which `up` of every release finds the members in its file
+_PLAIN_FILES = (COMPOSE, "compose.yaml", "docker-compose.yml", "docker-compose.yaml", "compose.dev.yml", "stack.yml")
 _NOTHING_DONE = "Nothing was done"
 
 
@@ -93,12 +95,28 @@ def observe(path: Path, environ: Mapping[str, str]) -> Directory:
 
 
 def _has_stack_file(path: Path) -> bool:
-    """An application's directory may have a Compose file of its own."""
+    """An application's directory may have a Compose file of its own, even one that runs our image."""
+    text = _text_of(path / COMPOSE)
+    return _ROLE_LABEL in text and _FIRST_MEMBER.search(text) is not None
+
+
+def plain_file(path: Path, environ: Mapping[str, str]) -> str:
+    """The file in `path` that runs members without `up`; "" if there is none, or a setting names another cluster."""
+    here = observe(path, environ)
+    if here.is_of_stack or any(_outside(endpoint, here.settings) for endpoint in Endpoint):
+        return ""
+    for name in _PLAIN_FILES:
+        text = _text_of(path / name)
+        if "rmqcluster" in text.lower() and (table.ERLANG_COOKIE.name in text or _FIRST_MEMBER.search(text)):
+            return name
+    return ""
+
+
+def _text_of(file: Path) -> str:
     try:
-        text = files.decode(files.read_bytes(path / COMPOSE))  # a wrong byte must not choose another cluster
+        return files.decode(files.read_bytes(file))  # a wrong byte must not choose another cluster
     except ConfigurationError:
-        return False
-    return "rmqcluster" in text and _FIRST_MEMBER.search(text) is not None
+        return ""
 
 
 def choose(

@@ -5,12 +5,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from rmqcluster.base.commands import DEMO
+from rmqcluster.base.config.container_setup import ContainerSetup, container_setup
 from rmqcluster.cluster.core.hosts import STACK_VARIABLE
 from rmqcluster.deploy.demo import state
 from rmqcluster.deploy.demo.layout import DEFAULT_DIRECTORY, DIRECTORY_VARIABLE, default_directory
 from rmqcluster.errors import OperationRefused
 from rmqcluster.operate.session import Session
 from rmqcluster.operate.targets.base import ClusterTarget
+from rmqcluster.operate.targets.choice import plain_file
 
 if TYPE_CHECKING:
     from rmqcluster.operate.messages.requests import Operator
@@ -71,3 +73,15 @@ class HostsTarget(LocalTarget):
             return f"stack {self.enclosing_stack}"
         settings = self.session.settings
         return f"the one with the prefix {settings.prefix} in Redis at {settings.redis.address}"
+
+    @property
+    def setup(self) -> ContainerSetup:
+        """By the container that this command runs in, else by the files of its directory."""
+        own = container_setup(os.environ)
+        is_beside_file = own is ContainerSetup.NONE and plain_file(Path(), os.environ)
+        return ContainerSetup.COMPOSE_OR_STACK if is_beside_file else own
+
+    def how_to_start(self) -> str:
+        if file := plain_file(Path(), os.environ):
+            return f"for the members of {file}, type this command in one of their containers, through docker exec"
+        return ""

@@ -55,6 +55,7 @@ class WorkloadWatch:
         *,
         patience: float = 1.0,
         is_costly: bool = False,
+        is_plain_container: bool = False,
         now: Callable[[], Moment] = _now,
     ) -> None:
         """A sample `is_costly` if it has to start an Erlang VM."""
@@ -62,6 +63,7 @@ class WorkloadWatch:
         self._patience, self._now = patience, now
         self._sample_seconds = SAMPLE_SECONDS * min(1.0, patience) * (2 if is_costly else 1)
         self._newest: tuple[WorkloadReport, float] | None = None  # and when it was made
+        self._is_plain_container = is_plain_container
         self._series = Series()
         self._sample_at = math.inf  # while another member samples
         self._events: deque[Event] = deque(maxlen=_EVENTS_KEPT)
@@ -128,7 +130,8 @@ class WorkloadWatch:
             return
         self._trouble = ""
         sample = replace(sample, is_converting=upkeep.is_converting(o), is_changing=_is_changing(o))
-        author = Author(o.me, cluster_kind_of((o.me, o.host)), self._patience)
+        kind = cluster_kind_of((o.me, o.host), is_plain_container=self._is_plain_container)
+        author = Author(o.me, kind, self._patience)
         report, self._series = judge(last, self._series, sample, self._now(), author)
         self._keep(last, report)
         if any(member.seconds is None for member in sample.members):

@@ -45,6 +45,7 @@ def status_of(snapshot: Snapshot, now: float, settings: Settings, *, names_clien
             cluster_id=seen.seen_cluster_id,
             tasks=snapshot.tasks,
             operator_shell=shell_of(settings),
+            is_plain_container=settings.setup.is_plain,
             workload=workload if names_clients or workload is None else workload.anonymous(),
         )
     )

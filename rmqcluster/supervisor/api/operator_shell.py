@@ -20,6 +20,8 @@ def shell_of(settings: Settings) -> Shell:
 
 
 def where_to_type(settings: Settings) -> str:
+    if settings.setup.is_plain:
+        return "Type these in a member's container, through docker exec."
     kind = cluster_kind_of((settings.node, settings.host_id))
     if kind is ClusterKind.SWARM:
         return "Type these on a manager, in the stack's directory."

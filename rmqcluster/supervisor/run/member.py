@@ -299,6 +299,7 @@ def _workload_watch(site: Site, agent: Agent, ctl: Ctl, store: RedisStore) -> Wo
         site.journal,
         patience=site.settings.warning_patience,
         is_costly=not ctl.speaks_plain_tcp,
+        is_plain_container=site.settings.setup.is_plain,
     )
 
 

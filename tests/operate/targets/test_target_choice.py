@@ -59,6 +59,18 @@ def test_a_stacks_file_with_a_wrong_byte_still_means_the_stack(stack):
     assert choice(stack) == TheStack(stack)
 
 
+def test_the_file_of_an_earlier_release_means_the_stack(stack):
+    shutil.copy(COMPOSE.parent / "tests/deploy/swarm/released/compose.yml", stack)
+
+    assert choice(stack) == TheStack(stack)
+
+
+def test_members_in_a_plain_file_are_no_stack(elsewhere):
+    (elsewhere / "compose.yml").write_text("services:\n  rabbitmq1:\n    image: rmqcluster\n")
+
+    assert choice(elsewhere) == TheSettings()
+
+
 def test_an_applications_compose_file_is_no_stack(elsewhere):
     (elsewhere / "compose.yml").write_text("services:\n  web:\n    command: rmqcluster worker\n")
 

@@ -7,7 +7,9 @@ from functools import cached_property, partial
 
 from rmqcluster.base.commands import BUILD, DOWN, UP
 from rmqcluster.base.config import table
+from rmqcluster.base.config.container_setup import is_rendered_member
 from rmqcluster.base.config.files import read_bytes
+from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.timed_http import connect
 from rmqcluster.deploy.rollout.files import permitted_features
 from rmqcluster.deploy.swarm.compose import by_hand, stack_file, stack_label
@@ -120,6 +122,7 @@ def check(project: Project, engine: Engine, missing_images: Sequence[str] = ()) 
         raise ConfigurationError(f"not ready: {trouble}")
     project = tls.settled(project, engine)
     stack, nodes = project.render(), engine.nodes()
+    refuse_plain_stack(project.stack, stack, engine.services(project.stack))
     missing = [*preflight.secrets(project.without_secrets()), *preflight.images(missing_images)]
     missing += preflight.placements(stack["services"], nodes, single_host=project.is_single_host)
     missing += preflight.one_host(nodes) if project.is_single_host else []
@@ -134,6 +137,24 @@ def check(project: Project, engine: Engine, missing_images: Sequence[str] = ()) 
         raise ConfigurationError("\n".join(["not ready:", *(f"  {one.what}. Type:  {one.fix}" for one in missing)]))
     settings.check(project, stack)
     return stack
+
+
+def refuse_plain_stack(name: str, stack: stack_file.Stack, services: Mapping[str, Service]) -> None:
+    """Raises ConfigurationError if `up` would replace services of a stack that was deployed from another file."""
+    replaced = sorted(services.keys() & stack["services"].keys())
+    if replaced and not any(map(_is_rendered, services.values())):
+        raise ConfigurationError(
+            f"stack {name} was deployed from another file, and `up` would give {', '.join(replaced)} other secrets "
+            "and volumes. Nothing was done. Change that stack with docker stack deploy. For a new cluster beside it, "
+            "set another STACK in .env"
+        )
+
+
+def _is_rendered(service: Service) -> bool:
+    if service.labels.keys() & {ROLE_LABEL, stack_file.RENDERED_LABEL}:
+        return True
+    variables = parse_json(service.template)[0]["ContainerSpec"].get("Env") or ()
+    return is_rendered_member([line.partition("=")[0] for line in variables])
 
 
 def _exists(engine: Engine, kind: str, name: str) -> bool:

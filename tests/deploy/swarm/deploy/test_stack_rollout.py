@@ -132,6 +132,17 @@ def test_what_was_changed_by_hand_is_put_back_in_turn_and_only_once(operator: Op
     assert "redis: changed by hand: image" in operator.said
 
 
+def test_a_plain_stack_of_the_same_name_is_not_taken_over(operator: Operator) -> None:
+    stack = Project(operator.place, GIVEN).render()
+    unlabelled = replace(operator.swarm.there["rabbitmq1"], labels={})
+    plain = replace(unlabelled, template='[{"ContainerSpec": {"Env": ["RMQCLUSTER_JOIN=boot"]}}]')
+
+    for services in ({}, operator.swarm.there, {"rabbitmq1": unlabelled}, {"shop": plain}):
+        up.refuse_plain_stack(STACK, stack, services)
+    with pytest.raises(ConfigurationError, match="would give rabbitmq1, redis other secrets"):
+        up.refuse_plain_stack(STACK, stack, dict.fromkeys(("rabbitmq1", "redis", "shop"), plain))
+
+
 def test_a_stack_that_was_deployed_by_hand_is_rolled(operator: Operator) -> None:
     for name, one in operator.swarm.there.items():
         operator.swarm.there[name] = replace(one, labels={}, template=f"{one.template} ")

@@ -1,0 +1,38 @@
+"""What does a command's job where Compose or a plain stack file runs the members. Pure."""
+
+from rmqcluster.base.config.container_setup import ContainerSetup
+
+_DEPLOY = ("docker compose up --wait", "docker stack deploy -c FILE STACK")
+_EXEC = ("docker compose exec SERVICE sh", "docker exec -it CONTAINER sh")
+_WITH_COMPOSE_AND_STACK = {
+    "up": _DEPLOY,
+    "start": ("docker compose start SERVICE", "docker service scale STACK_SERVICE=1"),
+    "kill": ("docker compose kill SERVICE", "docker kill CONTAINER"),
+    "restart": ("docker compose restart SERVICE", "docker service update --force STACK_SERVICE"),
+    "down": ("docker compose stop", "docker stack rm STACK"),  # Compose's `down` would abandon anonymous volumes
+    "clean": ("docker compose down --volumes", "docker stack rm STACK  and then remove its volumes on each host"),
+    "build": ("docker compose build", "docker build --tag IMAGE ."),
+    "render": ("docker compose config", "docker stack config -c FILE"),
+    "logs": ("docker compose logs", "docker service logs STACK_SERVICE"),
+    "shell": _EXEC,
+    "show": _EXEC,
+}
+_IN_TURN = "Restart or change one member at a time. Before the next, type in its container:  rmqcluster wait --whole"
+
+
+def advice(setup: ContainerSetup, verb: str, otherwise: str) -> str:
+    """`otherwise` is the advice for plain hosts, which also holds here for a job that Docker has no command for."""
+    if setup is ContainerSetup.UP:
+        return f"`{verb}` does not work inside a stack. Nothing was done. Type it on a manager"
+    refusal = f"`{verb}` does not work on containers that Compose or a plain stack file runs. Nothing was done."
+    if verb not in _WITH_COMPOSE_AND_STACK:
+        return f"{refusal}\nInstead, {otherwise}"
+    with_compose, with_stack = _WITH_COMPOSE_AND_STACK[verb]
+    lines = [refusal]
+    if setup is not ContainerSetup.STACK:
+        lines.append(f"With Compose, type on the host, with the -f FILE that you started it with:  {with_compose}")
+    if setup is not ContainerSetup.COMPOSE:
+        lines.append(f"With a stack file, type on the host:  {with_stack}")
+    if verb in ("up", "restart"):
+        lines.append(_IN_TURN)
+    return "\n".join(lines)
