@@ -64,6 +64,7 @@ class Companion:
     differences: tuple[str, ...]
     wanted: bool = True
     early: bool = False  # comes before the members; all others are their clients
+    awaits_account: bool = False  # it is new, and logs in to the brokers as soon as it starts
 
 
 @dataclass(frozen=True, slots=True)

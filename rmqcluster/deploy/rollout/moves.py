@@ -87,7 +87,16 @@ def drain(seat: Seat) -> Invoke:
 
 def _deploy(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
     are_clients = any(one.name in step.names and not one.early for one in o.deployment.companions)
-    return (_unprovisioned(o) if are_clients else None) or Deploy(step.names)
+    if are_clients and (waiting := _unprovisioned(o)):
+        return waiting
+    if o.survey.provisioned or o.survey.adopting:
+        return Deploy(step.names)
+    # Each refused login is an error in a broker's log. The operator's own services go ahead: members may need them.
+    held_back = {companion.name for companion in o.deployment.companions if companion.awaits_account}
+    if others := tuple(name for name in step.names if name not in held_back):
+        return Deploy(others)
+    why = _progress(o.deployment.seats) or o.survey.unsettled or "the brokers do not have the accounts yet"
+    return _failing(o) or Await(why)
 
 
 def _install(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:

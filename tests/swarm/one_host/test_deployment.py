@@ -29,6 +29,15 @@ def test_up_ends_healthy_with_the_report_and_the_consoles(stack: Stack) -> None:
 
 
 @pytest.mark.smoke
+def test_a_first_start_logs_no_error(stack: Stack, first_logs: dict[str, str]) -> None:
+    assert ["[info]" in log for log in first_logs.values()] == [True] * 3
+    lines = [f"{name}: {line}" for name, log in first_logs.items() for line in log.splitlines()]
+    errors = [line for line in lines if re.search(r"\[(error|critical|alert|emergency)\]", line)]
+
+    assert not errors, "\n".join(errors)
+
+
+@pytest.mark.smoke
 def test_the_brokers_are_as_new_as_their_suite(
     stack: Stack, images: Images, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -48,6 +48,7 @@ from rmqcluster.deploy.swarm.facts import (
     ROLE_LABEL,
     SCHEDULER_ROLE,
     STACK_LABEL,
+    WORKER_ROLE,
     Missing,
     Service,
     SwarmTask,
@@ -319,7 +320,9 @@ class SwarmPlatform:
         found = []
         for name in self._wanted.keys() - brokers(self._prepared.stack):
             if lines := self._differences(services[name]) if name in services else ("new",):
-                found.append(Companion(name, lines, early=name in early))
+                logs_in = stack_file.role(self._wanted[name]) in (SCHEDULER_ROLE, WORKER_ROLE)
+                awaits_account = logs_in and name not in services
+                found.append(Companion(name, lines, early=name in early, awaits_account=awaits_account))
             elif self._can_resume(services[name]):
                 found.append(Companion(name, ("its last update is paused", changes.PROXY_RESTARTS)))
         for name, service in services.items():

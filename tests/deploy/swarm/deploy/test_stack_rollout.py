@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from rmqcluster.base.process.programs import Completed
-from rmqcluster.deploy.rollout import text
+from rmqcluster.deploy.rollout import moves, planner, text
 from rmqcluster.deploy.rollout.loop import request_restart
 from rmqcluster.deploy.rollout.model import Intent, Underway
 from rmqcluster.deploy.rollout.questions import Observer
@@ -49,6 +49,20 @@ def engine() -> FakeEngine:
 
 def test_a_new_stack_is_deployed_at_once(swarm: FakeSwarm, tmp_path: Path) -> None:
     assert Operator(swarm, made(tmp_path)).up() == [f"deploy {name}" for name in ("postgres", *BROKERS, "redis")]
+
+
+@pytest.mark.parametrize("provisioned", [None, False])
+def test_new_task_services_wait_for_their_accounts_and_other_services_do_not(operator: Operator, provisioned) -> None:
+    project = Project(operator.place, GIVEN | {"TASKS": "1"})
+    observed = Observer(operator.platform(up.Prepared(project, project, (), project.render(), VERSION))).observe()
+    step = planner.steps(observed)[-1]
+    early = replace(observed, survey=replace(observed.survey, provisioned=provisioned))
+    adopting = replace(early, survey=replace(early.survey, adopting=True))
+
+    assert step.names == ("scheduler", "worker-large", "worker-medium", "worker-small")
+    assert isinstance(moves.next_move(early, step), moves.Await)
+    assert moves.next_move(early, replace(step, names=("ldap", *step.names))) == moves.Deploy(("ldap",))
+    assert moves.next_move(observed, step) == moves.next_move(adopting, step) == moves.Deploy(step.names)
 
 
 def test_what_runs_as_described_is_left_alone(operator: Operator) -> None:
