@@ -145,7 +145,7 @@ def application_login(session: Session) -> tuple[str, str] | None:
     from rmqcluster.client.password_file import FilePassword
     from rmqcluster.client.servers import DOTENV
 
-    account = next(iter(session.settings.accounts), None)
+    account = next(iter(session.settings.known_accounts), None)
     if account is None:
         return None
     reader, password = Reader(os.environ, DOTENV, lenient=True), account.password.value

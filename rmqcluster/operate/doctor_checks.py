@@ -266,7 +266,7 @@ def client(settings: Settings, name: str | None, at: str | None) -> Iterator[Fin
     """Can an application work with this account? One confirmed message through a queue and back."""
     from rmqcluster.client.round_trip import ClientFailed, RoundTrip  # no other command needs pika
 
-    account = next((one for one in settings.accounts if name in (None, one.name)), None)
+    account = next((one for one in settings.known_accounts if name in (None, one.name)), None)
     if account is None:
         fix = "give MQ_ADMIN_USER and MQ_ADMIN_PASS, as the members have them"
         yield Finding("client", Level.WRONG, f"no password of {shown(name or 'any account')} is configured here", fix)

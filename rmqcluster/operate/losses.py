@@ -122,8 +122,8 @@ def _classic(row: Mapping[str, object]) -> QueueFacts:
 def _ask_as_administrator(session: Session, view: StoreView, path: str) -> object:
     logins, known = administrator_logins(session.settings), session.brokers.keys()
     running = members.broker_views(view).keys()
-    if not logins:
-        return ask_a_broker(session, view if running else None, path, READ_SECONDS)
+    if not logins or session.settings.default_account:  # the cluster may be older than that account's variables
+        return ask_a_broker(session, view if running else None, path, READ_SECONDS, prefer=logins)
     return read_api(session, sorted(known & running or known), logins, path, READ_SECONDS)  # a flushed Redis names none
 
 

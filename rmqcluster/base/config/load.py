@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Literal
 from urllib.parse import unquote, urlsplit
 
-from rmqcluster.base.config import parse, table, variables
+from rmqcluster.base.config import default_account, parse, table, variables
 from rmqcluster.base.config.accounts import AccountSettings, accounts_in, general
 from rmqcluster.base.config.container_setup import container_setup
 from rmqcluster.base.config.policy import Policy
@@ -77,6 +77,7 @@ def load(
         policy=_policy(reader),
         paths=_paths(reader),
         accounts=accounts,
+        default_account=default_account.read(reader, accounts, RESERVED_USERS, RESERVED_VHOSTS.keys() - {"/fog"}),
         variables=variables.passed_on(reader),
         tls=tls,
         setup=container_setup({**environ, table.SETUP.name: reader.optional(table.SETUP) or ""}),

@@ -188,6 +188,12 @@ class Settings:
     mqtt_quorum_sessions: bool | None = None
     advertised_stream_tls_port: int | None = None
     setup: ContainerSetup = ContainerSetup.NONE
+    default_account: Account | None = None  # RABBITMQ_DEFAULT_USER; only a cluster that was founded with it has it
+
+    @property
+    def known_accounts(self) -> tuple[Account, ...]:
+        """Those that a command may log in with; the one that may not exist comes last."""
+        return (*self.accounts, self.default_account) if self.default_account else self.accounts
 
     @property
     def host(self) -> str:

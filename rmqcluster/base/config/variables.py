@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from rmqcluster.base.config import files
+from rmqcluster.base.config import default_account, files
 from rmqcluster.base.config.sources import SHOWN_MAX, Reader
 from rmqcluster.base.config.table import KNOWN_NAMES
 from rmqcluster.base.text import printable
@@ -95,6 +95,8 @@ def check(reader: Reader) -> None:
     for name, text in sorted(reader.values.items()):
         if objection := _objection(name, text):
             reader.refuse(f"{name}: {objection}")
+        elif name in default_account.VARIABLES:
+            continue  # `default_account` warns if it has no use for them
         elif name in NOT_USED:
             reader.warnings.append(f"{name}: not used, {NOT_USED[name]}")
         elif name.startswith(_PREFIXES) and name not in HARMLESS | SERVER_ONLY | NOT_FOR_BROKERS | KNOWN_NAMES:

@@ -41,7 +41,10 @@ def explained(address: str, refusal: str = "", only: int | None = None) -> Itera
         yield
     except StatusError as error:
         if error.status in DENIED:
-            raise BrokerRefused(f"the broker at {address} does not accept MQ_ADMIN_USER as an administrator") from error
+            raise BrokerRefused(
+                f"the broker at {address} does not accept MQ_ADMIN_USER as an administrator "
+                "(or, if that is not set, RABBITMQ_DEFAULT_USER)"
+            ) from error
         if not refusal:
             raise
         reason = error.reason or "its log has the reason"

@@ -14,7 +14,7 @@ Logins = Sequence[tuple[str, Secret]]  # each a user and a password
 
 def administrator_logins(settings: Settings) -> Logins:
     """One, or none if no administrator is configured here."""
-    admins = (account for account in settings.accounts if account.rights is Rights.ADMINISTRATOR)
+    admins = (account for account in settings.known_accounts if account.rights is Rights.ADMINISTRATOR)
     return [(admin.name, admin.password) for admin in admins][:1]
 
 

@@ -28,6 +28,7 @@ from rmqcluster.broker.conf.generated import FOUNDING_VHOST, default_vhost
 from rmqcluster.broker.definitions import applied, leftovers, live, wanted_rows
 from rmqcluster.broker.definitions.applied import Applied, DefinitionsSource
 from rmqcluster.broker.definitions.comparison import Action, Cause, RowDifference, compare, is_lasting
+from rmqcluster.broker.definitions.default_rows import default_rows
 from rmqcluster.broker.definitions.desired import PARAMETER, wanted_stamp, with_hash
 from rmqcluster.broker.definitions.leftovers import Thing
 from rmqcluster.broker.definitions.live import Live
@@ -263,6 +264,7 @@ class Provisioner:
         """`agreed`: the keys of the drift to correct and of the leftovers to remove. Returns what still differs."""
         due = [one for one in now.differences if one.is_due or (one.is_importable and one.key in agreed)]
         self._import(now, due)
+        self._add_default_account(now)
         self._clear_founding(now.broker)
         removals = (one for one in now.differences if one.action is Action.REMOVE)
         gone = [one for one in removals if one.key in agreed or one.cause is Cause.EDIT]
@@ -313,6 +315,18 @@ class Provisioner:
                 with suppress(CommandFailed):
                     self._acts.set_global_parameter(PARAMETER, now.record | fields)
             raise CommandFailed(_LOGIN.sub("://****@", str(error)), timed_out=error.timed_out) from None
+
+    def _add_default_account(self, now: Compared) -> None:
+        """Only in a new cluster. A missing record does not prove that: an adopted cluster has none either."""
+        account = self._settings.default_account
+        is_founding = any(row["name"] == FOUNDING_VHOST for row in now.broker.definitions["vhosts"])
+        if account is None or now.record or not is_founding:
+            return
+        content: dict[str, list[Any]] = {}
+        for section, row in default_rows(account, now.wanted):
+            content.setdefault(section, []).append(row)
+        if content:
+            self._acts.import_definitions(json.dumps(content).encode())
 
     def _clear_founding(self, broker: Live) -> None:
         if any(row["name"] == "guest" for row in broker.definitions["users"]):

@@ -139,5 +139,7 @@ def addresses(target: LocalTarget) -> tuple[list[str], list[str]]:
         }
         pages = {member.node: member.http for member in members if member.http}
         login = "user MQ_ADMIN_USER, password MQ_ADMIN_PASS in the members' settings"
+        if target.session.settings.default_account:
+            login = "user RABBITMQ_DEFAULT_USER, password RABBITMQ_DEFAULT_PASS, as at the cluster's first start"
     notes = [login, *(f"page of {short_name(node)}  http://{address}/" for node, address in pages.items())]
     return [f"{short_name(node)}  {url}" for node, url in consoles.items()], notes

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from signal import SIGTERM
 
 from rmqcluster.base.atomic import write_file
-from rmqcluster.base.config import table
+from rmqcluster.base.config import default_account, table
 from rmqcluster.base.config.settings import Rights, Settings
 from rmqcluster.base.config.signatures import signer
 from rmqcluster.base.process import syscalls
@@ -69,10 +69,12 @@ def heir(settings: Settings) -> Job:
     """
     file = settings.paths.mnesia_base / "rmqcluster" / settings.node / SIGNING_FILE
     is_over = file.exists()
+    # Earlier releases neither created the default account, nor could migrate with it.
+    may_have_migrated = bool(_administrator(settings)) and settings.default_account is None
 
     def is_needed(o: Observation, done_at: float | None) -> bool | None:
         nonlocal is_over
-        if not is_over and (done_at is not None or o.disk.kind is not DiskKind.DATA or not _administrator(settings)):
+        if not is_over and (done_at is not None or o.disk.kind is not DiskKind.DATA or not may_have_migrated):
             is_over = True
             with suppress(OSError):  # a full disk is reported elsewhere
                 write_file(file, b"")
@@ -93,7 +95,7 @@ def finisher() -> Job:
 
 
 def _administrator(settings: Settings) -> dict[str, str]:
-    admin = next((account for account in settings.accounts if account.rights is Rights.ADMINISTRATOR), None)
+    admin = next((account for account in settings.known_accounts if account.rights is Rights.ADMINISTRATOR), None)
     return {"MQ_ADMIN_USER": admin.name, "MQ_ADMIN_PASS": admin.password.value} if admin else {}
 
 
@@ -148,6 +150,7 @@ class Keeper:
         """It gets its secrets as they were read: their files may be root's alone."""
         hidden = {name for row in table.ROWS.values() if row.secret for name in row.names}
         hidden |= {name for name in (*table.ROWS, *self._environment) if name.startswith("MQ_")}
+        hidden.update(default_account.VARIABLES)
         environment = {**self._environment, **dict.fromkeys(hidden, "")}  # an empty one also hides that in `.env`
         self._secrets = self._job.secrets(self._settings)
         with os.fdopen(syscalls.memfd_create("secrets"), "w+") as given:

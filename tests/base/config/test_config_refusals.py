@@ -129,8 +129,42 @@ def test_names_that_the_image_refuses_are_refused_with_ours(name: str):
     assert "use MQ_ADMIN" in refused({name: "/run/secrets/x"})
 
 
+DEFAULT_LOGIN = {"RABBITMQ_DEFAULT_USER": "ada", "RABBITMQ_DEFAULT_PASS": CANARY}
+
+
+@pytest.mark.parametrize("vhost", ["", "shop", "/fog"])
+def test_the_default_account_of_the_image_is_known_but_is_none_of_ours(vhost):
+    settings = accepted(DEFAULT_LOGIN | {"RABBITMQ_DEFAULT_VHOST": vhost})
+
+    assert [(account.name, account.vhost) for account in settings.known_accounts] == [("ada", vhost or "/")]
+    assert (settings.accounts, settings.warnings, settings.variables) == ((), (), ())
+    assert CANARY not in repr(settings)
+
+
+@pytest.mark.parametrize(
+    ("others", "reason"),
+    [
+        ({"MQ_ADMIN_USER": "admin", "MQ_ADMIN_PASS": "x"}, "MQ_ADMIN_USER is given"),
+        ({"MQ_APP1_USER": "ada", "MQ_APP1_PASS": "x"}, "another account's name"),
+        ({"RABBITMQ_DEFAULT_PASS": ""}, "give both"),
+        ({"RABBITMQ_DEFAULT_PASS": f"{CANARY}\udce9"}, "not UTF-8"),
+        ({"RABBITMQ_DEFAULT_USER": "guest"}, "is removed"),
+        ({"RABBITMQ_DEFAULT_USER": "rmqcluster-monitor"}, "own account"),
+        ({"RABBITMQ_DEFAULT_USER": "a\nb"}, "has to be"),
+        ({"RABBITMQ_DEFAULT_VHOST": "rmqcluster-founding"}, "is reserved"),
+    ],
+)
+def test_an_unusable_default_account_keeps_no_member_from_starting(others, reason):
+    settings = accepted(DEFAULT_LOGIN | others)
+    [warning] = settings.warnings
+
+    assert settings.default_account is None
+    assert reason in warning
+    assert CANARY not in warning
+
+
 def test_default_account_of_the_image_is_not_used():
-    """A blank node has no known account, so the image's default account is reported as unused."""
+    """With a password alone, the image would create guest."""
     warnings = accepted({"RABBITMQ_DEFAULT_PASS": CANARY}).warnings
 
     assert any(warning.startswith("RABBITMQ_DEFAULT_PASS: not used") for warning in warnings)

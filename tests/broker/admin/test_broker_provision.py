@@ -441,3 +441,45 @@ def test_a_malformed_record_gives_way_to_the_member_s_own_file(edited, change):
 
     assert applied.is_signed(edited.ours, signer(SETTINGS, "rmqcluster"))
     assert applied.read(edited.ours).source.definitions["policies"] == with_ttl(1)["policies"]
+
+
+WITHOUT_ACCOUNTS = replace(SETTINGS, accounts=())
+WITH_DEFAULT = replace(WITHOUT_ACCOUNTS, default_account=replace(ADMIN, name="ada", vhost="shop"))
+
+
+@pytest.mark.parametrize("interrupted_at", ["import", f"delete {FOUNDING_VHOST}", "stamp"])
+def test_a_new_cluster_gets_the_default_account_and_keeps_it_without_the_variables(interrupted_at):
+    broker = Broker(fails_at=interrupted_at)
+    with pytest.raises(CommandFailed):
+        Provisioner(WITH_DEFAULT, DEFINITIONS, broker).provision("c1")
+    broker.fails_at = ""
+    Provisioner(WITH_DEFAULT, DEFINITIONS, broker).provision("c1")
+    later = Provisioner(WITHOUT_ACCOUNTS, DEFINITIONS, broker)
+
+    assert broker.get("users", name="ada")["tags"] == ["administrator"]
+    assert {row["vhost"] for row in broker.of("permissions") if row["user"] == "ada"} == {"/fog", "shop"}
+    assert later.stamp == broker.ours["stamp"]
+    report = later.queues()
+    assert (report.leftovers, report.other_leftovers, report.drift) == ((), (), ())
+
+
+@pytest.mark.parametrize("past", ["provisioned", "adopted", "founding vhost is back"])
+def test_an_existing_cluster_gains_no_default_account(past):
+    broker = Broker()
+    Provisioner(WITHOUT_ACCOUNTS, DEFINITIONS, broker).provision("c1")
+    if past == "adopted":
+        broker.drop("global_parameters", name="rmqcluster")
+    elif past == "founding vhost is back":
+        broker.put("vhosts", name=FOUNDING_VHOST)
+
+    Provisioner(WITH_DEFAULT, DEFINITIONS, broker).provision("c1")
+
+    assert (broker.get("users", name="ada"), broker.get("vhosts", name="shop")) == (None, None)
+
+
+def test_the_definitions_win_over_a_default_account_of_the_same_name():
+    broker = Broker()
+
+    Provisioner(WITH_DEFAULT, {"users": [{"name": "ada", "password": "x", "tags": []}]}, broker).provision("c1")
+
+    assert "administrator" not in broker.get("users", name="ada")["tags"]

@@ -1,0 +1,30 @@
+"""What RABBITMQ_DEFAULT_USER adds to a new cluster. Pure.
+
+As with the official image, it is the operator's from then on: it is in no stamp or record, and never a leftover.
+"""
+
+from collections.abc import Iterator
+
+from rmqcluster.base.config.settings import MONITOR_USER, Account
+from rmqcluster.broker.definitions import wanted_rows
+from rmqcluster.broker.definitions.desired import with_hash
+from rmqcluster.broker.definitions.rows import Row
+from rmqcluster.broker.definitions.wanted_rows import Wanted
+
+
+def default_rows(account: Account, wanted: Wanted) -> Iterator[tuple[str, Row]]:
+    """Sections and rows to import after `wanted`, which wins where it has the same name."""
+    if any(row["name"] == account.name for row in wanted.of("users")):
+        return
+    vhosts = [row["name"] for row in wanted.of("vhosts")]
+    if account.vhost not in vhosts:
+        metadata = {wanted_rows.DEFAULT_TYPE: "quorum"} if wanted.is_quorum(account.vhost) else {}
+        yield "vhosts", {"name": account.vhost, "metadata": metadata}
+        for section, row in wanted.rows.values():
+            is_in_every_vhost = wanted_rows.is_ours(section, row) or row.get("user") == MONITOR_USER
+            if is_in_every_vhost and row["vhost"] == vhosts[0]:
+                yield section, {**row, "vhost": account.vhost}
+        vhosts.append(account.vhost)
+    yield "users", with_hash({"name": account.name, "password": account.password.value, "tags": [str(account.rights)]})
+    for vhost in vhosts:
+        yield "permissions", {"user": account.name, "vhost": vhost, "configure": ".*", "write": ".*", "read": ".*"}
