@@ -1,5 +1,6 @@
 """What does a command's job where Compose or a plain stack file runs the members. Pure."""
 
+from rmqcluster.base.commands import PLAIN, Command
 from rmqcluster.base.config.container_setup import ContainerSetup
 
 _DEPLOY = ("docker compose up --wait", "docker stack deploy -c FILE STACK")
@@ -17,7 +18,7 @@ _WITH_COMPOSE_AND_STACK = {
     "shell": _EXEC,
     "show": _EXEC,
 }
-_IN_TURN = "Restart or change one member at a time. Before the next, type in its container:  rmqcluster wait --whole"
+_IN_TURN = "Restart or change one member at a time. Before the next, type in its container:"
 
 
 def advice(setup: ContainerSetup, verb: str, otherwise: str) -> str:
@@ -34,5 +35,5 @@ def advice(setup: ContainerSetup, verb: str, otherwise: str) -> str:
     if setup is not ContainerSetup.COMPOSE:
         lines.append(f"With a stack file, type on the host:  {with_stack}")
     if verb in ("up", "restart"):
-        lines.append(_IN_TURN)
+        lines.append(f"{_IN_TURN}  {Command('wait --whole').written_for(PLAIN)}")
     return "\n".join(lines)
