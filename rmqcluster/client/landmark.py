@@ -24,6 +24,8 @@ def exists(servers: Servers, name: str) -> bool:
 
     def act(channel: BlockingChannel) -> None:
         nonlocal found
+        if _is_surely_absent(channel.connection.channel(), name):
+            return
         try:
             channel.exchange_declare(name, passive=True)
             found = True
@@ -33,3 +35,16 @@ def exists(servers: Servers, name: str) -> bool:
 
     through_any(servers, act, f"the exchange {name} cannot be looked up")
     return found
+
+
+def _is_surely_absent(channel: BlockingChannel, name: str) -> bool:
+    """A broker logs an error when it is asked for a missing exchange, as it would be at every first start.
+
+    Declaring another type succeeds only where there is no landmark. If this is interrupted, the next call tidies up.
+    """
+    try:
+        channel.exchange_declare(name, "direct", durable=True)
+    except amqp.ChannelClosedByBroker:
+        return False
+    channel.exchange_delete(name)
+    return True

@@ -90,6 +90,7 @@ def test_a_blank_postgres_is_noticed_until_it_is_restored_or_accepted():
         wait_until(
             lambda: "scheduler.database" in str(demo.home.api("GET", "exchanges")), PATIENCE_SECONDS, "it is remembered"
         )
+        assert "[error]" not in demo.state.log_file(1).read_text(), "a first start logs no error"
         demo.run("--demo", "backup", str(file))
         saved = file.read_bytes()
         directory = demo.top / "backups"
