@@ -149,7 +149,7 @@ def supervisor(tmp_path, monkeypatch):
     """`keeper(job)` is one after a start of the supervisor, and `children` are the processes of all of them."""
     children, python = [], Seen(argv=["python"], environment=dict, descriptors=())
     accounts = [Account("admin", Secret("p"), Rights.ADMINISTRATOR)]
-    settings = Seen(paths=Seen(mnesia_base=tmp_path), node="rabbit@a", accounts=accounts)
+    settings = Seen(paths=Seen(mnesia_base=tmp_path), node="rabbit@a", known_accounts=accounts, default_account=None)
     (tmp_path / "rmqcluster" / "rabbit@a").mkdir(parents=True)
     monkeypatch.setattr(keeper, "signer", lambda *_: SIGNER)
 
