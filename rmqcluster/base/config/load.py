@@ -8,8 +8,9 @@ from pathlib import Path
 from typing import Literal
 from urllib.parse import unquote, urlsplit
 
-from rmqcluster.base.config import parse, table, variables
+from rmqcluster.base.config import default_account, parse, table, variables
 from rmqcluster.base.config.accounts import AccountSettings, accounts_in, general
+from rmqcluster.base.config.container_setup import container_setup
 from rmqcluster.base.config.policy import Policy
 from rmqcluster.base.config.secrets import read_secret_file
 from rmqcluster.base.config.settings import (
@@ -76,8 +77,10 @@ def load(
         policy=_policy(reader),
         paths=_paths(reader),
         accounts=accounts,
+        default_account=default_account.read(reader, accounts, RESERVED_USERS, RESERVED_VHOSTS.keys() - {"/fog"}),
         variables=variables.passed_on(reader),
         tls=tls,
+        setup=container_setup({**environ, table.SETUP.name: reader.optional(table.SETUP) or ""}),
     )
     settings = replace(
         settings, http_token=_http_token(reader, settings.http_token), vhost=_shared_vhost(reader, settings)

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from rmqcluster.base.process.programs import Completed
-from rmqcluster.deploy.rollout import text
+from rmqcluster.deploy.rollout import moves, planner, text
 from rmqcluster.deploy.rollout.loop import request_restart
 from rmqcluster.deploy.rollout.model import Intent, Underway
 from rmqcluster.deploy.rollout.questions import Observer
@@ -49,6 +49,20 @@ def engine() -> FakeEngine:
 
 def test_a_new_stack_is_deployed_at_once(swarm: FakeSwarm, tmp_path: Path) -> None:
     assert Operator(swarm, made(tmp_path)).up() == [f"deploy {name}" for name in ("postgres", *BROKERS, "redis")]
+
+
+@pytest.mark.parametrize("provisioned", [None, False])
+def test_new_task_services_wait_for_their_accounts_and_other_services_do_not(operator: Operator, provisioned) -> None:
+    project = Project(operator.place, GIVEN | {"TASKS": "1"})
+    observed = Observer(operator.platform(up.Prepared(project, project, (), project.render(), VERSION))).observe()
+    step = planner.steps(observed)[-1]
+    early = replace(observed, survey=replace(observed.survey, provisioned=provisioned))
+    adopting = replace(early, survey=replace(early.survey, adopting=True))
+
+    assert step.names == ("scheduler", "worker-large", "worker-medium", "worker-small")
+    assert isinstance(moves.next_move(early, step), moves.Await)
+    assert moves.next_move(early, replace(step, names=("ldap", *step.names))) == moves.Deploy(("ldap",))
+    assert moves.next_move(observed, step) == moves.next_move(adopting, step) == moves.Deploy(step.names)
 
 
 def test_what_runs_as_described_is_left_alone(operator: Operator) -> None:
@@ -130,6 +144,17 @@ def test_what_was_changed_by_hand_is_put_back_in_turn_and_only_once(operator: Op
     assert [change for change in operator.up() if not change.startswith("force")] == ["deploy redis", *ROLLED]
     assert forgotten == [f"id-{name}" for name in ("redis", *MASTER_LAST)]
     assert "redis: changed by hand: image" in operator.said
+
+
+def test_a_plain_stack_of_the_same_name_is_not_taken_over(operator: Operator) -> None:
+    stack = Project(operator.place, GIVEN).render()
+    unlabelled = replace(operator.swarm.there["rabbitmq1"], labels={})
+    plain = replace(unlabelled, template='[{"ContainerSpec": {"Env": ["RMQCLUSTER_JOIN=boot"]}}]')
+
+    for services in ({}, operator.swarm.there, {"rabbitmq1": unlabelled}, {"shop": plain}):
+        up.refuse_plain_stack(STACK, stack, services)
+    with pytest.raises(ConfigurationError, match="would give rabbitmq1, redis other secrets"):
+        up.refuse_plain_stack(STACK, stack, dict.fromkeys(("rabbitmq1", "redis", "shop"), plain))
 
 
 def test_a_stack_that_was_deployed_by_hand_is_rolled(operator: Operator) -> None:
