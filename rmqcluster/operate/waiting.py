@@ -8,6 +8,7 @@ from rmqcluster.base.text import Say
 from rmqcluster.cluster.control import guards, members, scaling
 from rmqcluster.cluster.control.request import SENTENCE_CHARACTERS, OperationRequest, refuse
 from rmqcluster.cluster.control.scaling import Turn
+from rmqcluster.cluster.core.adoption import is_pending
 from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.core.placement import NOBODY_STAYS, classic_refusal
 from rmqcluster.cluster.core.remarks import Code
@@ -118,7 +119,10 @@ def drain_when_safe(session: Session, wanted: OperationRequest, seconds: float, 
 
 
 def wait_for_members(session: Session, nodes: int | None, whole: bool, seconds: float, say: Say) -> Status | None:
-    """Until `nodes` members, or all, are confirmed, and with `whole` fully replicated. None if that takes too long."""
+    """Until `nodes` members, or all, are confirmed and have accounts, and with `whole` are fully replicated.
+
+    None if that takes too long.
+    """
     wanted, tell = nodes or session.settings.policy.size, changes(say)
     status: Status
 
@@ -128,9 +132,23 @@ def wait_for_members(session: Session, nodes: int | None, whole: bool, seconds: 
         without_supervisor = len(status.unconverted) if whole and nodes is None else 0
         if len(status.proven) + without_supervisor < wanted:
             return tell(f"waiting for {wanted} confirmed and registered members: {_progress(status)}")
-        return tell(f"waiting for full replication: {status.not_whole}") if whole and status.not_whole else ""
+        if whole and status.not_whole:
+            return tell(f"waiting for full replication: {status.not_whole}")
+        is_majority = 2 * len(status.proven) > status.size  # a minority creates no accounts
+        return tell("waiting for the accounts") if is_majority and _may_lack_accounts(session) else ""
 
     return None if Retry(seconds, POLL_SECONDS).until_gone(missing) else status
+
+
+def _may_lack_accounts(session: Session) -> bool:
+    """Any stamp will do: during a change, the members want different ones and the earlier accounts still work."""
+    try:
+        announcements = session.store.snapshot().announcements.values()
+    except StoreUnavailable:
+        return True
+    if is_pending(announcements):  # it has its own accounts, and gets ours only after `adopt`
+        return False
+    return any(said.wanted for said in announcements) and not any(said.stamp for said in announcements)
 
 
 def _progress(status: Status) -> str:

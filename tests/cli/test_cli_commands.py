@@ -148,6 +148,22 @@ def test_wait_ends_when_the_members_are_there(bench: Bench, run: Run) -> None:
     assert run("wait", "--nodes", "3", "--timeout", "5")[:2] == (0, "3 members: rabbit@a rabbit@b rabbit@c\n")
 
 
+@pytest.mark.parametrize(("stamp", "expected"), [(None, 69), ("", 69), ("wanted", 0), ("earlier", 0)])
+def test_wait_wants_the_accounts(bench: Bench, run: Run, stamp: str | None, expected: int) -> None:
+    bench.form()
+    bench.write_heartbeat(NODES[0], wanted="wanted", stamp=stamp)
+    code, _, said = run("wait", "--timeout", "0")
+
+    assert code == expected
+    assert ("waiting for the accounts" in said) == bool(expected)
+
+
+def test_wait_for_a_minority_wants_no_accounts(bench: Bench, run: Run) -> None:
+    bench.write_heartbeat(NODES[0], wanted="wanted", stamp="")
+
+    assert run("wait", "--nodes", "1", "--timeout", "0")[0] == 0
+
+
 def test_wait_for_the_whole_cluster_wants_the_monitors_word(bench: Bench, run: Run) -> None:
     """Three mutual members are not enough: the lease holder must have seen all replicas with these very instances."""
     runs = frozenset(f"i-{node}" for node in NODES)

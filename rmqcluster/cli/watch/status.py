@@ -176,7 +176,7 @@ def health(session: Session, watch: bool, manager: ManagerFacts, without_grace: 
 @click.option("--timeout", "timeout_seconds", type=click.FloatRange(0), default=180.0, show_default=True)
 @command_options()
 def wait(session: Session, nodes: int | None, whole: bool, timeout_seconds: float, as_json: bool) -> int:
-    """Wait until so many members are confirmed and registered. Exits 69 on timeout."""
+    """Wait until so many members are confirmed and registered, and the accounts exist. Exits 69 on timeout."""
     with terminal.waiting_for("the members", partial(say, err=True)) as report:
         found = wait_for_members(session, nodes, whole, timeout_seconds, report)
     if found is None:

@@ -99,6 +99,12 @@ def test_the_status_says_what_to_type(bench, run):
     assert (found["lacking"], found["do"]) == ("", ["see what would change, and confirm it: rmqcluster adopt"])
 
 
+def test_wait_wants_no_accounts_before_the_consent(bench, run):
+    convert(bench, *NODES, wanted="wanted", stamp="")
+
+    assert run("wait", "--timeout", "0")[0] == 0
+
+
 def test_wait_tells_when_the_next_member_may_be_converted(bench, run):
     def is_whole(*more):
         return run("wait", "--whole", "--timeout", "0", *more)[0] == 0
