@@ -82,6 +82,10 @@ class Engine:
         """For any client of this engine: the `docker` command, make, the SDK."""
         return {"DOCKER_HOST": self.docker_host, **self._client}
 
+    def on_its_network(self) -> AbstractContextManager[None]:
+        """What this thread starts in the block reaches the ports on this engine's loopback."""
+        return self._inside()
+
     # What it is asked
 
     def run(

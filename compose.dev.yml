@@ -1,0 +1,89 @@
+# Three members on one machine, for development and CI. docs/compose.md explains it.
+#   docker compose -f compose.dev.yml up --wait
+#   export AMQP_URL=$(docker compose -f compose.dev.yml exec -T proxy cat /run/secrets/amqp_url)
+# Its variables begin with DEV_, because Compose also reads the .env of a stack in this directory.
+name: rmqcluster-dev
+
+x-image: &image
+  image: rmqcluster:dev
+  pull_policy: never # the service `secrets` builds it
+
+x-member: &member
+  <<: *image
+  environment: &environment
+    RABBITMQ_ERLANG_COOKIE_FILE: /run/secrets/cookie
+    REDIS_PASS_FILE: /run/secrets/redis_pass
+    MQ_ADMIN_USER: admin
+    MQ_ADMIN_PASS_FILE: /run/secrets/admin_pass
+    MQ_APP1_USER: app1
+    MQ_APP1_PASS_FILE: /run/secrets/app1_pass
+    MQ_APP1_VHOST: app1
+    RMQCLUSTER_QUORUM_VHOSTS: all
+    RMQCLUSTER_REMOVE_TEMPORARY_QUEUES: unreachable
+    RMQCLUSTER_TRANSIENT_QUEUES: "true"
+    RMQCLUSTER_MQTT_QUORUM_SESSIONS: "true"
+    RMQCLUSTER_HOST_ID: compose # a wiped member heals by itself only on the host that had its data
+    RMQCLUSTER_SETUP: compose
+  depends_on: [redis]
+  restart: unless-stopped
+  ulimits: {nofile: 4096} # engines default to anything from 1024 to a billion
+
+services:
+  secrets: # generates those that are missing, and exits
+    <<: *image
+    build: {context: ., args: {BASE: "${DEV_RABBITMQ_BASE:-rabbitmq:4.3-management}"}}
+    entrypoint: [sh, -ec]
+    command:
+      - |
+        for name in cookie redis_pass admin_pass app1_pass; do
+          [ -s $$name ] || python3 -c 'import secrets; print(secrets.token_hex(24))' >$$name
+        done
+        echo "amqp://app1:$$(cat app1_pass)@127.0.0.1:${DEV_AMQP_PORT:-5672}/app1" >amqp_url
+    volumes: ["secrets:/var/lib/rabbitmq"]
+
+  redis:
+    image: ${DEV_REDIS_IMAGE:-redis:8-alpine}
+    user: redis
+    entrypoint: [sh, -ec]
+    command:
+      - |
+        exec redis-server --appendonly yes --notify-keyspace-events Ex - <<END
+        requirepass $$(cat /run/secrets/redis_pass)
+        END
+    volumes: ["redis:/data", &secrets "secrets:/run/secrets:ro"]
+    depends_on: {secrets: {condition: service_completed_successfully}}
+    restart: unless-stopped
+
+  rabbitmq1:
+    <<: *member
+    hostname: rabbitmq1
+    volumes: ["rabbitmq1:/var/lib/rabbitmq", *secrets]
+    ports: ["127.0.0.1:${DEV_MANAGEMENT_PORT:-15672}:15672", "127.0.0.1:${DEV_STATUS_PORT:-15680}:15680"]
+  rabbitmq2:
+    <<: *member
+    hostname: rabbitmq2
+    volumes: ["rabbitmq2:/var/lib/rabbitmq", *secrets]
+  rabbitmq3:
+    <<: *member
+    hostname: rabbitmq3
+    volumes: ["rabbitmq3:/var/lib/rabbitmq", *secrets]
+
+  ready: # exits when the accounts exist and every queue has its replicas
+    <<: *image
+    entrypoint: [rmqcluster, wait, --whole, --timeout, "600"]
+    environment: *environment
+    volumes: [*secrets]
+    depends_on: [rabbitmq1, rabbitmq2, rabbitmq3]
+
+  proxy: # one address for all members
+    image: ${DEV_PROXY_IMAGE:-haproxy:3.2-alpine}
+    user: root # the checkout may be closed to other users
+    volumes: ["./haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro,z", *secrets]
+    tmpfs: [/run]
+    ports: ["127.0.0.1:${DEV_AMQP_PORT:-5672}:5672"]
+    healthcheck: {test: test -S /run/haproxy.sock, interval: 2s, start_period: 1m}
+    depends_on: {ready: {condition: service_completed_successfully}}
+    restart: unless-stopped
+    stop_signal: SIGTERM
+
+volumes: {secrets: {}, redis: {}, rabbitmq1: {}, rabbitmq2: {}, rabbitmq3: {}}

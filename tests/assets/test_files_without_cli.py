@@ -1,0 +1,65 @@
+"""What can be told of compose.dev.yml and stack.yml without an engine."""
+
+import re
+from pathlib import Path
+from typing import Any
+
+import pytest
+from ruamel.yaml import YAML
+
+from rmqcluster import assets
+from rmqcluster.base.config import table
+from tests.support.swarm.images import OFFICIAL_IMAGES
+
+TOP = Path(__file__).parents[2]
+DEV = "compose.dev.yml"
+STACK = "stack.yml"
+MEMBERS = ("rabbitmq1", "rabbitmq2", "rabbitmq3")
+OF_NEW_STACK = dict(re.findall(r"(?m)^(\w+)=(.+)$", (TOP / ".env.example").read_text()))
+both = pytest.mark.parametrize("file", [DEV, STACK])
+
+
+def services(file: str) -> Any:
+    return YAML(typ="safe").load(TOP / file)["services"]
+
+
+@both
+def test_members_have_the_settings_of_a_new_stack_and_no_fixed_secret(file: str) -> None:
+    wanted = {name: value for name, value in OF_NEW_STACK.items() if name.startswith(("RMQCLUSTER_", "MQ_APP"))}
+    for member in MEMBERS:
+        environment = services(file)[member]["environment"]
+        assert environment.items() >= (wanted | {"RMQCLUSTER_QUORUM_VHOSTS": "all"}).items()
+        assert [name for name in environment if name.startswith("RMQCLUSTER_") and not table.is_known(name)] == []
+        assert [name for name in environment if name.endswith(("PASS", "COOKIE", "TOKEN"))] == []
+
+
+@both
+def test_members_keep_their_name_their_volume_and_the_liveness_check(file: str) -> None:
+    for member in MEMBERS:
+        service = services(file)[member]
+        assert (service["hostname"], service["volumes"][0]) == (member, f"{member}:/var/lib/rabbitmq")
+        assert "healthcheck" not in service
+
+
+@pytest.mark.parametrize("file", [DEV, STACK, "docs/compose.md"])
+def test_the_default_images_are_those_of_a_new_stack(file: str) -> None:
+    defaults = dict(re.findall(r"\$\{(?:DEV_)?(\w+_(?:IMAGE|BASE)):-(.*?)\}", (TOP / file).read_text()))
+
+    assert defaults
+    assert defaults.items() <= OFFICIAL_IMAGES.items()
+    assert OFFICIAL_IMAGES["RABBITMQ_BASE"] == f"rabbitmq:{OF_NEW_STACK['RABBITMQ_SERIES']}-management"
+
+
+@both
+def test_init_does_not_hand_them_out(file: str) -> None:
+    assert not (assets.ROOT / file).exists()
+
+
+def test_compose_publishes_on_loopback_only() -> None:
+    ports = [port for service in services(DEV).values() for port in service.get("ports", ())]
+
+    assert {port.partition(":")[0] for port in ports} == {"127.0.0.1"}
+
+
+def test_compose_reads_no_variable_of_a_stack() -> None:
+    assert {name.partition("_")[0] for name in re.findall(r"(?<!\$)\$\{?(\w+)", (TOP / DEV).read_text())} == {"DEV"}
