@@ -239,7 +239,10 @@ def brokers_to_ask(o: Observation) -> dict[str, str]:
     wanted = doubted or (o.broker.phase is BrokerPhase.READY and silent)
     if o.disk.adopting:
         return _by_command(o) if doubted or o.broker.phase is BrokerPhase.READY else {}
-    return _others(o, o.disk.marker.peers if o.disk.marker is not None and wanted else ())
+    peers = _others(o, o.disk.marker.peers if o.disk.marker is not None and wanted else ())
+    # A booting broker opens its management port before it can list the members, and logs a crash when it is asked to.
+    booting = {node for node, said in e.others(o).items() if said.broker is BrokerPhase.STARTING}
+    return {node: address for node, address in peers.items() if node not in booting}
 
 
 def _by_command(o: Observation) -> dict[str, str]:

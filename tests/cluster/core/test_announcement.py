@@ -31,6 +31,7 @@ from rmqcluster.cluster.rules.announcement import (
     inspected_seconds,
     troubles,
 )
+from tests.support.builders import rule_builder as build
 
 A, B, C = "rabbit@a", "rabbit@b", "rabbit@c"
 ALL = frozenset({A, B, C})
@@ -166,6 +167,15 @@ def test_a_broker_that_boots_keeps_no_operation_but_its_own_join(kind: Operation
     o = replace(observed(), broker=BrokerState(BrokerPhase.STARTING))
 
     assert held_operation(o, before, "") == (before if kind is OperationKind.JOIN else None)
+
+
+def test_a_peer_that_says_it_boots_is_not_asked():
+    peers = {build.B: "b:15672", build.C: "c:15672"}
+    o = build.serving(store=build.committed(build.says(build.B, broker=BrokerPhase.STARTING)))
+    o = o.but(disk=replace(o.disk, marker=replace(o.disk.marker, peers=tuple(peers.items()))))
+
+    assert brokers_to_ask(o) == {build.C: "c:15672"}
+    assert brokers_to_ask(o.but(store=None)) == peers
 
 
 def test_peers_are_asked_directly_while_redis_is_silent() -> None:
