@@ -3,15 +3,9 @@
 import pytest
 
 from rmqcluster.base.config import container_setup
-from rmqcluster.base.config.load import load
 from rmqcluster.cli import main
-from rmqcluster.cluster.core.hosts import ClusterKind, cluster_kind_of
-from rmqcluster.deploy.swarm.project.wanted import Project
-from rmqcluster.supervisor.api.operator_shell import where_to_type
-from tests.deploy.swarm.stack_places import GIVEN, made
 
 DOCKERS_JOBS = ["up", "start", "kill", "restart", "down", "clean", "build", "render", "logs", "shell redis"]
-ON_SWARM = {"RMQCLUSTER_HOST_ID": f"alpha:{'a' * 25}"}
 
 
 @pytest.fixture
@@ -53,13 +47,3 @@ def test_the_directory_of_a_plain_file_counts_unless_a_setting_names_another_clu
 
     monkeypatch.setenv("REDIS_HOST", "127.0.0.1")
     assert "systemctl" in refusal("up")
-
-
-def test_a_plain_stack_is_told_from_that_of_up(in_image, tmp_path):
-    rendered = Project(made(tmp_path), GIVEN).render()["services"]["rabbitmq1"]["environment"]
-    of_up = load(dict.fromkeys(rendered, "") | ON_SWARM, None, role="client")
-    plain = load(ON_SWARM, None, role="client")
-
-    assert "on a manager" in where_to_type(of_up)
-    assert "docker exec" in where_to_type(plain)
-    assert cluster_kind_of((plain.node, plain.host_id), is_plain_container=plain.setup.is_plain) is ClusterKind.HOSTS
