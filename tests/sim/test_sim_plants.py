@@ -89,7 +89,7 @@ SCHEDULES = (
         p.ANY_TABLES,
         "S8",
         (
-            fault(40.0, "pause", 0, 100.0, broker_too=True),
+            fault(50.0, "pause", 0, 90.0, broker_too=True),  # not during the first rebalance: see the limit of S5
             fault(135.0, "kill", 0, 5.0),
             fault(135.0, "kill", 1, 5.0),
             fault(135.0, "kill", 2, 400.0),

@@ -18,7 +18,7 @@ from tests.sim.world import World
 from tests.support.builders.remark_builder import NONSENSE, TEXTS, without_words
 from tests.support.wording_checks import judgement
 
-SEEDS = (68, 43, 93, 122)
+SEEDS = (68, 43, 93, 122, 11)
 JUDGED_SECONDS = 5.0
 
 
