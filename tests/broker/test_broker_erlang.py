@@ -84,7 +84,9 @@ def test_every_call_exists_or_is_guarded(series, tmp_path):
 @pytest.mark.release
 def test_every_call_exists_or_is_guarded_on_4_0(tmp_path, monkeypatch):
     """Debian 13 has it. Its package is only unpacked, and read with the Erlang of 4.1, which is OTP 27 too."""
-    mirror = os.environ.get("DEBIAN_MIRROR") or "http://deb.debian.org/debian"
+    list_mirrors = ["apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian"]
+    mirror = os.environ.get("DEBIAN_MIRROR") or subprocess.check_output(list_mirrors, text=True).partition("\n")[0]
+    assert mirror, "this machine has no Debian mirror; name one in DEBIAN_MIRROR"
     keyring = "/usr/share/keyrings/debian-archive-keyring.gpg"
     (tmp_path / "sources.list").write_text(f"deb [signed-by={keyring}] {mirror} trixie main\n")
     (tmp_path / "lists/partial").mkdir(parents=True)

@@ -319,7 +319,8 @@ def _say_proxies(here: Inside, wanted: project.Project, port: int) -> None:
         say(f"{listener.upper()} through the proxies:  {'  '.join(addresses)}")
     if direct := dict(report.published(here.engine, here.stack, port)):
         say(f"the members without a proxy:  {'  '.join(direct.values())}")
-    say(f'connect a service to the proxy of its own host:  --env AMQP_URL="{url(f"{OWN_HOST}:{port}")}"')
+    options = f'--network {wanted.network} --env AMQP_URL="{url(f"{OWN_HOST}:{port}")}"'
+    say(f"connect a service to the proxy of its own host:  {options}")
     say(f'connect to any proxy inside {wanted.network}:  export AMQP_URL="{url(f"{PROXY}:{port}")}"')
     for address in published.get(listener_name(AMQP, is_tls=wanted.uses_tls), [])[:1]:
         say(f'connect to one proxy from outside:  export AMQP_URL="{url(address)}"')

@@ -38,7 +38,9 @@ def warnings(
     given: Mapping[str, str], used: Collection[str], stack: Stack, *, is_published: bool, uses_tls: bool
 ) -> Iterator[str]:
     """`given` is what `.env` sets. A value that holds anyway needs no warning."""
-    example = dict(re.findall(r"^#?([A-Z][A-Z0-9_]*)=(.*)$", (assets.ROOT / ".env.example").read_text(), re.MULTILINE))
+    example = dict(
+        re.findall(r"^#?([A-Z][A-Z0-9_]*)=(.*)$", (assets.ROOT / ".env.example").read_text("utf-8"), re.MULTILINE)
+    )
     defaults = example | {name: row.default for name, row in table.ROWS.items()}
     of_brokers = variables.HARMLESS | variables.SERVER_ONLY | variables.NOT_USED.keys() | variables.REFUSED.keys()
     environments = [one["environment"] for one in stack["services"].values()]
