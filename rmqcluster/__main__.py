@@ -4,6 +4,7 @@ Two commands run before anything large is imported: the container's health check
 few seconds, and the supervisor, because it is long-lived and its memory matters.
 """
 
+import gc
 import os
 import sys
 
@@ -26,8 +27,11 @@ def main() -> int:
         from rmqcluster.supervisor.run.member import run_entrypoint
 
         return run_entrypoint()
+    gc.disable()  # what is imported lives to the end, so collecting it only takes time
     from rmqcluster.cli.main import run
 
+    gc.freeze()
+    gc.enable()
     return run(sys.argv[1:])
 
 

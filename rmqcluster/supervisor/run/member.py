@@ -24,6 +24,7 @@ from rmqcluster.base.commands import PLAIN, Here
 from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.process.children import Child, Children
+from rmqcluster.base.process.heap import share_heap
 from rmqcluster.base.process.interpreter import Interpreter
 from rmqcluster.base.process.lock import DirectoryLock
 from rmqcluster.base.process.notify import NotifySocket, ServiceManager
@@ -107,6 +108,7 @@ def run_entrypoint(environ: Mapping[str, str] | None = None) -> int:
     journal = Journal(environment.get("RABBITMQ_NODENAME", socket.gethostname()), environment.get("RMQCLUSTER_LOG", ""))
     # Before anything else: the kernel drops a SIGTERM to a PID 1 that has no handler for it.
     with Wakeup() as wakeup, closing(Interpreter()) as python:
+        share_heap()
         journal.start()
         try:
             settings = load(environment)
