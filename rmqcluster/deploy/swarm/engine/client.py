@@ -302,6 +302,8 @@ def docker_errors(place: str = "") -> Iterator[None]:
     except APIError as error:
         words = str(error.explanation or error)
         used = "in use" in words or "active endpoints" in words
+        if "DeadlineExceeded" in words:
+            words += ". Swarm's managers may be electing a leader: try again when `docker node ls` shows one"
         raise (InUse if used else EngineUnavailable)(f"Docker refused: {words}") from error
     except ReadTimeout as error:
         words = f"Docker did not answer within {ANSWER_SECONDS} s: it is busy, or something that it depends on hangs"
