@@ -150,13 +150,18 @@ def test_a_member_is_used_again_at_its_new_address(stack: Stack) -> None:
     lost.start()
     wait_until(lambda: servers(stack)["rabbitmq3"]["status"] == "UP", COMES_BACK_SECONDS, "the proxy has it back")
 
-    for _ in range(2 * len(BROKERS)):
-        with socket.create_connection((stack.swarm.hosts[0].address, 5682), 20) as connection:
-            connection.sendall(b"AMQP\0\0\x09\x01")
-            assert connection.recv(1) == b"\x01"
+    def gets_clients() -> bool:
+        for _ in range(2 * len(BROKERS)):
+            with socket.create_connection((stack.swarm.hosts[0].address, 5682), 20) as connection:
+                connection.sendall(b"AMQP\0\0\x09\x01")
+                assert connection.recv(1) == b"\x01"
+        return int(servers(stack)["rabbitmq3"]["stot"]) > int(before["stot"])
+
+    # The port that the proxy checks opens before the one for clients. Until then, the others have to serve them.
+    wait_until(gets_clients, SERVE_SECONDS, "the member gets clients")
     after = servers(stack)["rabbitmq3"]
     assert before["addr"] != after["addr"] == f"{address(stack, 'rabbitmq3', lost)}:5672"
-    assert int(after["stot"]) > int(before["stot"])
+    stack.swarm.await_managers()
     stack.await_whole()
 
 

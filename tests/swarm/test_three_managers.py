@@ -114,7 +114,7 @@ def test_clean_says_which_host_it_did_not_reach(stack: Stack) -> None:
     assert [_volumes(host) for host in (one, two)] == ["", ""]
 
     last.start()
-    stack.swarm.await_states("Ready")
+    stack.swarm.await_managers()
     wait_until(lambda: last.docker("ps", "--quiet") == "", MEMBER_SECONDS, "Swarm ends what still runs there")
     assert _volumes(last) != ""
     assert "nothing of stack fog is left" in stack.make("clean", STACK=NAME, host=one)

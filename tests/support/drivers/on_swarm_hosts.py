@@ -77,7 +77,7 @@ class SwarmHostsDriver(SwarmDriver, SwarmHosts):
 
     def heal(self) -> None:
         self.restore_hosts()
-        self._swarm.await_states("Ready", seconds=ELECTION_SECONDS)
+        self._swarm.await_managers(ELECTION_SECONDS)
         super().heal()
         wait_until(self._do_gates_run, WELL_SECONDS, "every host has its gate")
         with self.redis() as client:

@@ -109,6 +109,16 @@ class Swarm:
         names = [host.name for host in hosts or self.hosts]
         wait_until(lambda: {self.states().get(name) for name in names} == {wanted}, seconds, f"{names} are {wanted}")
 
+    def await_managers(self, seconds: float = STATE_SECONDS) -> None:
+        """Until every host is back in Swarm's consensus. One that is only Ready may still unseat the leader."""
+        whole = ["Ready Leader", *["Ready Reachable"] * (len(self.hosts) - 1)]
+
+        def sees_all(host: Host) -> bool:
+            listed = host.run("docker", "node", "ls", "--format", "{{.Status}} {{.ManagerStatus}}")
+            return sorted(listed.stdout.splitlines()) == whole
+
+        wait_until(lambda: all(map(sees_all, self.hosts)), seconds, "every manager is ready and reachable")
+
     def describe(self) -> str:
         """For a failed test: what each host says of the swarm, and the last output of its containers and engine."""
         return "\n".join(_describe(host) for host in self.hosts)
