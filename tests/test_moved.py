@@ -3,6 +3,7 @@
 import ast
 import os
 import pickle
+import re
 import subprocess
 import sys
 from importlib import import_module
@@ -11,7 +12,9 @@ from importlib.util import find_spec
 import pytest
 
 from rmqcluster import _moved
+from rmqcluster.deploy.swarm import volumes
 from rmqcluster.errors import ExitCode
+from rmqcluster.operate.targets import request_earlier, requests
 from rmqcluster.tasks import RetryIn
 from tests.support import releases
 
@@ -57,6 +60,18 @@ def test_every_module_of_the_last_release_is_imported_once_and_has_its_classes_a
     listing.write_text("\n".join(" ".join([path, *names]) for path, names in modules.items()))
 
     assert python("-c", IMPORT_ALL, str(listing)).splitlines() == []
+
+
+@pytest.mark.ci
+def test_the_programs_that_are_run_in_a_stacks_images_exist_in_the_last_release(tmp_path):
+    """Until an update has ended, those images may be of that release."""
+    release = releases.unpack("5bd46867", tmp_path / "release")
+    sources = "".join(file.read_text() for file in (releases.ROOT / "rmqcluster/deploy/swarm").rglob("*.py"))
+    spelled_out = re.findall(r'"python3", "-m", "(rmqcluster\.[\w.]+)"', sources)
+    programs = [*spelled_out, volumes.MODULE, requests.MODULE, *request_earlier.MODULES.values()]
+
+    assert spelled_out
+    assert [name for name in programs if not (release / f"{name.replace('.', '/')}.py").is_file()] == []
 
 
 def test_both_paths_give_the_same_module():
