@@ -52,7 +52,8 @@ fun(Parts) ->
             {error, {already_started, _}} -> Crashes(Ra);
             {error, Error} -> not lists:member(Error, [system_not_started, eacces, eio, emfile, enfile, enomem])
         end,
-        HasCrashed andalso CouldWork()
+        %% RabbitMQ 3.10 lacks that function, and could not rebuild the replica either.
+        HasCrashed andalso erlang:function_exported(rabbit, data_dir, 0) andalso CouldWork()
             andalso persistent_term:put(Crash, erlang:monotonic_time(second) + CrashCountsSeconds)
     end,
 
