@@ -207,31 +207,32 @@ volumes:
   postgres_data:
 
 configs:
+  # Only this hash is required, so that Compose says once where to go.
   rabbitmq_conf:
     name: ${STACK:-fog}_rabbitmq_conf_${HASH_RABBITMQ_CONF:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}
     file: ./rabbitmq.conf
   enabled_plugins:
-    name: ${STACK:-fog}_enabled_plugins_${HASH_ENABLED_PLUGINS:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}
+    name: ${STACK:-fog}_enabled_plugins_${HASH_ENABLED_PLUGINS:-}
     file: ./enabled_plugins
   definitions:
-    name: ${STACK:-fog}_definitions_${HASH_DEFINITIONS:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}
+    name: ${STACK:-fog}_definitions_${HASH_DEFINITIONS:-}
     file: ./definitions.json
   redis_conf:
-    name: ${STACK:-fog}_redis_conf_${HASH_REDIS_CONF:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}
+    name: ${STACK:-fog}_redis_conf_${HASH_REDIS_CONF:-}
     file: ./redis.conf
   redis_start:
-    name: ${STACK:-fog}_redis_start_${HASH_REDIS_START:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}
+    name: ${STACK:-fog}_redis_start_${HASH_REDIS_START:-}
     file: ./image/redis-start.sh
   postgresql_conf:
-    name: ${STACK:-fog}_postgresql_conf_${HASH_POSTGRESQL_CONF:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}
+    name: ${STACK:-fog}_postgresql_conf_${HASH_POSTGRESQL_CONF:-}
     file: ./postgresql.conf
   postgres_start:
-    name: ${STACK:-fog}_postgres_start_${HASH_POSTGRES_START:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}
+    name: ${STACK:-fog}_postgres_start_${HASH_POSTGRES_START:-}
     file: ./image/postgres-start.sh
 
 secrets:
-  rabbitmq_erlang_cookie: {external: true, name: "${STACK:-fog}_rabbitmq_erlang_cookie_${HASH_RABBITMQ_ERLANG_COOKIE:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}"}
-  redis_pass: {external: true, name: "${STACK:-fog}_redis_pass_${HASH_REDIS_PASS:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}"}
-  redis_admin_pass: {external: true, name: "${STACK:-fog}_redis_admin_pass_${HASH_REDIS_ADMIN_PASS:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}"}
-  mq_admin_pass: {external: true, name: "${STACK:-fog}_mq_admin_pass_${HASH_MQ_ADMIN_PASS:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}"}
-  postgres_pass: {external: true, name: "${STACK:-fog}_postgres_pass_${HASH_POSTGRES_PASS:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}"}
+  rabbitmq_erlang_cookie: {external: true, name: "${STACK:-fog}_rabbitmq_erlang_cookie_${HASH_RABBITMQ_ERLANG_COOKIE:-}"}
+  redis_pass: {external: true, name: "${STACK:-fog}_redis_pass_${HASH_REDIS_PASS:-}"}
+  redis_admin_pass: {external: true, name: "${STACK:-fog}_redis_admin_pass_${HASH_REDIS_ADMIN_PASS:-}"}
+  mq_admin_pass: {external: true, name: "${STACK:-fog}_mq_admin_pass_${HASH_MQ_ADMIN_PASS:-}"}
+  postgres_pass: {external: true, name: "${STACK:-fog}_postgres_pass_${HASH_POSTGRES_PASS:-}"}

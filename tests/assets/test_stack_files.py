@@ -53,7 +53,7 @@ def test_each_secret_is_named_after_its_variable() -> None:
 
     assert len(declared) == 5
     for key, name in declared:
-        assert name == f"${{STACK:-fog}}_{key}_${{HASH_{key.upper()}:?{WHERE_TO_GO}}}"
+        assert name == f"${{STACK:-fog}}_{key}_${{HASH_{key.upper()}:-}}"
     assert set(re.findall(r"_FILE: /run/secrets/(\w+)", text)) == {key for key, _ in declared}
     assert not re.findall(r"(?:PASS|PASSWORD|COOKIE|TOKEN): ", text)
 
@@ -65,7 +65,8 @@ def test_each_config_is_named_after_its_content() -> None:
 
     assert len(declared) == 7
     for key, name, file in declared:
-        assert name == f"${{STACK:-fog}}_{key}_${{HASH_{key.upper()}:?{WHERE_TO_GO}}}"
+        if_unset = f"?{WHERE_TO_GO}" if key == "rabbitmq_conf" else "-"
+        assert name == f"${{STACK:-fog}}_{key}_${{HASH_{key.upper()}:{if_unset}}}"
         assert (TOP / file).is_file()
 
 

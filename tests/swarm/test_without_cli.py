@@ -105,6 +105,8 @@ def test_the_shipped_compose_file(swarm: Swarm, images: Images, checkout: Path) 
     host = swarm.manager
     host.docker("swarm", "leave", "--force")
     shell = Shell(host, checkout, compose.client_variables(images))
+    [refusal] = shell.type("docker compose up 2>&1 && exit 1").splitlines()
+    assert "For Compose use compose.dev.yml" in refusal
     shell.type(*blocks("Docker Compose"))
     application = Application(shell, "host")
     status = shell.type(*blocks("Look inside"))
