@@ -82,6 +82,16 @@ class _MasterTlsConnection(SentinelManagedConnection, _TlsConnection):
     pass
 
 
+class _MasterPool(SentinelConnectionPool):
+    """Closes its connections to the Sentinels too, which redis-py's leaves open."""
+
+    def disconnect(self, inuse_connections: bool = True) -> None:
+        super().disconnect(inuse_connections)
+        if inuse_connections:  # otherwise the pool goes on, with another master
+            for sentinel in self.sentinel_manager.sentinels:
+                sentinel.close()
+
+
 class _PrivateTlsConnection(_Connection):
     """Trusts one file of CAs. redis-py's own would also load all of the system's, again for every connection."""
 
@@ -203,6 +213,6 @@ def _sentinel_pool(address: Address, options: dict[str, Any], limit: float) -> S
     manager = sentinel([])
     manager.sentinels = [_direct(replace(address, places=(place,)), own) for place in address.places]
     kind = _MasterTlsConnection if address.tls else _MasterConnection
-    pool: Any = SentinelConnectionPool
+    pool: Any = _MasterPool
     found: SentinelConnectionPool = pool(address.service, manager, connection_class=kind, **options)
     return found

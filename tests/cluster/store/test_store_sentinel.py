@@ -31,6 +31,11 @@ def knows_all(guard):
         return replicas and len(control.sentinel_sentinels("fog")) == 2
 
 
+def has_clients(guard):
+    with guard.admin(password="guard") as control:
+        return any(client["cmd"].startswith("sentinel") and not client["name"] for client in control.client_list())
+
+
 def writes_to(server, store, text):
     """Any other error than StoreUnavailable would be a bug in a supervisor's log."""
     with suppress(StoreUnavailable), server.admin(password="secret") as admin:
@@ -72,3 +77,7 @@ def test_the_store_follows_the_sentinels_to_the_new_master(tmp_path, loss):
         wait_until(lambda: writes_to(second, store, "later"), PATIENCE_SECONDS, "it stays with the new master")
         assert {"before", "after", "later"} <= {one.text for one in store.recent_events(1000)}
         assert store.snapshot().epoch == 1
+
+        assert any(map(has_clients, guards[1:]))
+        store.close()
+        wait_until(lambda: not any(map(has_clients, guards[1:])), PATIENCE_SECONDS, "it has left the Sentinels too")
