@@ -15,6 +15,9 @@ from rmqcluster.broker.conf import generated as conf
 
 _TCP, _TCP_USER_TIMEOUT = 6, 18  # as Linux numbers them
 _OF_EVERY_PROGRAM = re.compile(r"^(PATH|LANG|LC_[A-Z]+|TZ|TMPDIR|SSL_CERT_(FILE|DIR))$")
+# Members agree through a process group on who runs each shovel and federation link. Left to RabbitMQ, the server of
+# those groups ends with the first virtual host. Then nobody takes over, and the next member to boot starts them again.
+_START_PG = "-kernel start_pg true"
 
 
 def tool_environment(settings: Settings, inherited: Mapping[str, str]) -> dict[str, str]:
@@ -45,7 +48,7 @@ def broker_environment(
     """
     environment = tool_environment(settings, inherited)
     environment |= {name: value for name, value in settings.variables if name in SERVER_ONLY}
-    flags = environment.get("ERL_AFLAGS", ""), _peer_timeout(settings)  # of two, Erlang takes the first
+    flags = environment.get("ERL_AFLAGS", ""), _peer_timeout(settings), _START_PG  # of two, Erlang takes the first
     environment |= {
         **conf.variables(conf_directory, settings),
         "RABBITMQ_NODE_PORT": str(settings.amqp_port),

@@ -189,6 +189,14 @@ def test_environments_pass_an_allow_list() -> None:
 
 
 @pytest.mark.erlang
+def test_process_groups_are_there_before_any_virtual_host() -> None:
+    ask = "io:write(pg:join(shovels, self())), halt()."
+    environment = broker_environment(settings(), os.environ, Path("/c"), None)
+
+    assert subprocess.check_output(["erl", "-noshell", "-eval", ask], env=environment, timeout=60) == b"ok"
+
+
+@pytest.mark.erlang
 def test_the_operators_erlang_flags_win() -> None:
     """Erlang itself is asked which of two values for the sockets between brokers it uses."""
     given = replace(settings(), variables=(("ERL_AFLAGS", "-kernel inet_dist_listen_options []"),))
