@@ -75,7 +75,7 @@ class ReleaseLease:
 
 @dataclass(frozen=True, slots=True)
 class RemoveMember:
-    """Take a node out of `members`: only under my lease, only while it has no heartbeat."""
+    """Take a node out of `members`: only under my lease, only while it is in there without a heartbeat."""
 
     node: str
     epoch: int

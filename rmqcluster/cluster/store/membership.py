@@ -40,7 +40,7 @@ def release_lease(s: Contents, me: Actor, _: a.ReleaseLease) -> bool:
 
 
 def remove_member(s: Contents, me: Actor, act: a.RemoveMember) -> bool:
-    if not holds_lease(s, me, act.epoch) or s.has_heartbeat(act.node):
+    if not holds_lease(s, me, act.epoch) or act.node not in s.members or s.has_heartbeat(act.node):
         return False
     s.remove(s.keys.members, act.node)
     return True

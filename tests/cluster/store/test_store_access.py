@@ -14,7 +14,7 @@ from rmqcluster.cluster.store.keys import CHANNELS, COMMANDS
 from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.errors import StoreRefused, StoreUnavailable
 from tests.cluster.store.store_bench import POLICY, announcement, settings_for
-from tests.support.common import PATIENCE_SECONDS
+from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.redis_server import RedisServer, redis_server
 
 pytestmark = pytest.mark.redis
@@ -57,7 +57,8 @@ def hears(settings: Settings, seconds: float) -> bool:
 def live(settings: Settings) -> tuple[str, ...]:
     """One of each thing that the code asks of Redis; the warnings of the last reading."""
     store = RedisStore(settings, node="rabbit@a", instance="i")
-    other = RedisStore(settings, node="rabbit@b", instance="j")
+    short_lived = replace(settings, policy=replace(settings.policy, ttl_seconds=0.01))
+    other = RedisStore(short_lived, node="rabbit@b", instance="j")
     try:
         assert store.apply(a.StartOperation(OperationKind.FORGET, "rabbit@b", 60.0, "test"))  # not during a roll call
         for one, name, instance in ((store, "rabbit@a", "i"), (other, "rabbit@b", "j")):
@@ -72,8 +73,8 @@ def live(settings: Settings) -> tuple[str, ...]:
         store.write_heartbeat(Heartbeat(announcement("rabbit@a", "i", beat_sequence=3), True, True, False))
         epoch = store.snapshot().epoch
         assert store.apply(a.SetMaster("rabbit@a", "rabbit@a", epoch, "test"))
+        wait_until(lambda: store.apply(a.RemoveMember("rabbit@b", epoch, "test")), PATIENCE_SECONDS, "b is removed")
         assert other.apply(a.Leave(final=True))
-        assert store.apply(a.RemoveMember("rabbit@b", epoch, "test"))
         assert store.apply(a.ForgetName("rabbit@b", epoch))
         operation = store.read_operation()
         assert operation is not None

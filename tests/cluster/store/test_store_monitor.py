@@ -71,6 +71,13 @@ def test_a_member_without_heartbeat_is_removed(bench: Bench, epoch: int, a: Memb
     assert a.store.snapshot().members == {a.node}
 
 
+def test_a_member_is_removed_once(bench: Bench, epoch: int, a: Member, b: Member):
+    """A tick may decide it again before the next reading, and each removal is counted and written to the history."""
+    bench.expire("heartbeat", b.node)
+    assert a.store.apply(RemoveMember(b.node, epoch, "test"))
+    assert not a.store.apply(RemoveMember(b.node, epoch, "test"))
+
+
 def test_removal_needs_the_lease_of_that_epoch(bench: Bench, epoch: int, a: Member, b: Member):
     """Neither without the lease, nor with one of another epoch."""
     bench.expire("heartbeat", b.node)
