@@ -13,6 +13,8 @@ from tests.robustness.faults import FAULTS
 from tests.robustness.kinds import KINDS
 from tests.robustness.scene import Scene
 from tests.robustness.sites import LongLived, lived_in_site
+from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.drivers.driver import Processes
 from tests.support.drivers.validator import validated
 
 pytestmark = [pytest.mark.broker, pytest.mark.timeout(1200)]
@@ -42,6 +44,13 @@ def test_the_validator_finds_planted_harm(site_of, harm, finding):
         harm(site)
 
 
+def can_all_run_shovels(driver):
+    """After a fault, that part of a broker may wait half a minute for Khepri, and then end."""
+    ask = "rpc:call(N, mirrored_supervisor, which_children, [rabbit_shovel_dyn_worker_sup_sup], 3000)"
+    silent = driver.rabbitmqctl(driver.nodes()[0], "eval", f"[N || N <- [node() | nodes()], not is_list({ask})].")
+    return silent.strip() == "[]"
+
+
 def scenario(kind, fault):
     marks = [pytest.mark.xdist_group(kind.name)]
     marks += [pytest.mark.proves(*fault.proves)] if fault.proves else []
@@ -56,4 +65,6 @@ def test_fault(site_of, kind, fault):
     with site_of(kind) as site:
         with validated(site.driver, site.traffic) as allowance:
             fault.strike(Scene(site.driver, allowance, Random(f"{kind.name} {fault.name}")))
+        if isinstance(site.driver, Processes):
+            wait_until(lambda: can_all_run_shovels(site.driver), PATIENCE_SECONDS, "every member can run shovels")
         site.home.assert_waiting()

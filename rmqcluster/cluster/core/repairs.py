@@ -29,6 +29,7 @@ MOVE_COORDINATOR = (
 START_REPLICAS = (
     "[ra:restart_server(quorum_queues, {R, node()}) || Q <- rabbit_amqqueue:list(), {R, _} <- [amqqueue:get_pid(Q)]]."
 )
+START_SHOVELS = "supervisor:restart_child(rabbit_shovel_sup, rabbit_shovel_dyn_worker_sup_sup)."
 # It moves the files of a vhost only if one more start fails.
 SET_VHOSTS_ASIDE = (
     'S = fun rabbit_vhost_sup_sup:start_vhost/1, [{file:rename(D, lists:concat([D, ".kept-", os:system_time()])), '
@@ -75,6 +76,13 @@ REPAIRS = (
             f"run there: rabbitmqctl eval '{SET_VHOSTS_ASIDE}'",
             NoteKind.STUCK,
         ),
+    ),
+    Repair(
+        OperationKind.RESTART_SHOVELS,
+        partial(part_faults.to_restart, PartKind.SHOVELS),
+        "the shovel plugin has stopped",
+        lambda *_: f"run on that member: rabbitmqctl eval '{START_SHOVELS}'",
+        counted_seconds=900.0,  # each network cut can stop it again
     ),
     Repair(
         OperationKind.REPAIR_STREAMS,

@@ -110,6 +110,7 @@ class OperationRunner:
             OperationKind.REPAIR_STREAMS: self._repair_streams,
             OperationKind.RESTART_LISTENERS: self._restart_parts,
             OperationKind.RESTART_REPLICAS: self._restart_parts,
+            OperationKind.RESTART_SHOVELS: self._restart_parts,
             OperationKind.RESTART_VHOSTS: self._restart_parts,
             OperationKind.REBUILD_REPLICA: self._rebuild_replica,
         }

@@ -32,11 +32,13 @@ SHORT = replace(WHOLE, online=ALL - {C}, caught_up=ALL - {C})
 VHOST = DownPart(C, PartKind.VHOST, PartState.STOPPED, "shop", lasting=True)
 LISTENER = DownPart(C, PartKind.LISTENER, PartState.STOPPED, name="5672", lasting=True)
 REPLICA = DownPart(C, PartKind.REPLICA, PartState.STOPPED, SHORT.vhost, SHORT.name, lasting=True)
+SHOVELS = DownPart(C, PartKind.SHOVELS, PartState.STOPPED, lasting=True)
 CRASHING = replace(REPLICA, has_crashed=True)
 REPAIR_OF = {
     VHOST: OperationKind.RESTART_VHOSTS,
     LISTENER: OperationKind.RESTART_LISTENERS,
     REPLICA: OperationKind.RESTART_REPLICAS,
+    SHOVELS: OperationKind.RESTART_SHOVELS,
     CRASHING: OperationKind.REBUILD_REPLICA,
 }
 
@@ -65,6 +67,12 @@ def test_874_repairs_a_part_without_the_operator(part, kind):
     assert fires(874, seeing(part), act.StartOperation).actions[0].kind is kind
     assert status_of(seeing(part)).next == (NoteKind.REPAIR_DUE.follows,)
     assert not status_of(seeing(part)).do
+
+
+def test_stopped_shovels_are_reported_and_refuse_no_client():
+    [note] = notes_of(seeing(SHOVELS, queues=[WHOLE]))
+
+    assert note.what == f"STUCK, the shovel plugin has stopped: shovels on {C}"
 
 
 def test_no_restart_of_a_member_is_advised_for_a_replica_that_is_repaired():

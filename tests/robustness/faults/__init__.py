@@ -65,6 +65,7 @@ FAULTS = (
     Fault(stuck.b32_a_replicas_config_is_zeroed, (Processes,)),
     Fault(stuck.b32_most_replicas_cannot_start, (Processes,)),
     Fault(stuck.b33_a_listener_dies, (Processes,)),
+    Fault(stuck.b33_the_shovels_stop_on_every_member, (Processes,)),
     Fault(stuck.b33_parts_are_stopped_on_purpose, (Processes,)),
     Fault(monitor.h6_the_operator_moves_the_leaders),
     Fault(swarm.x3_an_update_that_fails_is_rolled_back, (SwarmHosts,)),

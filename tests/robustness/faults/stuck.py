@@ -127,6 +127,21 @@ def b33_a_listener_dies(scene: Scene) -> None:
     assert not look_at(member)[0].trouble
 
 
+def b33_the_shovels_stop_on_every_member(scene: Scene) -> None:
+    """They end as they do when Khepri is silent after a network cut. Each shovel then runs again, and only once."""
+    stop = "[rabbit_shovel_dyn_worker_sup_sup, shutdown, 30000]"
+    _evaluate(scene, node := scene.any_but(), f"[rpc:call(N, gen_server, stop, {stop}) || N <- [node() | nodes()]]")
+    source = 'element(2, rabbit_amqqueue:lookup(rabbit_misc:r(<<"shop">>, queue, <<"shovel.in">>)))'
+
+    def await_shovels(count: int) -> None:
+        consumers = f"length(rabbit_amqqueue:consumers({source}))"
+        wait_until(lambda: _evaluate(scene, node, consumers) == str(count), PATIENCE_SECONDS, f"{count} shovels run")
+
+    with _repaired(scene, "done"):
+        await_shovels(0)
+    await_shovels(1)
+
+
 def b33_parts_are_stopped_on_purpose(scene: Scene) -> None:
     """A drained member has no fault, and a suspended listener is only reported."""
     drained = scene.any_but()

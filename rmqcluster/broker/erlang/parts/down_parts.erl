@@ -29,6 +29,13 @@ fun(QuorumQueues) ->
                is_integer(Port), Port > 0]
     end,
 
+    %% Before RabbitMQ 4.2.9 and 4.3.3, this child ends for good if Khepri does not answer when a peer is lost.
+    Shovels = fun() ->
+        [#{kind => shovels, state => stopped}
+            || Children <- [catch gen_server:call(rabbit_shovel_sup, which_children, 500)], is_list(Children),
+               {rabbit_shovel_dyn_worker_sup_sup, undefined, _, _} <- Children]
+    end,
+
     Loading = [element(1, Row) || Row <- ets:tab2list(ra_state), lists:member(element(2, Row), [init, recover])],
     Replica = fun(Ra, {resource, VHost, queue, Name}) ->
         Crash = {rmqcluster_crashed_until, Ra, catch ra_directory:uid_of(quorum_queues, Ra)},
@@ -44,7 +51,7 @@ fun(QuorumQueues) ->
     end,
 
     Serves = rabbit_boot_state:get() =:= ready andalso not rabbit_maintenance:is_being_drained_local_read(node()),
-    #{down => try [Part || Serves, Part <- VHosts() ++ Listeners() ++ Replicas()] catch _:_ -> null end,
+    #{down => try [Part || Serves, Part <- VHosts() ++ Listeners() ++ Shovels() ++ Replicas()] catch _:_ -> null end,
       tries => [[Kind, Label, Now - At]
           || {Kind, Label, At, Until} <- application:get_env(rmqcluster, repair_tries, []), Until > Now]}
 end.

@@ -10,6 +10,7 @@ from rmqcluster.cluster.core.queues.room import DiskRoom
 from rmqcluster.cluster.core.remarks import NoteKind, QueueNote
 
 LABEL_CHARACTERS = 120  # a note is cut at 400, and its command comes last
+ADMITTING_CLIENTS = (PartKind.VHOST, PartKind.LISTENER)
 
 
 def to_restart(kind: PartKind, report: QueueReport) -> tuple[str, ...]:
@@ -59,7 +60,7 @@ def notes(report: QueueReport) -> Iterator[QueueNote]:
     """Reports who refuses clients, and what no repair covers. `core.repairs` reports the rest."""
 
     def parts_in(state: PartState) -> list[DownPart]:
-        return [part for part in report.down_parts if part.state is state and part.kind is not PartKind.REPLICA]
+        return [part for part in report.down_parts if part.state is state and part.kind in ADMITTING_CLIENTS]
 
     if stopped := parts_in(PartState.STOPPED):
         advice = "" if any(part.lasting for part in stopped) else "wait: the monitor starts it if this lasts"

@@ -1,4 +1,4 @@
-"""The parts of a running broker that can be down on their own: a vhost, a listener, a replica of a quorum queue."""
+"""The parts of a running broker that can be down on their own: a vhost, a listener, a quorum replica, the shovels."""
 
 from dataclasses import dataclass
 from enum import StrEnum, auto
@@ -10,6 +10,7 @@ class PartKind(StrEnum):
     VHOST = auto()
     LISTENER = auto()
     REPLICA = auto()
+    SHOVELS = auto()  # the process that runs the dynamic ones, and takes over those of a lost member
 
 
 class PartState(StrEnum):
@@ -39,6 +40,8 @@ class DownPart:
             return f"vhost {self.vhost} on {self.node}"
         if self.kind is PartKind.LISTENER:
             return f"port {self.name} on {self.node}"
+        if self.kind is PartKind.SHOVELS:
+            return f"shovels on {self.node}"
         return f"queue {shell_word(self.vhost)} {self.name} on {self.node}"
 
     @property
