@@ -65,7 +65,8 @@ fun(Parts) ->
                 || Sup <- [rabbit_sup, rabbit_mqtt_sup, rabbit_stomp_sup, rabbit_stream_sup], is_pid(whereis(Sup)),
                    {Id, undefined, _, [tcp_listener_sup]} <- supervisor:which_children(Sup),
                    lists:suffix(":" ++ binary_to_list(Port), atom_to_list(Id))];
-        ([<<"shovels">>, _, _]) ->  % it starts those that no other member runs
+        ([<<"shovels">>, _, _]) ->
+            %% It starts those that no other member runs.
             supervisor:restart_child(rabbit_shovel_sup, rabbit_shovel_dyn_worker_sup_sup);
         ([<<"replica">>, VHost, Name]) ->
             {ok, Queue} = rabbit_amqqueue:lookup(rabbit_misc:r(VHost, queue, Name)),
