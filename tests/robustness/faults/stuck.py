@@ -207,8 +207,11 @@ def _vhost(scene: Scene, node: str, name: str) -> Iterator[Servers]:
 
 
 def _crash_vhost(scene: Scene, node: str, member: Servers) -> None:
-    store = f"rabbit_vhost_msg_store:vhost_store_pid({as_json(member.listed[0].vhost)}, msg_store_persistent)"
-    _evaluate(scene, node, f"{NO_RECONCILIATION}, {KILL % (store, 100)}")
+    """Kill its store until RabbitMQ gives up. A kill during the recovery could leave the vhost hanging instead."""
+    vhost = as_json(member.listed[0].vhost)
+    has_recovered = f"rabbit_vhost_sup_sup:is_vhost_alive({vhost})"
+    store = f"{has_recovered} andalso rabbit_vhost_msg_store:vhost_store_pid({vhost}, msg_store_persistent)"
+    _evaluate(scene, node, f"{NO_RECONCILIATION}, {KILL % (store, 200)}")
     assert look_at(member)[0].trouble
 
 
