@@ -82,7 +82,7 @@ REPAIRS = (
         partial(part_faults.to_restart, PartKind.SHOVELS),
         "the shovel plugin has stopped",
         lambda *_: f"run on that member: rabbitmqctl eval '{START_SHOVELS}'",
-        counted_seconds=900.0,  # each network cut can stop it again
+        counted_seconds=300.0,  # most network cuts stop it again
     ),
     Repair(
         OperationKind.REPAIR_STREAMS,
