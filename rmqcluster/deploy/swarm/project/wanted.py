@@ -306,6 +306,7 @@ class Project:
         """With the secrets that are made from variables."""
         hashes, secrets = self._declared(files)
         variables = {**self.variables, **hashes, "NETWORK": self.network, "FOG_NETWORK": self.network}
+        _check_hashes(files, variables)
         if variables.get(worker_wiring.APP) and not variables.get(worker_wiring.IMAGE):
             variables[worker_wiring.IMAGE] = worker_wiring.app_image(variables)
         if self.is_single_host:
@@ -356,6 +357,17 @@ def _declarations(files: Mapping[str, Stack], kind: str) -> dict[str, dict[str, 
     """Of files that are not normalised yet; what has another shape is refused when they are."""
     sections = [file[kind] for file in files.values() if isinstance(file.get(kind), dict)]
     return {str(key): one for section in sections for key, one in section.items() if isinstance(one, dict)}
+
+
+def _check_hashes(files: Mapping[str, Stack], variables: Mapping[str, str]) -> None:
+    """Refuses an external secret whose hash would be empty: Swarm would never get a new value of it."""
+    for key, secret in _declarations(files, "secrets").items():
+        for variable in re.findall(r"\$\{(HASH_\w+):-\}", str(secret.get("name"))):
+            if secret.get("external") and variable not in variables:
+                raise ConfigurationError(
+                    f"the name of the secret {key} has {variable}, which belongs to no secret. "
+                    f"Write HASH_{key.upper()} there, and set {key.upper()} in .env"
+                )
 
 
 def dotenv(directory: Path, environ: Mapping[str, str]) -> Path:

@@ -380,3 +380,13 @@ def test_a_workers_name_has_a_default():
     found = mine.render()
     settings.check(mine, found)
     assert found["services"]["rabbitmq1"]["environment"]["MQ_NODE2_WORKER"] == "worker2"
+
+
+def test_a_renamed_secret_does_not_lose_its_hash(checkout):
+    file = checkout / "compose.yml"
+    file.write_text(file.read_text().replace("redis_pass", "my_pass"))
+    with pytest.raises(ConfigurationError, match="Write HASH_MY_PASS there, and set MY_PASS"):
+        names_of(checkout, MY_PASS="first")
+
+    file.write_text(file.read_text().replace("HASH_REDIS_PASS", "HASH_MY_PASS"))
+    assert changed(names_of(checkout, MY_PASS="first"), names_of(checkout, MY_PASS="second")) == {"my_pass"}
