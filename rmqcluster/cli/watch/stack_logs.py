@@ -68,12 +68,13 @@ def _read(inside: Inside, service: Service, query: LogQuery) -> list[TimedLine]:
 
 
 def _parsed(service: str, log: Iterable[tuple[bytes, str]]) -> Iterator[TimedLine]:
-    """A line without a head has the level of the line before it."""
+    """A line without a head has the level of the line before it. A remark on the log itself has none."""
     member, level = f"rabbit@{service}" if service in MEMBERS else service, None
     for stamp, text in log:
         if head := HEAD.match(text):
             level = head[2]
-        yield stamp, Line(_time(stamp), member, level, text)
+        at = _time(stamp)
+        yield stamp, Line(at, member, None if at == BEFORE_ALL else level, text)
 
 
 def _time(stamp: bytes) -> datetime:

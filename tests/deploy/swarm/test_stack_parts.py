@@ -1,11 +1,14 @@
 """`rmqcluster swarm …` for single parts of the stack: their logs, consoles and data."""
 
 import subprocess
+import threading
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from rmqcluster.deploy.swarm.deploy import inside
+from rmqcluster.deploy.swarm.engine import client
 from tests.support.common import PATIENCE_SECONDS
 from tests.support.engine_server import TEMPLATE, EngineServer, Run, frame
 
@@ -87,6 +90,28 @@ def test_a_log_that_no_host_gives_is_unreachable(
         "GET /services/id-redis/logs": (200, log),
     }
     assert run("logs", "redis", **deployed.environment)[:2] == (code, said)
+
+
+def test_a_log_whose_end_never_arrives_is_called_incomplete(deployed, run, monkeypatch):
+    """Otherwise an older task's last line would look like that of the member whose host is lost."""
+    is_read = threading.Event()
+    is_over = threading.Event()
+
+    def service_logs(*_, **__):
+        yield b"2026-01-01T00:00:00Z stopped on request\n"
+        is_read.set()
+        is_over.wait(PATIENCE_SECONDS)
+
+    class Reader(threading.Thread):
+        def join(self, timeout=None):
+            assert is_read.wait(PATIENCE_SECONDS)
+
+    monkeypatch.setattr("docker.APIClient.service_logs", service_logs)
+    monkeypatch.setattr(client, "threading", SimpleNamespace(Thread=Reader))
+    _, out, _ = run("logs", "redis", **deployed.environment)
+    is_over.set()
+
+    assert out == f"redis      | stopped on request\nredis      | {client.UNFINISHED_LOG}\n"
 
 
 def test_the_last_lines_of_all_tasks_are_in_the_order_of_time(deployed: EngineServer, run: Run) -> None:

@@ -55,7 +55,12 @@ def _assert_reported(stack: "Stack", lost: "Host", node: str) -> None:
     refused = stack.run_swarm("up", "--yes")
     assert refused.returncode != 0
     assert f"{lost.name} " in refused.stdout + refused.stderr
-    logs = stack.fails("logs")
+    shown = stack.run_make("logs")
+    logs = shown.stdout
+    # After an earlier scenario, another host may still have the log of an older task.
+    gap = re.search(rf"^{service_of(node)} +\| (?:(its log is unreachable)|.*incomplete log)", logs, re.M)
+    assert gap, logs
+    assert shown.returncode != 0 or not gap[1]
     assert all(re.search(rf"^{name} +\| ", logs, re.M) for name in (*BROKERS, REDIS, POSTGRES)), logs
     assert "== rmqcluster doctor" in stack.make("debug")
 

@@ -38,6 +38,7 @@ ANSWER_SECONDS = 30
 LOG_SECONDS = 10.0
 LOST_LOG = b"Error grabbing logs: "  # what an engine writes into the log for each host that does not deliver its part
 _LAST = b"~"  # sorts after every time
+UNFINISHED_LOG = "incomplete log: not every host delivered its part in time. Is one down? (docker node ls)"
 FOLLOW_LINES = 1000  # that a task may write between the reading of its log and the following
 DEPLOY_SECONDS = 120.0
 PROGRAM = "docker"
@@ -129,22 +130,27 @@ class Engine:
 
     def logs(self, service_id: str, lines: int) -> list[str]:
         """The last lines of all its tasks, in order of time."""
-        return [line for _, line in self.timed_logs(service_id, lines)]
+        return [line for _, line in self.timed_logs(service_id, lines) if line != UNFINISHED_LOG]
 
     def timed_logs(self, service_id: str, lines: int | None, since: int = 0) -> list[tuple[bytes, str]]:
         """The same, each with its time in a sortable form. A long line arrives in parts.
 
-        `lines` is None for all of them, and `since` is in Unix seconds.
+        `lines` is None for all of them, and `since` is in Unix seconds. `UNFINISHED_LOG` may come last.
         """
         whole: list[tuple[bytes, bytes]] = []
-        for at, text in self._said(service_id, lines, since):
+        chunks, has_ended = self._said(service_id, lines, since)
+        for at, text in chunks:
             if whole and not whole[-1][1].endswith(b"\n"):
                 at, text = whole[-1][0], whole.pop()[1] + text
             whole.append((at, text))
-        return [(at, line) for at, text in whole for line in text.decode("utf-8", "replace").splitlines()]
+        log = [(at, line) for at, text in whole for line in text.decode("utf-8", "replace").splitlines()]
+        return log if has_ended else [*log, (_LAST, UNFINISHED_LOG)]
 
-    def _said(self, service_id: str, lines: int | None, since: int) -> list[tuple[bytes, bytes]]:
-        """The part that arrives in time: while a task waits for a lost host, the engine never ends its answer."""
+    def _said(self, service_id: str, lines: int | None, since: int) -> tuple[list[tuple[bytes, bytes]], bool]:
+        """The part that arrives in time, and whether that is all.
+
+        While a task waits for a lost host, the engine never ends its answer.
+        """
         chunks: list[bytes] = []
         trouble: list[EngineUnavailable] = []
         with docker_errors():
@@ -163,15 +169,16 @@ class Engine:
         reader = threading.Thread(target=read, name="logs", daemon=True)
         reader.start()
         reader.join(LOG_SECONDS)
+        has_ended = not reader.is_alive()
         if trouble:
             raise trouble[0]
         lost = [chunk for chunk in chunks if chunk.startswith(LOST_LOG)]
         if lost and len(lost) == len(chunks):
             raise EngineUnavailable(lost[0].rpartition(b"reasons: ")[2].decode("utf-8", "replace").strip())
-        if reader.is_alive() and not chunks:
+        if not has_ended and not chunks:
             raise EngineUnavailable(f"no host delivered it within {LOG_SECONDS:g} s. Is one down? (docker node ls)")
         # The last lines come task by task.
-        return sorted(map(_timed, chunks), key=lambda said: said[0])[-(lines or len(chunks)) :]
+        return sorted(map(_timed, chunks), key=lambda said: said[0])[-(lines or len(chunks)) :], has_ended
 
     def follow(self, service_id: str, after: bytes, since: int = 0) -> Iterator[tuple[bytes, str]]:
         """The lines later than `after`, a time of `timed_logs`, as they arrive, until the engine goes away."""
