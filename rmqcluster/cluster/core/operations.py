@@ -46,6 +46,7 @@ class OperationKind(StrEnum):
     RESTART_REPLICAS = "restart-replicas"
     RESTART_VHOSTS = "restart-vhosts"
     RESTART_SHOVELS = "restart-shovels"
+    RESTART_FEDERATION = "restart-federation"
     REBUILD_REPLICA = "rebuild-replica"
 
 
@@ -135,6 +136,7 @@ KINDS = {
     OperationKind.RESTART_REPLICAS: Kind(By.MONITOR, "replicas that have stopped are started", repairs=True),
     OperationKind.RESTART_VHOSTS: Kind(By.MONITOR, "vhosts that are down are started", repairs=True),
     OperationKind.RESTART_SHOVELS: Kind(By.MONITOR, "a shovel plugin that has stopped is started", repairs=True),
+    OperationKind.RESTART_FEDERATION: Kind(By.MONITOR, "a federation plugin that has stopped is started", repairs=True),
     OperationKind.REBUILD_REPLICA: Kind(
         By.MONITOR, "a replica that keeps crashing is rebuilt from the others", destructive=True, repairs=True
     ),

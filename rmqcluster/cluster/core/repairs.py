@@ -20,6 +20,7 @@ from rmqcluster.cluster.core.remarks import NoteKind, QueueNote
 
 TRIES_MAX = 3
 RETRY_SECONDS = 20.0  # from a try to the inspection that may start the next
+PLUGIN_COUNTED_SECONDS = 300.0  # most network cuts stop such a plugin again
 LIST_CHARACTERS = 80  # a note is cut at 400, and its command comes last
 COMMAND_CHARACTERS = 180
 MOVE_COORDINATOR = (
@@ -82,7 +83,14 @@ REPAIRS = (
         partial(part_faults.to_restart, PartKind.SHOVELS),
         "the shovel plugin has stopped",
         lambda *_: f"run on that member: rabbitmqctl eval '{START_SHOVELS}'",
-        counted_seconds=300.0,  # most network cuts stop it again
+        counted_seconds=PLUGIN_COUNTED_SECONDS,
+    ),
+    Repair(
+        OperationKind.RESTART_FEDERATION,
+        partial(part_faults.to_restart, PartKind.FEDERATION),
+        "the federation plugin has stopped",
+        lambda node, *_: f"restart {node} {HOW_TO_RESTART}",
+        counted_seconds=PLUGIN_COUNTED_SECONDS,
     ),
     Repair(
         OperationKind.REPAIR_STREAMS,

@@ -111,6 +111,7 @@ class OperationRunner:
             OperationKind.RESTART_LISTENERS: self._restart_parts,
             OperationKind.RESTART_REPLICAS: self._restart_parts,
             OperationKind.RESTART_SHOVELS: self._restart_parts,
+            OperationKind.RESTART_FEDERATION: self._restart_parts,
             OperationKind.RESTART_VHOSTS: self._restart_parts,
             OperationKind.REBUILD_REPLICA: self._rebuild_replica,
         }

@@ -6,6 +6,7 @@ from rmqcluster.broker.erlang import as_json
 from rmqcluster.broker.workload.sampler import Sampler
 from rmqcluster.cluster.core.queues.parts import PartState
 from rmqcluster.deploy.demo.tcp_ports import free_ports
+from rmqcluster.errors import CommandFailed
 from tests.broker.replicas.streams_rig import evaluate
 from tests.broker.replicas.upkeep_rig import USER, channel, declare
 from tests.support.broker_rig import rigs
@@ -20,7 +21,7 @@ WEB = ("web_mqtt", "web_stomp", "prometheus")
 @pytest.fixture(scope="module")
 def rig():
     with rigs(1) as [broker]:
-        plugins = ",".join(f"rabbitmq_{name}" for name in ("management", "federation", *PROTOCOLS, *WEB))
+        plugins = ",".join(f"rabbitmq_{name}" for name in ("management", "federation", "shovel", *PROTOCOLS, *WEB))
         (broker.base / "enabled_plugins").write_text(f"[{plugins}].\n")
         lines = [f"{name}.listeners.tcp.1 = 127.0.0.1:" for name in PROTOCOLS]
         lines += [f"{name}.tcp.ip = 127.0.0.1\n{name}.tcp.port = " for name in WEB]
@@ -45,6 +46,23 @@ def test_a_plugins_listener_is_started_again(rig, protocol):
     assert part.state is PartState.STOPPED
     rig.ctl.repairs.restart_parts([part])
     assert not down_parts(rig)
+
+
+@pytest.mark.parametrize(
+    ("owner", "module"),
+    [("rabbit_shovel_sup", "rabbit_shovel_dyn_worker_sup_sup"), ("rabbit_mqtt_sup", "tcp_listener_sup")],
+)
+def test_a_start_that_hangs_is_no_success(rig, owner, module):
+    children = f"{{Id, _, _, [{module}]}} <- supervisor:which_children({owner})"
+    evaluate(rig, f"[ok] = [supervisor:terminate_child({owner}, Id) || {children}]")
+    [part] = down_parts(rig)
+    evaluate(rig, f"sys:suspend({owner})")
+    try:
+        with pytest.raises(CommandFailed, match="not seen to run"):
+            rig.ctl.repairs.restart_parts([part])
+    finally:
+        evaluate(rig, f"sys:resume({owner})")
+    wait_until(lambda: not down_parts(rig), PATIENCE_SECONDS, "the start ends")
 
 
 def test_a_replica_that_is_stopped_twice_has_not_crashed(rig):

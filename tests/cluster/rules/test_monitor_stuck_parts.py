@@ -39,6 +39,7 @@ REPAIR_OF = {
     LISTENER: OperationKind.RESTART_LISTENERS,
     REPLICA: OperationKind.RESTART_REPLICAS,
     SHOVELS: OperationKind.RESTART_SHOVELS,
+    replace(SHOVELS, kind=PartKind.FEDERATION): OperationKind.RESTART_FEDERATION,
     CRASHING: OperationKind.REBUILD_REPLICA,
 }
 
@@ -73,6 +74,15 @@ def test_stopped_shovels_are_reported_and_refuse_no_client():
     [note] = notes_of(seeing(SHOVELS, queues=[WHOLE]))
 
     assert note.what == f"STUCK, the shovel plugin has stopped: shovels on {C}"
+
+
+def test_a_plugin_that_stays_silent_is_reported_and_not_started_again():
+    silent = replace(SHOVELS, state=PartState.SILENT)
+    [note] = notes_of(seeing(silent, queues=[WHOLE]))
+
+    assert note.what == f"STUCK, a plugin does not answer: shovels on {C}"
+    assert not repairs.diagnose(seeing(silent).queues)
+    assert not notes_of(seeing(replace(silent, lasting=False), queues=[WHOLE]))
 
 
 def test_no_restart_of_a_member_is_advised_for_a_replica_that_is_repaired():
@@ -178,7 +188,7 @@ def test_no_command_is_cut_short_when_the_tries_are_used_up(part, kind):
         assert max(len(str(note)) for note in notes_of(o)) <= REMARK_LIMIT
 
 
-@pytest.mark.parametrize("state", PartState)
+@pytest.mark.parametrize("state", sorted(set(PartState) - {PartState.SILENT}))  # only a plugin can be silent
 def test_clients_are_not_called_ok_beside_a_part_that_may_refuse_them(state):
     def headline(*parts):
         notes = notes_of(seeing(*parts, queues=[WHOLE]))

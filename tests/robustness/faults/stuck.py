@@ -140,6 +140,7 @@ def b33_the_shovels_stop_on_every_member(scene: Scene) -> None:
     with _repaired(scene, "done"):
         await_shovels(0)
     await_shovels(1)
+    assert _evaluate(scene, node, "length(mirrored_supervisor:which_children(rabbit_shovel_dyn_worker_sup_sup))") == "1"
 
 
 def b33_parts_are_stopped_on_purpose(scene: Scene) -> None:
@@ -211,7 +212,8 @@ def _crash_vhost(scene: Scene, node: str, member: Servers) -> None:
     vhost = as_json(member.listed[0].vhost)
     has_recovered = f"rabbit_vhost_sup_sup:is_vhost_alive({vhost})"
     store = f"{has_recovered} andalso rabbit_vhost_msg_store:vhost_store_pid({vhost}, msg_store_persistent)"
-    _evaluate(scene, node, f"{NO_RECONCILIATION}, {KILL % (store, 200)}")
+    crash = f"{NO_RECONCILIATION}, {KILL % (store, 200)}, element(1, rabbit_vhost_sup_sup:get_vhost_sup({vhost}))"
+    wait_until(lambda: _evaluate(scene, node, crash) == "error", PATIENCE_SECONDS, "RabbitMQ gives up")
     assert look_at(member)[0].trouble
 
 

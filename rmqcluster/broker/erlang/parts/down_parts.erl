@@ -29,11 +29,19 @@ fun(QuorumQueues) ->
                is_integer(Port), Port > 0]
     end,
 
-    %% Before RabbitMQ 4.2.9 and 4.3.3, this child ends for good if Khepri does not answer when a peer is lost.
-    Shovels = fun() ->
-        [#{kind => shovels, state => stopped}
-            || Children <- [catch gen_server:call(rabbit_shovel_sup, which_children, 500)], is_list(Children),
-               {rabbit_shovel_dyn_worker_sup_sup, undefined, _, _} <- Children]
+    %% Before RabbitMQ 4.2.9 and 4.3.3, these children end for good if Khepri does not answer when a peer is lost.
+    Mirrored = [rabbit_shovel_dyn_worker_sup_sup, x_links, q_links],
+    PluginStates = fun(Sup) ->
+        case catch gen_server:call(Sup, which_children, 500) of
+            {'EXIT', _} -> [silent];
+            Children -> [stopped || {Id, undefined, _, _} <- Children, lists:member(Id, Mirrored)]
+        end
+    end,
+    Plugins = fun() ->
+        Owners = [{shovels, [rabbit_shovel_sup]},
+            {federation, [rabbit_federation_sup, rabbit_exchange_federation_sup, rabbit_queue_federation_sup]}],
+        [#{kind => Kind, state => State} || {Kind, Sups} <- Owners,
+            [State | _] <- [lists:append([PluginStates(Sup) || Sup <- Sups, is_pid(whereis(Sup))])]]
     end,
 
     Loading = [element(1, Row) || Row <- ets:tab2list(ra_state), lists:member(element(2, Row), [init, recover])],
@@ -51,7 +59,7 @@ fun(QuorumQueues) ->
     end,
 
     Serves = rabbit_boot_state:get() =:= ready andalso not rabbit_maintenance:is_being_drained_local_read(node()),
-    #{down => try [Part || Serves, Part <- VHosts() ++ Listeners() ++ Shovels() ++ Replicas()] catch _:_ -> null end,
+    #{down => try [Part || Serves, Part <- VHosts() ++ Listeners() ++ Plugins() ++ Replicas()] catch _:_ -> null end,
       tries => [[Kind, Label, Now - At]
           || {Kind, Label, At, Until} <- application:get_env(rmqcluster, repair_tries, []), Until > Now]}
 end.

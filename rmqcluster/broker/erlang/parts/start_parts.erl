@@ -57,6 +57,12 @@ fun(Parts) ->
             andalso persistent_term:put(Crash, erlang:monotonic_time(second) + CrashCountsSeconds)
     end,
 
+    %% These skip what is not federated, and what has its links on another member.
+    StartLinks = fun
+        (x_links) -> [catch rabbit_federation_exchange:create(none, Exchange) || Exchange <- rabbit_exchange:list()];
+        (q_links) -> [catch rabbit_federation_queue:startup(Queue) || Queue <- rabbit_amqqueue:list()]
+    end,
+
     Start = fun
         ([<<"vhost">>, VHost, _]) ->
             rabbit_vhost_sup_sup:start_vhost(VHost);
@@ -68,6 +74,10 @@ fun(Parts) ->
         ([<<"shovels">>, _, _]) ->
             %% It starts those that no other member runs.
             supervisor:restart_child(rabbit_shovel_sup, rabbit_shovel_dyn_worker_sup_sup);
+        ([<<"federation">>, _, _]) ->
+            Started = [Id || Sup <- [rabbit_federation_sup, rabbit_exchange_federation_sup, rabbit_queue_federation_sup],
+                is_pid(whereis(Sup)), Id <- [x_links, q_links], {ok, _} <- [supervisor:restart_child(Sup, Id)]],
+            lists:foreach(StartLinks, Started);
         ([<<"replica">>, VHost, Name]) ->
             {ok, Queue} = rabbit_amqqueue:lookup(rabbit_misc:r(VHost, queue, Name)),
             StartReplica({element(1, amqqueue:get_pid(Queue)), node()})

@@ -74,6 +74,9 @@ def notes(report: QueueReport) -> Iterator[QueueNote]:
     if unread := [part for part in parts_in(PartState.UNKNOWN) if part.lasting]:
         do = Advice("check its load, and read ", _logs(unread))
         yield QueueNote(f"the vhosts and listeners of {unread[0].node} could not be checked", do, NoteKind.REFUSING)
+    if silent := [part for part in report.down_parts if part.state is PartState.SILENT and part.lasting]:
+        do = Advice("check its load, and read ", _logs(silent))
+        yield QueueNote(f"STUCK, a plugin does not answer: {_first(silent)}", do, NoteKind.STUCK)
     crashing = _crashing(report)
     for obstacle in sorted(set(crashing.values()) - {""}):
         held = [replica for replica in crashing if crashing[replica] == obstacle]

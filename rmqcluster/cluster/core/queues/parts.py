@@ -1,4 +1,4 @@
-"""The parts of a running broker that can be down on their own: a vhost, a listener, a quorum replica, the shovels."""
+"""The parts of a running broker that can be down on their own: a vhost, a listener, a quorum replica, a plugin."""
 
 from dataclasses import dataclass
 from enum import StrEnum, auto
@@ -11,12 +11,14 @@ class PartKind(StrEnum):
     LISTENER = auto()
     REPLICA = auto()
     SHOVELS = auto()  # the process that runs the dynamic ones, and takes over those of a lost member
+    FEDERATION = auto()  # the processes that do the same for its links
 
 
 class PartState(StrEnum):
     STOPPED = auto()
     STARTING = auto()  # it loads its data
     CLOSED = auto()  # a listener that was suspended or removed, perhaps on purpose
+    SILENT = auto()  # a plugin whose supervisor does not answer, as when a start hangs
     UNKNOWN = auto()  # stands for all parts of a broker that could not list them
 
 
@@ -40,8 +42,8 @@ class DownPart:
             return f"vhost {self.vhost} on {self.node}"
         if self.kind is PartKind.LISTENER:
             return f"port {self.name} on {self.node}"
-        if self.kind is PartKind.SHOVELS:
-            return f"shovels on {self.node}"
+        if self.kind in (PartKind.SHOVELS, PartKind.FEDERATION):
+            return f"{self.kind} on {self.node}"
         return f"queue {shell_word(self.vhost)} {self.name} on {self.node}"
 
     @property
