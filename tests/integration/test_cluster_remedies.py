@@ -2,8 +2,10 @@
 
 import base64
 import json
+from contextlib import suppress
 
 import pytest
+from pika.exceptions import NackError
 
 from rmqcluster.broker.workload.sampler import Sampler
 from rmqcluster.cluster.workload import remedies
@@ -62,9 +64,11 @@ def test_the_meter_knows_workers_failed_links_and_which_limits_delete(make_clust
         sample, channel = wait_until(full_sample, 90, "a sample with the queues and links"), connection.channel()
         assert {("helper", True), ("setup", False)} <= {(row.account, row.is_worker) for row in sample.clients}
         assert any(link.reason.endswith("ACCESS_REFUSED") for link in sample.links)
+        channel.confirm_delivery()  # in a quorum queue, a get can overtake unconfirmed messages
         for queue in (queue for queue in sample.queues if queue.name in QUEUES):
             for _ in range(20):
-                channel.basic_publish("", queue.name, b"newer")
+                with suppress(NackError):
+                    channel.basic_publish("", queue.name, b"newer")
             keeps_oldest = channel.basic_get(queue.name)[2] != b"newer"
             assert keeps_oldest == bool(remedies.length_limit(sample, queue, 5).row) == QUEUES[queue.name][-1], queue
         assert (count("long-classic"), count("long-quorum")) == (5, 9)
