@@ -34,6 +34,12 @@ def await_janitors(cluster, removes_unreachable):
     wait_until(lambda: evaluate(cluster, 2, settings) == expected, PATIENCE_SECONDS, "all janitors have the setting")
 
 
+def bring_back(cluster, number):
+    """RabbitMQ admits clients just before it has booted. A queue that is deleted then keeps its process and files."""
+    cluster.heal()
+    cluster.ctl(number, "await_startup")
+
+
 def await_history(cluster, phrase):
     wait_until(lambda: phrase in " ".join(cluster.cli(2, "history").stdout.split()), PATIENCE_SECONDS, phrase)
 
@@ -112,7 +118,7 @@ def test_the_queues_of_a_broker_without_a_janitor_are_left_alone(members):
     members.kill(1)
 
     never(lambda: "transient" not in names(members), 10, "its queue was removed")
-    members.heal()
+    bring_back(members, 1)
     through_any(members.servers(), delete, "not deleted")
 
 
@@ -131,7 +137,7 @@ def test_the_cancelled_consumer_of_a_durable_queue_is_disconnected_when_it_can_s
             members.start(1)
         with pytest.raises(ConnectionClosedByBroker, match="declare again"):
             consumer.connection.sleep(60)
-        members.heal()
+        bring_back(members, 1)
         bystander.queue_declare("lost.durable", passive=True)
         delete(bystander)
 
@@ -210,7 +216,7 @@ def test_a_consumer_that_has_subscribed_again_stays_connected(members):
         evaluate(members, 2, 'rabbit_db_queue:delete_if({resource, <<"/fog">>, queue, <<"lost.durable">>}, [], false)')
         consumer.queue_declare("lost.durable", durable=True, arguments=HERE)
         consumer.basic_consume("lost.durable", print)
-        members.heal()
+        bring_back(members, 1)
         consumer.connection.sleep(3)
         assert consumer.queue_declare("lost.durable", passive=True).method.consumer_count == 1
         delete(consumer)
