@@ -168,6 +168,8 @@ def _directly(
     redis = [_part(document, "redis", dict) for document in documents.values()]
     contacts = [seconds for one in redis if (seconds := _part(one, "last_contact_seconds", float)) is not None]
     ids = {str(document["cluster_id"]) for document in documents.values() if document.get("cluster_id")}
+    reports = {node: report for node, document in documents.items() if (report := _report(node, document))}
+    announcements = {**(store.announcements if store else {}), **reports}
     return Sources(
         policy=settings.policy,
         store=store,
@@ -176,14 +178,23 @@ def _directly(
         store_fix=trouble[1],
         is_plain_container=settings.setup.is_plain,
         last_contact_seconds=min(contacts, default=None),
-        views=ask_brokers(settings, brokers),
-        reports={node: report for node, document in documents.items() if (report := _report(node, document))},
+        views=ask_brokers(settings, _without_unbooted(brokers, announcements)),
+        reports=reports,
         management=brokers,
         named=frozenset(node for row in rows if (node := _part(row, "node", str))),
         cluster_id=ids.pop() if len(ids) == 1 else None,
         past=_past(session) if store is not None else Past(),
         workload=read_workload(session) if store is not None else None,
     )
+
+
+def _without_unbooted(brokers: Mapping[str, str], announcements: Mapping[str, Announcement]) -> dict[str, str]:
+    """Leave out the brokers that their supervisors report as down or starting.
+
+    A booting broker opens its management port before it can list the members, and logs a crash when it is asked to.
+    """
+    unbooted = {node for node, said in announcements.items() if said.broker in (BrokerPhase.DOWN, BrokerPhase.STARTING)}
+    return {node: address for node, address in brokers.items() if node not in unbooted}
 
 
 def _redis_trouble(document: Mapping[str, Any]) -> Trouble:

@@ -34,6 +34,17 @@ def lookups(
     return {f"/{name}": _Lookup(name, read, monotonic).answer for name, read in readers.items()}
 
 
+def only_when_ready(broker: Ask, is_ready: Callable[[], bool]) -> Ask:
+    """Keep requests from a broker that boots or stops: its management port is open, but it logs a crash for some."""
+
+    def ask(path: str, seconds: float) -> object:
+        if not is_ready():
+            raise BrokerUnavailable("this member's broker is not ready")
+        return broker(path, seconds)
+
+    return ask
+
+
 class _Lookup:
     def __init__(self, name: str, read: Callable[[], object], monotonic: Callable[[], float]) -> None:
         self._name, self._read, self._monotonic = name, read, monotonic

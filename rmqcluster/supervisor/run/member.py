@@ -69,7 +69,7 @@ from rmqcluster.supervisor.agent.threads import LongActRunner, Stepper
 from rmqcluster.supervisor.agent.timed_volume import TimedVolume
 from rmqcluster.supervisor.agent.watcher import LISTEN_SECONDS, ExpiryWatcher, Watcher
 from rmqcluster.supervisor.agent.workload_watch import WorkloadWatch
-from rmqcluster.supervisor.api.lookups import Ask, lookups
+from rmqcluster.supervisor.api.lookups import Ask, lookups, only_when_ready
 from rmqcluster.supervisor.api.server import ApiServer
 from rmqcluster.supervisor.api.task_health import TaskWatch, as_deployed, read_task_health
 from rmqcluster.supervisor.notify.delivery import Courier
@@ -258,7 +258,8 @@ def _run(site: Site, python: Interpreter) -> int:
     courier = Courier(site.children, python, site.environment, ca=settings.notify_ca)
     notifier = Notifier(settings, lambda: snapshot(task_watch.lasting_health), courier, worker.submit, site.journal)
     steppers += notifier.steppers()
-    site.http.attach(lambda: snapshot(task_watch.health), store, lookups(api.ask_own, _scheduler(settings.scheduler)))
+    ask_broker = only_when_ready(api.ask_own, lambda: prober.active)
+    site.http.attach(lambda: snapshot(task_watch.health), store, lookups(ask_broker, _scheduler(settings.scheduler)))
     jobs = (forwarder(), heir(settings), finisher())
     keepers = [Keeper(job, settings, site.environment, python, site.children, site.journal) for job in jobs]
     _report_turns(agent, site, [*keepers, janitor_watch])

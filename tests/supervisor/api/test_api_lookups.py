@@ -5,11 +5,13 @@ import json
 import threading
 from collections.abc import Callable
 
+import pytest
+
 from rmqcluster.cluster.core.bus_peers import ARGUMENT
 from rmqcluster.cluster.status.queue_problems import PATH, Problem
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.supervisor.api.answers import Answer
-from rmqcluster.supervisor.api.lookups import KEPT_SECONDS, READ_SECONDS, lookups
+from rmqcluster.supervisor.api.lookups import KEPT_SECONDS, READ_SECONDS, lookups, only_when_ready
 from tests.support.common import PATIENCE_SECONDS
 
 ALL = ["rabbit@a", "rabbit@b", "rabbit@c"]
@@ -106,3 +108,16 @@ def test_a_scheduler_is_missed_only_after_it_has_answered() -> None:
     assert json.loads(read().body) == {"tasks": None, "workers": None}
     assert json.loads(read().body) == counts
     assert read().status == 503
+
+
+@pytest.mark.parametrize(("is_ready", "status", "requests"), [(False, 503, 0), (True, 200, 1)])
+def test_a_broker_is_asked_only_while_it_is_ready(is_ready, status, requests):
+    paths = []
+
+    def broker(path, seconds):
+        paths.append(path)
+        return [{"name": "rabbit@a", "running": True, "uptime": 1000}]
+
+    answer = lookups(only_when_ready(broker, lambda: is_ready), None)["/uptimes"]()
+
+    assert (answer.status, len(paths)) == (status, requests)
