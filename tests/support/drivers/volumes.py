@@ -52,6 +52,13 @@ class LoopVolume:
 
     def unmount(self) -> None:
         _run("umount", self.directory)
+        # A mount namespace that another test made meanwhile has a copy of the mount. That would keep the file system
+        # alive, and shut down, for the next mount. Replacing the mount point detaches every copy.
+        status = self.directory.stat()
+        replacement = self.directory.with_suffix(".new")
+        replacement.mkdir(status.st_mode)
+        os.chown(replacement, status.st_uid, status.st_gid)
+        replacement.replace(self.directory)
 
     def freeze(self) -> None:
         self._control(FIFREEZE)
