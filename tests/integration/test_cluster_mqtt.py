@@ -7,6 +7,8 @@ import pytest
 from rmqcluster.deploy.demo import node, setups
 from tests.integration.mqtt_client import (
     PACKET_ID,
+    PINGREQ,
+    PINGRESP,
     PUBACK,
     PUBLISH_QOS_1,
     SUBACK,
@@ -17,7 +19,7 @@ from tests.integration.mqtt_client import (
     text,
 )
 from tests.support.clusters.cluster import PROJECT
-from tests.support.common import series_with_khepri
+from tests.support.common import PATIENCE_SECONDS, never, series_with_khepri, wait_until
 
 QUORUM_VHOST = {"RMQCLUSTER_QUORUM_VHOSTS": "app1"}
 
@@ -76,3 +78,43 @@ def test_a_classic_session_goes_on_when_new_ones_are_replicated(make_cluster):
         assert receive(old) == (SUBACK, PACKET_ID + b"\1")
     leave_message(port, "new", password)
     assert (queue_type(cluster, "old"), queue_type(cluster, "new")) == ("classic", "quorum")
+
+
+def await_true(cluster, expression):
+    wait_until(lambda: cluster.ctl(1, "eval", f"catch {expression}.").strip() == "true", PATIENCE_SECONDS, expression)
+
+
+def is_connected(client):
+    """False also if anything else, such as an acknowledgement, comes before the answer."""
+    send(client, PINGREQ, b"")
+    return receive(client) == (PINGRESP, b"")
+
+
+def publish_as_the_subscriber_leaves(cluster, port, publisher):
+    """RabbitMQ's worker pool removes a queue's record after the queue has exited. The message is routed in between."""
+    with session(port, "display", cluster.secret("application"), is_clean=True) as subscriber:
+        send(subscriber, SUBSCRIBE, PACKET_ID + text("hall") + b"\1")
+        assert receive(subscriber) == (SUBACK, PACKET_ID + b"\1")
+        cluster.ctl(1, "eval", "sys:suspend(worker_pool).")
+    lookup = 'rabbit_db_queue:get({resource, <<"app1">>, queue, <<"mqtt-subscription-displayqos1">>})'
+    await_true(cluster, f"not is_process_alive(amqqueue:get_pid(element(2, {lookup})))")
+    send(publisher, PUBLISH_QOS_1, text("hall") + PACKET_ID + b"21.5")
+    assert is_connected(publisher)
+    cluster.ctl(1, "eval", "sys:resume(worker_pool).")
+
+
+@pytest.mark.release
+def test_a_publisher_whose_acknowledgement_is_lost_in_a_drain_is_disconnected(make_cluster):
+    cluster = make_cluster(1, series=series_with_khepri())
+    port = start_with_recipe(cluster, QUORUM_VHOST)
+    password = cluster.secret("application")
+    await_true(cluster, "is_pid(element(2, erlang:trace_info({rabbit_mqtt_confirms, reject, 2}, meta)))")
+
+    with session(port, "sensor", password) as sensor, session(port, "earlier", password) as earlier:
+        publish_as_the_subscriber_leaves(cluster, port, earlier)
+        never(lambda: not is_connected(earlier), 10, "a publisher was disconnected without a drain")
+
+        cluster.ctl(1, "eval", "rabbit_maintenance:mark_as_being_drained().")  # a whole drain would close all clients
+        publish_as_the_subscriber_leaves(cluster, port, sensor)
+        assert sensor.read(1) == b""
+        assert is_connected(earlier)

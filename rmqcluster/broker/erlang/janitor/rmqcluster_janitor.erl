@@ -91,13 +91,14 @@ loop(Jobs) ->
         tick ->
             erlang:send_after(tick_ms(), self(), tick),
             attempt(fun rmqcluster_janitor_clients:keep_listening/0, ok),
+            attempt(fun rmqcluster_janitor_clients:free_after_drain/0, ok),
             Peers = attempt(fun() -> rabbit_nodes:list_members() -- [node()] end, []),
             Missing = [orphans, namesakes | [{Job, Node} || Job <- [peer, link], Node <- Peers]] -- maps:values(Jobs),
             loop(maps:merge(Jobs, maps:from_list([{spawn_link(fun() -> run(Job) end), Job} || Job <- Missing])));
         {'EXIT', Pid, _} ->
             loop(maps:remove(Pid, Jobs));
-        {trace_ts, Connection, call, _, _} ->
-            rmqcluster_janitor_clients:note_rejection(Connection),
+        {trace_ts, Connection, call, Call, _} ->
+            rmqcluster_janitor_clients:note_call(Connection, Call),
             loop(Jobs);
         _ ->
             loop(Jobs)

@@ -3,14 +3,15 @@
 %% These are consumers that RabbitMQ has cancelled, which many libraries ignore, and publishers of MQTT 3, which has no
 %% negative acknowledgement. Both start over when they connect again.
 -module(rmqcluster_janitor_clients).
--export([new/0, keep_listening/0, note_rejection/1, free/2, disconnect/1]).
+-export([new/0, keep_listening/0, note_call/2, free/2, free_after_drain/0, disconnect/1]).
 -export([init/1, handle_event/2, handle_call/2, handle_info/2]).
 
 cancellations_max() -> 50000.
 cancellation_seconds() -> 600.  % of a queue that no longer exists
 lookups_max() -> 120.  % of a connection, a second apart
 
-new() -> [ets:new(Table, [named_table, public]) || Table <- [rmqcluster_cancelled, rmqcluster_rejected]].
+new() ->
+    [ets:new(Table, [named_table, public]) || Table <- [rmqcluster_cancelled, rmqcluster_rejected, rmqcluster_missed]].
 
 %% Called again and again, since the event manager may restart and the MQTT plugin may be enabled later.
 keep_listening() ->
@@ -23,24 +24,53 @@ keep_listening() ->
         not is_process_alive(Channel) orelse (At < Oldest andalso not rabbit_amqqueue:exists(Name))],
     [ets:delete(rmqcluster_rejected, Pid) || {Pid, _} <- ets:tab2list(rmqcluster_rejected), not is_process_alive(Pid)].
 
-%% RabbitMQ has no event or counter for an acknowledgement that it withholds. This trace slows no other function.
+%% RabbitMQ has no event or counter for an acknowledgement that it withholds, or for a message that it has sent to a
+%% queue that had exited. These traces slow no other function.
 trace_rejections() ->
-    Reject = {rabbit_mqtt_confirms, reject, 2},
-    is_pid(whereis(rabbit_mqtt_sup))
-        andalso code:ensure_loaded(rabbit_mqtt_confirms) =:= {module, rabbit_mqtt_confirms}
-        andalso erlang:trace_info(Reject, meta) =/= {meta, self()}
-        andalso erlang:trace_pattern(Reject, [{[['_' | '_'], '_'], [], []}], [{meta, self()}]).
+    trace_mqtt({rabbit_mqtt_processor, handle_down, 2}, [{{'DOWN', '_'}, '_', process, '_', noproc}, '_']),
+    trace_mqtt({rabbit_mqtt_confirms, reject, 2}, [['_' | '_'], '_']).
 
-note_rejection(Connection) -> ets:insert(rmqcluster_rejected, {Connection, now_seconds()}).
+trace_mqtt({Module, _, _} = Function, Arguments) ->
+    is_pid(whereis(rabbit_mqtt_sup))
+        andalso code:ensure_loaded(Module) =:= {module, Module}
+        andalso erlang:trace_info(Function, meta) =/= {meta, self()}
+        andalso erlang:trace_pattern(Function, [{Arguments, [], []}], [{meta, self()}]).
+
+%% Notes a traced call of an MQTT connection.
+note_call(Connection, {_, reject, _}) ->
+    ets:insert(rmqcluster_rejected, {Connection, now_seconds()});
+note_call(Connection, {_, handle_down, [{{'DOWN', Name}, _, _, QueuePid, _}, _]}) ->
+    ets:insert_new(rmqcluster_missed, {{Connection, Name, QueuePid}, now_seconds()}).
 
 %% Disconnects the consumers that have lost one of these queues, and the publishers that were refused since that time.
 free(QueueNames, SinceSeconds) ->
     [spawn(fun() -> consumes_again(Channel, Name) orelse disconnect([Channel]) end)
         || {{Channel, Name} = Key, _} <- ets:tab2list(rmqcluster_cancelled),
         is_map_key(Name, QueueNames), _ <- ets:take(rmqcluster_cancelled, Key)],
-    [close(Connection) || ets:info(rmqcluster_rejected, size) > 0,
-        Connection <- rabbit_connection_tracking:list_on_node(node()),
-        {_, At} <- ets:take(rmqcluster_rejected, pid_of(Connection)), At >= SinceSeconds,
+    free_publishers(maps:from_list([{Pid, SinceSeconds} || {Pid, _} <- ets:tab2list(rmqcluster_rejected)])).
+
+%% Disconnects the publishers that were refused because a drain had closed a subscriber, once its queue is gone.
+%% RabbitMQ routes to such a queue for a moment after it has exited. Without a drain, nobody's will is sent for that.
+free_after_drain() ->
+    Before = now_seconds() - 1,  % the rejection is noted just after the miss
+    Over = [Miss || {{Connection, Name, QueuePid}, At} = Miss <- ets:tab2list(rmqcluster_missed), At < Before,
+        not (is_process_alive(Connection) andalso is_routed_to(Name, QueuePid))],
+    Drained = [{Connection, At} || {{Connection, _, QueuePid}, At} <- Over,
+        rabbit_maintenance:is_being_drained_local_read(node(QueuePid))],
+    free_publishers(maps:from_list(lists:reverse(lists:sort(Drained)))),  % each connection's first miss counts
+    [ets:delete(rmqcluster_missed, Key) || {Key, _} <- Over].
+
+is_routed_to(Name, QueuePid) ->
+    case rabbit_db_queue:get(Name) of
+        {ok, Queue} -> amqqueue:get_pid(Queue) =:= QueuePid;
+        {error, not_found} -> false
+    end.
+
+%% Takes a time for each connection, and disconnects those of MQTT 3 that were refused since.
+free_publishers(Since) ->
+    [close(Connection) || map_size(Since) > 0,
+        Connection <- rabbit_connection_tracking:list_on_node(node()), is_map_key(pid_of(Connection), Since),
+        {Pid, At} <- ets:take(rmqcluster_rejected, pid_of(Connection)), At >= map_get(Pid, Since),
         {_, Version} <- [protocol_of(Connection)], element(1, Version) < 5].
 
 %% In doubt it does not, since a needless disconnection is the smaller harm.
