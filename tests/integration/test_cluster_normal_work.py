@@ -33,7 +33,7 @@ def test_normal_work_raises_nothing(make_cluster, monkeypatch):
     monkeypatch.setattr(
         cluster, "environment", lambda n: environment(n) | {"RMQCLUSTER_SOURCE_PASSWORD": stock.PASSWORD}
     )
-    monkeypatch.setattr("cluster.COMMAND_SECONDS", 300)
+    monkeypatch.setattr("tests.support.clusters.cluster.COMMAND_SECONDS", 300)
     addresses = [(HOST, member.amqp_port) for member in cluster.demo.nodes]
     with ExitStack() as stack:
         apps, old = stack.enter_context(rig.Applications(cluster.demo)), rig.Applications(cluster.demo, vhost="old")

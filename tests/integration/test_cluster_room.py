@@ -15,7 +15,7 @@ ACCOUNT, SECONDS = ("shop", "canary"), 240
 
 @pytest.fixture(autouse=True)
 def patient_commands(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.COMMAND_SECONDS", SECONDS)
+    monkeypatch.setattr("tests.support.clusters.cluster.COMMAND_SECONDS", SECONDS)
 
 
 def fill(cluster: Cluster, **kinds: str) -> None:

@@ -18,7 +18,7 @@ STREAM, SECONDS = "scaling.stream", 180
 
 @pytest.fixture(autouse=True)
 def patient_commands(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.COMMAND_SECONDS", 2 * SECONDS)
+    monkeypatch.setattr("tests.support.clusters.cluster.COMMAND_SECONDS", 2 * SECONDS)
 
 
 def start(cluster: Cluster, size: int, *numbers: int) -> None:
