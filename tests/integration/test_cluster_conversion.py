@@ -60,6 +60,7 @@ def take(home, queue, count):
 
 
 @pytest.mark.release
+@pytest.mark.timeout(600)
 def test_clients_and_dead_letters_lose_nothing(formed, home):
     addresses = [(HOST, node.amqp_port) for node in formed.demo.nodes]
     with OrdinaryClients(addresses, VHOST, USER, PASSWORD) as clients:

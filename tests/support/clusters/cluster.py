@@ -33,7 +33,7 @@ from tests.support.common import PATIENCE_SECONDS, arguments_of, broker_of, rabb
 from tests.support.drivers.traffic import BETWEEN_SECONDS
 
 HOST = "127.0.0.1"
-COMMAND_SECONDS = 90.0
+COMMAND_SECONDS = PATIENCE_SECONDS
 FAST = {"RMQCLUSTER_SETTLE_SECONDS": "2"}
 TTL_SECONDS = Policy().ttl_seconds
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
