@@ -5,6 +5,8 @@ import shutil
 from pathlib import Path
 
 import pytest
+from pika.exceptions import ChannelClosedByBroker
+from pika.spec import PRECONDITION_FAILED
 
 from tests.support.clusters.cluster import PERSISTENT, Cluster
 from tests.support.common import wait_until
@@ -34,9 +36,19 @@ def holders(cluster: Cluster, name: str) -> set[int]:
 
 
 def first_message(cluster: Cluster, number: int, stream: str) -> bytes:
-    with cluster.channel(number, *ACCOUNT) as channel:
-        channel.basic_qos(prefetch_count=1)
-        return next(channel.consume(stream, arguments={"x-stream-offset": "first"}, inactivity_timeout=60))[2]
+    """Waits for that member's replica, which RabbitMQ lists before it has started it."""
+
+    def read() -> bytes | None:
+        try:
+            with cluster.channel(number, *ACCOUNT) as channel:
+                channel.basic_qos(prefetch_count=1)
+                return next(channel.consume(stream, arguments={"x-stream-offset": "first"}, inactivity_timeout=60))[2]
+        except ChannelClosedByBroker as error:
+            if error.reply_code != PRECONDITION_FAILED:
+                raise
+            return None
+
+    return wait_until(read, SECONDS, f"member {number} delivers from {stream}")
 
 
 def replace_disk(cluster: Cluster, number: int) -> str:
