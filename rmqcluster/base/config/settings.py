@@ -169,7 +169,7 @@ class Settings:
     variables: tuple[tuple[str, str], ...] = ()  # RabbitMQ's and Erlang's own, passed on as they are
     effective: tuple[tuple[str, str | None], ...] = field(default=(), compare=False)  # by variable, for anybody to see
     warnings: tuple[str, ...] = ()  # shown at start and by doctor
-    peer_timeout_seconds: float = 1.5  # of the sockets between brokers; 0 for none
+    peer_timeout_seconds: float = 15.0  # the grace period; 0 leaves it to net_ticktime
     rabbitmq_dir: Path | None = None  # the installation to run
     vhost: str = "/fog"  # where the shipped topology and the tasks are
     tasks: bool = False  # provision the queues of tasks, whatever the definitions hold

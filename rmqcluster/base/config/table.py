@@ -78,10 +78,10 @@ STOP = _policy.shown("RMQCLUSTER_STOP_SECONDS", "8", parse.seconds(0.5, 600), se
 FROZEN = _policy.shown("RMQCLUSTER_FROZEN_SECONDS", "60", parse.seconds(0, 86400), services=MEMBERS)
 """how long a broker may stay unresponsive after a serving majority has given it up, before it is restarted; 0: never"""
 PEER_TIMEOUT = _general.shown(
-    "RMQCLUSTER_PEER_TIMEOUT_SECONDS", "1.5", parse.seconds(0.5, 600, or_zero=True), services=MEMBERS
+    "RMQCLUSTER_PEER_TIMEOUT_SECONDS", "15", parse.seconds(0.5, 600, or_zero=True), services=MEMBERS
 )
-"""how long a host may acknowledge nothing before the other brokers drop it and elect new queue leaders; 0: only
-net_ticktime applies"""
+"""the grace period: how long a member may be silent before the others drop it, remove its temporary queues and have
+the proxy disconnect its clients; 0: only net_ticktime applies"""
 REMOVE_TEMPORARY_QUEUES = _general.shown(
     "RMQCLUSTER_REMOVE_TEMPORARY_QUEUES", None, parse.choice(*Removal), services=MEMBERS
 )
