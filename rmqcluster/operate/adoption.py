@@ -12,7 +12,7 @@ from rmqcluster.base.text import printable
 from rmqcluster.broker.admin.adoption_effects import REFUSE
 from rmqcluster.broker.admin.adoption_plan import Intended, PlanItem, compare
 from rmqcluster.broker.conf import generated as conf
-from rmqcluster.broker.conf import operator_files, overrides, plugins, review
+from rmqcluster.broker.conf import operator_files, overrides, plugins, review, tick_time
 from rmqcluster.broker.definitions.desired import wanted_stamp, with_policies
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.broker.node.existing import ExistingCluster, read_existing
@@ -65,6 +65,7 @@ def plan_adoption(settings: Settings, nodes: Sequence[str]) -> AdoptionPlan:
 def _broker_conf(settings: Settings, version: str | None, adopting: bool) -> dict[str, str]:
     kept = conf.operators(settings)
     generated = conf.render(Boot(Purpose.DATA, adopting=adopting), version, settings, Secret(""))
+    generated += tick_time.generated(settings.peer_timeout_seconds, kept)
     ours = (line.partition(" = ") for line in overrides.applied(kept, generated).splitlines())
     return {one.key: one.value for one in kept} | {key: value for key, _, value in ours}
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from rmqcluster.base.atomic import write_file
 from rmqcluster.base.config.settings import Secret, Settings
 from rmqcluster.broker.account import MONITOR_TAGS, MONITOR_USER
-from rmqcluster.broker.conf import failure_detector, limits, listeners, overrides, plugins
+from rmqcluster.broker.conf import failure_detector, limits, listeners, overrides, plugins, tick_time
 from rmqcluster.broker.conf.decided_keys import sift
 from rmqcluster.broker.conf.endpoints import is_tls_alone
 from rmqcluster.broker.conf.operator_conf import ENCODING, ConfSetting, advanced_file, find, needs_cleaning, read_text
@@ -169,9 +169,9 @@ def is_plain(value: str) -> bool:
 def completed(content: str, settings: Settings, kept: tuple[ConfSetting, ...]) -> str:
     """What `render` made, plus the generated lines that depend on the operator's."""
     encrypted = listeners.encrypted(settings, sift(settings.paths)[0]) if settings.tls.is_on else ()
-    return (
-        content + "".join(f"{line}\n" for line in encrypted) + _management(settings, kept) + _advertised(settings, kept)
-    )
+    content += "".join(f"{line}\n" for line in encrypted)
+    content += tick_time.generated(settings.peer_timeout_seconds, kept)
+    return content + _management(settings, kept) + _advertised(settings, kept)
 
 
 def _written(one: ConfSetting) -> str:

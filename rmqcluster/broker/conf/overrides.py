@@ -34,6 +34,7 @@ _INSTEAD = {
     "loopback_users.guest": "there is no account guest; use MQ_ADMIN_USER",
     "management.tcp.port": "set RMQCLUSTER_MANAGEMENT_PORT instead",
     "management.ssl.port": "set RMQCLUSTER_MANAGEMENT_TLS_PORT instead",
+    "net_ticktime": "it is shorter than the grace period; remove it, or lower RMQCLUSTER_PEER_TIMEOUT_SECONDS",
     _GROUP: "rmqcluster would add the replicas that RMQCLUSTER_SIZE calls for; use x-quorum-initial-group-size",
     f"{_RECONCILIATION}.auto_remove": "only `rmqcluster forget` removes the replicas of a member; remove it",
 }
@@ -46,6 +47,8 @@ def unset_in_words(key: str) -> str:
     """What holds while the operator does not set this key."""
     if key == POLL_INTERVAL:
         return f"{POLL_MILLISECONDS} (rmqcluster's default)"
+    if key == "net_ticktime":
+        return "follows RMQCLUSTER_PEER_TIMEOUT_SECONDS"
     return "rmqcluster's default" if key in _DEFAULTS and key not in (TRANSIENT_QUEUES, MQTT_QUEUE_TYPE) else "not set"
 
 

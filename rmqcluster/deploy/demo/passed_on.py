@@ -22,6 +22,7 @@ ROWS: tuple[table.Setting[Any], ...] = (
     table.BACKUP_OVERDUE,
     table.CONNECTIONS_MAX,
     table.WARNING_PATIENCE,
+    table.PEER_TIMEOUT,
     table.REMOVE_TEMPORARY_QUEUES,
     table.TRANSIENT_QUEUES,
     table.MQTT_QUORUM_SESSIONS,
