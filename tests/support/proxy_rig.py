@@ -14,6 +14,8 @@ from rmqcluster.deploy.demo import proxy, services
 from rmqcluster.deploy.demo.tcp_ports import free_ports
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
+OPEN = ("UP", "no check")  # HAProxy does not count an agent check as a check
+
 
 @dataclass
 class RunningProxy:
@@ -25,9 +27,9 @@ class RunningProxy:
         """By its number: does a member get new AMQP connections, and how many does it have?"""
         rows = csv.DictReader(self.ask("show stat").removeprefix("# ").splitlines())
         return {
-            int(row["svname"][-1]): (row["status"].startswith("UP"), int(row["scur"]))
+            int(row["svname"][-1]): (row["status"].startswith(OPEN), int(row["scur"]))
             for row in rows
-            if row["pxname"] == "amqp" and row["svname"][-1].isdigit()
+            if row["pxname"] == "amqp" and row["svname"] not in ("FRONTEND", "BACKEND")
         }
 
     def await_open(self, *numbers):
@@ -69,9 +71,16 @@ def proxy_of(cluster, more_ports=None, **of_members):
         zip([listener.name for listener in wanted], free_ports(len(wanted), cluster.demo.ports()), strict=True)
     )
     listeners = [replace(listener, port=ports[listener.name]) for listener in wanted]
+    with running_proxy(replace(usual, members=members, listeners=listeners)) as running:
+        yield running
+
+
+@contextmanager
+def running_proxy(wanted):
+    ports = {listener.name: listener.port for listener in wanted.listeners}
     with TemporaryDirectory() as place:
         directory = Path(place)
-        setup = replace(usual, members=members, listeners=listeners, socket=str(directory / "sock"))
+        setup = replace(wanted, socket=str(directory / "sock"))
         (directory / "cfg").write_text(haproxy.configuration(setup))
         argv = [services.find_program("haproxy", "haproxy"), "-db", "-f", directory / "cfg"]
         with (directory / "log").open("w") as log, subprocess.Popen(argv, stdout=log, stderr=log) as process:

@@ -13,6 +13,7 @@ import pytest
 
 from rmqcluster.deploy.swarm.facts import PROXY
 from tests.support.common import wait_until
+from tests.support.proxy_rig import OPEN
 from tests.support.swarm.hosts import Host
 from tests.support.swarm.images import IMAGE
 from tests.support.swarm.stack import BROKERS, COMES_BACK_SECONDS, NAME, SERVE_SECONDS, Stack
@@ -148,7 +149,7 @@ def test_a_member_is_used_again_at_its_new_address(stack: Stack) -> None:
     before = servers(stack)["rabbitmq3"]
 
     lost.start()
-    wait_until(lambda: servers(stack)["rabbitmq3"]["status"] == "UP", COMES_BACK_SECONDS, "the proxy has it back")
+    wait_until(lambda: servers(stack)["rabbitmq3"]["status"] in OPEN, COMES_BACK_SECONDS, "the proxy has it back")
 
     def gets_clients() -> bool:
         for _ in range(2 * len(BROKERS)):

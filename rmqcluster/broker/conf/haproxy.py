@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.broker.conf.operator_conf import ConfSetting, find
 from rmqcluster.broker.conf.plugin_listeners import MQTT, STOMP
-from rmqcluster.cluster.core.admission import AGENT_REQUEST
+from rmqcluster.cluster.core.admission import AGENT_REQUEST, DROPPED_STATUS, WITNESS_PATH
 
 PLUGINS = (MQTT, STOMP)
 AMQP = "amqp"
@@ -30,9 +30,8 @@ defaults
     log-format "client %ci:%cp is %bi:%bp at %b/%s" # the brokers see only the second address
     balance leastconn
     timeout connect 200ms # then another member is tried
-    retries 15
+    retries 50 # for ten seconds, so that a new client waits out a stall of the network
     option redispatch 1
-    option allbackups
     # The longest that HAProxy takes. Keepalives find a dead peer of a connection without heartbeats.
     timeout client 24d
     timeout server 24d
@@ -43,7 +42,7 @@ defaults
     clitcpka-intvl 10s
     srvtcpka-idle 1m
     srvtcpka-intvl 10s
-    default-server on-marked-down shutdown-sessions on-marked-up shutdown-backup-sessions
+    default-server on-marked-down shutdown-sessions
 """
 _DOCKER_DNS = """\
     default-server init-addr libc,none resolvers engine resolve-prefer ipv4 resolve-opts allow-dup-ip
@@ -56,14 +55,54 @@ resolvers engine # a container that is started again has another address
     hold refused 24d
     hold timeout 24d
 """
-_CHECKS = """\
-# A broker is lost when three requests in a row get no answer. They go to its management port, since it would log
-# each one on a port for clients. Its supervisor can take it out too, but a silent supervisor changes nothing.
-backend members
-    option httpchk OPTIONS /
-    http-check expect status 200-599
-    default-server check inter {interval}ms fastinter 20ms downinter 200ms fall 3 rise 2{tls}
+_PROBES = """\
+# A member gets no new clients while its broker is full or misses two requests in a row, or its supervisor says so.
+# The requests go to the management port, since the broker would log each one on a port for clients.
+backend probes
+    option httpchk GET /api/health/checks/below-node-connection-limit
+    http-check expect ! status 503
+    default-server check inter {interval}ms fastinter 20ms fall 2 rise 2{tls}
     default-server agent-check agent-inter 1s agent-send "{request}\\n"
+"""
+_WITNESSES = """\
+# The supervisors of the members that get new clients. They know whether the brokers have dropped another one.
+backend witnesses
+    mode http
+    timeout server 2s
+    retries 0
+"""
+_VERDICTS = """\
+# Answers the agent checks of `members`, which read the status line. Only "down" disconnects clients, and it takes
+# a member that fails its probe, and a witness that says that the brokers have dropped it.
+frontend verdicts
+    mode http
+    bind {socket} mode 600
+    http-request set-log-level silent
+    option dontlognull
+    http-request set-var(txn.clients) int(0)
+"""
+_VERDICT_RULES = """\
+    acl answers var(txn.answers) -m bool
+    acl is_willing var(txn.weight) -m int gt 0
+    acl is_up var(txn.is_up) -m bool
+    acl none_is_open nbsrv(witnesses) eq 0 # then the probes may be what is broken
+    http-request return status 200 if answers || !is_up || none_is_open
+    http-request set-query member=%[path,word(1,/)]
+    http-request set-query %[query]&clients=%[var(txn.clients)] if {{ var(txn.clients) -m int gt 0 }}
+    http-request set-path {path}
+    default_backend witnesses
+    http-after-response set-status {dropped} reason down if {{ status {dropped} }}
+    http-after-response set-status 200 reason drain unless {{ status {dropped} }}
+    http-after-response set-status 200 reason ready if none_is_open
+    http-after-response set-status 200 reason "up drain" if answers
+    http-after-response set-status 200 reason "up ready" if answers is_willing || answers none_is_open
+"""
+_MEMBERS = """\
+# The listeners follow these servers, which get their state from `verdicts` below. An agent check that gets no answer
+# changes nothing, so an overloaded proxy disconnects nobody.
+backend members
+    timeout check 3s
+    default-server agent-check agent-port 1 agent-inter 500ms # HAProxy demands a port even for a socket
 """
 
 
@@ -90,11 +129,11 @@ class ProxySetup:
     uses_docker_dns: bool = False
     bind: str = ""  # the address; by default all
     socket: str = CONTROL_SOCKET
-    peer_timeout_seconds: float = 0.0  # the proxy tolerates any silence that the brokers tolerate of each other
+    peer_timeout_seconds: float = 0.0  # has no effect: the brokers decide when a member is dropped
 
 
 def tolerated_seconds(peer_timeout_seconds: float, given: Sequence[ConfSetting]) -> float:
-    """How long the brokers wait for a silent host. Without a peer timeout, only `net_ticktime` applies."""
+    """Return how long the brokers wait for a silent host. Only programs of earlier releases call it."""
     ticktime = find(given, "net_ticktime")
     tick_seconds = int(ticktime.value) if ticktime and ticktime.value.isdecimal() else ERLANG_TICK_SECONDS
     return peer_timeout_seconds or tick_seconds
@@ -137,26 +176,51 @@ def same_ports(members: Sequence[ProxyMember], ports: Mapping[str, int]) -> list
 
 def configuration(setup: ProxySetup) -> str:
     general = _GENERAL.format(socket=setup.socket) + (_DOCKER_DNS if setup.uses_docker_dns else "")
-    listening = ["".join(_listen(setup, listener)) for listener in setup.listeners]
-    return "\n".join([general, "".join(_checks(setup)), *listening])
+    listeners = [_listen(setup, listener) for listener in setup.listeners]
+    sections = [*listeners, _members(setup), _probes(setup), _witnesses(setup), _verdicts(setup)]
+    return "\n".join([general, *map("".join, sections)])
 
 
-def _checks(setup: ProxySetup) -> Iterator[str]:
-    # The last of three checks begins after two intervals.
-    interval = max(CHECK_MILLISECONDS, round(500 * setup.peer_timeout_seconds) + 50)
+def _listen(setup: ProxySetup, listener: ProxyListener) -> Iterator[str]:
+    yield f"listen {listener.name}\n"
+    yield f"    bind {setup.bind}:{listener.port}\n"
+    for member in setup.members:
+        if port := listener.member_ports.get(member.name):
+            yield f"    server {member.name} {member.host}:{port} track members/{member.name}\n"
+
+
+def _members(setup: ProxySetup) -> Iterator[str]:
+    yield _MEMBERS
+    for member in setup.members:
+        request = rf"GET /{member.name} HTTP/1.0\r\n\r\n"
+        yield f'    server {member.name} {_verdict_socket(setup)} agent-send "{request}"\n'
+
+
+def _probes(setup: ProxySetup) -> Iterator[str]:
     tls = " check-ssl verify none # nothing secret is sent" if setup.is_management_tls else ""
-    yield _CHECKS.format(interval=interval, tls=tls, request=AGENT_REQUEST)
+    yield _PROBES.format(interval=CHECK_MILLISECONDS, tls=tls, request=AGENT_REQUEST)
     for member in setup.members:
         yield f"    server {member.name} {member.host}:{member.management_port} agent-port {member.http_port}\n"
 
 
-def _listen(setup: ProxySetup, listener: ProxyListener) -> Iterator[str]:
-    ports = listener.member_ports
-    addresses = {member.name: f"{member.host}:{ports[member.name]}" for member in setup.members if member.name in ports}
-    yield f"listen {listener.name}\n"
-    yield f"    bind {setup.bind}:{listener.port}\n"
-    for name, address in addresses.items():
-        yield f"    server {name} {address} track members/{name}\n"
-    yield "    # If all checks fail, the checks may be what is broken.\n"
-    for name, address in addresses.items():
-        yield f"    server {name}-unchecked {address} backup\n"
+def _witnesses(setup: ProxySetup) -> Iterator[str]:
+    yield _WITNESSES
+    for member in setup.members:
+        yield f"    server {member.name} {member.host}:{member.http_port} track probes/{member.name}\n"
+
+
+def _verdicts(setup: ProxySetup) -> Iterator[str]:
+    yield _VERDICTS.format(socket=_verdict_socket(setup))
+    for member in setup.members:
+        name = member.name
+        values = [("answers", f"srv_is_up(probes/{name})"), ("weight", f"srv_uweight(probes/{name})")]
+        values.append(("is_up", f"srv_is_up(members/{name})"))
+        listeners = [listener.name for listener in setup.listeners if name in listener.member_ports]
+        values += [("clients", f"srv_conn({listener}/{name}),add(txn.clients)") for listener in listeners]
+        for variable, value in values:
+            yield f"    http-request set-var(txn.{variable}) {value} if {{ path /{name} }}\n"
+    yield _VERDICT_RULES.format(path=WITNESS_PATH, dropped=DROPPED_STATUS)
+
+
+def _verdict_socket(setup: ProxySetup) -> str:
+    return f"{setup.socket}.verdicts"

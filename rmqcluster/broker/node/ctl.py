@@ -50,12 +50,14 @@ APP_SECONDS = 60.0
 IMPORT_SECONDS = 90.0
 EVAL_SECONDS = 15.0
 CLOSE_SECONDS = 5.0
+LINKS_SECONDS = 4.0
 _ANSWER = re.compile(r'^<<"([A-Za-z0-9+/=]*)">>\s*$', re.MULTILINE)
 
 _FACTS = json_call(function("node/facts"), f"<<{quoted(FOUNDING_VHOST)}>>")
 _IMPORT = function("definitions/import")
 _DEFAULT_VHOST = function("node/set_default_vhost")
 _CLOSE_SOCKETS = called(function("node/close_sockets")) + "."
+_UNLINKED = function("node/unlinked")
 _REASON_LIMIT = 300
 
 _ENDS_AT = ContextVar("ends_at", default=math.inf)  # monotonic seconds; each thread has its own
@@ -159,6 +161,10 @@ class Ctl:
     def view(self) -> View:
         """Whom this member's broker lists; needs no account."""
         return _view(self.facts())
+
+    def unlinked_from(self, node: str) -> frozenset[str]:
+        """List the brokers that have no link to this node. A link ends with an exit, or after the grace period."""
+        return _names(self.read_json(json_call(_UNLINKED, as_json(node)), deadline_seconds=LINKS_SECONDS))
 
     def broker_facts(self, node: str) -> BrokerFacts:
         """What the management API would report on the broker of `node`, and more. Raises BrokerUnavailable."""

@@ -51,12 +51,7 @@ def _proxy_of_hosts(target: HostsTarget) -> ProxySetup:
     enabled = plugins.listed(settings.paths.enabled_plugins)
     given = operator_conf.read(settings.paths)
     ports = haproxy.client_ports(settings.tls.mode, enabled, given, settings.amqp_port, settings.tls.amqp_port)
-    return ProxySetup(
-        members,
-        haproxy.same_ports(members, ports),
-        is_management_tls=management.tls is not None,
-        peer_timeout_seconds=haproxy.tolerated_seconds(settings.peer_timeout_seconds, given),
-    )
+    return ProxySetup(members, haproxy.same_ports(members, ports), is_management_tls=management.tls is not None)
 
 
 def _member_hosts(target: HostsTarget) -> list[str]:

@@ -66,6 +66,7 @@ class Reach:
     listen: Callable[[str], Iterator[str]] | None = None
     turn: Lock = field(default_factory=Lock)
     shared: Shared = field(default_factory=Shared)
+    witness: "Callable[[Context], Answer] | None" = None
 
 
 @dataclass(frozen=True, slots=True)

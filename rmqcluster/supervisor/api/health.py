@@ -36,6 +36,11 @@ def for_proxy(context: Context) -> ProxyAdmission:
     return admission(context.snapshot.observation, is_ready=not _not_ready(context))
 
 
+def dropped(context: Context) -> Answer:
+    """410 if the brokers have dropped the member that a proxy asks about."""
+    return starting() if context.reach.witness is None else context.reach.witness(context)
+
+
 def explain(context: Context) -> Answer:
     """Which rules this supervisor follows, and what kept it from following those above them."""
     seen = context.snapshot

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from rmqcluster.cluster.control import pauses
+from rmqcluster.cluster.core.admission import DROPPED_STATUS, WITNESS_PATH
 from rmqcluster.supervisor.api import health, reports, shapes, verbs
 from rmqcluster.supervisor.api.answers import EVENTS, HTML, PROMETHEUS, TEXT, Answer, Context, Request, as_json
 from rmqcluster.supervisor.api.openapi import document
@@ -35,6 +36,18 @@ NODE = Parameter("node", "the member: its node name, its host or its number", re
 TABLE = (
     Route("/livez", health.livez, "is the supervisor's loop alive?", TEXT, str, (503,)),
     Route("/readyz", health.readyz, "may clients connect to this member?", TEXT, str, (503,)),
+    Route(
+        WITNESS_PATH,
+        health.dropped,
+        "for a proxy: 410 if a majority of the brokers has dropped another member",
+        TEXT,
+        str,
+        (400, 404, DROPPED_STATUS, 503),
+        parameters=(
+            Parameter("member", "its node name, or either half of that", required=True),
+            Parameter("clients", "how many the proxy would disconnect, for the history", most=10_000_000),
+        ),
+    ),
     Route(
         "/status",
         reports.status,
@@ -91,10 +104,9 @@ def answer(request: Request, context: Context) -> Answer:
         return Answer(405, TEXT, f"{request.path} takes {allowed}\n", (("Allow", allowed),))
     has_token = request.has_token or _has_bearer_token(request, context)
     context = replace(context, request=replace(request, has_token=has_token))
-    if not route.changes:
+    if not route.changes and not route.parameters:
         return route.answer(context)
-    refused = _refusal(context)
-    if refused is not None:
+    if route.changes and (refused := _refusal(context)) is not None:
         return refused
     try:
         given = route.read(request.query)

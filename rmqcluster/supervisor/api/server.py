@@ -62,9 +62,11 @@ class ApiServer:
         snapshot: Callable[[], Snapshot | None],
         store: OperatorStore,
         lookups: Mapping[str, Callable[[], Answer]],
+        witness: Callable[[Context], Answer] | None = None,
     ) -> None:
         """From now on it serves everything."""
-        self._snapshot, self._reach = snapshot, replace(self._reach, store=store, lookups=lookups)
+        self._reach = replace(self._reach, store=store, lookups=lookups, witness=witness)
+        self._snapshot = snapshot
 
     def wake(self) -> None:
         """There may be news for those who listen. Returns at once."""

@@ -72,6 +72,7 @@ from rmqcluster.supervisor.agent.workload_watch import WorkloadWatch
 from rmqcluster.supervisor.api.lookups import Ask, lookups, only_when_ready
 from rmqcluster.supervisor.api.server import ApiServer
 from rmqcluster.supervisor.api.task_health import TaskWatch, as_deployed, read_task_health
+from rmqcluster.supervisor.api.witness import Witness
 from rmqcluster.supervisor.notify.delivery import Courier
 from rmqcluster.supervisor.run.notifier import Notifier
 from rmqcluster.supervisor.run.start import failure_recorded, settle_cookie
@@ -259,7 +260,9 @@ def _run(site: Site, python: Interpreter) -> int:
     notifier = Notifier(settings, lambda: snapshot(task_watch.lasting_health), courier, worker.submit, site.journal)
     steppers += notifier.steppers()
     ask_broker = only_when_ready(api.ask_own, lambda: prober.active)
-    site.http.attach(lambda: snapshot(task_watch.health), store, lookups(ask_broker, _scheduler(settings.scheduler)))
+    witness = Witness(ctl.unlinked_from, worker.submit, is_costly=not ctl.speaks_plain_tcp)
+    routes = lookups(ask_broker, _scheduler(settings.scheduler))
+    site.http.attach(lambda: snapshot(task_watch.health), store, routes, witness.answer)
     jobs = (forwarder(), heir(settings), finisher())
     keepers = [Keeper(job, settings, site.environment, python, site.children, site.journal) for job in jobs]
     _report_turns(agent, site, [*keepers, janitor_watch])

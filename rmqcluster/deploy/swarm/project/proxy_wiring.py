@@ -53,7 +53,6 @@ def setup(
         is_management_tls=is_tls,
         uses_docker_dns=True,
         socket=f"{_SCRATCH}/haproxy.sock",
-        peer_timeout_seconds=haproxy.tolerated_seconds(value(table.PEER_TIMEOUT), conf),
     )
 
 
