@@ -90,6 +90,23 @@ class Network:
         """`up` or `down`. While it is down nothing reaches this process, either."""
         _ip([f"link set {self._id}{self.machines.index(machine)} {state}"])
 
+    @contextmanager
+    def slowed(self, rate: str) -> Iterator[None]:
+        """Within the block, each machine sends and receives at this rate, such as `16mbit`."""
+        ends = [["-n", self._namespace(machine), "qdisc", "{}", "dev", "eth0"] for machine in self.machines]
+        ends += [["qdisc", "{}", "dev", f"{self._id}{number}"] for number in range(len(self.machines))]
+
+        def change(verb: str, *queue: str) -> None:
+            for end in ends:
+                argv = ["tc", *(word.format(verb) for word in end), "root", *queue]
+                subprocess.run(argv, timeout=COMMAND_SECONDS, check=True)
+
+        change("add", "tbf", "rate", rate, "burst", "128kb", "latency", "100ms")
+        try:
+            yield
+        finally:
+            change("delete")
+
     def heal(self) -> None:
         """Everything passes again."""
         for machine in self.machines:
