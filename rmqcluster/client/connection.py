@@ -23,7 +23,7 @@ from pika.channel import Channel
 from rmqcluster.base.retry import Retry
 from rmqcluster.client import lifecycle
 from rmqcluster.client.errors import Forked, Refused
-from rmqcluster.client.liveness import TICK_SECONDS, Liveness
+from rmqcluster.client.liveness import TICK_SECONDS, Departures, Liveness
 from rmqcluster.client.pika_connection import PikaConnection
 from rmqcluster.client.pika_errors import in_words
 from rmqcluster.client.server import DEFAULT_TIMEOUTS, ConnectionTimeouts, Server
@@ -58,8 +58,21 @@ class ChannelUser(Protocol):
 class Connection:
     """Opens, and opens again wherever it works, until `close`."""
 
-    def __init__(self, servers: Servers, owner: ChannelUser, name: str, backlog: Callable[[], int] = lambda: 0) -> None:
-        """`backlog` counts the messages that the owner has yet to send and that have no future."""
+    def __init__(
+        self,
+        servers: Servers,
+        owner: ChannelUser,
+        name: str,
+        backlog: Callable[[], int] = lambda: 0,
+        *,
+        may_leave_early: bool = False,
+    ) -> None:
+        """`backlog` counts the messages that the owner has yet to send and that have no future.
+
+        With `may_leave_early`, it does not wait out the grace period for a silent server.
+        """
+        self._may_leave_early = may_leave_early
+        self._departures = Departures()
         self._backlog, self._pid = backlog, os.getpid()
         self._servers, self._owner, self._name = servers, owner, name
         self._loop = IOLoop()
@@ -88,6 +101,12 @@ class Connection:
     def is_blocked(self) -> bool:
         """An alarm stops publishers; what is sent now waits in the memory of this process."""
         return self._blocked
+
+    @property
+    def is_silent(self) -> bool:
+        """Is it waiting out the grace period for a server that has stopped answering?"""
+        liveness = self._liveness
+        return liveness is not None and liveness.is_overdue
 
     @property
     def is_inherited(self) -> bool:
@@ -152,7 +171,13 @@ class Connection:
     def leave(self, why: str) -> None:
         """Go on elsewhere, unless an alarm blocks publishers: it does so on every server."""
         if self._amqp is not None and not self._blocked:
+            self._departures.add(time.monotonic())
             self._amqp.give_up(why)
+
+    @property
+    def leaves_early(self) -> bool:
+        """May it leave its server now without waiting out the grace period?"""
+        return self._may_leave_early and not self._departures.are_frequent(time.monotonic())
 
     @property
     def delayed_at(self) -> float:
@@ -283,8 +308,9 @@ class Connection:
         if self._amqp is not None and self._liveness is not None:
             heard, self._amqp.has_heard = self._amqp.has_heard, False
             can_answer = not (self._blocked or self._uploads or self._closing)
-            if why := self._liveness.tick(seconds, heard=heard, can_answer=can_answer):
+            if why := self._liveness.tick(seconds, heard=heard, can_answer=can_answer, leaves_early=self.leaves_early):
                 self._liveness = None
+                self._departures.add(now)
                 self._amqp.give_up(why)
         self._ping()
         self._loop.call_later(TICK_SECONDS, self._tick)
@@ -332,8 +358,14 @@ def parameters(
     )
 
 
-def blocking_parameters(servers: Servers, server: Server, name: str) -> pika.ConnectionParameters:
-    """For a brief `BlockingConnection`. It cannot ping, so only a short heartbeat shows that its server hangs."""
+def blocking_parameters(
+    servers: Servers, server: Server, name: str, *, holds_messages: bool = False
+) -> pika.ConnectionParameters:
+    """For a brief `BlockingConnection`. It cannot ping, so only a short heartbeat shows that its server hangs.
+
+    One that `holds_messages` gets a heartbeat that outlasts a stall, because its end returns them to their queue.
+    """
     timeouts = servers.timeouts(server)
-    heartbeat = max(1, int(min(timeouts.heartbeat_seconds, timeouts.silence_seconds)))
+    limit = timeouts.grace_seconds if holds_messages else timeouts.silence_seconds
+    heartbeat = max(1, int(min(timeouts.heartbeat_seconds, limit)))
     return parameters(server, name, servers.tls, replace(timeouts, heartbeat_seconds=heartbeat))

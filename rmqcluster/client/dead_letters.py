@@ -166,7 +166,7 @@ class DeadLetters:
                 if len(batch) < size or (limit is not None and start + size >= limit and not renewal.is_possible):
                     return
 
-        through_any(self._servers, read, f"{self.name} cannot be read")
+        through_any(self._servers, read, f"{self.name} cannot be read", holds_messages=True)
         # The broker takes back what was not copied only after the connection has closed; the next call must find it.
         Retry(RETURN_SECONDS, POLL_SECONDS).until(lambda: self.count() >= left)
 

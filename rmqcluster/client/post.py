@@ -62,7 +62,9 @@ class Post:
     @property
     def is_listening(self) -> bool:
         """Does it hear the others now?"""
-        return self._channel is not None and not self.connection.is_blocked and not self.connection.is_inherited
+        connection = self.connection
+        is_deaf = connection.is_blocked or connection.is_silent or connection.is_inherited
+        return self._channel is not None and not is_deaf
 
     @property
     def peers(self) -> list[Peer]:
@@ -134,7 +136,7 @@ class Post:
         if self._leaves and not self._closed:
             self._leaves = False
             self.connection.leave("the bus cannot be used there")
-        if self._channel is None or not self._channel.is_open or self.connection.is_blocked:
+        if self._channel is None or not self._channel.is_open or not self.is_listening:
             self._roster.excuse(now)  # where publishers are blocked, nobody says hello
             return
         if now >= self._hello_at:

@@ -25,7 +25,7 @@ from rmqcluster.client.lifecycle import PublishFuture, on_fork
 from rmqcluster.client.outgoing import Outgoing, upload_seconds
 from rmqcluster.client.refusals import REPLIES as REPLIES
 from rmqcluster.client.refusals import Objection, as_text, objection_in, why_invalid
-from rmqcluster.client.server import Server
+from rmqcluster.client.server import DEFAULT_TIMEOUTS, Server
 from rmqcluster.client.servers import SILENCE_SECONDS, Servers, configured
 
 PERSISTENT = 2
@@ -37,7 +37,6 @@ ANSWER_SECONDS = 8.0  # an election can take 6; a member may go on waiting for a
 WORD_SECONDS = 4.0  # without a word on any message, while some wait for theirs
 NACKED_SECONDS = 2.0  # without a confirm: 3.10 refuses all on a channel that was opened while a queue had no leader
 ELECTION_SECONDS = 2.0  # after a lost connection that is the likely cause, so the first nack replaces the channel
-STORED_BYTES_PER_SECOND = 5_000_000  # a large message takes longer to replicate
 CRASHES_MAX = 3  # a single one may have another cause than the message
 
 
@@ -88,13 +87,14 @@ class Publisher:
         self._advanced_at = self._uploaded_at = 0.0  # when the oldest message became the oldest, and when it arrived
         self._window = math.inf  # messages in flight: one after a refusal, and one more with each answer
         self._expired = False  # a message on this channel was given up without an answer
+        self._overdue: Outgoing | None = None  # the first such message since the last answer
         self._election_ends_at = self._stale_until = 0.0
         self._refused: Refused | None = None
         self.channels_opened = 0  # each has another address for replies
 
     def _connect(self) -> Connection:
         with self._connecting:
-            self._started = self._started or Connection(self._servers, self, self._name)
+            self._started = self._started or Connection(self._servers, self, self._name, may_leave_early=True)
             return self._started
 
     @property
@@ -188,6 +188,7 @@ class Publisher:
         sent, objection = list(self._sent.values()), objection_in(reason)
         is_alone = len(sent) == 1 and not self._expired
         self._channel, self._stale_until, self._expired = None, 0.0, False
+        self._overdue = None
         self._window = 1 if objection and sent else math.inf  # so the cause ends up alone, if the text does not name it
         if objection and sent and (objection.is_final or self._tag > 1):
             self._connection.hurry()
@@ -236,24 +237,30 @@ class Publisher:
         for tag in [tag for tag, message in self._sent.items() if message.ends_at <= now]:
             message = self._sent.pop(tag)
             message.unanswered = self._expired = True
+            self._overdue = self._overdue or message
             self._fail(message, alarm or "no answer came in time")
         late = [message for message in self._waiting if message.is_late(now) or self._refused is not None]
         for message in late:
             self._waiting.remove(message)
             self._fail(message, alarm or "no server could be reached in time")
         if self._sent:
-            self._watch(next(iter(self._sent.values())), now)
+            self._watch(self._overdue or next(iter(self._sent.values())), now)
         self.serve()
 
     def _watch(self, oldest: Outgoing, now: float) -> None:
-        """Leave a server that does not answer. Time that the message spends on a slow link does not count."""
+        """Leave a server that does not answer. Time that the message spends on a slow link does not count.
+
+        It crosses the link to the server, and then those between its queue's replicas.
+        """
         began_at = max(oldest.sent_at, self._advanced_at, self._connection.delayed_at)
         may_travel = now < began_at + upload_seconds(len(oldest.body), oldest.tries)
         if may_travel and not self._connection.has_read(oldest.sent_at):
             self._uploaded_at = now
             self._connection.note_upload()
         waited = now - max(began_at, self._uploaded_at)
-        extra = max(0.0, self._servers.silence_seconds - SILENCE_SECONDS) + len(oldest.body) / STORED_BYTES_PER_SECOND
+        extra = max(0.0, self._servers.silence_seconds - SILENCE_SECONDS) + upload_seconds(len(oldest.body))
+        if not self._connection.leaves_early:
+            extra = max(extra, DEFAULT_TIMEOUTS.grace_seconds - WORD_SECONDS)
         if waited > ANSWER_SECONDS + extra or min(waited, now - self._word_at) > WORD_SECONDS + extra:
             self._connection.leave(f"no answer to a publish for {waited:.0f} s")
 
@@ -288,6 +295,7 @@ class Publisher:
     def _on_word(self, frame: Any) -> None:
         """An ack or a nack, of one message or of all up to it."""
         method, self._word_at = frame.method, time.monotonic()
+        self._overdue = None
         tags = [method.delivery_tag]
         if method.multiple:
             tags = []

@@ -30,10 +30,11 @@ _JOINED = re.compile(r"[\x00-\x1f]|@.*,|^[^:]*://[^:]*,|^[^@]*,[^@]*$")
 class ConnectionTimeouts:
     """The limits of one attempt to connect, and of the connection that follows."""
 
-    silence_seconds: float = 2.5
+    silence_seconds: float = 2.5  # until a publisher leaves early
     heartbeat_seconds: int = 10
     connect_seconds: float = 10.0  # TCP, TLS and login together
     tcp_seconds: float = 2.5
+    grace_seconds: float = 15.0  # the silence that is tolerated unless a publisher leaves early
 
 
 DEFAULT_TIMEOUTS = ConnectionTimeouts()

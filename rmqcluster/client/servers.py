@@ -76,7 +76,8 @@ def _servers(reader: Reader, setting: table.Setting[str], account: tuple[str, st
     own = reader.value(table.CLIENT_USER), _password(reader)
     user, secret = own if account is None or reader.given(table.CLIENT_USER) else account
     fallback = Server("", user=user, password=secret, vhost=reader.value(table.VHOST))
-    silence_seconds, tls = reader.value(table.SILENCE), _tls(reader)
+    silence_seconds = reader.optional(table.SILENCE)
+    tls = _tls(reader)
     heartbeat, connect = reader.value(table.CLIENT_HEARTBEAT), reader.value(table.CLIENT_CONNECT)
     if reader.problems:
         raise ConfigurationError("\n".join(reader.problems))
@@ -118,16 +119,17 @@ class _Record:
 class Servers:
     """A list that may change while clients use it. All methods may be called from any thread.
 
-    A server that sends nothing for `silence_seconds` is given up; it is pinged every second. A broker drops a client
-    that is silent for two to three times `heartbeat_seconds`. Connecting may take `silence_seconds` while there are
-    other servers to try, and `connect_seconds` after that.
+    A client pings its server every second. A publisher leaves a silent server after 2.5 s, and a consumer or a bus
+    after 15 s; `silence_seconds` replaces both limits. A broker drops a client that is silent for two to three times
+    `heartbeat_seconds`. Connecting may take as long as a publisher's limit while there are other servers to try, and
+    `connect_seconds` after that.
     """
 
     def __init__(
         self,
         servers: Iterable[Server],
         *,
-        silence_seconds: float = SILENCE_SECONDS,
+        silence_seconds: float | None = None,
         heartbeat_seconds: int = DEFAULT_TIMEOUTS.heartbeat_seconds,
         connect_seconds: float = DEFAULT_TIMEOUTS.connect_seconds,
         tls: ssl.SSLContext | ReloadingContext | None = None,
@@ -135,7 +137,8 @@ class Servers:
     ) -> None:
         check_timeouts(heartbeat_seconds, silence_seconds=silence_seconds, connect_seconds=connect_seconds)
         self.heartbeat_seconds, self.connect_seconds = heartbeat_seconds, connect_seconds
-        self.silence_seconds, self._tls = silence_seconds, tls
+        self._silence_seconds = silence_seconds
+        self._tls = tls
         self._lock, self._monotonic = Lock(), monotonic
         self._servers: tuple[Server, ...] = ()
         self._records: dict[Server, _Record] = {}
@@ -144,6 +147,15 @@ class Servers:
         self._refused_at: float | None = None  # since when it does not
         self.set(servers)
         on_fork(self._replace_lock)
+
+    @property
+    def silence_seconds(self) -> float:
+        """How long a publisher waits for a silent server. Setting it also sets the limit of all other clients."""
+        return self._silence_seconds or SILENCE_SECONDS
+
+    @silence_seconds.setter
+    def silence_seconds(self, seconds: float) -> None:
+        self._silence_seconds = seconds
 
     @property
     def tls(self) -> ssl.SSLContext | None:
@@ -161,7 +173,7 @@ class Servers:
         """Return a new list of `servers`, with the timeouts and TLS context of this one."""
         return Servers(
             servers,
-            silence_seconds=self.silence_seconds,
+            silence_seconds=self._silence_seconds,
             heartbeat_seconds=self.heartbeat_seconds,
             connect_seconds=self.connect_seconds,
             tls=self._tls,
@@ -177,9 +189,11 @@ class Servers:
             has_choice = any(not self._record(one).failures for one in self.found - {server})
         silence, heartbeat = self.silence_seconds, server.heartbeat_seconds or self.heartbeat_seconds
         connect = server.connect_seconds or self.connect_seconds
+        grace = self._silence_seconds or DEFAULT_TIMEOUTS.grace_seconds
         if has_choice:
-            return ConnectionTimeouts(silence, heartbeat, min(connect, silence), min(connect, TCP_SHARE * silence))
-        return ConnectionTimeouts(silence, heartbeat, connect, min(connect, silence))
+            tcp = min(connect, TCP_SHARE * silence)
+            return ConnectionTimeouts(silence, heartbeat, min(connect, silence), tcp, grace)
+        return ConnectionTimeouts(silence, heartbeat, connect, min(connect, silence), grace)
 
     def set(self, servers: Iterable[Server]) -> None:
         """Use these from now on. A connection to another one stays until it ends."""

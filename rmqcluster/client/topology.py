@@ -25,17 +25,23 @@ MISSING_QUEUE = "no queue"  # every other 404 is of a queue that has no leader n
 
 
 def through_any(
-    servers: Servers, act: Callable[[BlockingChannel], None], failed: str, limit_seconds: float | None = None
+    servers: Servers,
+    act: Callable[[BlockingChannel], None],
+    failed: str,
+    limit_seconds: float | None = None,
+    *,
+    holds_messages: bool = False,
 ) -> None:
     """`act` over a channel of the first member that lets it, which may be tried for 30 s.
 
+    If `act` `holds_messages`, a stall does not end its connection.
     Raises TimeoutError, which begins with `failed`, and `Refused`.
     """
     logins = FailedLogins(servers)
 
     def attempt() -> None:
         server, _ = servers.choose()
-        how = blocking_parameters(servers, server, "topology")
+        how = blocking_parameters(servers, server, "topology", holds_messages=holds_messages)
         how.blocked_connection_timeout = LIMIT_SECONDS
         try:
             with closing(pika.BlockingConnection(how, _impl_class=BriefConnection)) as connection:

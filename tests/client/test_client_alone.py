@@ -72,7 +72,7 @@ def test_each_publish_ends_by_its_deadline(servers: Servers, monkeypatch: pytest
 def test_a_publish_without_an_answer_is_sent_elsewhere(monkeypatch: pytest.MonkeyPatch) -> None:
     """A member may wait without end for a queue's leader that hangs, and goes on sending heartbeats."""
     connection, channel = MagicMock(is_blocked=False, delayed_at=0.0), MagicMock(is_open=True)
-    monkeypatch.setattr(publishing, "Connection", lambda *_: connection)
+    monkeypatch.setattr(publishing, "Connection", lambda *_, **__: connection)
     publisher = Publisher(Servers([Server("127.0.0.1")]))
     publisher.publish("", "q", b"x")
     publisher.opened(channel)
@@ -92,7 +92,7 @@ def test_a_publish_without_an_answer_is_sent_elsewhere(monkeypatch: pytest.Monke
 def test_a_nack_right_after_a_loss_replaces_the_channel(monkeypatch: pytest.MonkeyPatch, after_a_loss: bool) -> None:
     """On 3.10 a channel that was opened during an election nacks for good. It is closed once all has its answer."""
     channel = MagicMock(is_open=True)
-    monkeypatch.setattr(publishing, "Connection", lambda *_: MagicMock(is_blocked=False))
+    monkeypatch.setattr(publishing, "Connection", lambda *_, **__: MagicMock(is_blocked=False))
     publisher = Publisher(Servers([Server("127.0.0.1")]))
     for _ in range(2):
         publisher.publish("", "q", b"x")

@@ -10,16 +10,59 @@ from pika.spec import Basic
 
 from rmqcluster.client import Nacked, Publisher, Refused, Server, Servers, Unknown, Unsent
 from rmqcluster.client import publisher as publishing
-from rmqcluster.client.liveness import Liveness
+from rmqcluster.client.connection import blocking_parameters
+from rmqcluster.client.liveness import Departures, Liveness
 from rmqcluster.client.server import ConnectionTimeouts
+from rmqcluster.client.servers import configured
 
 
-@pytest.mark.parametrize(("can_answer", "seconds"), [(True, 2.5), (False, 12.5)])
-def test_a_silent_server_is_given_up(can_answer, seconds):
+def tolerated_silence(servers, **state):
+    liveness = Liveness(servers.timeouts(servers.listed[0]))
+    return 0.125 * next(ticks for ticks in range(1000) if liveness.tick(0.125, heard=False, **state))
+
+
+@pytest.mark.parametrize(
+    ("leaves_early", "can_answer", "seconds"),
+    [(True, True, 2.5), (True, False, 12.5), (False, True, 15), (False, False, 15)],
+)
+def test_a_silent_server_is_given_up(leaves_early, can_answer, seconds):
     """Behind an upload or an alarm it cannot answer pings, and only a missing heartbeat counts."""
+    servers = configured({}, None).with_heartbeat(10)
+    assert tolerated_silence(servers, can_answer=can_answer, leaves_early=leaves_early) == seconds
+
+
+@pytest.mark.parametrize("seconds", [2.5, 30])
+@pytest.mark.parametrize("leaves_early", [True, False])
+def test_a_silence_that_is_set_holds_for_every_client(seconds, leaves_early):
+    assigned = Servers([Server("a")])
+    assigned.silence_seconds = seconds
+    from_environment = configured({"RMQCLUSTER_SILENCE_SECONDS": str(seconds)}, None)
+    for servers in (assigned, from_environment, Servers([Server("a")], silence_seconds=seconds).with_heartbeat(10)):
+        assert tolerated_silence(servers, can_answer=True, leaves_early=leaves_early) == seconds
+        assert tolerated_silence(servers, can_answer=False, leaves_early=leaves_early) == seconds + 10
+
+
+def test_a_server_is_overdue_long_before_it_is_given_up():
+    """The bus then stops trusting its caches, and does not blame its peers for the silence."""
     liveness = Liveness(ConnectionTimeouts())
-    ticks = next(n for n in range(1000) if liveness.tick(0.125, heard=False, can_answer=can_answer))
-    assert ticks * 0.125 == seconds
+    assert not any(liveness.tick(0.125, heard=False, can_answer=True) for _ in range(24))
+    assert liveness.is_overdue
+    liveness.tick(0.125, heard=True, can_answer=True)
+    assert not liveness.is_overdue
+
+
+def test_two_departures_within_half_a_minute_are_frequent():
+    departures = Departures()
+    departures.add(0)
+    assert not departures.are_frequent(1)
+    departures.add(4)
+    assert (departures.are_frequent(29), departures.are_frequent(31)) == (True, False)
+
+
+@pytest.mark.parametrize(("holds_messages", "heartbeat"), [(False, 2), (True, 10)])
+def test_a_brief_connection_that_holds_messages_outlasts_a_stall(holds_messages, heartbeat):
+    server = Server("a")
+    assert blocking_parameters(Servers([server]), server, "", holds_messages=holds_messages).heartbeat == heartbeat
 
 
 def test_a_stall_of_the_client_is_not_silence():
@@ -39,9 +82,9 @@ class Rig:
 
     def __init__(self, monkeypatch):
         self.now, self.channel = 1000.0, MagicMock(is_open=True)
-        self.connection = MagicMock(is_blocked=False, delayed_at=0.0)
+        self.connection = MagicMock(is_blocked=False, delayed_at=0.0, leaves_early=True)
         self.connection.has_read.return_value = False
-        monkeypatch.setattr(publishing, "Connection", lambda *_: self.connection)
+        monkeypatch.setattr(publishing, "Connection", lambda *_, **__: self.connection)
         monkeypatch.setattr(publishing, "time", SimpleNamespace(monotonic=lambda: self.now))
         self.publisher = Publisher(Servers([Server("127.0.0.1")]))
         self.publisher.opened(self.channel)
@@ -72,13 +115,40 @@ def rig(monkeypatch):
 
 
 def test_the_wait_for_a_confirm_begins_when_the_message_has_arrived(rig):
+    """It then gets a minute to reach the replicas, since sending it again would slow their links down further."""
     rig.publish(bytes(6_000_000))
     rig.wait(20)
     assert not rig.connection.leave.called
     assert rig.connection.note_upload.called
     rig.connection.has_read.return_value = True
-    rig.wait(6)
+    rig.wait(63)
+    assert not rig.connection.leave.called
+    rig.wait(2)
     assert rig.connection.leave.called
+
+
+def test_a_publisher_that_keeps_leaving_waits_out_the_grace_period(rig):
+    rig.connection.leaves_early = False
+    rig.publish()
+    rig.wait(14.5)
+    assert not rig.connection.leave.called
+    rig.wait(1)
+    assert rig.connection.leave.called
+
+
+@pytest.mark.parametrize("is_answered", [False, True])
+def test_messages_with_short_timeouts_show_a_member_that_confirms_nothing(rig, is_answered):
+    """A worker's reports are such messages, and its tasks depend on them."""
+    for tag in range(1, 5):
+        rig.publish(timeout=2)
+        if is_answered and tag > 1:
+            rig.answer(Basic.Ack(tag - 1))
+        rig.wait(2.1)
+    rig.publish(timeout=2)
+    if is_answered:
+        rig.answer(Basic.Ack(4))
+    rig.wait(0.1)
+    assert rig.connection.leave.called is not is_answered
 
 
 def test_a_small_message_excuses_no_silence(rig):

@@ -195,8 +195,8 @@ CLIENT_PASSWORD = _client.secret("RMQCLUSTER_PASSWORD", None, parse.password)
 
 CLIENT_SETTINGS += [VHOST]
 
-SILENCE = _client.shown("RMQCLUSTER_SILENCE_SECONDS", "2.5", parse.seconds(1.5, 600), services=SCHEDULERS + WORKERS)
-"""a server that sends nothing for so long is given up; the client pings it every second"""
+SILENCE = _client.shown("RMQCLUSTER_SILENCE_SECONDS", None, parse.seconds(1.5, 600), services=SCHEDULERS + WORKERS)
+"""how long a client waits for a silent server; if not set, 2.5 for publishers and 15 for consumers and the bus"""
 CLIENT_HEARTBEAT = _client.shown(
     "RMQCLUSTER_AMQP_HEARTBEAT_SECONDS", "10", parse.whole_number(1, 3600), services=SCHEDULERS + WORKERS
 )
