@@ -24,7 +24,7 @@ from rmqcluster.tasks.protocol.messages import (
     WorkerReport,
 )
 from rmqcluster.tasks.protocol.pace import NO_ROOM, WAIT_SECONDS, gather_seconds
-from rmqcluster.tasks.scheduling.barrier import Barrier
+from rmqcluster.tasks.scheduling.barrier import SUSPECT_SECONDS, Barrier
 from rmqcluster.tasks.scheduling.capacity import Capacity, Room, Turns, to_preempt
 from rmqcluster.tasks.scheduling.roster import LEASE_SECONDS as LEASE_SECONDS
 from rmqcluster.tasks.scheduling.roster import KnownWorker, WorkerRoster
@@ -253,18 +253,20 @@ class Leader:
 
     def _look_at_time(self, now: float) -> None:
         self._workers.forget_silent(now)
-        late, is_taken = False, now - self._claimed_at < CLAIM_SECONDS or self._has_room(now)
+        is_overdue = is_suspect = False
+        is_taken = now - self._claimed_at < CLAIM_SECONDS or self._has_room(now)
         for task in list(self._tasks.values()):
             silent_seconds = now - self._heard_at[task.id]
             if task.state is State.RUNNING:
-                late = late or self._is_lost(task, now)
+                is_overdue = is_overdue or self._is_lost(task, now)
+                is_suspect = is_suspect or is_overdue or silent_seconds > SUSPECT_SECONDS
             elif silent_seconds > CLAIM_SECONDS and is_taken:
                 self._decide(task, NotClaimed(), now)
             elif task.needs is not None:
                 self._offer_again(task, now)
-        self._barrier = (self._barrier or Barrier(now, self._token)) if late else None
+        self._barrier = (self._barrier or Barrier(now, self._token)) if is_suspect else None
         if self._barrier is not None:
-            self._decided.acts += self._barrier.markers(now)
+            self._decided.acts += self._barrier.markers(now, is_overdue=is_overdue)
 
     def _is_lost(self, task: Task, at: float) -> bool:
         return at - self._heard_at[task.id] > LEASE_SECONDS or self._workers.has_lost(task, at)
@@ -288,9 +290,9 @@ class Leader:
         sent_at = self._barrier.passed(marker, now) if self._barrier and account == self._account else None
         if sent_at is None:
             return
-        self._barrier = None
         for task in list(self._tasks.values()):
             if task.state is State.RUNNING and self._is_lost(task, sent_at):
+                self._barrier = None
                 self._decide(task, LeaseEnded(), sent_at)
 
     def _dispatch(self, now: float) -> bool:

@@ -14,6 +14,7 @@ from rmqcluster.tasks.scheduling.rounds import Heard
 LEASE_SECONDS = 15.0  # a worker reports every 2
 GONE_SECONDS = 7.0  # without a report: it gets no further tasks
 LATE_SECONDS = 2.5  # without a report: it has to claim its tasks, which are then easier to take back
+CLOSED_SECONDS = 4.0  # after its last report, by when the connection of a killed worker has been found closed
 WORKERS_MAX, SLOTS_MAX = 10_000, 1000  # of what anybody with a worker's account may claim to be there
 
 
@@ -82,8 +83,9 @@ class WorkerRoster(dict[str, KnownWorker]):
         return [worker for worker in self.values() if IDEMPOTENT in worker.report.abilities]
 
     def note_closed(self, address: str, now: float) -> None:
+        """Record the end of an address, unless it follows a silence: a worker that is cut off closes it, too."""
         for worker in self.watchable():
-            if worker.reply_to == address:
+            if worker.reply_to == address and now - worker.heard_at <= CLOSED_SECONDS:
                 worker.closed_at = min(worker.closed_at, now)
 
     def has_lost(self, task: Task, at: float) -> bool:

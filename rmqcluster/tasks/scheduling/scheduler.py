@@ -47,7 +47,9 @@ POLL_SECONDS = 0.5  # between two tries to lead
 OFFER_SECONDS = 60.0
 REPLY_SECONDS = 5.0
 CLOSE_SECONDS = 1.0  # what is not sent by then is sent by the next leader
-HEARTBEAT_SECONDS = 2  # the barrier relies on the broker taking the inbox back from a hung leader within seconds
+# The broker takes the inbox back from a hung leader after two to three times as long. That outlasts a stall, but
+# comes before the next leader ends a lease: the hung one may hold the result of that task.
+HEARTBEAT_SECONDS = 5
 REPLIES = "amq.rabbitmq.reply-to."  # nothing else is answered: any queue could be named there
 
 

@@ -55,6 +55,7 @@ CUT_OFF_SECONDS = 60.0  # without a broker, until a worker stops draining: its l
 REPORT_SECONDS, REPORT_LIVES_SECONDS = 2.0, 20.0
 CLOSE_SECONDS, REFUSED_SECONDS = 5.0, 5.0
 LAST_WORDS_SECONDS = 5.0  # after a stop, while no broker answers
+OFFERS_HEARTBEAT_SECONDS = 8  # a hung worker's offers return after two to three times as long
 PREFETCH = 10
 ABILITIES = (VALUES, CONCURRENCY, RESERVED_OFFERS, IDEMPOTENT)
 DISK_FULL = "takes no tasks while its disk is full"
@@ -322,7 +323,7 @@ class Worker:
     def _take_offers(self) -> None:
         """No id is remembered: a database that was restored makes new offers under old ids."""
         queues = queues_of(self._settings.tier)
-        servers = self._servers.with_heartbeat(2)  # so that a lost worker's offers return within seconds
+        servers = self._servers.with_heartbeat(OFFERS_HEARTBEAT_SECONDS)
         with Consumer(queues, servers, prefetch=PREFETCH, window=0, name="offers") as consumer:
             while not self._stopping.is_set() and (self._wants.is_set() or self._has_room_soon()):
                 if self._wants.wait(TICK_SECONDS):

@@ -55,6 +55,17 @@ def test_a_closed_connection_takes_only_idempotent_tasks_from_a_worker(task, rec
     assert (term.tasks["id"].state, term.tasks["id"].failures) == (state, 0)
 
 
+@pytest.mark.parametrize(("closed_at", "state"), [(4.5, State.WAITING), (10, State.RUNNING)])
+def test_a_connection_that_closes_after_a_silence_is_no_sign_of_death(closed_at, state):
+    """A worker that was cut off has left it, and its goodbye can arrive before it has connected again."""
+    term = Term(HARMLESS)
+    term.work([latest()], 1)
+    term.leader.note_closed("one", closed_at)
+    markers = [Heard(act, "scheduler", "") for act in term.work([], closed_at) if isinstance(act, BarrierMarker)]
+    term.work(markers, closed_at + 0.1)
+    assert term.tasks["id"].state is state
+
+
 @pytest.mark.parametrize(
     ("task", "worker", "reserved_at"),
     [(WAITING, latest(at=7.0), 7.0), (replace(WAITING, failures=3), latest(), None), (WAITING, report("one"), None)],

@@ -3,11 +3,14 @@
 from dataclasses import replace
 from unittest.mock import Mock
 
+from rmqcluster.client.liveness import PING_SECONDS
 from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.protocol.messages import BarrierMarker, Drop, Grant, Result, TaskClaim, WorkerReport
 from rmqcluster.tasks.protocol.pace import NO_ROOM
-from rmqcluster.tasks.scheduling.leader import Heard, Leader, Reply, TaskStore
+from rmqcluster.tasks.scheduling.leader import KEEP_SECONDS, LEASE_SECONDS, Heard, Leader, Reply, TaskStore
 from rmqcluster.tasks.scheduling.rules import Cancelled
+from rmqcluster.tasks.scheduling.scheduler import HEARTBEAT_SECONDS
+from rmqcluster.tasks.scheduling.store import TERM_SECONDS
 
 TASK = Task("id", "once", "small", "normal", 0, 5.0, State.RUNNING, 1, "token", "me", "worker1")
 REPORT = Heard(WorkerReport("me", "host", "small", 1, (TASK.ticket,), (), 0.0, ""), "worker1", "its address")
@@ -42,7 +45,36 @@ def test_after_an_outage_of_the_brokers_workers_get_time_to_connect() -> None:
     term.leader.work([], 16)
     term.pass_marker(40, 40.1)
     term.leader.work([REPORT], 45)
-    assert (term.leader.work([], 56), term.states()) == ([], [])
+    term.pass_marker(56, 56.1)
+    assert term.states() == []
+
+
+def test_a_prompt_first_marker_neither_repeats_nor_delays_the_loss() -> None:
+    term = Term()
+    term.pass_marker(5.1, 5.2)
+    assert (term.leader.work([], 14.9), term.states()) == ([], [])
+    term.pass_marker(15.1, 15.2)
+    assert term.states() == [State.FAILED]
+
+
+def test_a_cut_that_heals_as_a_lease_ends_takes_no_task() -> None:
+    """The links come back one by one, so the leader's marker overtakes the worker's report."""
+    term = Term()
+    held_up = []
+    for tick in range(1, 100):
+        now = tick / 4
+        heard = [REPORT] if now >= 17 else []
+        if now >= 15.5:
+            heard += [Heard(marker, "scheduler", "") for marker in held_up]
+            held_up.clear()
+        held_up += term.leader.work(heard, now)
+    assert term.states() == []
+
+
+def test_a_hung_leader_loses_the_inbox_after_a_stall_but_before_a_lease_ends() -> None:
+    """The broker drops it after two to three heartbeats; the next leader's leases begin when its term has ended."""
+    assert 2 * HEARTBEAT_SECONDS > 8 + PING_SECONDS
+    assert 3 * HEARTBEAT_SECONDS < TERM_SECONDS - KEEP_SECONDS + LEASE_SECONDS
 
 
 def test_a_slow_inbox_does_not_keep_a_lost_worker_alive() -> None:
