@@ -14,7 +14,7 @@ from psycopg.pq import TransactionStatus
 
 from rmqcluster.errors import ConfigurationError, OperationRefused
 from rmqcluster.tasks.errors import DatabaseUnavailable
-from rmqcluster.tasks.storage.database import TIMEOUTS
+from rmqcluster.tasks.storage.database import CLIENT_TIMEOUTS
 from rmqcluster.tasks.storage.schema import FINISHED
 from rmqcluster.tasks.storage.steps import Bracket, Statement
 
@@ -26,7 +26,7 @@ CLOSE_SECONDS = 1.0
 NAME, LISTENER_NAME = "rmqcluster tasks", "rmqcluster waits"
 LISTEN = Statement(f"listen {FINISHED}")
 
-_LOCAL = "".join(f"; set local {setting} = '{value}'" for setting, value in TIMEOUTS.items())
+_LOCAL = "".join(f"; set local {setting} = '{value}'" for setting, value in CLIENT_TIMEOUTS.items())
 _TRANSACTION = Bracket("begin" + _LOCAL, "commit", "rollback")
 _SAVEPOINT = Bracket("savepoint rmqcluster", "release rmqcluster", "rollback to rmqcluster; release rmqcluster")
 _SET_IF_DIRECT = """
@@ -91,7 +91,9 @@ def checked_size(connections: int) -> int:
 
 def set_if_direct(connection: Any) -> Statement:
     """Sets the timeouts and has rows if the session is ours alone. A pooler makes up the process id that it reports."""
-    return Statement(_SET_IF_DIRECT, (list(TIMEOUTS), list(TIMEOUTS.values()), connection.info.backend_pid))
+    return Statement(
+        _SET_IF_DIRECT, (list(CLIENT_TIMEOUTS), list(CLIENT_TIMEOUTS.values()), connection.info.backend_pid)
+    )
 
 
 def is_alive(connection: Any) -> bool:

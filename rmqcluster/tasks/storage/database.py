@@ -23,7 +23,8 @@ from rmqcluster.tasks.errors import TablesMissing
 from rmqcluster.tasks.storage.schema import CREATE_SIDE_TABLES, LOCK, MIGRATIONS, TABLES, revisions
 from rmqcluster.tasks.storage.steps import Bracket, Statement, Steps, bracketed, drive
 
-# A host that is gone is noticed within seconds, with and without unanswered bytes.
+# A host that is gone is noticed within seconds, with and without unanswered bytes. A leader that is cut off from it
+# must let go of the inbox soon, and loses nothing by connecting again.
 NETWORK: Mapping[str, Any] = {
     "connect_timeout": 5,
     "tcp_user_timeout": 3000,
@@ -33,6 +34,15 @@ NETWORK: Mapping[str, Any] = {
 }
 # A process that was stopped keeps its locks for ever, unless the server gives it up (measured).
 TIMEOUTS = {"idle_in_transaction_session_timeout": "3s", "lock_timeout": "3s", "statement_timeout": "60s"}
+# An application's call fails with its connection, so that outlasts a stall.
+GRACE_SECONDS = 15
+CLIENT_NETWORK: Mapping[str, Any] = {
+    **NETWORK,
+    "connect_timeout": GRACE_SECONDS,
+    "tcp_user_timeout": 1000 * GRACE_SECONDS,
+    "keepalives_count": GRACE_SECONDS - NETWORK["keepalives_idle"],
+}
+CLIENT_TIMEOUTS = {**TIMEOUTS, "idle_in_transaction_session_timeout": f"{GRACE_SECONDS}s"}
 Connection = psycopg.Connection[Any]
 
 
@@ -82,21 +92,21 @@ def connect(where: str, name: str) -> Connection:
     Not for a pooler in transaction mode. Raises ConfigurationError for what is no address.
     """
     with ExitStack() as failed, translated():
-        connection: Connection = failed.enter_context(closing(drive(login(where, name), dial)))
+        connection: Connection = failed.enter_context(closing(drive(login(where, name, NETWORK), dial)))
         connection.execute("; ".join(f"set {setting} = '{value}'" for setting, value in TIMEOUTS.items()))
         failed.pop_all()
     return connection
 
 
-def login(where: str, name: str) -> Steps[Any]:
+def login(where: str, name: str, network: Mapping[str, Any] = CLIENT_NETWORK) -> Steps[Any]:
     """Yields addresses to `dial`, and returns the connection."""
     first, *others = spellings(where)  # the server may store the password with the line end of its file
     try:
-        return (yield _address(first, name))
+        return (yield _address(first, name, network))
     except DatabaseUnavailable as error:
         if not others or isinstance(error.__cause__, psycopg.errors.ConnectionTimeout):
             raise
-    return (yield _address(others[0], name))
+    return (yield _address(others[0], name, network))
 
 
 def dial(address: str) -> Connection:
@@ -104,7 +114,7 @@ def dial(address: str) -> Connection:
         return psycopg.connect(address, autocommit=True, row_factory=namedtuple_row)
 
 
-def _address(where: str, name: str) -> str:
+def _address(where: str, name: str, network: Mapping[str, Any]) -> str:
     wrong = ConfigurationError(
         "RMQCLUSTER_DATABASE_URL: give postgresql://USER:PASSWORD@HOST:PORT/DATABASE; "
         "percent-encode user and password, as %2F for / and %40 for @"
@@ -115,8 +125,10 @@ def _address(where: str, name: str) -> str:
         raise wrong from None
     if _is_misread(where):
         raise wrong
+    if _has_several_hosts(given):  # each connection waits so long for a lost one before it tries the next
+        network = {**network, "connect_timeout": NETWORK["connect_timeout"]}
     # PgBouncer refuses `options`.
-    return make_conninfo("", **{**given, "application_name": name, "options": "", **NETWORK})
+    return make_conninfo("", **{**given, "application_name": name, "options": "", **network})
 
 
 def _is_misread(where: str) -> bool:
@@ -158,8 +170,11 @@ def described(where: str) -> str:
 def _parameters(where: str) -> dict[str, Any]:
     """Of several hosts, libpq takes the first that answers unless it is told otherwise, and that may be a standby."""
     given: dict[str, Any] = dict(conninfo_to_dict(where))
-    has_several = "," in f"{given.get('host', '')}{given.get('hostaddr', '')}"
-    return {"target_session_attrs": "read-write", **given} if has_several else given
+    return {"target_session_attrs": "read-write", **given} if _has_several_hosts(given) else given
+
+
+def _has_several_hosts(parameters: Mapping[str, Any]) -> bool:
+    return "," in f"{parameters.get('host', '')}{parameters.get('hostaddr', '')}"
 
 
 def audit(connection: Connection, by: str, what: str, subject: str, before: Any = None, after: Any = None) -> None:
