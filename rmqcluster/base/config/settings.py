@@ -182,7 +182,7 @@ class Settings:
     notify_url: Secret | None = None
     heartbeat_url: Secret | None = None
     notify_ca: Path | None = None
-    connections_max: int = 256  # of one account in the whole cluster; each costs a broker 100 KB and a descriptor
+    connections_max: int | None = None  # of one account in the whole cluster; 0 removes a limit, None leaves it
     remove_temporary_queues: Removal | None = None  # None acts as `exited`, but is nobody's choice
     transient_queues: bool | None = None
     mqtt_quorum_sessions: bool | None = None

@@ -125,10 +125,9 @@ VHOST = _general.shown("RMQCLUSTER_VHOST", "/fog", parse.vhost, services=MEMBERS
 """the virtual host of the shipped topology and of tasks; for clients, where an address has none"""
 QUORUM_VHOSTS = _general.shown("RMQCLUSTER_QUORUM_VHOSTS", None, parse.vhosts, services=MEMBERS)
 """virtual hosts whose durable queues become quorum queues, also the existing ones: comma-separated names, or all"""
-CONNECTIONS_MAX = _general.shown(
-    "RMQCLUSTER_CONNECTIONS_MAX", "256", parse.whole_number(1, 1_000_000), services=MEMBERS
-)
-"""connections that each account of the settings may have in the whole cluster, except for the administrator"""
+CONNECTIONS_MAX = _general.shown("RMQCLUSTER_CONNECTIONS_MAX", None, parse.whole_number(0, 1_000_000), services=MEMBERS)
+"""connections that each account of the settings may have in the whole cluster, except for the administrator; 0 removes
+the limit. If not set, new accounts have none, and existing ones keep theirs"""
 TASKS = _node.shown("RMQCLUSTER_TASKS", "false", parse.boolean, services=MEMBERS)
 """provision the exchanges and queues of tasks even if the definitions file lacks them"""
 ADVERTISED_HOST = _node.shown("RMQCLUSTER_ADVERTISED_HOST", None, parse.host)

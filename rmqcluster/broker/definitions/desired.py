@@ -4,6 +4,7 @@ import hashlib
 import json
 import re
 from collections.abc import Collection, Mapping
+from dataclasses import replace
 
 from rmqcluster.base.config.derived import keyed_hash
 from rmqcluster.base.config.secrets import verbatim
@@ -43,7 +44,8 @@ _DISCONNECTED_TIMEOUT: dict[str, object] = {
     "priority": -1,
     "definition": {"consumer-disconnected-timeout": DISCONNECTED_MILLISECONDS},
 }
-CONNECTIONS_MAX = 256  # for programs that import it; members use `Settings.connections_max`
+CONNECTIONS_MAX = 256  # the default of earlier releases
+_NO_LIMIT = -1  # an import cannot remove a limit, but RabbitMQ ignores a negative one
 
 
 def vhosts(definitions: Definitions | None) -> list[str]:
@@ -102,7 +104,7 @@ def document(settings: Settings, definitions: Definitions | None, *, hashed: boo
     permissions = [row for row in given.get("permissions", []) if row.get("user") not in ours]
     own = [_user(MONITOR_USER, monitor_password(settings.cookie), MONITOR_TAGS, {})]
     for one in settings.accounts:
-        limits = {} if one.rights is Rights.ADMINISTRATOR else {"max-connections": settings.connections_max}
+        limits = {} if one.rights is Rights.ADMINISTRATOR else _limits(settings.connections_max)
         own.append(_user(one.name, one.password, (str(one.rights),), limits))
     users += map(with_hash, own) if hashed else own
     permissions += _permissions(settings.accounts, definitions)
@@ -112,6 +114,21 @@ def document(settings: Settings, definitions: Definitions | None, *, hashed: boo
     return filled
 
 
+def _limits(connections_max: int | None) -> dict[str, int]:
+    """Return an account's limits for an import, which keeps those that it does not name."""
+    return {} if connections_max is None else {"max-connections": connections_max or _NO_LIMIT}
+
+
+def as_recorded(settings: Settings) -> Settings:
+    """Return the settings from which the stamp and the digests of rows are made. Never import these.
+
+    An unset connection limit is recorded as earlier releases record it, so that an update is no edit. A limit that
+    is set to their default needs another number then, or setting it would provision nothing.
+    """
+    stand_ins = {None: CONNECTIONS_MAX, CONNECTIONS_MAX: -CONNECTIONS_MAX}
+    return replace(settings, connections_max=stand_ins.get(settings.connections_max, settings.connections_max))
+
+
 def wanted_stamp(settings: Settings, definitions: Definitions | None) -> str:
     """Hash of what should be provisioned. It changes with any password, and reveals nothing."""
     accounts = [
@@ -119,7 +136,8 @@ def wanted_stamp(settings: Settings, definitions: Definitions | None) -> str:
         for account in settings.accounts
     ]
     content = {"format": 3, "accounts": accounts, "definitions": definitions, "size": settings.policy.size}
-    content |= {"connections": settings.connections_max, "permissions": _permissions(settings.accounts, definitions)}
+    content["connections"] = as_recorded(settings).connections_max
+    content["permissions"] = _permissions(settings.accounts, definitions)
     canonical = json.dumps(content, sort_keys=True, separators=(",", ":")).encode()
     return keyed_hash(settings.cookie, "provisioning stamp", hashlib.sha256(canonical).digest())[:32]
 

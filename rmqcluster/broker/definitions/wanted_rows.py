@@ -6,7 +6,7 @@ from typing import Any
 
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.broker.definitions import applied, leftovers, rows
-from rmqcluster.broker.definitions.desired import PARAMETER, document
+from rmqcluster.broker.definitions.desired import PARAMETER, as_recorded, document
 from rmqcluster.broker.definitions.reading import Definitions
 from rmqcluster.broker.definitions.rows import Row
 from rmqcluster.broker.definitions.translation import OLDEST
@@ -56,12 +56,16 @@ class History:
 
 
 def wanted(settings: Settings, definitions: Definitions | None, quorum_vhosts: tuple[str, ...] = ()) -> Wanted:
+    entries = {rows.key(QUORUM_VHOSTS, {"name": entry}): entry for entry in quorum_vhosts}
+    recorded = _rows_by_key(as_recorded(settings), definitions)
+    digests = {key: _digest(section, row, settings) for key, (section, row) in recorded.items()}
+    return Wanted(_rows_by_key(settings, definitions), entries, digests | dict.fromkeys(entries, ""))
+
+
+def _rows_by_key(settings: Settings, definitions: Definitions | None) -> dict[str, tuple[str, Row]]:
     whole: dict[str, Any] = document(settings, definitions, hashed=False)
     listed = ((section, row) for section in rows.SECTIONS for row in whole.get(section, ()))
-    by_key = {rows.key(section, row): (section, row) for section, row in listed if not _is_brokers(section, row)}
-    entries = {rows.key(QUORUM_VHOSTS, {"name": entry}): entry for entry in quorum_vhosts}
-    digests = {key: _digest(section, row, settings) for key, (section, row) in by_key.items()}
-    return Wanted(by_key, entries, digests | dict.fromkeys(entries, ""))
+    return {rows.key(section, row): (section, row) for section, row in listed if not _is_brokers(section, row)}
 
 
 def history(record: Mapping[str, Any], in_force: Wanted | None = None) -> History:

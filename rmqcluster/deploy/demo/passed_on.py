@@ -78,6 +78,7 @@ def differences(before: Values, wanted: Values) -> list[str]:
         old, new = before.get(row.name) or row.default, wanted.get(row.name) or row.default
         if old != new:
             masked = "changed" if old and new else "set" if new else "removed"
-            lines.append(f"{row.name}: {masked}" if row.secret else f"{row.name}: {old} -> {new}")
+            change = masked if row.secret else f"{old or 'not set'} -> {new or 'not set'}"
+            lines.append(f"{row.name}: {change}")
             lines += setting_notes(row.name, new or "")
     return lines

@@ -82,7 +82,7 @@ def test_blank_boot_then_restart(monkeypatch: pytest.MonkeyPatch) -> None:
         assert rig.ctl.broker_facts(rig.settings.node) == of_command
 
 
-def provisioner(rig: Rig, *accounts: Account, connections_max: int = 256) -> Provisioner:
+def provisioner(rig: Rig, *accounts: Account, connections_max: int | None = None) -> Provisioner:
     settings = replace(rig.settings, accounts=accounts, connections_max=connections_max)
     return Provisioner(settings, DEFINITIONS, rig.ctl)
 
@@ -170,7 +170,7 @@ def remove_leftovers(rig: Rig) -> None:
 
 @pytest.mark.slow
 def test_a_worker_has_a_limit_of_connections() -> None:
-    """Whoever has a worker's password cannot use up the connections; an existing account gets the limit."""
+    """Whoever has a worker's password cannot use up the connections; an existing limit stays until it is 0."""
     with rigs() as [rig], ExitStack() as stack:
 
         def connect(account: Account) -> None:
@@ -185,6 +185,12 @@ def test_a_worker_has_a_limit_of_connections() -> None:
             connect(account)
         with pytest.raises(pika.exceptions.AMQPConnectionError):
             connect(WORKER)
+
+        provisioner(rig, ADMIN, replace(WORKER, rights=Rights.APPLICATION)).provision("c1")  # imports the account
+        with pytest.raises(pika.exceptions.AMQPConnectionError):
+            connect(WORKER)
+        provisioner(rig, ADMIN, WORKER, connections_max=0).provision("c1")
+        connect(WORKER)
 
 
 @pytest.mark.slow

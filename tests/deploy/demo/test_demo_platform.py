@@ -272,7 +272,7 @@ def test_settings_of_the_shell_reach_a_member_with_its_restart_and_stay_until_gi
         return platform
 
     platform = platform_for({url: "http://127.0.0.1/canary", limit: "900"})
-    assert platform.observe().seat("rmq1").differences == (f"{url}: set", f"{limit}: 256 -> 900")
+    assert platform.observe().seat("rmq1").differences == (f"{url}: set", f"{limit}: not set -> 900")
     platform.deploy(["rmq1"])
     restarted, waiting = (node.environment(rig.demo, rig.demo.node(number)) for number in (1, 2))
     file = Path(restarted[f"{url}_FILE"])

@@ -221,7 +221,7 @@ def test_a_misspelt_name_is_a_warning_and_a_foreign_one_is_not(tmp_path):
 def test_only_members_get_the_urls_of_notifications_and_only_as_secrets(place):
     urls = dict.fromkeys(("RMQCLUSTER_NOTIFY_URL", "RMQCLUSTER_HEARTBEAT_URL"), "https://chat/canary")
     before = Project(place, EVERYTHING).render()
-    unset = dict.fromkeys(urls, "") | {"RMQCLUSTER_CONNECTIONS_MAX": "256"}
+    unset = dict.fromkeys(urls, "") | {"RMQCLUSTER_CONNECTIONS_MAX": "", "RMQCLUSTER_WARNING_PATIENCE": "1"}
     assert Project(place, EVERYTHING | unset).render() == before
 
     _, stack, given = checked(place, **urls, RMQCLUSTER_CONNECTIONS_MAX="900")
