@@ -232,6 +232,7 @@ def test_doctor_proves_that_a_client_can_work(formed: Cluster) -> None:
     """A confirmed message goes there and back and leaves nothing; what an account cannot do is said with its fix."""
     queues = {queue["name"] for queue in formed.api(1, "/api/queues")[1]}
     said = formed.cli(1, "doctor", "--connect").stdout
+    assert "connection limits: no account has one" in said
     assert "OK       client: admin at 127.0.0.1:" in said
     assert "came back" in said
     assert "came back" in formed.cli(2, "doctor", "--connect", "--account", "app1").stdout
