@@ -4,8 +4,8 @@
 %% Another ends this broker's own queues once others have removed them, and one protects their durable namesakes.
 %% None needs Redis, the lease holder or its own supervisor.
 -module(rmqcluster_janitor).
--export([ensure/2, removes_unreachable/0, is_temporary/1, is_looked_after/1, recorded_pid/1, attempt/2]).
--export([silence_limit_ms/0, note/3, notes/0]).
+-export([ensure/2, removes_unreachable/0, is_temporary/1, looked_after/1, recorded_pid/1, attempt/2]).
+-export([select_queues/2, silence_limit_ms/0, note/3, notes/0]).
 
 tick_ms() -> 5000.
 notes_max() -> 20.
@@ -30,10 +30,17 @@ is_temporary(Queue) ->
     amqqueue:get_type(Queue) =:= rabbit_classic_queue andalso is_pid(amqqueue:get_pid(Queue))
         andalso (is_pid(amqqueue:get_exclusive_owner(Queue)) orelse amqqueue:is_durable(Queue) =:= false).
 
-%% Does the broker that runs this queue have a janitor? That of an earlier release has none.
-is_looked_after(Queue) ->
-    Pid = amqqueue:get_pid(Queue),
-    rabbit_khepri:get(mark(node(Pid))) =:= {ok, boot_of(Pid)}.
+%% Returns those of one member's queues whose broker has a janitor. That of an earlier release has none.
+looked_after([]) -> [];
+looked_after([First | _] = Queues) ->
+    Mark = rabbit_khepri:get(mark(amqqueue:qnode(First))),
+    [Queue || Queue <- Queues, Mark =:= {ok, boot_of(amqqueue:get_pid(Queue))}].
+
+%% Selects the queues whose process is on this node from RabbitMQ's cache, and copies no others.
+%% `Result` is '$_' for their records, or '$1' for their processes.
+select_queues(Node, Result) ->
+    Pattern = amqqueue:set_pid(amqqueue:pattern_match_all(), '$1'),
+    ets:select(rabbit_khepri_queue, [{Pattern, [{is_pid, '$1'}, {'=:=', {node, '$1'}, {const, Node}}], [Result]}]).
 
 %% The process that the metadata has under this queue's name. RabbitMQ's cache reads as empty while it is rebuilt.
 recorded_pid(Queue) ->

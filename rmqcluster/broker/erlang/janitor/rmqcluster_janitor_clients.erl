@@ -7,8 +7,10 @@
 -export([init/1, handle_event/2, handle_call/2, handle_info/2]).
 
 cancellations_max() -> 50000.
+misses_max() -> 50000.
 cancellation_seconds() -> 600.  % of a queue that no longer exists
 lookups_max() -> 120.  % of a connection, a second apart
+answer_ms() -> 60000.  % a stall or a busy broker must not decide who is disconnected
 
 new() ->
     [ets:new(Table, [named_table, public]) || Table <- [rmqcluster_cancelled, rmqcluster_rejected, rmqcluster_missed]].
@@ -36,29 +38,42 @@ trace_mqtt({Module, _, _} = Function, Arguments) ->
         andalso erlang:trace_info(Function, meta) =/= {meta, self()}
         andalso erlang:trace_pattern(Function, [{Arguments, [], []}], [{meta, self()}]).
 
-%% Notes a traced call of an MQTT connection.
-note_call(Connection, {_, reject, _}) ->
+%% Notes a traced call of an MQTT connection, and ignores any other.
+note_call(Connection, {rabbit_mqtt_confirms, reject, _}) ->
     ets:insert(rmqcluster_rejected, {Connection, now_seconds()});
-note_call(Connection, {_, handle_down, [{{'DOWN', Name}, _, _, QueuePid, _}, _]}) ->
-    ets:insert_new(rmqcluster_missed, {{Connection, Name, QueuePid}, now_seconds()}).
+note_call(Connection, {_, handle_down, [{{'DOWN', Name}, _, _, QueuePid, _}, _]}) when is_pid(QueuePid) ->
+    Key = {Connection, Name, QueuePid},
+    ets:info(rmqcluster_missed, size) < misses_max()
+        andalso ets:insert_new(rmqcluster_missed, {Key, now_seconds(), unknown})
+        andalso spawn(fun() -> ets:update_element(rmqcluster_missed, Key, {3, is_drained(node(QueuePid))}) end);
+note_call(_, _) ->
+    false.
+
+%% Asks that member itself, since the metadata here may lag behind. A drained one may have stopped already.
+is_drained(Node) ->
+    Ask = fun(Member) -> rpc:call(Member, rabbit_maintenance, is_being_drained_local_read, [Node], answer_ms()) end,
+    case lists:member(Node, nodes()) andalso Ask(Node) of
+        true -> true;
+        _ -> Ask(node()) =:= true
+    end.
 
 %% Disconnects the consumers that have lost one of these queues, and the publishers that were refused since that time.
 free(QueueNames, SinceSeconds) ->
-    [spawn(fun() -> consumes_again(Channel, Name) orelse disconnect([Channel]) end)
-        || {{Channel, Name} = Key, _} <- ets:tab2list(rmqcluster_cancelled),
+    Cancelled = [Key || {{_, Name} = Key, _} <- ets:tab2list(rmqcluster_cancelled),
         is_map_key(Name, QueueNames), _ <- ets:take(rmqcluster_cancelled, Key)],
-    free_publishers(maps:from_list([{Pid, SinceSeconds} || {Pid, _} <- ets:tab2list(rmqcluster_rejected)])).
+    ByQueue = maps:groups_from_list(fun({_, Name}) -> Name end, fun({Channel, _}) -> Channel end, Cancelled),
+    [spawn(fun() -> disconnect(Channels -- consuming_channels(Name)) end) || {Name, Channels} <- maps:to_list(ByQueue)],
+    free_publishers([{Pid, SinceSeconds} || {Pid, _} <- ets:tab2list(rmqcluster_rejected)]).
 
 %% Disconnects the publishers that were refused because a drain had closed a subscriber, once its queue is gone.
 %% RabbitMQ routes to such a queue for a moment after it has exited. Without a drain, nobody's will is sent for that.
 free_after_drain() ->
     Before = now_seconds() - 1,  % the rejection is noted just after the miss
-    Over = [Miss || {{Connection, Name, QueuePid}, At} = Miss <- ets:tab2list(rmqcluster_missed), At < Before,
-        not (is_process_alive(Connection) andalso is_routed_to(Name, QueuePid))],
-    Drained = [{Connection, At} || {{Connection, _, QueuePid}, At} <- Over,
-        rabbit_maintenance:is_being_drained_local_read(node(QueuePid))],
-    free_publishers(maps:from_list(lists:reverse(lists:sort(Drained)))),  % each connection's first miss counts
-    [ets:delete(rmqcluster_missed, Key) || {Key, _} <- Over].
+    Over = [Miss || {{Connection, Name, QueuePid}, At, WasDrained} = Miss <- ets:tab2list(rmqcluster_missed),
+        At < Before, WasDrained =/= unknown, not (is_process_alive(Connection) andalso is_routed_to(Name, QueuePid))],
+    Drained = lists:sort([{Connection, At} || {{Connection, _, _}, At, true} <- Over]),
+    free_publishers(lists:ukeysort(1, Drained)),  % each connection's first miss counts
+    [ets:delete(rmqcluster_missed, Key) || {Key, _, _} <- Over].
 
 is_routed_to(Name, QueuePid) ->
     case rabbit_db_queue:get(Name) of
@@ -67,18 +82,19 @@ is_routed_to(Name, QueuePid) ->
     end.
 
 %% Takes a time for each connection, and disconnects those of MQTT 3 that were refused since.
-free_publishers(Since) ->
-    [close(Connection) || map_size(Since) > 0,
-        Connection <- rabbit_connection_tracking:list_on_node(node()), is_map_key(pid_of(Connection), Since),
-        {Pid, At} <- ets:take(rmqcluster_rejected, pid_of(Connection)), At >= map_get(Pid, Since),
+free_publishers(Publishers) ->
+    [close(Connection) || {Pid, Since} <- Publishers, Connection <- tracked(node(), Pid),
+        {_, At} <- ets:take(rmqcluster_rejected, Pid), At >= Since,
         {_, Version} <- [protocol_of(Connection)], element(1, Version) < 5].
 
-%% In doubt it does not, since a needless disconnection is the smaller harm.
-consumes_again(Channel, Name) ->
+%% The channels that consume from the queue that has this name now. In doubt there are none, since a needless
+%% disconnection is the smaller harm.
+consuming_channels(Name) ->
     try
         {ok, Queue} = rabbit_db_queue:get(Name),
-        lists:keymember(Channel, 1, erpc:call(node(), rabbit_amqqueue, consumers, [Queue], 1000))
-    catch _:_ -> false
+        true = lists:member(amqqueue:qnode(Queue), [node() | nodes()]),
+        [element(1, Consumer) || Consumer <- erpc:call(node(), rabbit_amqqueue, consumers, [Queue], answer_ms())]
+    catch _:_ -> []
     end.
 
 %% Takes channels or connections, of any member.
@@ -96,16 +112,23 @@ close_connection_of(Process, LookupsLeft) ->
 
 %% RabbitMQ lists a connection only a moment after it has opened.
 connection_of(Process) ->
-    Call = fun(Module, Function, Arguments) -> erpc:call(node(Process), Module, Function, Arguments, 10000) end,
-    Pid = case Call(ets, lookup, [channel_created, Process]) of
+    Pid = case lookup(node(Process), channel_created, Process) of
         [{_, Properties}] -> proplists:get_value(connection, Properties);
         [] -> Process
     end,
-    IsIts = [{'$1', [{'=:=', {element, pid_position(), '$1'}, Pid}], ['$1']}],
-    case Call(erlang, is_process_alive, [Process]) of
-        true -> Call(ets, select, [tracked_connection, IsIts]);
+    case erpc:call(node(Process), erlang, is_process_alive, [Process], 10000) of
+        true -> tracked(node(Process), Pid);
         false -> gone
     end.
+
+%% Finds a connection's record without a scan. Its key has the connection's name, which a later one may have too.
+tracked(Node, Pid) ->
+    [Connection || {_, Properties} <- lookup(Node, connection_created, Pid),
+        Connection <- lookup(Node, tracked_connection, {Node, proplists:get_value(name, Properties)}),
+        pid_of(Connection) =:= Pid].
+
+lookup(Node, Table, Key) when Node =:= node() -> ets:lookup(Table, Key);
+lookup(Node, Table, Key) -> erpc:call(Node, ets, lookup, [Table, Key], 10000).
 
 %% In a process of its own, since a client that hangs holds up the call.
 close(Connection) ->
@@ -113,8 +136,7 @@ close(Connection) ->
     spawn(rabbit_connection_tracking, close_connections, [[Connection], Reason, 0]).
 
 %% Fields of RabbitMQ's `tracked_connection`.
-pid_position() -> 6.
-pid_of(Connection) -> element(pid_position(), Connection).
+pid_of(Connection) -> element(6, Connection).
 protocol_of(Connection) -> element(7, Connection).
 
 now_seconds() -> erlang:monotonic_time(second).

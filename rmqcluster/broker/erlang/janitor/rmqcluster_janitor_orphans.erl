@@ -6,29 +6,49 @@
 -export([watch/0]).
 -import(rmqcluster_janitor, [recorded_pid/1]).
 
-unsettled_ms() -> 120000.  % after a member came or went; RabbitMQ repeats a deletion that has timed out
+unsettled_ms() -> 120000.  % after a member came; RabbitMQ repeats a deletion that has timed out
 call_ms() -> 1000.
 
 watch() ->
     ok = net_kernel:monitor_nodes(true),
-    loop(now_ms()).
+    loop(now_ms(), #{}).
 
-loop(SettledAt) ->
+%% A member's loss starts no search, as its clients rush in then. Orphans come of a return: this broker learns what the
+%% others have removed, or the old queues of the member that is back delete their namesakes.
+loop(SettledAt, Known) ->
     PauseMs = case now_ms() < SettledAt of true -> 500; false -> 30000 end,
-    Next = receive
-        {Change, _} when Change =:= nodeup; Change =:= nodedown -> now_ms() + unsettled_ms();
-        _LateReply -> SettledAt
-    after PauseMs -> SettledAt
-    end,
-    {Microseconds, _} = timer:tc(fun() -> rmqcluster_janitor:attempt(fun end_orphans/0, ok) end),
+    Next = await_search(SettledAt, now_ms() + PauseMs),
+    {Microseconds, Running} = timer:tc(fun() -> rmqcluster_janitor:attempt(fun() -> search(Known) end, Known) end),
     garbage_collect(),
     timer:sleep(min(5000, Microseconds div 100)),  % with many queues, the search takes a tenth of the time
-    loop(Next).
+    loop(Next, Running).
+
+%% Returns when a search is due, with the time from which the cluster counts as settled.
+await_search(SettledAt, DueAt) ->
+    receive
+        {nodeup, _} -> now_ms() + unsettled_ms();
+        _NodeDownOrLateReply -> await_search(SettledAt, DueAt)
+    after max(0, DueAt - now_ms()) -> SettledAt
+    end.
+
+%% Ends the orphans, and returns the queues' processes by their supervisors. Given that result of the last search, it
+%% sends no message to a supervisor whose queue is still listed.
+search(Known) ->
+    Supervisors = [Supervisor || VHost <- rabbit_vhost:list_names(), Queues <- queue_supervisor(VHost),
+        Supervisor <- children(Queues)],
+    Listed = maps:from_keys(rmqcluster_janitor:select_queues(node(), '$1'), true),
+    ProcessesOf = fun(Supervisor) ->
+        case Known of
+            #{Supervisor := [Pid]} when is_map_key(Pid, Listed) -> [Pid];
+            _ -> children(Supervisor)
+        end
+    end,
+    Running = maps:from_list([{Supervisor, ProcessesOf(Supervisor)} || Supervisor <- Supervisors]),
+    end_orphans([Pid || Pids <- maps:values(Running), Pid <- Pids, not is_map_key(Pid, Listed)]),
+    Running.
 
 %% A queue that answers with its backing queue has written its record, and the fence makes that record visible here.
-end_orphans() ->
-    Running = queue_processes(),
-    Unlisted = Running -- [amqqueue:get_pid(Queue) || Queue <- rabbit_db_queue:get_all()],
+end_orphans(Unlisted) ->
     Suspects = [Suspect || Pid <- Unlisted, Suspect <- if_temporary(Pid)],
     IsCurrent = Suspects =/= [] andalso rabbit_khepri:fence(5000) =:= ok,
     Outcomes = [end_orphan(Queue, Channels) || IsCurrent, Queue <- Suspects,
@@ -43,10 +63,6 @@ consuming_channels(Queue) ->
         Consumers -> {ok, [element(1, Consumer) || Consumer <- Consumers]}
     catch exit:_ -> unknown
     end.
-
-queue_processes() ->
-    [Pid || VHost <- rabbit_vhost:list_names(), Queues <- queue_supervisor(VHost), Supervisor <- children(Queues),
-        Pid <- children(Supervisor)].
 
 queue_supervisor(VHost) ->
     [Pid || {ok, VHostSupervisor} <- [rabbit_vhost_sup_sup:get_vhost_sup(VHost)],

@@ -7,19 +7,23 @@
 answer_ms() -> 500.  % Celery gives up two seconds after it has lost its member
 late_rejections_ms() -> 15000.  % a publish to a silent member fails only when the attempt to connect does
 removed_at_once() -> 50.
+rounds_between_scans_max() -> 32.
 
 %% Returns when the node is no longer a member.
 watch(Node) ->
     Monitor = monitor(process, {rabbit_sup, Node}),
     Reason = receive {'DOWN', Monitor, _, _, Why} -> Why end,
+    follow(absence(Node, Reason), 100).
+
+absence(Node, Reason) ->
     Since = erlang:monotonic_time(second) - 5,  % publishers may have learnt of the loss first
     Queues = attempt(fun() -> classic_queues(Node) end, []),
     Dead = case Reason of noconnection -> []; _ -> pids(Queues) end,
     %% STOMP's subscriptions can be durable and auto-delete. They stay, but their consumers go on under a new name.
     IsReplaceable = fun(Queue) -> rmqcluster_janitor:is_temporary(Queue) orelse amqqueue:is_auto_delete(Queue) end,
     Absence = #{node => Node, since => Since, dead => Dead, classic => names(Queues), replaceable => #{},
-        frees_until => now_ms(), unreported => 0},
-    follow(noting(lists:filter(IsReplaceable, Queues), Absence), 100).
+        frees_until => now_ms(), unreported => 0, round => 1, remaining => []},
+    noting(lists:filter(IsReplaceable, Queues), Absence).
 
 %% The first pause lets the other members note the queues before they are gone.
 follow(#{node := Node, classic := Classic, replaceable := Replaceable} = Absence, PauseMs) ->
@@ -39,10 +43,27 @@ presence(Node) ->
         false -> forgotten
     end.
 
-clean_up(#{node := Node, replaceable := Replaceable, frees_until := FreesUntil} = Absence) ->
-    case lists:filter(fun rmqcluster_janitor:is_temporary/1, classic_queues(Node)) of
+clean_up(#{replaceable := Replaceable, frees_until := FreesUntil, round := Round} = Before) ->
+    Queues = lists:filter(fun rmqcluster_janitor:is_temporary/1, remaining_queues(Before)),
+    Absence = Before#{round := Round + 1, remaining := Queues},
+    case Queues of
         [] -> now_ms() < FreesUntil andalso free_clients(Replaceable, Absence), report(Absence);
-        Queues -> remove(removable(Queues, Absence)), noting(Queues, Absence)
+        _ -> remove(in_own_order(removable(Queues, Absence))), noting(Queues, Absence)
+    end.
+
+%% Scans all queues in rounds 1, 2, 4 and so on, since the metadata here may lag behind what the member declared last.
+%% The other rounds look up only the queues that remained.
+remaining_queues(#{node := Node, round := Round, remaining := Remaining}) ->
+    case Round band (Round - 1) =:= 0 orelse Round rem rounds_between_scans_max() =:= 0 of
+        true -> classic_queues(Node);
+        false -> lists:filter(fun is_recorded/1, Remaining)
+    end.
+
+%% A cache that is being rebuilt says no, and the next scan finds the queue again.
+is_recorded(Queue) ->
+    case rabbit_db_queue:get(amqqueue:get_name(Queue)) of
+        {ok, Recorded} -> amqqueue:get_pid(Recorded) =:= amqqueue:get_pid(Queue);
+        {error, not_found} -> false
     end.
 
 noting([], Absence) -> Absence;
@@ -59,15 +80,14 @@ report(#{node := Node, unreported := Count} = Absence) ->
 free_clients(Names, #{since := Since}) -> attempt(fun() -> rmqcluster_janitor_clients:free(Names, Since) end, ok).
 
 classic_queues(Node) ->
-    [Queue || Queue <- rabbit_db_queue:get_all(), amqqueue:get_type(Queue) =:= rabbit_classic_queue,
-        Pid <- [amqqueue:get_pid(Queue)], is_pid(Pid), node(Pid) =:= Node].
+    [Queue || Queue <- rmqcluster_janitor:select_queues(Node, '$_'), amqqueue:get_type(Queue) =:= rabbit_classic_queue].
 
 %% The queues were listed before the member is judged, so none of them is of a later boot.
 removable(Queues, #{node := Node, dead := Dead}) ->
     IsLost = pids(Queues) -- Dead =:= []
         orelse (rmqcluster_janitor:removes_unreachable() andalso is_unreachable(Node))
         orelse has_exited(Node),
-    [Queue || IsLost, Queue <- Queues, rmqcluster_janitor:is_looked_after(Queue)].
+    [Queue || IsLost, Queue <- rmqcluster_janitor:looked_after(Queues)].
 
 %% A majority has to say so, or a member that was cut off itself would remove the queues of all others.
 %% Each needs a janitor: if the member returns, its old queue may delete a new one of the same name anywhere.
@@ -94,10 +114,15 @@ has_exited(Node) ->
         _ -> false
     end.
 
+%% All members remove at once. Each takes another order and skips what is gone, so most queues cost only one write.
+in_own_order(Queues) ->
+    Ranked = [{erlang:phash2({node(), amqqueue:get_name(Queue)}), Queue} || Queue <- Queues],
+    [Queue || {_, Queue} <- lists:sort(Ranked)].
+
 remove([]) -> ok;
 remove(Queues) ->
     {Batch, Rest} = lists:split(min(removed_at_once(), length(Queues)), Queues),
-    Requests = [erpc:send_request(node(), fun() -> remove_record(Queue) end) || Queue <- Batch],
+    Requests = [erpc:send_request(node(), fun() -> remove_record(Queue) end) || Queue <- Batch, is_recorded(Queue)],
     Replies = [try erpc:receive_response(Request, 60000) catch _:Reason -> Reason end || Request <- Requests],
     [] = lists:usort(Replies) -- [removed, gone],
     remove(Rest).
