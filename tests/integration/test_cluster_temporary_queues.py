@@ -223,13 +223,32 @@ def test_a_consumer_that_has_subscribed_again_stays_connected(members):
 
 
 @pytest.mark.release
+@pytest.mark.alone
+def test_a_stall_within_the_grace_period_costs_no_queue_and_no_consumer(members):
+    await_janitors(members, "true")
+    with members.channel(1) as owner, members.channel(2) as consumer:
+        declare(owner)
+        deliveries = consumer.consume("lost.transient", auto_ack=True, inactivity_timeout=PATIENCE_SECONDS)
+        assert next(deliveries)[2] == b"waiting"
+        members.pause(1)
+        consumer.connection.sleep(8)
+        members.resume(1)
+        members.await_members()
+
+        assert names(members) == {"exclusive", "transient", "durable"}
+        owner.basic_publish("", "lost.transient", b"after")
+        assert next(deliveries)[2] == b"after"
+        delete(owner)
+
+
+@pytest.mark.release
 def test_the_link_to_a_frozen_broker_is_dropped_only_by_a_majority(members):
     def drops():
         return sum("rmqcluster dropped the link" in line for line in members.log(2, 100_000))
 
     await_janitors(members, "true")
     before = drops()
-    for frozen, seconds in (([1], 1), ([1, 3], 5)):
+    for frozen, seconds in (([1], 1), ([1, 3], 20)):  # the second outlasts the grace period
         list(map(members.pause, frozen))
         never(lambda: drops() > before, seconds, f"a link was dropped while {frozen} stalled")
         list(map(members.resume, frozen))
