@@ -53,18 +53,19 @@ def plan_adoption(settings: Settings, nodes: Sequence[str]) -> AdoptionPlan:
         raise ConfigurationError("RABBITMQ_ERLANG_COOKIE is not set: give the cookie of the existing cluster")
     scripts = find_scripts(os.environ, settings.rabbitmq_dir)
     definitions = with_policies(operator_files.check(settings, scripts), scripts.version)
-    confs = (_broker_conf(settings, scripts.version, adopting) for adopting in (True, False))
-    intended = Intended(settings, definitions, scripts.version, plugins.listed(settings.paths.enabled_plugins), *confs)
     found = _inspect(settings, scripts, nodes)
+    boots = (Boot(Purpose.DATA, adopting=adopting, has_khepri=found.has_khepri) for adopting in (True, False))
+    confs = (_broker_conf(settings, scripts.version, boot) for boot in boots)
+    intended = Intended(settings, definitions, scripts.version, plugins.listed(settings.paths.enabled_plugins), *confs)
     versions = dict.fromkeys(sorted(found.queues.members)) | {name: one.version for name, one in found.nodes.items()}
     return AdoptionPlan(
         versions, compare(found, intended), wanted_stamp(settings, definitions), review.warnings(settings, scripts)
     )
 
 
-def _broker_conf(settings: Settings, version: str | None, adopting: bool) -> dict[str, str]:
+def _broker_conf(settings: Settings, version: str | None, boot: Boot) -> dict[str, str]:
     kept = conf.operators(settings)
-    generated = conf.render(Boot(Purpose.DATA, adopting=adopting), version, settings, Secret(""))
+    generated = conf.render(boot, version, settings, Secret(""))
     generated += tick_time.generated(settings.peer_timeout_seconds, kept)
     ours = (line.partition(" = ") for line in overrides.applied(kept, generated).splitlines())
     return {one.key: one.value for one in kept} | {key: value for key, _, value in ours}

@@ -27,6 +27,7 @@ _PLUGINS, _ADVANCED = "enabled_plugins", "advanced.config"
 FOUNDING_VHOST = "rmqcluster-founding"  # the only one before the commit: clients with an external login find no other
 DEFAULT_VHOST = "default_vhost"
 _FOUNDING = f"{DEFAULT_VHOST} = {FOUNDING_VHOST}\n"
+_PAUSE_MINORITY = "cluster_partition_handling = pause_minority"
 _LOG = ("log.console = true", "log.console.level = info", "log.console.use_colors = off", "log.file = false")
 _NEEDS_CONSENT = ("loopback_users.", "quorum_queue.")  # in an existing cluster they lock `guest` out, and add replicas
 _MAX_REPLICAS = 3
@@ -37,6 +38,7 @@ _RETRIES = 1_000_000  # `unlimited` is not understood by all versions; running o
 def render(boot: Boot, version: str | None, settings: Settings, monitor_password: Secret) -> str:
     """Content of the generated file for this boot. An unknown version gets only keys that all versions know."""
     lines = ["# Generated for one boot; changes are lost.", *_LOG, *_floor(monitor_password)]
+    lines += _partition_handling(boot, version, settings)
     lines += _versioned(version, settings) + listeners.closed(settings, version)
     lines += failure_detector.generated(settings, version)
     if boot.adopting:
@@ -98,14 +100,22 @@ def _discovery(target: str) -> list[str]:
     ]
 
 
+def _partition_handling(boot: Boot, version: str | None, settings: Settings) -> list[str]:
+    """Pause a minority wherever the store may be Mnesia, except in a pair, where both halves would pause.
+
+    With Khepri a broker never pauses, but its channels still withhold their confirms in a minority.
+    """
+    numbers = as_numbers(version)
+    may_use_mnesia = numbers is not None and numbers < (4, 3) and not boot.has_khepri
+    return [_PAUSE_MINORITY] if may_use_mnesia and settings.policy.size >= 3 else []
+
+
 def _versioned(version: str | None, settings: Settings) -> list[str]:
     numbers = as_numbers(version)
     if numbers is None:
         return []
     replicas = min(_MAX_REPLICAS, settings.policy.size)
     lines = []
-    if numbers < (4, 3) and settings.policy.size >= 3:  # in a pair both halves would pause
-        lines.append("cluster_partition_handling = pause_minority")
     if numbers >= (4, 1):
         lines.append(f"quorum_queue.initial_cluster_size = {replicas}")
     if numbers >= (3, 13) and settings.transient_queues:
@@ -198,11 +208,21 @@ def leave_founding_vhost(directory: Path) -> None:
 
     AMQP 1.0 and STOMP clients that name no virtual host go there.
     """
+    _remove_line(directory, _FOUNDING)
+
+
+def remove_pause_minority(directory: Path) -> bool:
+    """Keep a running broker from reading `pause_minority` again when its application restarts. Returns if it had it."""
+    return _remove_line(directory, f"{_PAUSE_MINORITY}\n")
+
+
+def _remove_line(directory: Path, line: str) -> bool:
     file = directory / GENERATED
     generated = file.read_text()
-    lasting = generated.replace(_FOUNDING, "")
-    if lasting != generated:
-        write_file(file, lasting.encode())
+    if line not in generated:
+        return False
+    write_file(file, generated.replace(line, "").encode())
+    return True
 
 
 def default_vhost(settings: Settings) -> str:

@@ -58,6 +58,7 @@ _IMPORT = function("definitions/import")
 _DEFAULT_VHOST = function("node/set_default_vhost")
 _CLOSE_SOCKETS = called(function("node/close_sockets")) + "."
 _UNLINKED = function("node/unlinked")
+_IGNORE_PARTITIONS = json_call(function("khepri/ignore_partitions"))
 _REASON_LIMIT = 300
 
 _ENDS_AT = ContextVar("ends_at", default=math.inf)  # monotonic seconds; each thread has its own
@@ -216,6 +217,11 @@ class Ctl:
         """Cut a broker off from its clients and peers for good. Never raises: it has to be killed in any case."""
         with suppress(CommandFailed):
             self.eval_json(_CLOSE_SOCKETS, deadline_seconds=CLOSE_SECONDS)
+
+    def ignore_partitions(self) -> None:
+        """Turn `pause_minority` off in a running broker that uses Khepri, also for its open channels."""
+        if self.eval_json(_IGNORE_PARTITIONS) is not True:
+            raise CommandFailed(f"{self._node} does not use Khepri yet")
 
     def delete_user(self, name: str) -> None:
         self.run("rabbitmqctl", "delete_user", name, deadline_seconds=APP_SECONDS)

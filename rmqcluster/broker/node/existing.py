@@ -11,7 +11,7 @@ from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.errors import CommandFailed
 
 READ_SECONDS = 60.0
-_EXPRESSION = json_call(function("node/existing_cluster"), BINDINGS)
+_EXPRESSION = json_call(function("node/existing_cluster"), BINDINGS, function("khepri/is_enabled"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +28,7 @@ class ExistingCluster:
     queues: QueueReport
     nodes: Mapping[str, ExistingNode]  # the members that answered
     mirrored: frozenset[str]  # labels of the classic queues that have a mirror
+    has_khepri: bool | None = None
 
 
 def read_existing(ctl: Ctl) -> ExistingCluster:
@@ -40,6 +41,6 @@ def read_existing(ctl: Ctl) -> ExistingCluster:
             if name in queues.members
         }
         mirrored = frozenset(f"{vhost} {name}" for vhost, name in answer["mirrored"])
-        return ExistingCluster(dict(answer["definitions"]), queues, nodes, mirrored)
+        return ExistingCluster(dict(answer["definitions"]), queues, nodes, mirrored, answer["khepri"])
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise CommandFailed(f"the broker described its cluster in an unknown form: {error!r}") from error

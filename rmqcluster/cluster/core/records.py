@@ -103,6 +103,7 @@ class Boot:
     target: str | None = None
     committed: bool = False  # is there a committed cluster by now?
     adopting: bool = False  # nothing that it is told may change accounts or replicas
+    has_khepri: bool | None = None  # unknown for a founder or a joiner, whose store RabbitMQ chooses while it boots
 
 
 @dataclass(frozen=True, slots=True)

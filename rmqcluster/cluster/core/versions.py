@@ -77,6 +77,11 @@ def series(version: str | None) -> Series | None:
     return (int(match[1]), int(match[2])) if match else None
 
 
+def has_khepri(flags: frozenset[str] | None) -> bool | None:
+    """Is the metadata in Khepri, according to the enabled feature flags? None if those are unknown."""
+    return None if flags is None else KHEPRI in flags
+
+
 def can_run_janitor(version: str | None) -> bool:
     """Is this a version whose internal records the janitor knows?
 

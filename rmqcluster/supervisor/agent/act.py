@@ -152,7 +152,9 @@ class Executor:
             self.event("warning", untested, d.rule)
         self._memory.count(Counted.STARTS)
         adopting = act.purpose is Purpose.DATA and o.disk.adopting
-        self._broker.start(Boot(act.purpose, act.cluster_id, act.target, e.committed_id(o) is not None, adopting))
+        has_khepri = versions.has_khepri(o.disk.flags) if act.purpose is Purpose.DATA else None
+        is_committed = e.committed_id(o) is not None
+        self._broker.start(Boot(act.purpose, act.cluster_id, act.target, is_committed, adopting, has_khepri))
         self._record("boot", d.reason, d.rule, act.epoch, d.code)
 
     def _count_boot(self, o: Observation, new_disk: bool) -> None:

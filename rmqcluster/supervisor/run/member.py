@@ -34,7 +34,7 @@ from rmqcluster.base.process.signals import Wakeup
 from rmqcluster.broker.admin.life import signs_of_life
 from rmqcluster.broker.admin.management import ManagementApi
 from rmqcluster.broker.admin.provision import Provisioner
-from rmqcluster.broker.conf import operator_files, review
+from rmqcluster.broker.conf import generated, operator_files, review
 from rmqcluster.broker.conf.decided_keys import sift
 from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.conf.env import tool_environment
@@ -61,6 +61,7 @@ from rmqcluster.supervisor.agent.file_watch import FileWatch
 from rmqcluster.supervisor.agent.janitor_watch import JanitorWatch
 from rmqcluster.supervisor.agent.journal import Journal
 from rmqcluster.supervisor.agent.keeper import Keeper, finisher, forwarder, heir
+from rmqcluster.supervisor.agent.khepri_watch import KhepriWatch
 from rmqcluster.supervisor.agent.name_check import NameCheck
 from rmqcluster.supervisor.agent.prober import Prober
 from rmqcluster.supervisor.agent.store_worker import StoreWorker
@@ -148,6 +149,10 @@ class Site:
     http: ApiServer
     systemd: ServiceManager
 
+    @property
+    def conf_directory(self) -> Path:
+        return self.volume.state_dir / "conf.d"
+
 
 def _supervise(
     settings: Settings, environment: Mapping[str, str], journal: Journal, wakeup: Wakeup, python: Interpreter
@@ -224,7 +229,7 @@ def _run(site: Site, python: Interpreter) -> int:
         scripts,
         inherited=site.environment,
         monotonic=time.monotonic,
-        conf_directory=site.volume.state_dir / "conf.d",
+        conf_directory=site.conf_directory,
         forward=site.journal.broker_line,
         notify_socket=str(site.notify.path),
         on_membership_hint=lambda: prober.wake(),
@@ -247,8 +252,8 @@ def _run(site: Site, python: Interpreter) -> int:
     workload = _workload_watch(site, agent, ctl, store)
     steppers.append(Stepper("workload", workload.step, site.journal))
     janitor_watch = _janitor_watch(site, ctl, worker)
-    steppers.append(Stepper("janitor", janitor_watch.step, site.journal))
-    janitor_watch.wake = steppers[-1].wake
+    khepri_watch = _khepri_watch(site, ctl)
+    steppers += [_woken_by(janitor_watch, "janitor", site), _woken_by(khepri_watch, "khepri", site)]
     task_watch = TaskWatch(partial(_read_tasks, settings, agent))
     steppers.append(Stepper("tasks", task_watch.step, site.journal))
 
@@ -265,7 +270,7 @@ def _run(site: Site, python: Interpreter) -> int:
     site.http.attach(lambda: snapshot(task_watch.health), store, routes, witness.answer)
     jobs = (forwarder(), heir(settings), finisher())
     keepers = [Keeper(job, settings, site.environment, python, site.children, site.journal) for job in jobs]
-    _report_turns(agent, site, [*keepers, janitor_watch])
+    _report_turns(agent, site, [*keepers, janitor_watch, khepri_watch])
     raise_if_stopped(site.wakeup, "before its broker was started")
     budget = StopBudget(policy.stop_seconds, time.monotonic)
     supervisor = Supervisor(
@@ -297,6 +302,18 @@ def _janitor_watch(site: Site, ctl: Ctl, worker: StoreWorker) -> JanitorWatch:
     return JanitorWatch(ensure, settings.remove_temporary_queues, site.journal, settings.node, worker.submit)
 
 
+def _khepri_watch(site: Site, ctl: Ctl) -> KhepriWatch:
+    remove_from_file = partial(generated.remove_pause_minority, site.conf_directory)
+    return KhepriWatch(remove_from_file, ctl.ignore_partitions, site.journal)
+
+
+def _woken_by(watch: JanitorWatch | KhepriWatch, name: str, site: Site) -> Stepper:
+    """Make the thread that runs the steps of `watch`, and let `watch` wake it."""
+    stepper = Stepper(name, watch.step, site.journal)
+    watch.wake = stepper.wake
+    return stepper
+
+
 def _workload_watch(site: Site, agent: Agent, ctl: Ctl, store: RedisStore) -> WorkloadWatch:
     return WorkloadWatch(
         lambda: agent.snapshot,
@@ -309,7 +326,7 @@ def _workload_watch(site: Site, agent: Agent, ctl: Ctl, store: RedisStore) -> Wo
     )
 
 
-def _report_turns(agent: Agent, site: Site, keepers: list[Keeper | JanitorWatch]) -> None:
+def _report_turns(agent: Agent, site: Site, keepers: list[Keeper | JanitorWatch | KhepriWatch]) -> None:
     """The health check, systemd's watchdog and the lease holder's processes follow the same signs."""
 
     def starting(words: str) -> None:

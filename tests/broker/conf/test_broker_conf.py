@@ -89,6 +89,12 @@ def test_keys_follow_the_version(version: str | None, partition: bool, initial: 
     assert "quorum_queue.continuous_membership_reconciliation.target_group_size" not in found
 
 
+@pytest.mark.parametrize(("has_khepri", "pauses"), [(True, False), (False, True), (None, True)])
+def test_a_minority_pauses_unless_the_store_is_known_to_be_khepri(has_khepri: bool | None, pauses: bool) -> None:
+    """With Khepri the setting would only make channels withhold their confirms."""
+    assert ("cluster_partition_handling" in keys(replace(DATA, has_khepri=has_khepri), "4.2.5")) is pauses
+
+
 @pytest.mark.parametrize("size", [1, 2])
 def test_small_clusters_do_not_pause(size: int) -> None:
     """With two members, pausing the minority would pause both."""

@@ -20,7 +20,7 @@ from rmqcluster.cluster.core.model import (
     StoreView,
 )
 from rmqcluster.cluster.core.operations import Operation, OperationKind
-from rmqcluster.cluster.core.records import Counted, Identity
+from rmqcluster.cluster.core.records import Boot, Counted, Identity
 from rmqcluster.cluster.rules.monitor_labels_and_queues import report_suspect
 from rmqcluster.cluster.store.acts import ACTS
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
@@ -64,9 +64,9 @@ class Rig(Anything):
         self.memory = Memory(0.0)
         self.hands = Executor(Identity(A, "i"), self.memory, Parts(*[self] * 9))  # type: ignore[arg-type]
 
-    def decide(self, action: object) -> None:
+    def decide(self, action: object, flags: frozenset[str] | None = None) -> None:
         """At 100 s a proven member decided this."""
-        disk = Disk(True, Marker("1" * 32, Stage.MEMBER, 1))
+        disk = Disk(True, Marker("1" * 32, Stage.MEMBER, 1), flags=flags)
         o = Observation(100.0, Policy(), A, "i", 0.0, disk, BrokerState(), StoreView(lease=LEASE))
         self.hands.carry_out(o, Decision(1, "because", (action,)))
 
@@ -139,6 +139,21 @@ def test_the_marker_is_on_the_disk_before_the_broker_boots(purpose: Purpose) -> 
 
     stage = Stage.FOUNDING if purpose is Purpose.FOUND else Stage.JOINING
     assert rig.done == [f"marker {stage}", "start"]
+
+
+@pytest.mark.parametrize(
+    ("purpose", "flag", "has_khepri"),
+    [(Purpose.DATA, "khepri_db", True), (Purpose.DATA, "quorum_queue", False), (Purpose.JOIN, "khepri_db", None)],
+)
+def test_only_a_boot_with_data_knows_its_store(purpose: Purpose, flag: str, has_khepri: bool | None) -> None:
+    """A joiner takes the cluster's store, whatever an earlier attempt has left on its disk."""
+    rig = Rig(100.0)
+    boots: list[Boot] = []
+    rig.start = boots.append
+
+    rig.decide(act.StartBroker(purpose, "1" * 32, "rabbit@b", 3), frozenset({flag}))
+
+    assert [boot.has_khepri for boot in boots] == [has_khepri]
 
 
 def test_a_suspect_member_is_reported_once() -> None:

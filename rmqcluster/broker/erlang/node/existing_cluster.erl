@@ -1,7 +1,8 @@
-%% What a running cluster holds, and how it is configured. Bindings comes from definitions/bindings.erl.
+%% What a running cluster holds, and how it is configured.
+%% Bindings comes from definitions/bindings.erl, and HasKhepri from khepri/is_enabled.erl.
 %% Settings are read as text, under their names in rabbitmq.conf. A node that does not answer is left out.
 %% RabbitMQ's export lacks the internal exchanges, so their names are added.
-fun(Bindings) ->
+fun(Bindings, HasKhepri) ->
     Text = fun(Term) when is_binary(Term) -> Term;
         (Term) -> unicode:characters_to_binary(io_lib:format("~0tp", [Term])) end,
 
@@ -32,6 +33,6 @@ fun(Bindings) ->
         [{name, Name}, {internal, true}] <- [rabbit_exchange:info(X, [name, internal])]],
     Definitions = maps:update_with(exchanges, fun(Listed) ->
         Listed ++ Internal end, rabbit_definitions:all_definitions()),
-    #{definitions => Definitions#{bindings => Bindings()},
+    #{definitions => Definitions#{bindings => Bindings()}, khepri => HasKhepri(),
         nodes => maps:from_list([One || {_, Found} = One <- Nodes, is_map(Found)]), mirrored => Mirrored}
 end.
