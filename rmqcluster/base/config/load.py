@@ -31,6 +31,7 @@ Role = Literal["member", "client"]
 
 # Files, as in PATH. Without our prefix, since earlier releases refuse settings that they do not know.
 OTHER_COOKIES_VARIABLE = "STACK_COOKIE_FILES"
+STOCK_TICK_SECONDS = 60.0  # RabbitMQ's net_ticktime: the grace period if there is no peer timeout
 OWN_PREFIX = "RMQCLUSTER_"
 ACCOUNTS_PREFIX = "MQ_"  # other programs may use variables with it, too
 RESERVED_USERS = {
@@ -83,7 +84,10 @@ def load(
         setup=container_setup({**environ, table.SETUP.name: reader.optional(table.SETUP) or ""}),
     )
     settings = replace(
-        settings, http_token=_http_token(reader, settings.http_token), vhost=_shared_vhost(reader, settings)
+        settings,
+        http_token=_http_token(reader, settings.http_token),
+        vhost=_shared_vhost(reader, settings),
+        policy=replace(settings.policy, grace_seconds=settings.peer_timeout_seconds or STOCK_TICK_SECONDS),
     )
     _check_ports(reader, settings)
     if reader.problems:

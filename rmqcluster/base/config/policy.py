@@ -31,6 +31,7 @@ class Policy:
     join: JoinMode = JoinMode.BOOT
     frozen_seconds: float = 60.0  # 0: a frozen broker is never restarted
     backup_overdue_hours: int = 26  # a daily backup may be two hours late; 0: never
+    grace_seconds: float = 15.0  # how long silence has to last before anything is done that cannot be undone
 
     @property
     def roll_call_seconds(self) -> float:

@@ -5,7 +5,7 @@ While that broker runs, its peers wait for it in every declaration of a queue.
 
 from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core.actions import AbortBroker
-from rmqcluster.cluster.core.disk import DiskState
+from rmqcluster.cluster.core.disk import HANG_SECONDS, DiskState
 from rmqcluster.cluster.core.hosts import host_name
 from rmqcluster.cluster.core.model import Announcement, Observation
 from rmqcluster.cluster.core.records import DISK_FAILED
@@ -35,7 +35,10 @@ def _serves_on_sound_disk(said: Announcement) -> bool:
 
 
 def alone_for_long(o: Observation) -> bool:
-    return o.fails_alone_since is not None and o.waited(o.fails_alone_since, ALONE_SECONDS)
+    """An error is evidence. A disk that only hangs gets the whole grace period, counted from the write that waits."""
+    has_failed = o.disk_health is not None and o.disk_health.state == DiskState.FAILED
+    seconds = ALONE_SECONDS if has_failed else max(ALONE_SECONDS, o.policy.grace_seconds - HANG_SECONDS)
+    return o.fails_alone_since is not None and o.waited(o.fails_alone_since, seconds)
 
 
 def stop_allowed(o: Observation) -> bool:

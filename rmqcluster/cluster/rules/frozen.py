@@ -25,7 +25,7 @@ def broker_frozen(o: Observation) -> bool:
 
 
 def frozen_too_long(o: Observation) -> bool:
-    return o.frozen_since is not None and o.waited(o.frozen_since, o.policy.frozen_seconds)
+    return o.frozen_since is not None and o.waited(o.frozen_since, _patience_seconds(o))
 
 
 def restart_allowed(o: Observation) -> bool:
@@ -37,7 +37,7 @@ def seconds_until_restart(o: Observation) -> float | None:
     if not (broker_frozen(o) and restart_allowed(o)):
         return None
     since = o.now if o.frozen_since is None else o.frozen_since
-    return max(0.0, o.policy.frozen_seconds - (o.now - since))
+    return max(0.0, _patience_seconds(o) - (o.now - since))
 
 
 def restart_frozen(o: Observation) -> Outcome:
@@ -46,8 +46,13 @@ def restart_frozen(o: Observation) -> Outcome:
 
 
 def report_frozen(o: Observation) -> Outcome:
-    then = _blocker(o) or f"it is restarted when that has lasted {o.policy.frozen_seconds:g} s"
+    then = _blocker(o) or f"it is restarted when that has lasted {_patience_seconds(o):g} s"
     return Outcome(text=f"{SYMPTOM}: {then}", state=FROZEN)
+
+
+def _patience_seconds(o: Observation) -> float:
+    """Peers stop listing a silent broker as running after 10 s, which may be long before they drop it."""
+    return max(o.policy.frozen_seconds, o.policy.grace_seconds)
 
 
 def _blocker(o: Observation) -> str:

@@ -25,13 +25,13 @@ def side_looks_smaller(o: Observation) -> bool:
 
 
 def on_smaller_side(o: Observation) -> bool:
-    """My side has looked the smaller one for longer than brokers take to reconnect, and than a report is believed.
+    """My side has looked the smaller one for the grace period, and longer than a reconnection or a report lasts.
 
     The views that are compared differ in age. While a member comes or goes, each side can look smaller to itself.
     """
     if o.smaller_side_since is None or not side_looks_smaller(o):
         return False
-    seconds = max(RECONNECTED_SECONDS, o.policy.ttl_seconds + o.policy.heartbeat_seconds)
+    seconds = max(RECONNECTED_SECONDS, o.policy.ttl_seconds + o.policy.heartbeat_seconds, o.policy.grace_seconds)
     return o.waited(o.smaller_side_since, seconds)
 
 

@@ -31,6 +31,12 @@ def test_defaults_are_those_of_the_records():
     assert settings == bare
 
 
+@pytest.mark.parametrize(("peer_timeout", "grace_seconds"), [("1.5", 1.5), ("2m", 120.0), ("0", 60.0)])
+def test_the_peer_timeout_is_the_grace_period_of_the_rules(peer_timeout: str, grace_seconds: float):
+    """Without one, the rules wait as long as RabbitMQ does by default."""
+    assert accepted({"RMQCLUSTER_PEER_TIMEOUT_SECONDS": peer_timeout}).policy.grace_seconds == grace_seconds
+
+
 def test_environment_wins_over_dotenv(tmp_path: Path):
     """The environment is asked first, then .env; a name set to nothing in the environment hides .env."""
     dotenv = tmp_path / ".env"

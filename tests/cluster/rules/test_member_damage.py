@@ -66,6 +66,15 @@ def test_503_stops_a_broker_whose_disk_alone_hangs():
     fires(503, hanging(), AbortBroker)
 
 
+def test_503_waits_for_the_grace_period_unless_the_disk_returns_errors():
+    """The write had waited for 10 s when the disk was found to hang."""
+    patient = replace(POLICY, grace_seconds=60.0)
+
+    fires(638, hanging(49.0, policy=patient))
+    fires(503, hanging(50.0, policy=patient), AbortBroker)
+    fires(503, hanging(policy=patient).but(disk_health=DiskHealth(DiskState.FAILED, "/data")), AbortBroker)
+
+
 @pytest.mark.parametrize(
     "changes",
     [

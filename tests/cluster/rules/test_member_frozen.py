@@ -46,7 +46,15 @@ def announced(o):
 
 def test_647_restarts_it_after_the_configured_time():
     fires(647, frozen(), KillBroker)
-    fires(647, frozen(5.0, policy=replace(POLICY, frozen_seconds=5.0)), KillBroker)
+    fires(647, frozen(5.0, policy=replace(POLICY, frozen_seconds=5.0, grace_seconds=1.5)), KillBroker)
+
+
+def test_647_never_restarts_it_within_the_grace_period():
+    patient = replace(POLICY, grace_seconds=120.0)
+
+    fires(648, frozen(119.0, policy=patient))
+    fires(647, frozen(120.0, policy=patient), KillBroker)
+    assert announced(frozen(60.0, policy=patient)).restart_seconds == 60
 
 
 def test_648_announces_when_it_is_restarted():

@@ -27,7 +27,9 @@ def test_634_leaves_a_forgotten_member_to_its_own_rules() -> None:
         assert fires(644, parted({A}, {B, C}, store=without_me, **seen)).held
 
 
-@pytest.mark.parametrize(("policy", "seconds"), [(Policy(3, 1.0, 3.0), 10.0), (Policy(3, 5.0, 15.0), 20.0)])
+@pytest.mark.parametrize(
+    ("policy", "seconds"), [(Policy(grace_seconds=1.5), 10.0), (Policy(), 15.0), (Policy(3, 5.0, 15.0), 20.0)]
+)
 @pytest.mark.parametrize("theirs", [{A}, {A, B}], ids=["a minority", "a majority"])
 def test_634_restarts_one_side_only(policy: Policy, seconds: float, theirs: set[str]) -> None:
     """634: it waits until the comparison has outlasted every old report, however long the others have been missed."""
