@@ -307,6 +307,7 @@ class Observation(_Answered):
     queues_at: float = 0.0
     converting_at: float = 0.0  # when a conversion, or the step of a migration, was last seen; 0: never
     members_changed_at: float = 0.0  # when the registered, live and serving members last changed
+    last_silence: tuple[float, float] | None = None  # from when until when a member was unheard, without a restart
     rebalanced_at: float = 0.0
     missed_since: Mapping[str, float] = field(default_factory=dict)  # members that my broker misses, since when
     drained: bool = False

@@ -15,6 +15,7 @@ MISSING_MOUNT = "the empty directory may be a missing mount"
 INSPECT_SECONDS_MIN, INSPECT_SECONDS_MAX = 2.0, 30.0
 SUSPECT_SECONDS = 6.0  # between inspections while a replica does not respond
 REBALANCE_AGAIN_SECONDS = (60.0, 600.0)
+GRACE_PERIODS_AFTER_STALL = 4  # before leaders are moved again
 FAILED_SECONDS, FAILED_SECONDS_MAX = 10.0, 300.0  # after a command that failed, and after many
 
 
@@ -138,6 +139,15 @@ def is_quiet(o: Observation) -> bool:
     settled = o.waited(o.members_changed_at, o.policy.settle_seconds)
     missed = o.view is not None and not live_members(o) <= o.view.running
     return not (alarms or stopping or drained or missed or not settled or e.membership_is_changing(o))
+
+
+def stalled_lately(o: Observation) -> bool:
+    """Has a member stalled a short while ago? If that repeats, each leader that went back to it pauses its clients."""
+    if o.last_silence is None:
+        return False
+    began_at, ended_at = o.last_silence
+    was_stall = ended_at - began_at < o.policy.grace_seconds
+    return was_stall and not o.waited(ended_at, GRACE_PERIODS_AFTER_STALL * o.policy.grace_seconds)
 
 
 def arrived_subject(o: Observation) -> Operation | None:

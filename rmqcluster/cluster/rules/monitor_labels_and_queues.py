@@ -107,7 +107,8 @@ def repair_due(o: Observation) -> bool:
 
 
 def leaders_to_spread(o: Observation) -> bool:
-    return u.is_fully_replicated(o) and u.rebalance_pending(o) and u.is_quiet(o) and not u.failed_lately(o)
+    is_due = u.is_fully_replicated(o) and u.rebalance_pending(o)
+    return is_due and u.is_quiet(o) and not u.stalled_lately(o) and not u.failed_lately(o)
 
 
 def no_retirement_follows(o: Observation) -> bool:

@@ -85,6 +85,8 @@ class Memory:
     converting_at: float = 0.0
     live: frozenset[tuple[str, str]] = frozenset()  # members that serve, each with its supervisor's instance
     members_changed_at: float = 0.0
+    silent_since: Mapping[tuple[str, str], float] = field(default_factory=dict)  # by node and instance
+    last_silence: tuple[float, float] | None = None
     rebalanced_at: float = 0.0
     missed_since: Mapping[str, float] = field(default_factory=dict)
     observed_at: float = 0.0
@@ -146,7 +148,17 @@ class Memory:
         self.suspects = frozenset(n for n in self.suspects if n not in view.heartbeats)
         live = u.serving(view)
         if live != self.live:
+            self._note_silences(now, live, view)
             self.live, self.members_changed_at = live, now
+
+    def _note_silences(self, now: float, live: frozenset[tuple[str, str]], view: StoreView) -> None:
+        """Note who has fallen silent, and when such a member serves again under the same supervisor."""
+        if returned := [since for member, since in self.silent_since.items() if member in live]:
+            self.last_silence = (max(returned), now)
+        instances = dict(live)
+        still_silent = {member: since for member, since in self.silent_since.items() if not instances.get(member[0])}
+        newly_silent = ((node, instance) for node, instance in self.live if instance and node not in view.announcements)
+        self.silent_since = still_silent | dict.fromkeys(newly_silent, now)
 
     def learn_of_commit(self, disk: Disk, view: StoreView) -> None:
         """Remember that another node saw the founding on this disk committed, which Redis may have forgotten since.

@@ -284,6 +284,17 @@ def test_880_spreads_leaders_once_quiet() -> None:
 
 
 @pytest.mark.parametrize(
+    ("grace_seconds", "lasted", "ago", "rule"),
+    [(15, 8, 59, 990), (15, 8, 60, 880), (15, 15, 10, 880), (1.5, 1, 10, 880)],
+)
+def test_880_waits_longer_after_a_stall(grace_seconds: float, lasted: float, ago: float, rule: int) -> None:
+    """880: a member that has stalled may do so again. A silence of a whole grace period was a loss."""
+    o = replace(holder(), queues=LEANING, last_silence=(NOW - ago - lasted, NOW - ago))
+
+    assert decide(MONITOR_RULES, o.but(policy=replace(o.policy, grace_seconds=grace_seconds))).rule == rule
+
+
+@pytest.mark.parametrize(
     ("changed", "spread", "again"), [(110, 61, 880), (110, 59, 990), (1500, 601, 880), (1500, 599, 990)]
 )
 def test_880_tries_again_and_ever_more_rarely(changed: float, spread: float, again: int) -> None:

@@ -284,3 +284,23 @@ def test_only_a_node_with_its_data_learns_of_a_commit_from_a_blank_node(disk, le
     memory.learn_of_commit(disk, StoreView(at=1.0, announcements={A: witness}))
 
     assert memory.seen_cluster_id == learned
+
+
+WITHOUT_B = StoreView(members=frozenset({A, B}), heartbeats={A: 9.0})
+BROKER_OF_B_DOWN = replace(WITHOUT_B, announcements={B: Announcement(B, "first", DiskKind.DATA, BrokerPhase.DOWN)})
+
+
+@pytest.mark.parametrize(
+    ("absence", "instance", "last_silence"),
+    [(WITHOUT_B, "first", (1, 2)), (WITHOUT_B, "second", None), (BROKER_OF_B_DOWN, "first", None)],
+    ids=["a stall", "a restart of the member", "a restart of its broker"],
+)
+def test_a_silence_is_remembered_if_it_ends_without_a_restart(
+    absence: StoreView, instance: str, last_silence: tuple[float, float] | None
+) -> None:
+    memory = Memory(0.0)
+
+    for now, view in enumerate((reading("first"), absence, reading(instance), reading(instance))):
+        memory.learn(Identity(A, "i"), now, view)
+
+    assert memory.last_silence == last_silence
