@@ -281,6 +281,7 @@ class SimBroker:
             assert self.disk.db is not None
             listed = self.disk.db.listed()
             seen = (n for n in listed if self.world.ready_under(n, self.name))
+            seen = (n for n in seen if not self.world.stalls.hides(n, self.name))
             running = (n for n in seen if not self.world.tables.are_apart(n, self.name))
             self._view = (self.world.version, View(listed, frozenset(running)))
         return self._view[1]

@@ -9,10 +9,12 @@ from rmqcluster.cluster.core.actions import (
     RemoveMember,
     RestoreRecord,
     SetMaster,
+    StartOperation,
     StoreAction,
     TakeLease,
 )
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Lease, Marker, Purpose, Record, Stage
+from rmqcluster.cluster.core.operations import KINDS
 from rmqcluster.cluster.core.records import Boot, Snapshot
 from tests.sim.brokers import Cluster
 from tests.sim.kernel import Violation
@@ -58,6 +60,8 @@ class Checker:
             self._restores(action.cluster_id, before)
         elif isinstance(action, TakeLease):
             self._takes_lease(process)
+        elif isinstance(action, StartOperation) and KINDS[action.kind].destructive:
+            self.world.stalls.forbid(process, f"begins to {action.kind}")
         elif isinstance(action, EndOperation):
             self.acts.ended(action)
         elif isinstance(action, RemoveMember | SetMaster):
@@ -170,6 +174,7 @@ class Checker:
 
     def aborts(self, process: "SimProcess") -> None:
         """Only for a disk that has stalled, and not if most have for long enough to be noticed."""
+        self.world.stalls.forbid(process, "aborts its broker")
         now = self.world.kernel.now
         if process.disk.stalled_at > now and process.paused_last < now - NOTICE_SECONDS:
             raise Violation("R6", f"{process.instance} stops its broker, whose disk works")
@@ -179,6 +184,7 @@ class Checker:
 
     def broker_ends(self, process: "SimProcess", how: str) -> None:
         """A broker with member data ends only when asked, or at its boot when the others' disks say otherwise."""
+        self.world.stalls.forbid(process, f"{how}s its broker")
         marker, db = process.disk.marker, process.disk.db
         asked = process.agent.memory.stop_asked_at is not None
         if marker is None or marker.stage is not Stage.MEMBER or db is None or asked or process.broker.stands:

@@ -54,6 +54,18 @@ DISK_KINDS = (
     "disk_stalls",  # for twice the fault's seconds
 )
 DISK_SEEDS = (7, 4)  # divisor and remainder
+# These have schedules of their own, in which nothing dies: see `draw_stalls`.
+STALL_KINDS = (
+    "stall_member",  # SIGSTOP of supervisor and broker
+    "stall_broker",
+    "stall_all",
+    "stall_link",  # no packet passes between one broker and the others
+    "stall_network",  # none passes at all, not even to Redis
+    "stall_disk",
+)
+STALL_SECONDS_MAX = 8.0
+BACK_OFF = 1.75  # TCP sends again ever more rarely, so a cut of 8 s lasts 14 s
+FORMED_SECONDS = 30.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,6 +124,32 @@ def draw(seed: int) -> Options:
         for kind in r.choices(DISK_KINDS, k=r.randrange(1, 4))
     )
     return replace(options, safety_seconds=safety, faults=(*options.faults, *of_disks))
+
+
+def draw_stalls(seed: int) -> Options:
+    """A schedule of short stalls, one after the other, in a cluster that has formed."""
+    r = random.Random(f"stalls {seed}")
+    size = r.choice((3, 3, 3, 5))
+    faults = []
+    at = FORMED_SECONDS
+    for kind in r.choices(STALL_KINDS, k=r.randrange(2, 6)):
+        seconds = r.choice((r.uniform(1.0, STALL_SECONDS_MAX), STALL_SECONDS_MAX))
+        faults.append(Fault(at, kind, r.choice((0, r.randrange(size))), seconds, 1, False))
+        at += BACK_OFF * seconds + r.uniform(1.0, 10.0)
+    return stall_options(tuple(faults), size, r.choice(("3.10.8", "4.3.6")))
+
+
+def stall_options(faults: tuple[Fault, ...], size: int = 3, version: str = "3.10.8") -> Options:
+    """These stalls and no other trouble, at the default heartbeat: a longer one would not notice them."""
+    return Options(
+        size=size,
+        start_at=(0.0,) * size,
+        heartbeat_seconds=Policy().heartbeat_seconds,
+        version=version,
+        safety_seconds=max(fault.at + BACK_OFF * fault.seconds for fault in faults) + 5.0,
+        commands_fail=False,
+        faults=faults,
+    )
 
 
 def _draw_common(seed: int) -> Options:

@@ -27,6 +27,7 @@ from rmqcluster.cluster.rules.founding import founding_boot, not_committed
 from rmqcluster.cluster.rules.lost_disks import data_lost
 from rmqcluster.cluster.rules.monitor_labels_and_queues import _begin
 from rmqcluster.cluster.rules.monitor_labels_and_queues import no_operation as nothing_under_way
+from rmqcluster.cluster.rules.partition import side_looks_smaller
 from rmqcluster.cluster.rules.shared import (
     broker_down,
     broker_ready,
@@ -260,6 +261,10 @@ def _stalled_for_long(o: Observation) -> bool:
     return disk_unusable(o) and o.waited(o.started_at, 70.0)
 
 
+def _probe_failed(o: Observation) -> bool:
+    return o.probe_failed
+
+
 NOTHING = Plant("nothing")
 ANY_TABLES = Plant("tables of any age", loading_any_tables(MEMBER_RULES))
 NO_CLAIM_CHECK = Plant("no claim check", without(MEMBER_RULES, 510, 520), store=UnclaimedStore)
@@ -299,6 +304,13 @@ AMNESIAC = replace(NOT_FORGOTTEN, name="amnesiac voter", watches_joins=False)
 NO_GENERATION = Plant("old copies not told apart", counts=False)
 NO_FILE_CHECK = Plant("lost log not noticed", checks_files=False)
 ANY_STALL = Plant("common cause ignored", with_conditions(MEMBER_RULES, 503, broker_ready, _stalled_for_long))
+SLOW_IS_PARTED = Plant(
+    "late peers are a partition", with_conditions(MEMBER_RULES, 634, broker_ready, side_looks_smaller)
+)
+SLOW_IS_FROZEN = Plant(
+    "a late answer is a frozen broker",
+    with_conditions(without(MEMBER_RULES, 640), 647, broker_ready, _probe_failed),
+)
 NO_SECOND_LOOK = Plant("lease not read again", runner=RashRunner)
 UNKNOWN_IS_GONE = Plant("unknown is gone", without(MEMBER_RULES, 141, 142), runner=CredulousRunner)
 MOVES_AGAIN = Plant(

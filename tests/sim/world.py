@@ -17,12 +17,13 @@ from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.errors import ExitCode
 from tests.sim.brokers import Cluster, Db, SimBroker, SimDisk
 from tests.sim.checkers import Checker
-from tests.sim.faults import Fault, Options
+from tests.sim.faults import STALL_KINDS, Fault, Options
 from tests.sim.kernel import Kernel
 from tests.sim.operator import Operator
 from tests.sim.plants import NOTHING, Plant
 from tests.sim.process import SimProcess
 from tests.sim.queues import Log, Queues, SimQueue
+from tests.sim.stalls import Stalls
 from tests.sim.tables import Tables
 from tests.support.memory_store import MemoryState
 
@@ -74,6 +75,7 @@ class World:
         self.checker = Checker(self)
         self.queues = Queues(self)
         self.tables = Tables(self)
+        self.stalls = Stalls(self)
         self.operator = Operator(self)
         self.kernel.after(CLIENT_SECONDS, self._publish)
 
@@ -440,6 +442,8 @@ class World:
             return
         if fault.kind == "kill" or fault.kind in (*DISK_FAULTS, *DAMAGE, "disk_stalls"):
             self._strike_disk(fault, node)
+        elif fault.kind in STALL_KINDS:
+            self.stalls.strike(fault, node)
         elif fault.kind == "kill_and_forget":
             self._kill(node, 45.0 + fault.seconds)
             self._forget_later(node, 30.0)
