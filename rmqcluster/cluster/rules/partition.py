@@ -3,6 +3,10 @@
 Peers give up a broker that hangs for longer than `net_ticktime`. When it continues, the connections are back within
 milliseconds: `pause_minority` sees a majority and does nothing, and Mnesia stays partitioned until one side boots
 again (measured on 3.10.8). Khepri has no such state.
+
+After a split into three, both smaller sides restart together, although they are a majority. A broker that boots
+beside two sides joins them without making either reload its tables, and takes each of its own from either side.
+The members then see each other, and their metadata differs for good (measured on Mnesia alone, with three nodes).
 """
 
 from rmqcluster.cluster.core import evidence as e

@@ -7,6 +7,8 @@ import pytest
 from rmqcluster.cluster.core import actions as act
 from rmqcluster.cluster.core.mnesia import PARTITIONED, STANDING
 from rmqcluster.cluster.core.model import Observation, Policy, TablesCheck, View
+from rmqcluster.cluster.rules.engine import decide
+from rmqcluster.cluster.rules.tables import MEMBER_RULES
 from tests.cluster.rules.rule_checks import fires
 from tests.support.builders.rule_builder import ALL, NOW, A, B, C, committed, member, serving
 
@@ -39,6 +41,17 @@ def test_634_restarts_one_side_only(policy: Policy, seconds: float, theirs: set[
     fires(640, o.but(smaller_side_since=None))
     fires(640, o.but(smaller_side_since=NOW - seconds + 0.1))
     fires(634, o.but(smaller_side_since=NOW - seconds), act.StopBroker)
+
+
+@pytest.mark.parametrize(("me", "rule"), [(A, 640), (B, 634), (C, 634)])
+def test_634_restarts_all_sides_but_one_together(me: str, rule: int) -> None:
+    """634: a broker that boots while two sides still run would hide their differences, and copy from both."""
+    alone = {node: View(ALL, frozenset({node})) for node in ALL}
+    store = committed(*(member(node, view=alone[node]) for node in sorted(ALL - {me})))
+    checked = {"tables_check": TablesCheck(PARTITIONED, NOW - 1.0), "tables_asked_at": NOW - 1.0}
+    o = parted({me}, set(), me=me, store=store, **checked)
+
+    assert decide(MEMBER_RULES, o).rule == rule
 
 
 def parted(mine: set[str], theirs: set[str], **changes: Any) -> Observation:
