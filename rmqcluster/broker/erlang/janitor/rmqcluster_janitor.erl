@@ -1,6 +1,7 @@
 %% One process in each broker, which keeps a lost member's temporary queues from blocking clients.
 %%
-%% For each other member, one job drops the link when it is frozen, and one removes its queues when it is lost.
+%% For each other member, one job drops the link when it is frozen, one keeps its leaders while its link is only slow,
+%% and one removes its queues when it is lost.
 %% Another ends this broker's own queues once others have removed them, and one protects their durable namesakes.
 %% None needs Redis, the lease holder or its own supervisor.
 -module(rmqcluster_janitor).
@@ -100,7 +101,8 @@ loop(Jobs) ->
             attempt(fun rmqcluster_janitor_clients:keep_listening/0, ok),
             attempt(fun rmqcluster_janitor_clients:free_after_drain/0, ok),
             Peers = attempt(fun() -> rabbit_nodes:list_members() -- [node()] end, []),
-            Missing = [orphans, namesakes | [{Job, Node} || Job <- [peer, link], Node <- Peers]] -- maps:values(Jobs),
+            OfPeers = [{Job, Node} || Job <- [peer, link, backlog], Node <- Peers],
+            Missing = [orphans, namesakes | OfPeers] -- maps:values(Jobs),
             loop(maps:merge(Jobs, maps:from_list([{spawn_link(fun() -> run(Job) end), Job} || Job <- Missing])));
         {'EXIT', Pid, _} ->
             loop(maps:remove(Pid, Jobs));
@@ -113,5 +115,6 @@ loop(Jobs) ->
 
 run(orphans) -> rmqcluster_janitor_orphans:watch();
 run(namesakes) -> register(rmqcluster_janitor_namesakes, self()), rmqcluster_janitor_namesakes:watch(#{});
+run({backlog, Node}) -> rmqcluster_janitor_backlog:watch(Node);
 run({link, Node}) -> rmqcluster_janitor_link:watch(Node);
 run({peer, Node}) -> rmqcluster_janitor_peer:watch(Node).
