@@ -95,7 +95,7 @@ def _quorum_queues(side: Side, count: int) -> Iterator[list[str]]:
             connection.channel().queue_delete(queue)
 
 
-def _publish_on_slow_links(side: Side) -> float:
+def publish_on_slow_links(side: Side) -> float:
     with _quorum_queues(side, 1) as [queue]:
         with side.only(1):
             connection = pika.BlockingConnection(pika.URLParameters(side.urls()[0]))
@@ -178,7 +178,7 @@ TRIALS = (
     _hiccup("the same five times for 4 s, 2 s apart", partial(_stall, 4, times=5)),
     Trial("no packet passes between members for 3 s", partial(_split, 3)),
     Trial("the same for 8 s", partial(_split, 8)),
-    Trial("15 MiB over links of 16 Mbit/s: until confirmed", _publish_on_slow_links),
+    Trial("15 MiB over links of 16 Mbit/s: until confirmed", publish_on_slow_links),
     Trial(f"a member is full: failed logins of {NEWCOMERS} new clients", _refused_beside_full_member, "", "0",
           lambda ours, _: ours == 0),
     _saturated("saturated: confirms", is_direct=False),

@@ -8,14 +8,13 @@ from dataclasses import dataclass
 
 import pika
 
-from bench.hostloss import OURS, REMOTE
+from bench.hostloss import OURS
 from bench.rivals import until
 from bench.table import version
 from rmqcluster.broker.version import as_numbers, find_scripts
 from rmqcluster.deploy.demo import layout, services, setups
 from rmqcluster.deploy.demo.state import HOST, MARKER
 from tests.support import everyday_clients
-from tests.support.clusters import netcluster
 from tests.support.clusters.netcluster import NetCluster, machine
 from tests.support.everyday_clients import BESIDE, STRUCK, EverydayClients
 from tests.support.proxy_rig import RunningProxy, proxy_of
@@ -106,10 +105,12 @@ class Side:
 def formed(*, is_ours: bool, settings: Mapping[str, str] | None = None) -> Iterator[Side]:
     _, open_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (open_files, open_files))
-    netcluster.CONFIGURATION = f"{REMOTE}mqtt.listeners.tcp.1 = {MQTT_PORT}\n"
     with closing((NetCluster if is_ours else BrokersAlone)(3, OURS | dict(settings or {}))) as cluster:
         for directory in (cluster.demo.directory, *map(cluster.demo.node_directory, cluster.numbers)):
             layout.write(directory / setups.PLUGINS, PLUGINS, cluster.owner)
+        for number in cluster.numbers:
+            file = cluster.demo.node_directory(number) / "conf.d" / "70-bench.conf"
+            layout.write(file, f"mqtt.listeners.tcp.1 = {MQTT_PORT}\n", cluster.owner)
         cluster.form()
         with proxy_of(cluster, {"mqtt": MQTT_PORT}) if is_ours else nullcontext() as proxy:
             yield Side(cluster, proxy)

@@ -43,13 +43,6 @@ def test_haproxy_accepts_it_without_a_warning(option, tmp_path):
     assert (checked.returncode, checked.stderr) == (0, "")
 
 
-@pytest.mark.parametrize(("peer_timeout", "interval"), [(0, 800), (1.5, 800), (10, 5050)])
-def test_it_waits_longer_for_a_silent_host_than_the_brokers_do(peer_timeout, interval):
-    assert f" inter {interval}ms " in haproxy.configuration(
-        haproxy.ProxySetup([], [], peer_timeout_seconds=peer_timeout)
-    )
-
-
 def test_the_example_is_what_the_command_prints():
     assert (assets.ROOT / "haproxy.cfg").read_text() == directory.haproxy(3)
 

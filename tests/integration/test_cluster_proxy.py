@@ -11,7 +11,7 @@ from rmqcluster.deploy.demo import proxy as demo_proxy
 from rmqcluster.deploy.demo.state import HOST
 from rmqcluster.deploy.demo.tcp_ports import free_ports
 from rmqcluster.supervisor.api.health import LIVE_SECONDS
-from tests.support.common import PATIENCE_SECONDS
+from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.proxy_rig import proxy_of
 
 pytestmark = pytest.mark.skipif(not demo_proxy.is_installed(), reason="HAProxy is not installed")
@@ -45,6 +45,7 @@ def survivors(connections):
 
 
 @pytest.mark.ci
+@pytest.mark.proves("N2", "N4")
 def test_only_the_clients_of_a_frozen_broker_are_disconnected(members):
     with proxy_of(members) as proxy:
         proxy.await_open(1, 2, 3)
@@ -52,10 +53,13 @@ def test_only_the_clients_of_a_frozen_broker_are_disconnected(members):
             broker = members.broker_pid(2)
             members.pause_process(broker)
             try:
-                proxy.await_open(1, 3)
+                wait_until(lambda: proxy.members()[2] == (False, 0), PATIENCE_SECONDS, "its client is disconnected")
+                assert members.name(2) not in members.ctl(1, "eval", "nodes().")
                 assert survivors(connections) == 2
             finally:
                 members.resume_process(broker)
+        [record] = wait_until(lambda: members.history("disconnect"), PATIENCE_SECONDS, "the history has the cut")
+        assert f"disconnects 1 client of {members.name(2)}" in record
         proxy.await_open(1, 2, 3)
 
 
@@ -104,7 +108,8 @@ def test_an_idle_connection_without_heartbeats_lasts(members):
 def test_clients_are_served_although_no_check_gets_through(members):
     [closed] = free_ports(1, members.demo.ports())
     with proxy_of(members, management_port=closed, http_port=closed) as proxy:
-        proxy.await_open()
+        wait_until(lambda: "'probes' has no server available" in proxy.log(), PATIENCE_SECONDS, "all probes fail")
+        proxy.await_open(1, 2, 3)
         with connected(members, proxy) as connections:
             time.sleep(2)
             assert survivors(connections) == 3

@@ -7,7 +7,6 @@ from contextlib import ExitStack, closing
 import pytest
 
 from rmqcluster.base.timed_http import TimedConnection, ask
-from rmqcluster.deploy.demo import layout
 from tests.support.clusters.cluster import Cluster
 from tests.support.clusters.netcluster import BACK_SECONDS, NetCluster, machine
 from tests.support.clusters.network import why_impossible
@@ -53,8 +52,8 @@ def test_k31_a_frozen_broker_is_restarted_while_the_others_stay_ready(cleanup):
 
 
 @ON_BOTH_STORES
-def test_d9_a_silent_host_is_dropped_and_returns_by_itself(cleanup, series):
-    cluster = hosts(cleanup, series, {}, net_ticktime=12)
+def test_d9_a_short_peer_timeout_drops_a_silent_host_which_returns_by_itself(cleanup, series):
+    cluster = hosts(cleanup, series, {"RMQCLUSTER_PEER_TIMEOUT_SECONDS": "1.5"})
     disks = identity(cluster)
     with under_load(cluster) as load:
         assert dropped_during_silence(cluster)
@@ -66,7 +65,7 @@ def test_d9_a_silent_host_is_dropped_and_returns_by_itself(cleanup, series):
 
 @ON_BOTH_STORES
 def test_d9_a_longer_peer_timeout_rides_out_a_silent_host(cleanup, series):
-    cluster = hosts(cleanup, series, {"RMQCLUSTER_PEER_TIMEOUT_SECONDS": "35"}, net_ticktime=60)
+    cluster = hosts(cleanup, series, {"RMQCLUSTER_PEER_TIMEOUT_SECONDS": "35"})
     before = cluster.broker_pids(), peer_losses(cluster)
     with under_load(cluster):
         assert not dropped_during_silence(cluster)
@@ -96,14 +95,11 @@ def test_k15_hundreds_of_queues_grow_onto_a_late_member(cleanup):
     assert len(queues(cluster, 1)) >= MANY_QUEUES
 
 
-def hosts(cleanup, series, settings, net_ticktime):
+def hosts(cleanup, series, settings):
     if reason := why_impossible():
         pytest.skip(reason)
     cluster = cleanup.enter_context(closing(NetCluster(3, settings)))
     cluster.use_series(series)
-    for number in cluster.numbers:
-        path = cluster.demo.node_directory(number) / "conf.d" / "70-ticks.conf"
-        layout.write(path, f"net_ticktime = {net_ticktime}\n", cluster.owner)
     cluster.form()
     return cluster
 

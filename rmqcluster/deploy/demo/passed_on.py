@@ -8,9 +8,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from rmqcluster import __version__
 from rmqcluster.base.atomic import write_file
 from rmqcluster.base.config import table
 from rmqcluster.base.config.sources import Reader
+from rmqcluster.cluster.core import versions
 from rmqcluster.deploy.demo.layout import Owner
 from rmqcluster.deploy.rollout.files import setting_notes
 from rmqcluster.errors import ConfigurationError
@@ -71,8 +73,10 @@ def environment(directory: Path) -> dict[str, str]:
     )
 
 
-def differences(before: Values, wanted: Values) -> list[str]:
-    """Lines for a plan, without any secret."""
+def differences(before: Values, wanted: Values, release: str = __version__) -> list[str]:
+    """Return the lines for a plan, without any secret. `release` is the rmqcluster that ran with `before`."""
+    if not release or versions.is_older(release, "0.16.0"):
+        before = {table.PEER_TIMEOUT.name: "1.5", **before}
     lines = []
     for row in ROWS:
         old, new = before.get(row.name) or row.default, wanted.get(row.name) or row.default

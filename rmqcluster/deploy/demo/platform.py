@@ -10,6 +10,7 @@ from functools import cache
 from pathlib import Path
 
 import rmqcluster
+from rmqcluster import __version__
 from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.config.table import QUORUM_VHOSTS
@@ -324,7 +325,8 @@ class DemoPlatform:
         used = self._scripts(setup).directory
         found = [f"{name}: edited since the start" for name in setup.unknown]
         found += state.release_differences(one) + tls.differences(setup.tls, self._tls)
-        found += passed_on.differences(passed_on.read(self.demo.settings_directory(one)), wanted.settings)
+        release = one.release if one.is_up else __version__
+        found += passed_on.differences(passed_on.read(self.demo.settings_directory(one)), wanted.settings, release)
         if used != wanted.scripts.directory:
             found.append(f"installation: {used.parent} -> {wanted.scripts.directory.parent}")
         for name, content in setups.files_of(self.demo, one).items():

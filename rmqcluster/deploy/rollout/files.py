@@ -14,6 +14,10 @@ from rmqcluster.errors import ConfigurationError
 _PERMIT = "deprecated_features.permit."
 # A denial is a feature flag, which a starting broker takes from its peers. From 4.3.2 on, it lifts theirs instead.
 _STAYS_DENIED = "before RabbitMQ 4.3.2, a denied feature stays denied until all members are stopped together"
+_GRACE_PERIOD = (
+    "clients of a lost host now wait that long, and a shorter stall costs nothing. Up to rmqcluster 0.15.0 "
+    "the default was 1.5; set that to keep it"
+)
 
 
 def file_differences(name: str, before: bytes | None, after: bytes) -> list[str]:
@@ -31,6 +35,8 @@ def file_differences(name: str, before: bytes | None, after: bytes) -> list[str]
 
 def setting_notes(name: str, wanted: str) -> list[str]:
     """What a plan adds to the line of a variable that changes to this value."""
+    if (name, wanted) == (table.PEER_TIMEOUT.name, table.PEER_TIMEOUT.default):
+        return [f"{name}: {_GRACE_PERIOD}"]
     if name != table.TRANSIENT_QUEUES.name:
         return []
     is_permitted = Reader({name: wanted}, None, lenient=False).optional(table.TRANSIENT_QUEUES)

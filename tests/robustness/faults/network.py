@@ -19,7 +19,7 @@ def d1_a_host_loses_its_power(scene: Scene) -> None:
     scene.ledger.reset_pauses()
     scene.driver.lose_hosts(node)
     never(lambda: scene.ledger.longest_pause_seconds() > limit, 2 * limit, "a publisher waits longer")
-    scene.await_unregistered(node, 2 * scene.ttl)
+    scene.await_unregistered(node, SEEN_SECONDS)
     wait_until(lambda: scene.seen.master() in scene.others(node), scene.ttl + 5, "a live member is master")
 
 

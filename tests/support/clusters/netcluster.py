@@ -16,12 +16,7 @@ from tests.support.clusters.network import Network
 REDIS = "redis"
 # A broker that pauses in a minority may fail to resume when its peers are back: after a minute it is started again.
 BACK_SECONDS = 150.0
-TICK_SECONDS = 6  # after so long without a word, a broker gives another up
-# Later than what the harness wrote, so this is what counts.
-CONFIGURATION = f"""\
-management.tcp.ip = 0.0.0.0
-net_ticktime = {TICK_SECONDS}
-"""
+CONFIGURATION = "management.tcp.ip = 0.0.0.0\n"  # later than what the harness wrote, so this is what counts
 
 
 @dataclass(frozen=True, slots=True)

@@ -81,6 +81,9 @@ class Wiring:
             if str(service["environment"].get(table.SIZE.name) or size) != str(size):
                 self.warnings.append(f"compose.yml: {table.SIZE.name} is not used there; set it in .env (now {size})")
             service["environment"][table.SIZE.name] = str(size)
+            # Its default differs between releases. Written out, it is the same on all members, and a plan shows it.
+            if not service["environment"].get(table.PEER_TIMEOUT.name):
+                service["environment"][table.PEER_TIMEOUT.name] = table.PEER_TIMEOUT.default
 
     def _pass_on(self, service: dict[str, Any], setting: Setting[Any]) -> None:
         """A default is left out: it would restart the service, and an older image refuses a name that is new."""

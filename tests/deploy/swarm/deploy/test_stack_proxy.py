@@ -55,8 +55,8 @@ def test_it_publishes_what_is_asked_for(tmp_path, variables, ports):
 
 def test_its_checks_follow_the_members(tmp_path):
     (made(tmp_path) / "rabbitmq.conf").write_text("management.ssl.port = 15999\n")
-    setup = Project(tmp_path, GIVEN | {"RMQCLUSTER_PEER_TIMEOUT_SECONDS": "35"}).proxy_setup()
-    assert (setup.members[0].management_port, setup.is_management_tls, setup.peer_timeout_seconds) == (15999, True, 35)
+    setup = Project(tmp_path, GIVEN).proxy_setup()
+    assert (setup.members[0].management_port, setup.is_management_tls) == (15999, True)
 
 
 def test_a_service_of_that_name_is_not_replaced(tmp_path):
@@ -128,8 +128,9 @@ def test_a_given_certificate_needs_its_names(operator, with_addresses):  # noqa:
     assert "@rabbitmq-proxy:5671/" in operator.up(**own("second", (*NEEDED, *CERTIFIED_NAMES)))
 
 
-@pytest.mark.parametrize(("conf", "seconds"), [("net_ticktime = 12\n", 12), ("# nothing\n", 60)])
-def test_without_a_peer_timeout_it_waits_for_the_tick_time(tmp_path, conf, seconds):
-    (made(tmp_path) / "rabbitmq.conf").write_text(conf)
-    setup = Project(tmp_path, GIVEN | {"RMQCLUSTER_PEER_TIMEOUT_SECONDS": "0"}).proxy_setup()
-    assert setup.peer_timeout_seconds == seconds
+def test_another_grace_period_does_not_restart_it(tmp_path):
+    made(tmp_path)
+    setups = [
+        Project(tmp_path, GIVEN | {"RMQCLUSTER_PEER_TIMEOUT_SECONDS": text}).proxy_setup() for text in ("0", "35")
+    ]
+    assert setups[0] == setups[1]

@@ -1,0 +1,63 @@
+"""Slow links, a missing management port and a cut beyond the grace period, on three hosts behind the proxy."""
+
+import math
+import time
+
+import pika
+import pytest
+
+from bench import restraint, sides
+from tests.support.clusters.netcluster import machine
+from tests.support.clusters.network import why_impossible
+from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.everyday_clients import Harm
+
+pytestmark = pytest.mark.release
+SHORT_GRACE = {"RMQCLUSTER_PEER_TIMEOUT_SECONDS": "1.5"}
+
+
+@pytest.fixture(scope="module")
+def side():
+    """With the shortest grace period in use, where a needless reaction comes soonest."""
+    if reason := why_impossible():
+        pytest.skip(reason)
+    with sides.formed(is_ours=True, settings=SHORT_GRACE) as formed:
+        yield formed
+
+
+@pytest.mark.proves("N3")
+def test_d9_a_large_message_on_slow_links_is_confirmed(side):
+    with side.everyday_clients() as clients:
+        assert restraint.publish_on_slow_links(side) < math.inf
+        assert clients.harm(PATIENCE_SECONDS) == Harm()
+
+
+def test_d9_a_member_without_its_management_port_keeps_its_clients(side):
+    with side.everyday_clients() as clients:
+        side.cluster.ctl(1, "--longnames", "eval", "application:stop(rabbitmq_management).")
+        side.proxy.await_open(2, 3)
+        time.sleep(5)  # the fault itself
+        side.cluster.ctl(1, "--longnames", "eval", "application:start(rabbitmq_management).")
+        side.proxy.await_open(1, 2, 3)
+        assert clients.harm(PATIENCE_SECONDS) == Harm()
+
+
+@pytest.mark.proves("N4")
+def test_d9_a_member_that_was_cut_off_learns_which_clients_have_left(side):
+    """These have no heartbeats, and the broker has nothing to send them."""
+    cluster = side.cluster
+    count = "length(rabbit_networking:local_connections())."
+    with side.only(1):
+        idle = [pika.BlockingConnection(pika.URLParameters(f"{side.urls()[0]}?heartbeat=0")) for _ in range(3)]
+    assert int(cluster.ctl(1, "--longnames", "eval", count)) == len(idle)
+
+    cluster.network.cable(machine(1), "down")
+    [record] = wait_until(lambda: cluster.history("disconnect"), PATIENCE_SECONDS, "the cut is recorded")
+    wait_until(lambda: side.proxy.members()[1] == (False, 0), PATIENCE_SECONDS, "the proxy has closed them")
+    cluster.network.cable(machine(1), "up")
+
+    assert f"disconnects 3 clients of {cluster.name(1)}" in record
+    wait_until(lambda: int(cluster.ctl(1, "--longnames", "eval", count)) == 0, PATIENCE_SECONDS, "the broker lets go")
+    for connection in idle:
+        with pytest.raises(pika.exceptions.AMQPConnectionError):
+            connection.channel()

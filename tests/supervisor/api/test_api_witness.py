@@ -1,0 +1,100 @@
+"""What a supervisor tells a proxy about another member, and what it records of that."""
+
+from dataclasses import replace
+
+import pytest
+
+from rmqcluster.cluster.core.model import BrokerPhase, View
+from rmqcluster.errors import CommandFailed
+from rmqcluster.supervisor.api.answers import Reach, Request
+from rmqcluster.supervisor.api.routes import answer
+from rmqcluster.supervisor.api.witness import KEPT_SECONDS, REPEAT_SECONDS, Witness
+from tests.support.builders.scenes import ALL, ME, context, snapshot
+
+LOST = "rabbit@c"
+MAJORITY = {ME, "rabbit@b"}
+WITHOUT_IT = View(ALL, frozenset(MAJORITY))
+
+
+class Rig:
+    def __init__(self, unlinked, *, is_costly=False):
+        self.unlinked = unlinked
+        self.asked = []
+        self.events = []
+        self.now = 0.0
+        self._witness = Witness(self._read, self.events.append, is_costly=is_costly, monotonic=lambda: self.now)
+
+    def _read(self, node):
+        self.asked.append(node)
+        if self.unlinked is None:
+            raise CommandFailed("no answer")
+        return self.unlinked
+
+    def status(self, query="member=c&clients=12", proxy="10.0.0.7", **observed):
+        known = replace(context(snapshot(**observed)), reach=Reach(witness=self._witness.answer))
+        return answer(Request("GET", "/dropped", query, client=proxy), known).status
+
+
+@pytest.mark.parametrize(
+    ("unlinked", "observed", "status"),
+    [
+        (MAJORITY, {}, 410),
+        (set(), {"view": WITHOUT_IT}, 200),  # a view misses a member that only stalls
+        ({ME}, {"view": WITHOUT_IT}, 200),
+        ({ME, "rabbit@stranger"}, {}, 200),
+        (None, {"view": WITHOUT_IT}, 503),
+        (MAJORITY, {"phase": BrokerPhase.STARTING}, 503),
+    ],
+)
+def test_only_a_majority_without_a_link_costs_a_member_its_clients(unlinked, observed, status):
+    rig = Rig(unlinked)
+    assert rig.status(**observed) == status
+    assert len(rig.events) == (status == 410)
+
+
+@pytest.mark.parametrize(
+    ("query", "status"),
+    [
+        ("member=rabbit@c", 410),
+        ("member=c", 410),
+        ("member=rabbit", 404),
+        ("member=a", 404),
+        ("member=d", 404),
+        ("", 400),
+        ("member=c&clients=many", 400),
+    ],
+)
+def test_the_name_must_mean_one_other_member(query, status):
+    rig = Rig(MAJORITY)
+    assert rig.status(query) == status
+    assert rig.asked == ([LOST] if status == 410 else [])
+    assert not rig.events
+
+
+def test_each_proxys_cut_is_recorded_once():
+    rig = Rig(MAJORITY)
+    rig.status()
+    rig.status()
+    rig.status("member=c&clients=1", "10.0.0.8")
+    assert [(event.kind, event.text.partition(",")[0]) for event in rig.events] == [
+        ("disconnect", "the proxy at 10.0.0.7 disconnects 12 clients of rabbit@c"),
+        ("disconnect", "the proxy at 10.0.0.8 disconnects 1 client of rabbit@c"),
+    ]
+    rig.now += REPEAT_SECONDS
+    rig.status()
+    assert len(rig.events) == 3
+
+
+def test_many_proxies_share_one_question_to_the_broker():
+    rig = Rig(set())
+    assert [rig.status(proxy=f"10.0.0.{number}") for number in range(5)] == 5 * [200]
+    rig.unlinked = MAJORITY
+    rig.now += KEPT_SECONDS
+    assert rig.status() == 410
+    assert len(rig.asked) == 2
+
+
+def test_no_vm_is_started_for_a_member_that_is_seen_running():
+    rig = Rig(MAJORITY, is_costly=True)
+    assert (rig.status(), rig.asked) == (200, [])
+    assert rig.status(view=WITHOUT_IT) == 410
