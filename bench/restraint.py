@@ -49,7 +49,7 @@ class Trial:
     provoke: Callable[[Side], float | None]
     unit: str = "s"
     target: str = "-"
-    is_met: Callable[[float, float], bool] = lambda ours, theirs: True
+    is_met: Callable[[float, float], bool] = lambda _ours, _theirs: True
     needs_new_cluster: bool = False
     spares: int | None = None  # the everyday clients stay away from this member
 

@@ -22,9 +22,11 @@ from tests.support.proxy_rig import RunningProxy, proxy_of
 MQTT_PORT = 1883
 PLUGINS = "[rabbitmq_management,rabbitmq_prometheus,rabbitmq_mqtt].\n"
 MEMBERS = {STRUCK: 1, BESIDE: 2}
-_KEPT_VARIABLES = ("PATH", "LANG", "HOME", MARKER, "ERL_EPMD_PORT", "ERL_EPMD_ADDRESS", "RABBITMQ_NODENAME")
-_KEPT_VARIABLES += ("RABBITMQ_NODE_PORT", "RABBITMQ_DIST_PORT", "RABBITMQ_MNESIA_BASE", "RABBITMQ_LOG_BASE")
-_KEPT_VARIABLES += ("RABBITMQ_CONF_ENV_FILE", "RABBITMQ_ENABLED_PLUGINS_FILE", "RABBITMQ_SCHEDULER_BIND_TYPE")
+_KEPT_VARIABLES = (
+    *("PATH", "LANG", "HOME", MARKER, "ERL_EPMD_PORT", "ERL_EPMD_ADDRESS", "RABBITMQ_NODENAME", "RABBITMQ_NODE_PORT"),
+    *("RABBITMQ_DIST_PORT", "RABBITMQ_MNESIA_BASE", "RABBITMQ_LOG_BASE", "RABBITMQ_CONF_ENV_FILE"),
+    *("RABBITMQ_ENABLED_PLUGINS_FILE", "RABBITMQ_SCHEDULER_BIND_TYPE"),
+)
 
 
 class BrokersAlone(NetCluster):  # type: ignore[misc]
@@ -34,7 +36,7 @@ class BrokersAlone(NetCluster):  # type: ignore[misc]
         self.start()
         self.await_members()
 
-    def start(self, *numbers: int, extra: Mapping[str, str] | None = None) -> None:
+    def start(self, *numbers: int) -> None:
         for number in numbers or self.numbers:
             home = self.demo.node_directory(number)
             layout.write(home / ".erlang.cookie", self.secret("cookie"), self.owner, 0o400)
@@ -47,10 +49,10 @@ class BrokersAlone(NetCluster):  # type: ignore[misc]
                 services.spawn(argv, environment, self.demo.log_file(number), home, self.owner)
             until(lambda started=number: self.amqp_is_open(started), "a broker that has booted")  # type: ignore[misc]
 
-    def await_members(self, *numbers: int, **options: object) -> None:
+    def await_members(self) -> None:
         until(self.is_united, "brokers that see each other")
 
-    def api(self, number: int, path: str, *login: str) -> object:
+    def api(self, number: int, path: str) -> object:
         return super().api(number, path, "app1", self.secret("application"))
 
     def _configuration(self, number: int) -> str:
