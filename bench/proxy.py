@@ -72,7 +72,7 @@ def _formed() -> Iterator[NetCluster]:
     _, open_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (open_files, open_files))
     netcluster.CONFIGURATION = f"{hostloss.REMOTE}mqtt.listeners.tcp.1 = {MQTT_PORT}\n"
-    with closing(NetCluster(3, hostloss.OURS | {"RMQCLUSTER_CONNECTIONS_MAX": str(2 * CONNECTIONS)})) as cluster:
+    with closing(NetCluster(3, hostloss.OURS)) as cluster:
         layout.write(cluster.demo.directory / setups.PLUGINS, "[rabbitmq_management,rabbitmq_mqtt].\n", cluster.owner)
         cluster.form()
         yield cluster

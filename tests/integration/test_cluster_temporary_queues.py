@@ -242,13 +242,17 @@ def test_a_stall_within_the_grace_period_costs_no_queue_and_no_consumer(members)
 
 
 @pytest.mark.release
-def test_the_link_to_a_frozen_broker_is_dropped_only_by_a_majority(members):
+def test_the_link_to_a_frozen_broker_is_dropped_only_by_a_majority(make_cluster):
+    """With a grace period that is much shorter than Erlang's own limit."""
+    members = make_cluster(settings={"RMQCLUSTER_PEER_TIMEOUT_SECONDS": "1.5"}, series=series_with_khepri())
+    members.form()
+
     def drops():
         return sum("rmqcluster dropped the link" in line for line in members.log(2, 100_000))
 
     await_janitors(members, "true")
     before = drops()
-    for frozen, seconds in (([1], 1), ([1, 3], 20)):  # the second outlasts the grace period
+    for frozen, seconds in (([1], 1), ([1, 3], 5)):
         list(map(members.pause, frozen))
         never(lambda: drops() > before, seconds, f"a link was dropped while {frozen} stalled")
         list(map(members.resume, frozen))

@@ -6,7 +6,6 @@ from contextlib import closing
 import pytest
 
 from rmqcluster.base.config.policy import Policy
-from rmqcluster.deploy.demo import layout
 from tests.support.clusters.netcluster import NetCluster
 from tests.support.clusters.network import why_impossible
 from tests.support.clusters.scene import under_load
@@ -20,9 +19,6 @@ def test_d9_a_short_split_neither_partitions_mnesia_nor_restarts_a_broker():
     if reason := why_impossible():
         pytest.skip(reason)
     with closing(NetCluster(series="4.1")) as cluster:
-        for number in cluster.numbers:  # the harness has set a shorter one
-            path = cluster.demo.node_directory(number) / "conf.d" / "70-ticks.conf"
-            layout.write(path, f"net_ticktime = {GRACE_SECONDS:.0f}\n", cluster.owner)
         cluster.form()
         brokers = cluster.broker_pids()
 

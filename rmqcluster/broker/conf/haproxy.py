@@ -21,6 +21,7 @@ global
     stats socket {socket} mode 600 level admin
     log stdout format rfc3164 daemon
     maxconn 30000
+    nbthread 1 # more would spin on each other's locks when the host is busy
     no strict-limits # start also where fewer files may be open
 
 defaults

@@ -110,7 +110,7 @@ class Supervisor:
         snapshot = self._agent.snapshot
         steady = snapshot is not None and snapshot.registered and snapshot.decision.rule >= 630
         seconds = STEADY_TURN_SECONDS if steady else UNSETTLED_TURN_SECONDS
-        self._selector.select(STOPPING_TURN_SECONDS if self._budget.has_begun else seconds)
+        self._await_news(STOPPING_TURN_SECONDS if self._budget.has_begun else seconds)
         if {SIGTERM, SIGINT} & self._wakeup.drain():
             self._budget.begin()
             self._agent.request_stop()
@@ -118,6 +118,14 @@ class Supervisor:
         for fields in self._notify.read():
             self._broker.on_notify(fields)
         self._collect()
+
+    def _await_news(self, seconds: float) -> None:
+        """Pass on the broker's output until anything else arrives. A rush of clients must not cost a tick a line."""
+        deadline = time.monotonic() + seconds
+        while (left := deadline - time.monotonic()) > 0:
+            if [key.fd for key, _ in self._selector.select(left)] != [self._broker.output_fileno()]:
+                return
+            self._broker.on_readable()
 
     def _collect(self) -> None:
         for ended in self._children.reap():

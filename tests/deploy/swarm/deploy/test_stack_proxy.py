@@ -130,7 +130,5 @@ def test_a_given_certificate_needs_its_names(operator, with_addresses):  # noqa:
 
 def test_another_grace_period_does_not_restart_it(tmp_path):
     made(tmp_path)
-    setups = [
-        Project(tmp_path, GIVEN | {"RMQCLUSTER_PEER_TIMEOUT_SECONDS": text}).proxy_setup() for text in ("0", "35")
-    ]
-    assert setups[0] == setups[1]
+    patient = Project(tmp_path, GIVEN | {"RMQCLUSTER_PEER_TIMEOUT_SECONDS": "35"})
+    assert patient.proxy_setup() == Project(tmp_path, GIVEN).proxy_setup()
