@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from bench.pause import CALM_SECONDS, await_calm
 from bench.rivals import Say, until
 from bench.table import Row, middle, spread, version
+from rmqcluster.base.config.policy import Policy
 from rmqcluster.broker.conf.failure_detector import POLL_INTERVAL, has_key
 from rmqcluster.client.ledger import Ledger
 from tests.support.clusters import netcluster
@@ -21,11 +22,11 @@ from tests.support.clusters.scene import UNHEARD, lease_holder
 QUEUES = 6
 WARM_UP_MESSAGES = 300
 LIMIT_SECONDS = 90.0  # by their defaults brokers give a peer up after 75 s at most
-LABEL_SECONDS = 5.0
+LABEL_SECONDS = Policy().grace_seconds + 5
 P50_SECONDS, MAX_SECONDS = 3.0, 4.0
 REMOTE = "management.tcp.ip = 0.0.0.0\n"
 OURS = {"RMQCLUSTER_SETTLE_SECONDS": "10"}  # as it is by default
-SPREAD_SECONDS = 20.0  # by then leaders are spread over the other hosts, which may stop a publisher, too
+SPREAD_SECONDS = 35.0  # by then leaders are spread over the other hosts, which may stop a publisher, too
 NO_LIMIT = {"RMQCLUSTER_PEER_TIMEOUT_SECONDS": "0"}
 # `net_ticktime`, and the failure detector's poll interval in milliseconds.
 PEERS = {"RabbitMQ's defaults": (60, 5000), "tuned RabbitMQ": (4, 1000)}

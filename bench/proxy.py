@@ -24,6 +24,7 @@ from bench import client, hostloss
 from bench.publishers import LIBRARIES, OURS, PAHO, QUEUE
 from bench.rivals import Say, until
 from bench.table import Row, middle, spread
+from rmqcluster.base.config.policy import Policy
 from rmqcluster.client import Server
 from rmqcluster.deploy.demo import layout, setups
 from rmqcluster.deploy.demo.state import HOST
@@ -33,15 +34,17 @@ from tests.support.other_clients import fleet
 from tests.support.proxy_rig import RunningProxy, proxy_of
 
 MQTT_PORT = 1883
-AWAY_SECONDS = 20.0
+AWAY_SECONDS = 25.0
 WARM_UP_SECONDS = 5.5  # aio-pika does not connect again within five seconds of its last connection
 CONNECTIONS = 2000
 FIXED_DELAY_SECONDS = {PAHO: 1.0}  # before the library connects again
-PAUSE_RATIO_MAX = 2.0
+PAUSE_RATIO_MAX = 2.0  # to our own client, after a kill
+SILENT_SECONDS_MAX = Policy().grace_seconds + 3
+KILL = "a kill"
 THROUGHPUT_RATIO_MIN = 0.85
 MEMORY_MIB_MAX = 100
 FAULTS: dict[str, Callable[[NetCluster, int], None]] = {
-    "a kill": NetCluster.kill,
+    KILL: NetCluster.kill,
     "a frozen broker": lambda cluster, victim: cluster.pause_process(cluster.broker_pid(victim)),
     "a frozen member": NetCluster.pause,
     "a host without power": NetCluster.lose,
@@ -161,11 +164,13 @@ def _shown(pauses: list[float]) -> str:
 def _pause_rows(title: str, pauses: Mapping[Way, list[float]]) -> Iterator[Row]:
     yield Row(f"**pause after {title}:** {OURS}, directly", _shown(pauses[OURS, False]))
     for library in (library for library, is_proxied in WAYS if is_proxied):
-        own_seconds = middle(pauses[library, True]) - FIXED_DELAY_SECONDS.get(library, 0)
-        ratio = own_seconds / middle(pauses[OURS, False])
-        direct = f"directly: {_shown(pauses[library, False])}"
-        target = f"≤ {PAUSE_RATIO_MAX:g}"
-        yield Row(library, _shown(pauses[library, True]), direct, f"{ratio:.2f}", target, ratio <= PAUSE_RATIO_MAX)
+        row = Row(library, _shown(pauses[library, True]), f"directly: {_shown(pauses[library, False])}")
+        seconds = middle(pauses[library, True])
+        if title == KILL:
+            ratio = (seconds - FIXED_DELAY_SECONDS.get(library, 0)) / middle(pauses[OURS, False])
+            yield replace(row, ratio=f"{ratio:.2f}", target=f"≤ {PAUSE_RATIO_MAX:g}", met=ratio <= PAUSE_RATIO_MAX)
+        else:
+            yield replace(row, target=f"≤ {SILENT_SECONDS_MAX:g} s", met=seconds <= SILENT_SECONDS_MAX)
 
 
 def _throughput(cluster: NetCluster, proxy: RunningProxy, rounds: int) -> Iterator[Row]:

@@ -202,6 +202,8 @@ def test_the_consumer_of_a_removed_queue_that_answers_late_is_disconnected(membe
         evaluate(members, 1, f"{lookup}, sys:suspend(P), {late}, rmqcluster_janitor_peer:remove_record(Q)")
         with pytest.raises(ConnectionClosedByBroker, match="declare again"):
             channel.connection.sleep(90)
+    notes = "[Text || [_, disconnect, Text] <- rmqcluster_janitor:notes()]"
+    wait_until(lambda: "disconnected 1 of" in evaluate(members, 1, notes), PATIENCE_SECONDS, "the client is counted")
 
 
 @pytest.mark.release

@@ -52,11 +52,11 @@ def test_d9_a_member_that_was_cut_off_learns_which_clients_have_left(side):
     assert int(cluster.ctl(1, "--longnames", "eval", count)) == len(idle)
 
     cluster.network.cable(machine(1), "down")
-    [record] = wait_until(lambda: cluster.history("disconnect"), PATIENCE_SECONDS, "the cut is recorded")
+    records = wait_until(lambda: cluster.history("disconnect"), PATIENCE_SECONDS, "the cut is recorded")
     wait_until(lambda: side.proxy.members()[1] == (False, 0), PATIENCE_SECONDS, "the proxy has closed them")
     cluster.network.cable(machine(1), "up")
 
-    assert f"disconnects 3 clients of {cluster.name(1)}" in record
+    assert f"disconnects 3 clients of {cluster.name(1)}" in records[0]
     wait_until(lambda: int(cluster.ctl(1, "--longnames", "eval", count)) == 0, PATIENCE_SECONDS, "the broker lets go")
     for connection in idle:
         with pytest.raises(pika.exceptions.AMQPConnectionError):

@@ -183,6 +183,25 @@ def test_a_signal_asks_for_a_stop(bench: Bench, number: signal.Signals) -> None:
     assert mind.ticks == 2
 
 
+def test_the_brokers_output_is_read_without_a_tick(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A rush of clients makes the broker log thousands of lines."""
+    monkeypatch.setattr("rmqcluster.supervisor.agent.supervisor.UNSETTLED_TURN_SECONDS", ENDLESS_SECONDS)
+    os.write(bench.broker.writer, 100 * b"\n")
+    lines = []
+
+    def read_line() -> None:
+        if len(lines) < 100:
+            lines.append(os.read(bench.broker.output_fileno(), 1))
+        if len(lines) == 100:
+            bench.wakeup.wake()
+
+    monkeypatch.setattr(bench.broker, "on_readable", read_line)
+    bench.mind.decide = lambda: DONE if len(lines) == 100 else None
+
+    assert bench.supervisor.run() == 0
+    assert bench.mind.ticks == 2
+
+
 def test_a_crash_is_told_once(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     """A broker that ends by itself is noticed at once, recorded with its status, and reported one time."""
     monkeypatch.setattr("rmqcluster.supervisor.agent.supervisor.UNSETTLED_TURN_SECONDS", ENDLESS_SECONDS)

@@ -101,6 +101,7 @@ loop(Jobs) ->
             erlang:send_after(tick_ms(), self(), tick),
             attempt(fun rmqcluster_janitor_clients:keep_listening/0, ok),
             attempt(fun rmqcluster_janitor_clients:free_after_drain/0, ok),
+            attempt(fun rmqcluster_janitor_clients:report/0, ok),
             Peers = attempt(fun() -> rabbit_nodes:list_members() -- [node()] end, []),
             OfPeers = [{Job, Node} || Job <- [peer, link, backlog], Node <- Peers],
             Missing = [orphans, namesakes, sockets | OfPeers] -- maps:values(Jobs),

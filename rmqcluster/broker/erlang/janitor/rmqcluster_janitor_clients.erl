@@ -3,7 +3,7 @@
 %% These are consumers that RabbitMQ has cancelled, which many libraries ignore, and publishers of MQTT 3, which has no
 %% negative acknowledgement. Both start over when they connect again.
 -module(rmqcluster_janitor_clients).
--export([new/0, keep_listening/0, note_call/2, free/2, free_after_drain/0, disconnect/1]).
+-export([new/0, keep_listening/0, note_call/2, free/2, free_after_drain/0, disconnect/1, report/0]).
 -export([init/1, handle_event/2, handle_call/2, handle_info/2]).
 
 cancellations_max() -> 50000.
@@ -13,7 +13,8 @@ lookups_max() -> 120.  % of a connection, a second apart
 answer_ms() -> 60000.  % a stall or a busy broker must not decide who is disconnected
 
 new() ->
-    [ets:new(Table, [named_table, public]) || Table <- [rmqcluster_cancelled, rmqcluster_rejected, rmqcluster_missed]].
+    Tables = [rmqcluster_cancelled, rmqcluster_rejected, rmqcluster_missed, rmqcluster_closed],
+    [ets:new(Table, [named_table, public]) || Table <- Tables].
 
 %% Called again and again, since the event manager may restart and the MQTT plugin may be enabled later.
 keep_listening() ->
@@ -133,7 +134,14 @@ lookup(Node, Table, Key) -> erpc:call(Node, ets, lookup, [Table, Key], 10000).
 %% In a process of its own, since a client that hangs holds up the call.
 close(Connection) ->
     Reason = "a queue that this connection uses was lost with its cluster member: connect and declare again",
+    ets:insert(rmqcluster_closed, {pid_of(Connection)}),
     spawn(rabbit_connection_tracking, close_connections, [[Connection], Reason, 0]).
+
+%% Notes for the history how many connections were closed since the last call.
+report() ->
+    Count = length([Pid || {Pid} <- ets:tab2list(rmqcluster_closed), _ <- ets:take(rmqcluster_closed, Pid)]),
+    Text = "disconnected ~b of the clients, since a queue that they used was lost",
+    Count > 0 andalso rmqcluster_janitor:note(disconnect, Text, [Count]).
 
 %% Fields of RabbitMQ's `tracked_connection`.
 pid_of(Connection) -> element(6, Connection).
