@@ -11,6 +11,7 @@ from itertools import pairwise
 
 import pytest
 
+from rmqcluster.base.config.policy import Policy
 from rmqcluster.deploy.swarm.facts import PROXY
 from tests.support.common import wait_until
 from tests.support.proxy_rig import OPEN
@@ -21,7 +22,7 @@ from tests.support.swarm.swarms import Swarm
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.alone, pytest.mark.release]
 
-PAUSE_SECONDS = 20.0  # with Celery's own delays; without a proxy it takes minutes
+PAUSE_SECONDS = Policy().grace_seconds + 18  # with Celery's own delays; without a proxy it takes minutes
 SHOP = """
 import os, time
 from celery import Celery

@@ -241,13 +241,7 @@ def _run(site: Site, python: Interpreter) -> int:
     commands.members = lambda: member_files(agent.snapshot.observation) if agent.snapshot else MemberFiles()
     watcher = Watcher(store, lambda: worker.wake())
     steppers = _steppers(site, store, worker, prober, watcher) + _disk_steppers(site, agent)
-    names = NameCheck(lambda: agent.snapshot)
-    agent.name_trouble = names.trouble
-    steppers.append(Stepper("names", names.step, site.journal))
-    if settings.tls.is_on:
-        certificates = CertificateWatch(settings.tls)
-        agent.tls_state = lambda: certificates.state
-        steppers.append(Stepper("certificates", certificates.step, site.journal))
+    steppers += _name_and_certificate_steppers(site, agent)
 
     workload = _workload_watch(site, agent, ctl, store)
     steppers.append(Stepper("workload", workload.step, site.journal))
@@ -264,9 +258,8 @@ def _run(site: Site, python: Interpreter) -> int:
     courier = Courier(site.children, python, site.environment, ca=settings.notify_ca)
     notifier = Notifier(settings, lambda: snapshot(task_watch.lasting_health), courier, worker.submit, site.journal)
     steppers += notifier.steppers()
-    ask_broker = only_when_ready(api.ask_own, lambda: prober.active)
+    routes = lookups(only_when_ready(api.ask_own, lambda: prober.active), _scheduler(settings.scheduler))
     witness = Witness(ctl.unlinked_from, worker.submit, is_costly=not ctl.speaks_plain_tcp)
-    routes = lookups(ask_broker, _scheduler(settings.scheduler))
     site.http.attach(lambda: snapshot(task_watch.health), store, routes, witness.answer)
     jobs = (forwarder(), heir(settings), finisher())
     keepers = [Keeper(job, settings, site.environment, python, site.children, site.journal) for job in jobs]
@@ -277,6 +270,17 @@ def _run(site: Site, python: Interpreter) -> int:
         agent, broker, site.children, site.wakeup, site.notify, worker, steppers, site.journal, budget
     )
     return supervisor.run()
+
+
+def _name_and_certificate_steppers(site: Site, agent: Agent) -> list[Stepper]:
+    names = NameCheck(lambda: agent.snapshot)
+    agent.name_trouble = names.trouble
+    steppers = [Stepper("names", names.step, site.journal)]
+    if site.settings.tls.is_on:
+        certificates = CertificateWatch(site.settings.tls)
+        agent.tls_state = lambda: certificates.state
+        steppers.append(Stepper("certificates", certificates.step, site.journal))
+    return steppers
 
 
 def _disk_steppers(site: Site, agent: Agent) -> list[Stepper]:

@@ -119,7 +119,7 @@ def test_the_broker_gets_the_operators_settings_less_what_is_decided(
 
     assert [one.key for one in kept] == ["heartbeat", "message"]
     assert [line for line in first.read_text().splitlines() if line[0] != "#"] == ["heartbeat = 10", "message = ü"]
-    assert last.read_text() == "a = 1\nmanagement.tcp.port = 15672\nlimit = 2\n"
+    assert last.read_text() == "a = 1\nnet_ticktime = 15\nmanagement.tcp.port = 15672\nlimit = 2\n"
     assert sorted(target.iterdir()) == sorted([first, last])
     assert {path.stat().st_mode & 0o777 for path in (first, last)} == {0o600}
     assert target.stat().st_mode & 0o777 == 0o700

@@ -16,6 +16,7 @@ from rmqcluster.supervisor.api import feed
 from rmqcluster.supervisor.api.lookups import UPTIMES, lookups
 from rmqcluster.supervisor.api.routes import ROUTES
 from rmqcluster.supervisor.api.server import ApiServer
+from rmqcluster.supervisor.api.witness import Witness
 from tests.support.builders.scenes import TOKEN, Redis, snapshot
 from tests.support.builders.scenes import settings as supervisor_settings
 from tests.support.builders.shown_reports import NO_LINKS, troubled
@@ -41,7 +42,8 @@ def described() -> Iterator[BaseSchema]:
     running = ApiServer(supervisor_settings())
     seen = snapshot(events=(Event("rabbit@a", "master", "moved", 850, 3, at=1.0, id="1-0"),))
     seen = replace(seen, workload=replace(troubled(), unchecked=(NO_LINKS,)))
-    running.attach(lambda: replace(seen, tick_at=time.monotonic()), Redis(), lookups(ask, ask))
+    witness = Witness(lambda node: (), print)
+    running.attach(lambda: replace(seen, tick_at=time.monotonic()), Redis(), lookups(ask, ask), witness.answer)
     running.start()
     yield schemathesis.openapi.from_url(f"http://127.0.0.1:{running.port}/openapi.json")
     running.stop()

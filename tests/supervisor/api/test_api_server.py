@@ -54,7 +54,7 @@ def status_of(answer: bytes) -> bytes:
 
 
 def test_answers_the_agent_check_of_haproxy(server):
-    assert talk(server.port, b"haproxy-agent\n") == b"up ready\n"
+    assert talk(server.port, b"haproxy-agent\n") == b"up ready 100%\n"
 
 
 def test_serves_and_hides_its_versions(server: ApiServer) -> None:

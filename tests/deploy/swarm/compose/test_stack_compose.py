@@ -179,7 +179,7 @@ def test_a_secret_that_only_an_old_label_has_is_not_shown():
     assert str(change) == "environment.DB: (secret) -> not set"
 
 
-def test_what_an_earlier_release_deployed_lacks_only_the_volume_locks(tmp_path):
+def test_what_an_earlier_release_deployed_lacks_only_the_volume_locks_and_the_grace_period(tmp_path):
     made(tmp_path, released=True)
     for one in stack_file.read(tmp_path / "compose.yml")["configs"].values():
         (tmp_path / one["file"]).write_text("# any\n")
@@ -188,10 +188,12 @@ def test_what_an_earlier_release_deployed_lacks_only_the_volume_locks(tmp_path):
     for name in project.brokers(stack):
         assert stack["services"][name]["environment"].pop("RMQCLUSTER_TASKS") == "true"  # these definitions are empty
 
+    expected = {name: ["entrypoint"] for name in ("redis", "postgres")}
+    expected |= {name: ["environment.RMQCLUSTER_PEER_TIMEOUT_SECONDS"] for name in project.brokers(stack)}
     assert labels.keys() == stack["services"].keys()
     for name, old in labels.items():
         keys = [change.key for change in stack_file.differences(stack_file.described(stack, name), old)]
-        assert keys == (["entrypoint"] if name in ("redis", "postgres") else []), name
+        assert keys == expected.get(name, []), name
     assert not stack_label.signs_nothing(labels["rabbitmq1"])
     assert stack["services"]["postgres"]["healthcheck"]["test"][-4:] == ["-U", "scheduler", "-d", "schedulerdb"]
     larger = stack_file.described(mine.having({"RMQCLUSTER_SIZE": "5"}).render(), "rabbitmq1")

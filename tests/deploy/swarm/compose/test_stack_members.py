@@ -117,7 +117,7 @@ def test_members_added_by_hand_are_not_scaled_away(place):
 @pytest.mark.parametrize("size", [1, 3, 7])
 def test_haproxy_has_a_server_for_each_member(run, size):
     code, out, _ = run("haproxy", RMQCLUSTER_SIZE=str(size))
-    servers = [line.split() for line in out.splitlines() if " track " in line]
+    servers = [line.split() for line in out.splitlines() if " track members/" in line]
 
     assert code == 0
     assert servers == [["server", name, f"{name}:5672", "track", f"members/{name}"] for name in MEMBERS[:size]]

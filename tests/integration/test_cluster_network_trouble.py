@@ -26,13 +26,13 @@ def side():
 
 
 @pytest.mark.proves("N3")
-def test_d9_a_large_message_on_slow_links_is_confirmed(side):
+def test_a_large_message_on_slow_links_is_confirmed(side):
     with side.everyday_clients() as clients:
         assert restraint.publish_on_slow_links(side) < math.inf
         assert clients.harm(PATIENCE_SECONDS) == Harm()
 
 
-def test_d9_a_member_without_its_management_port_keeps_its_clients(side):
+def test_a_member_without_its_management_port_keeps_its_clients(side):
     with side.everyday_clients() as clients:
         side.cluster.ctl(1, "--longnames", "eval", "application:stop(rabbitmq_management).")
         side.proxy.await_open(2, 3)
@@ -43,7 +43,7 @@ def test_d9_a_member_without_its_management_port_keeps_its_clients(side):
 
 
 @pytest.mark.proves("N4")
-def test_d9_a_member_that_was_cut_off_learns_which_clients_have_left(side):
+def test_a_member_that_was_cut_off_learns_which_clients_have_left(side):
     """These have no heartbeats, and the broker has nothing to send them."""
     cluster = side.cluster
     count = "length(rabbit_networking:local_connections())."
