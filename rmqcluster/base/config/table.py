@@ -76,7 +76,8 @@ SETTLE = _policy.shown("RMQCLUSTER_SETTLE_SECONDS", "10", parse.seconds(0, 86400
 STOP = _policy.shown("RMQCLUSTER_STOP_SECONDS", "8", parse.seconds(0.5, 600), services=MEMBERS)
 """budget of a clean stop, including moving leaders; below the container's stop grace period"""
 FROZEN = _policy.shown("RMQCLUSTER_FROZEN_SECONDS", "60", parse.seconds(0, 86400), services=MEMBERS)
-"""how long a broker may stay unresponsive after a serving majority has given it up, before it is restarted; 0: never"""
+"""how long a broker may stay unresponsive after a serving majority has given it up, before it is restarted; at least
+the grace period, or 0 for never"""
 PEER_TIMEOUT = _general.shown(
     "RMQCLUSTER_PEER_TIMEOUT_SECONDS", "15", parse.seconds(0.5, 600, or_zero=True), services=MEMBERS
 )

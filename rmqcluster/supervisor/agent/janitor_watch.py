@@ -12,7 +12,8 @@ from rmqcluster.supervisor.agent.journal import Journal
 
 RENEW_SECONDS = 300.0
 RETRY_SECONDS = 5.0
-FOLLOW_UP_SECONDS = (5.0, 15.0, 45.0)  # between the readings of its notes, after a member came or went
+# Between the readings of its notes, after a member came or went. A silent one is missed some seconds before its drop.
+FOLLOW_UP_SECONDS = (5.0, 5.0, 5.0, 15.0, 45.0)
 
 
 class JanitorWatch:

@@ -81,7 +81,7 @@ def test_each_note_reaches_the_history_once_soon_after_a_loss():
     watch.follow(o)
     watch.follow(replace(o, view=replace(o.view, running=o.view.running - {max(o.view.running)})))
     notes.append(JanitorNote(7, "cleanup", "removed 2"))
-    assert [watch.step() for _ in range(4)] == [*FOLLOW_UP_SECONDS, RENEW_SECONDS]
+    assert [watch.step() for _ in range(len(FOLLOW_UP_SECONDS) + 1)] == [*FOLLOW_UP_SECONDS, RENEW_SECONDS]
 
     watch.follow(replace(o, broker=replace(o.broker, since=o.broker.since + 1)))
     notes[:] = [JanitorNote(1, "trouble", "of the next boot")]
