@@ -12,7 +12,7 @@ from functools import partial
 import pika
 
 from bench import sides
-from bench.rivals import Say
+from bench.rivals import Say, until
 from bench.sides import Side
 from bench.table import Row, middle
 from tests.support import crowd
@@ -129,11 +129,16 @@ def _rush_from_killed_member(count: int, side: Side) -> float:
         return time.monotonic() - began if clients.is_served(count, RUSH_SECONDS) else math.inf
 
 
+def _has_room(side: Side, number: int) -> bool:
+    status, _ = side.cluster.api(number, "/api/health/checks/below-node-connection-limit")
+    return bool(status == 200)
+
+
 def _refused_beside_full_member(side: Side) -> float:
     set_limit = partial(side.cluster.ctl, 3, "--longnames", "eval")
     set_limit(f"application:set_env(rabbit, connection_max, {FULL_AT}).")
-    with crowd.rushing(side.direct_urls(3)[:1], FULL_AT) as direct:
-        assert direct.is_served(FULL_AT, RUSH_SECONDS)
+    with crowd.rushing(side.direct_urls(3)[:1], FULL_AT):
+        until(lambda: not _has_room(side, 3), "a member that is full")
         time.sleep(2)
         with crowd.rushing(side.urls(), NEWCOMERS) as newcomers:
             newcomers.is_served(NEWCOMERS, RECOVERY_SECONDS)
