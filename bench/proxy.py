@@ -25,6 +25,7 @@ from bench.publishers import LIBRARIES, OURS, PAHO, QUEUE
 from bench.rivals import Say, until
 from bench.table import Row, middle, spread
 from rmqcluster.base.config.policy import Policy
+from rmqcluster.base.retry import Retry
 from rmqcluster.client import Server
 from rmqcluster.deploy.demo import layout, setups
 from rmqcluster.deploy.demo.state import HOST
@@ -36,6 +37,7 @@ from tests.support.proxy_rig import RunningProxy, proxy_of
 MQTT_PORT = 1883
 AWAY_SECONDS = 25.0
 WARM_UP_SECONDS = 5.5  # aio-pika does not connect again within five seconds of its last connection
+DECLARE_SECONDS = 30.0
 CONNECTIONS = 2000
 FIXED_DELAY_SECONDS = {PAHO: 1.0}  # before the library connects again
 PAUSE_RATIO_MAX = 2.0  # to our own client, after a kill
@@ -91,6 +93,15 @@ def _connect(server: Server) -> pika.BlockingConnection:
     return pika.BlockingConnection(pika.URLParameters(client.url(server)))
 
 
+def _declare_again(leader: Server) -> None:
+    with _connect(leader) as connection:
+        channel = connection.channel()
+        channel.queue_delete(QUEUE)
+        here = {"x-queue-type": "quorum", "x-queue-leader-locator": "client-local"}
+        channel.queue_declare(QUEUE, durable=True, arguments=here)
+        channel.queue_bind(QUEUE, "amq.topic")
+
+
 def _strike(
     cluster: NetCluster,
     proxy: RunningProxy,
@@ -100,12 +111,8 @@ def _strike(
 ) -> dict[Way, float]:
     """Returns each publisher's longest pause, which is infinite if it lasted as long as the fault."""
     members = [_member(cluster, number) for number in sorted(cluster.numbers, key=lambda number: number != victim)]
-    with _connect(members[0]) as connection:
-        channel = connection.channel()
-        channel.queue_delete(QUEUE)
-        here = {"x-queue-type": "quorum", "x-queue-leader-locator": "client-local"}
-        channel.queue_declare(QUEUE, durable=True, arguments=here)
-        channel.queue_bind(QUEUE, "amq.topic")
+    # A member that has just returned may still be deleting its replica of the last round's queue.
+    Retry(DECLARE_SECONDS, 1.0, (pika.exceptions.ConnectionClosedByBroker,)).call(lambda: _declare_again(members[0]))
     with TemporaryDirectory() as place, ExitStack() as publishers:
         files = {way: Path(place, str(index)) for index, way in enumerate(WAYS)}
         with proxy.only(victim):
