@@ -124,8 +124,7 @@ def _rush_from_killed_member(count: int, side: Side) -> float:
             assert clients.is_served(count, RUSH_SECONDS)
         began = time.monotonic()
         side.cluster.kill(3)
-        while clients.counts["disconnections"] < count and time.monotonic() - began < RUSH_SECONDS:
-            time.sleep(crowd.REPORT_SECONDS)
+        until(lambda: clients.counts["disconnections"], "clients that have lost their member")
         return time.monotonic() - began if clients.is_served(count, RUSH_SECONDS) else math.inf
 
 
