@@ -23,7 +23,8 @@ AFTERMATH_SECONDS = 20.0  # longer than the grace period, so that a late reactio
 RECOVERY_SECONDS = 30.0
 RUSH_SECONDS = 240.0
 SLOW_LINK_SECONDS = 150.0
-FLOOD_SECONDS = 20.0
+WARM_UP_SECONDS = 3.0
+FLOOD_SECONDS = 30.0
 FLOOD_QUEUES = 6
 FULL_AT = 20
 NEWCOMERS = 30
@@ -145,14 +146,19 @@ def _refused_beside_full_member(side: Side) -> float:
     return float(newcomers.counts["failures"])
 
 
-def _confirms_per_second(side: Side, *, is_direct: bool) -> float:
-    urls = side.direct_urls() if is_direct else side.urls()
-    with _quorum_queues(side, FLOOD_QUEUES) as queues, crowd.flooding(urls, queues) as clients:
-        assert clients.is_served(2 * FLOOD_QUEUES, RUSH_SECONDS)
-        time.sleep(FLOOD_SECONDS / 4)
-        before = clients.counts["confirms"]
+def _confirms_per_second(side: Side) -> float:
+    """Each client is on the member that leads its queue. Left to the proxy, their places would decide the rate."""
+    with _quorum_queues(side, FLOOD_QUEUES) as queues, ExitStack() as ends:
+        floods = []
+        for number in side.cluster.numbers:
+            led = queues[number - 1 :: 3]
+            with side.only(number):
+                floods.append(ends.enter_context(crowd.flooding(side.urls(number)[:1], led)))
+                assert floods[-1].is_served(2 * len(led), RUSH_SECONDS)
+        time.sleep(WARM_UP_SECONDS)
+        before = sum(flood.counts["confirms"] for flood in floods)
         time.sleep(FLOOD_SECONDS)
-        return float(clients.counts["confirms"] - before) / FLOOD_SECONDS
+        return float(sum(flood.counts["confirms"] for flood in floods) - before) / FLOOD_SECONDS
 
 
 def _hiccup(title: str, provoke: Callable[[Side], None]) -> Trial:
@@ -168,11 +174,6 @@ def _rushed(title: str, provoke: Callable[[Side], float], spares: int | None = N
     return Trial(title, provoke, target=f"≤ {RUSH_RATIO_MAX}", is_met=is_met, needs_new_cluster=True, spares=spares)
 
 
-def _saturated(title: str, *, is_direct: bool) -> Trial:
-    provoke = partial(_confirms_per_second, is_direct=is_direct)
-    return Trial(title, provoke, "/s", f"≥ {RATE_RATIO_MIN}", lambda ours, theirs: ours >= RATE_RATIO_MIN * theirs)
-
-
 TRIALS = (
     _hiccup("a member's network is cut for 2 s", partial(_cut, 2)),
     _hiccup("the same for 4 s", partial(_cut, 4)),
@@ -185,8 +186,8 @@ TRIALS = (
     Trial("15 MiB over links of 16 Mbit/s: until confirmed", publish_on_slow_links),
     Trial(f"a member is full: failed logins of {NEWCOMERS} new clients", _refused_beside_full_member, "", "0",
           lambda ours, _: ours == 0),
-    _saturated("saturated: confirms", is_direct=False),
-    _saturated("the same without the proxy", is_direct=True),
+    Trial("saturated: confirms", _confirms_per_second, "/s", f"≥ {RATE_RATIO_MIN}",
+          lambda ours, theirs: ours >= RATE_RATIO_MIN * theirs),
     _rushed("3,000 clients connect at once: until all are served", partial(_rush, 3000)),
     _rushed("the same with 9,000", partial(_rush, 9000)),
     _rushed("3,000 clients lose their member to a kill", partial(_rush_from_killed_member, 3000), spares=3),
