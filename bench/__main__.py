@@ -49,6 +49,7 @@ class Group:
 
 GROUPS = {
     "life": Group("Start and crash", life.measure, 3, "rounds"),
+    "restraint": Group("Hiccups and rushes", restraint.measure, 1, "rounds"),
     "rest": Group("At rest", life.measure_rest, 2, "minutes"),
     "queues": Group("Many queues", queues.measure, 1500, "queues"),
     "watching": Group("The lease holder", watching.measure, 1500, "queues"),
@@ -60,7 +61,6 @@ GROUPS = {
     "conversion": Group("A conversion", conversion.measure, 5, "conversions"),
     "definitions": Group("An edit of the definitions", definitions.measure, 3, "rounds"),
     "outage": Group("One publisher, its member lost", outage.measure, 10, "kills"),
-    "restraint": Group("Hiccups and rushes", restraint.measure, 1, "rounds"),
     "hostloss": Group("A host loses its power", hostloss.measure, 5, "losses of each"),
     "proxy": Group("Through the proxy", proxy.measure, 3, "rounds of each fault"),
     "client": Group("Applications", client.measure, 5, "rounds"),

@@ -170,7 +170,7 @@ def remove_leftovers(rig: Rig) -> None:
 
 @pytest.mark.slow
 def test_a_worker_has_a_limit_of_connections() -> None:
-    """Whoever has a worker's password cannot use up the connections; an existing limit stays until it is 0."""
+    """A client with a worker's password cannot use up the connections; an existing limit stays until it is 0."""
     with rigs() as [rig], ExitStack() as stack:
 
         def connect(account: Account) -> None:
