@@ -7,7 +7,7 @@ import pytest
 
 from rmqcluster.cluster.core.upkeep import INSPECT_SECONDS_MAX
 from rmqcluster.errors import ExitCode
-from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.common import PATIENCE_SECONDS, never, wait_until
 
 QUEUE = 'amqqueue:get_pid(element(2, rabbit_amqqueue:lookup(rabbit_misc:r(<<"/fog">>, queue, <<"stuck">>))))'
 FOLLOWERS = f"""
@@ -84,3 +84,30 @@ def test_a_start_that_is_refused_before_any_boot_is_shown(cluster):
 
     assert cluster.exit_code(1, PATIENCE_SECONDS) == ExitCode.CONFIGURATION
     assert re.search(rf"^{cluster.name(1)} FAILED .*broken\.config", cluster.cli(1, "status").stdout, re.MULTILINE)
+
+
+@pytest.mark.proves("L6")
+@pytest.mark.release
+def test_a_member_that_a_playbook_has_drained_is_named_and_left_so(formed):
+    def shown(part):
+        return str((formed.status(1) or {}).get(part))
+
+    def await_drained():
+        formed.ctl(2, "drain", tool="rabbitmq-upgrade")
+        wait_until(lambda: f"{formed.name(2)} DRAINED" in shown("reasons"), PATIENCE_SECONDS, "the drain is named")
+
+    def await_healthy():
+        wait_until(lambda: shown("verdict") == "healthy", PATIENCE_SECONDS + INSPECT_SECONDS_MAX, "it is healthy")
+
+    formed.heal()
+    await_drained()
+    assert "2 of 3" in formed.cli(1, "status").stdout
+    assert f"revive {formed.name(2)}" in shown("do")
+    never(lambda: formed.amqp_is_open(2), 15, "the drain was undone")
+    formed.ask(1, "revive", formed.name(2), "--yes")
+    assert formed.amqp_is_open(2)
+    await_healthy()
+
+    await_drained()
+    formed.ctl(2, "revive", tool="rabbitmq-upgrade")
+    await_healthy()

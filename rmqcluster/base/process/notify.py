@@ -17,6 +17,7 @@ DATAGRAM_BYTES_MAX = 4096
 DATAGRAMS_PER_READ_MAX = 64
 STATUS_CHARACTERS_MAX = 200
 PREFIX, FILE_NAME = "rmqcluster-", "notify"
+VIEW_FILE_NAME = "view"
 _NAME = re.compile(r"[A-Z][A-Z0-9_]{0,63}")
 
 
@@ -43,6 +44,11 @@ class NotifySocket:
     def path(self) -> Path:
         """The value of NOTIFY_SOCKET."""
         return self._directory / FILE_NAME
+
+    @property
+    def view_path(self) -> Path:
+        """Where the broker may open a socket of its own, which is removed with this one."""
+        return self._directory / VIEW_FILE_NAME
 
     def fileno(self) -> int:
         return self._socket.fileno()
@@ -93,6 +99,7 @@ def _remove_abandoned(directory: Path) -> None:
             try:
                 client.connect(str(path))
             except ConnectionRefusedError:
+                path.with_name(VIEW_FILE_NAME).unlink(missing_ok=True)
                 path.unlink()
                 path.parent.rmdir()
 

@@ -1,4 +1,4 @@
-"""What brokers report over their management API: membership and alarms.
+"""What brokers report of their members and alarms: this member's over its socket, the others over their management API.
 
 Reads ask for `disable_stats`: with statistics the answer waits for every member, and one paused peer (SIGSTOP,
 a hanging disk) makes it take 20 s or more. Without, the list of nodes still takes 5 s once on 3.10.8, and 10 s on 4.2.5
@@ -14,6 +14,7 @@ from rmqcluster.broker.account import MONITOR_USER, monitor_password, monitor_pa
 from rmqcluster.broker.admin.life import signs_of_life
 from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.http import LOOPBACK, ManagementClient
+from rmqcluster.broker.node.view_socket import NotOpen, ViewSocket
 from rmqcluster.cluster.core.hosts import own_address
 from rmqcluster.cluster.core.model import DiskReport, View
 from rmqcluster.cluster.core.records import BrokerFacts
@@ -22,14 +23,13 @@ from rmqcluster.errors import BrokerRefused, BrokerUnavailable
 OWN_VIEW_SECONDS = 20.0
 VIEW_SECONDS = 6.0  # of a peer: others wait for their turn
 READ_SECONDS = 2.0
-_COMMAND_PAUSE_SECONDS = 5.0  # a command is a process
 _NAME_CHARACTERS_MAX = 255
 
 
 class ManagementApi:
     """Port `BrokerApi`.
 
-    A broker whose management API we cannot use (no plugin, a certificate that we cannot verify, another interface or
+    A peer whose management API we cannot use (no plugin, a certificate that we cannot verify, another interface or
     path, accounts that are kept elsewhere) is queried by a command instead, if one is given: `by_command` takes a node.
     """
 
@@ -38,28 +38,23 @@ class ManagementApi:
         settings: Settings,
         *,
         by_command: Callable[[str], BrokerFacts] | None = None,
-        monotonic: Callable[[], float] = time.monotonic,
+        view_socket: ViewSocket | None = None,
+        monotonic: Callable[[], float] = time.monotonic,  # noqa: ARG002 - programs of earlier releases pass it
     ) -> None:
         endpoint = management_endpoint(settings)
         self._own, self._tls = f"{LOOPBACK}:{endpoint.port}", endpoint.tls
         self._settings, self._password = settings, monitor_password(settings.cookie)
         self._by_command, self._node = by_command, settings.node
-        self._monotonic, self._epmd_port = monotonic, settings.epmd_port
-        self._asked_by_command: tuple[float, BrokerFacts] | None = None
+        self._epmd_port = settings.epmd_port
+        self._view_socket = view_socket
 
     def facts(self) -> BrokerFacts:
-        """One reading of this member's own broker: two requests, and no process as long as it answers them."""
-        last = self._asked_by_command
-        if last is not None and self._monotonic() - last[0] < _COMMAND_PAUSE_SECONDS:
-            return last[1]
-        try:
-            return BrokerFacts(self._view(self._own, OWN_VIEW_SECONDS))
-        except BrokerUnavailable as error:
-            if self._by_command is None or not _is_closed(error):
-                raise
-            now, found = self._monotonic(), self._by_command(self._node)
-            self._asked_by_command = (now, found)
-            return found
+        """Read this member's own broker. The management API is asked only if no command can open the socket."""
+        if self._view_socket is not None:
+            with suppress(NotOpen):
+                answer = self._view_socket.read()
+                return BrokerFacts(parse_view(answer.get("nodes"), answer), is_drained=answer.get("drained"))
+        return BrokerFacts(self._view(self._own, OWN_VIEW_SECONDS))
 
     def provisioned(self) -> BrokerFacts:
         """What only a command can read: over HTTP it would need an account that may set policies."""

@@ -4,6 +4,7 @@ The loop feeds it: `on_notify` with the broker's sd_notify messages, `on_readabl
 data, `on_exit` with its exit status. Phases change only on these events, so reading them costs nothing.
 """
 
+import re
 import shutil
 import signal
 import socket
@@ -29,13 +30,14 @@ from rmqcluster.errors import CommandFailed, ConfigurationError, RmqclusterError
 STABLE_SECONDS = 60.0  # after so long a ready broker's earlier failures are forgotten
 _EXITS_KEPT = 20
 _EPMD_ANSWER_SECONDS = 0.2
+_MAINTENANCE = re.compile(r"> Marked this node as (?:undergoing|back from) maintenance")
 
 
 class RabbitProcess:
     """Port `BrokerProcess`. `notify_socket` is the path of the datagram socket that the loop reads.
 
-    `on_membership_hint` is called on the loop when the broker's output reports that another node came or went; it must
-    not block. It is only a hint: brokers are asked then.
+    `on_membership_hint` is called on the loop when the broker's output reports that another node came or went, or that
+    its maintenance began or ended. It must not block. It is only a hint: brokers are asked then.
     """
 
     def __init__(
@@ -168,7 +170,7 @@ class RabbitProcess:
         self._forward(line)
         if self._phase is BrokerPhase.STARTING:
             self._progress.hear(line, self._monotonic())
-        if tells_of_membership(line):
+        if tells_of_membership(line) or _MAINTENANCE.search(line):
             self._on_membership_hint()
 
     def on_exit(self, status: int | None) -> None:

@@ -108,12 +108,13 @@ class Boot:
 
 @dataclass(frozen=True, slots=True)
 class BrokerFacts:
-    """One reading of my own broker. Fields are None when unknown; only a command reads more than the view."""
+    """One reading of my own broker. Fields are None when unknown; only a command reads what was provisioned."""
 
     view: View | None = None
     stamp: str | None = None  # provisioning stamp in the broker, "" when there is none
     broker_cluster_id: str | None = None
     covers: tuple[str, ...] = ()
+    is_drained: bool | None = None
 
 
 def event_for(action: LoggedAction, node: str) -> Event:

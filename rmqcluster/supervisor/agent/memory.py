@@ -25,7 +25,7 @@ from rmqcluster.cluster.core.model import (
     TablesCheck,
     View,
 )
-from rmqcluster.cluster.core.operations import KINDS, By, Operation
+from rmqcluster.cluster.core.operations import KINDS, By, Operation, OperationKind
 from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.cluster.core.records import BrokerFacts, Counted, Counts, Histogram, Identity
 from rmqcluster.cluster.rules.damage import diagnose
@@ -39,6 +39,7 @@ from rmqcluster.supervisor.agent.store_worker import Reading
 
 RECOVERY_SECONDS = (5.0, 10.0, 20.0, 30.0, 60.0, 120.0, 300.0, 600.0, 1800.0, 3600.0)
 FAILING_SECONDS = 600.0  # above the longest pause between two attempts plus one attempt
+_MAINTENANCE = (OperationKind.DRAIN, OperationKind.REVIVE, OperationKind.RETIRE)
 
 
 @dataclass(slots=True)
@@ -98,6 +99,7 @@ class Memory:
     files: FileCheck | None = field(default_factory=FileCheck)
     damage_accepted_at: float | None = None
     drained: bool = False
+    operated_at: float = 0.0  # when this supervisor last finished an operation
     stop_prepared: bool = False
     hopeless_since: float = 0.0
     counted_at: float = 0.0  # when the generation of the disk last rose
@@ -221,6 +223,16 @@ class Memory:
         elif self.lost_at is not None and len(u.live_members(o)) >= o.policy.size and u.is_fully_replicated(o):
             self.recovery_seconds, self.lost_at = self.recovery_seconds.plus(o.now - self.lost_at), None
 
+    def follow_maintenance(self, answers: ProbeAnswers, busy: str | None) -> None:
+        """Take the broker's word on its maintenance, which `rabbitmq-upgrade` begins and ends without us.
+
+        An answer counts only if it was asked for after this supervisor's own drain or revival had ended.
+        """
+        if busy in _MAINTENANCE or answers.at <= self.operated_at:
+            return
+        if answers.facts is not None and answers.facts.is_drained is not None:
+            self.drained = answers.facts.is_drained
+
     def watch(self, now: float, view: View | None) -> None:
         """Note since when my broker misses which members; an unknown changes nothing."""
         if view is not None:
@@ -255,6 +267,7 @@ def observe(
     memory.watch(now, facts.view if facts else None)
     if disk.adopting and missed != memory.missed_since.keys():
         memory.members_changed_at = now  # Redis does not tell of a member without a supervisor
+    memory.follow_maintenance(answers, busy)
     if broker.phase is not BrokerPhase.READY:
         memory.drained = False  # maintenance does not outlive the broker's run
     if now - memory.observed_at > GAP_SECONDS:

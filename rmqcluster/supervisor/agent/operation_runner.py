@@ -157,6 +157,8 @@ class OperationRunner:
             if text:
                 code = Code.UNFINISHED if text is UNFINISHED else ""
                 self._end(EndOperation(operation, "done", text, rule, code), failed=False)
+        finally:
+            self._memory.operated_at = self._clock.monotonic()
 
     def _seconds_left(self, act: Perform, o: Observation, claimed_at: float) -> float:
         """Until the record's deadline, after which another operation may begin; a stop has a budget of its own."""

@@ -125,7 +125,7 @@ class BrokerApi(Protocol):
     """What brokers report over their own ports. Raises BrokerUnavailable (or BrokerRefused)."""
 
     def facts(self) -> BrokerFacts:
-        """One reading of my own broker, possibly cached for some seconds."""
+        """Read my own broker."""
         ...
 
     def provisioned(self) -> BrokerFacts:

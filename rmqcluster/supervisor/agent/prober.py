@@ -55,7 +55,6 @@ class Prober:
         self._api, self._policy, self._clock = api, policy, clock
         self._lock = threading.Lock()
         self._answers = ProbeAnswers()
-        self._of_last_run: BrokerFacts | None = None  # may have been cached
         self._wanted: Mapping[str, str] = {}
         self._wanted_disks: Mapping[str, str] = {}
         self._lost: Mapping[str, tuple[str, ...]] = {}
@@ -130,7 +129,6 @@ class Prober:
     def step(self) -> float:
         """Ask my own broker. Returns the seconds until the next request is due."""
         if not self.active:
-            self._of_last_run = self._answers.facts
             with self._lock:
                 self._answers = replace(self._answers, trouble="")  # it says nothing about the next boot
             return self._policy.heartbeat_seconds
@@ -146,8 +144,7 @@ class Prober:
             # The peers' brokers have waited too, and need time for their next answers.
             self._waiting = (since, now + ANSWER_SECONDS_MIN if facts and now - asked_at > SLOW_SECONDS else until)
             old = self._answers
-            fresh = facts is not None and facts is not self._of_last_run
-            self._answers = replace(old, facts=facts or old.facts, at=asked_at if fresh else old.at, trouble=trouble)
+            self._answers = replace(old, facts=facts or old.facts, at=asked_at if facts else old.at, trouble=trouble)
         is_news = not self.settled or (facts, trouble) != (old.facts, old.trouble) or now - old.at > ANSWER_SECONDS_MIN
         if is_news:  # at rest, the same answer again is not worth a tick
             self.on_answer()

@@ -44,6 +44,7 @@ from rmqcluster.broker.node.boot import RabbitProcess
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.broker.node.file_check import FileChecker
 from rmqcluster.broker.node.files import DataVolume
+from rmqcluster.broker.node.view_socket import ViewSocket
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.broker.workload.sampler import Sampler
 from rmqcluster.cluster.core.differences import MemberFiles, member_files
@@ -210,7 +211,8 @@ def _run(site: Site, python: Interpreter) -> int:
     scripts = find_scripts(site.environment, settings.rabbitmq_dir)
     site = replace(site, environment=scripts.first_on_path(site.environment))
     ctl = Ctl(settings, site.children, scripts, site.environment)
-    api = ManagementApi(settings, by_command=ctl.broker_facts)
+    view_socket = ViewSocket(site.notify.view_path, ctl.read_json)
+    api = ManagementApi(settings, by_command=ctl.broker_facts, view_socket=view_socket)
     operator_files.check_terms(settings, site.children, tool_environment(settings, site.environment))
     definitions = operator_files.checked_file(settings, scripts)
     for warning in review.warnings(settings, scripts):

@@ -64,7 +64,7 @@ def test_blank_boot_then_restart(monkeypatch: pytest.MonkeyPatch) -> None:
         assert rig.process.state().exits == ()
         assert first.view is not None
         assert {rig.settings.node} == first.view.members == first.view.running
-        assert (first.stamp, first.view.alarms) == (None, ())
+        assert (first.stamp, first.view.alarms, first.is_drained) == (None, (), False)
         of_command = rig.ctl.broker_facts(rig.settings.node)
         assert (of_command.view, of_command.stamp) == (first.view, "")
         assert of_command.broker_cluster_id
@@ -80,6 +80,7 @@ def test_blank_boot_then_restart(monkeypatch: pytest.MonkeyPatch) -> None:
         rig.start_ready(Boot(Purpose.DATA, "c1"))
 
         assert rig.ctl.broker_facts(rig.settings.node) == of_command
+        assert rig.api.facts() == first
 
 
 def provisioner(rig: Rig, *accounts: Account, connections_max: int | None = None) -> Provisioner:

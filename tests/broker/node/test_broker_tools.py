@@ -2,8 +2,10 @@
 
 import base64
 import json
+import socket
 import threading
 from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -17,6 +19,7 @@ from rmqcluster.broker.admin.management import ManagementApi, parse_view
 from rmqcluster.broker.http import ManagementClient
 from rmqcluster.broker.node import remote
 from rmqcluster.broker.node.ctl import Ctl
+from rmqcluster.broker.node.view_socket import ViewSocket
 from rmqcluster.broker.version import Scripts
 from rmqcluster.cluster.core.model import View
 from rmqcluster.cluster.core.records import BrokerFacts
@@ -273,26 +276,51 @@ def test_a_silent_broker_is_unavailable_in_time(api: Api) -> None:
 
 
 @pytest.mark.parametrize("status", [401, 404], ids=["another account", "another path"])
-def test_a_broker_without_an_api_for_us_is_asked_by_a_command(api: Api, status: int) -> None:
-    """It and its peers; this one at most every five seconds."""
+def test_a_peer_without_an_api_for_us_is_asked_by_a_command(api: Api, status: int) -> None:
     api.status = status
     asked: list[str] = []
-    now = [100.0]
 
     def by_command(node: str) -> BrokerFacts:
         asked.append(node)
         return BrokerFacts(View(frozenset({ME}), frozenset({ME})), stamp="")
 
-    management = ManagementApi(
-        Settings(ME, Secret("c"), management_port=api.port), by_command=by_command, monotonic=lambda: now[0]
-    )
-    management.facts()
-    management.facts()
-    assert len(asked) == 1
-    now[0] += 6
-    assert management.facts().stamp == ""
+    management = ManagementApi(Settings(ME, Secret("c"), management_port=api.port), by_command=by_command)
+
     assert management.peer_view("two@127.0.0.1", f"127.0.0.1:{api.port}").members == {ME}
-    assert asked == [ME, ME, "two@127.0.0.1"]
+    assert asked == ["two@127.0.0.1"]
+
+
+def test_the_api_is_asked_while_no_command_opens_the_socket(api: Api, tmp_path) -> None:
+    """The command is tried again only after a pause."""
+    api.body = f'[{{"name": "{ME}", "running": true}}]'.encode()
+    commands = []
+    now = [100.0]
+
+    def refuse(expression):
+        commands.append(expression)
+        raise CommandFailed("epmd does not answer")
+
+    view_socket = ViewSocket(tmp_path / "view", refuse, lambda: now[0])
+    management = ManagementApi(Settings(ME, Secret("c"), management_port=api.port), view_socket=view_socket)
+
+    assert management.facts() == management.facts() == BrokerFacts(View(frozenset({ME}), frozenset({ME})))
+    assert len(commands) == 1
+    now[0] += 6
+    management.facts()
+    assert len(commands) == 2
+
+
+@pytest.mark.parametrize("answer", [b"", b'{"alarms": []}\n', b"[]\n[]\n", b'{"alarms": []}\n{"nodes": []}\n', b"\xff"])
+def test_an_incomplete_answer_on_the_socket_is_no_view(answer, tmp_path_factory) -> None:
+    path = tmp_path_factory.mktemp("s") / "view"
+    with socket.create_server(str(path), family=socket.AF_UNIX) as server, ThreadPoolExecutor() as pool:
+        management = ManagementApi(Settings(ME, Secret("c")), view_socket=ViewSocket(path, pytest.fail))
+        reading = pool.submit(management.facts)
+        with server.accept()[0] as connection:
+            connection.sendall(answer)
+
+        with pytest.raises(BrokerUnavailable, match=r"no answer|list of nodes"):
+            reading.result()
 
 
 def test_our_password_goes_to_the_host_of_the_name(api: Api) -> None:

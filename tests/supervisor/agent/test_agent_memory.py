@@ -304,3 +304,32 @@ def test_a_silence_is_remembered_if_it_ends_without_a_restart(
         memory.learn(Identity(A, "i"), now, view)
 
     assert memory.last_silence == last_silence
+
+
+@pytest.mark.parametrize("was_drained", [False, True])
+@pytest.mark.parametrize(
+    ("asked_at", "busy", "is_followed"),
+    [
+        (11.0, None, True),
+        (11.0, "grow", True),
+        (9.0, None, False),
+        (11.0, "drain", False),
+        (11.0, "revive", False),
+    ],
+)
+def test_the_broker_decides_who_is_drained_unless_its_answer_may_predate_our_own_act(
+    was_drained, asked_at, busy, is_followed
+):
+    memory = Memory(started_at=0.0, drained=was_drained, operated_at=10.0)
+
+    memory.follow_maintenance(ProbeAnswers(BrokerFacts(is_drained=not was_drained), asked_at), busy)
+
+    assert (memory.drained != was_drained) is is_followed
+
+
+def test_a_broker_that_does_not_say_whether_it_is_drained_stays_so():
+    memory = Memory(started_at=0.0, drained=True)
+
+    memory.follow_maintenance(ProbeAnswers(BrokerFacts(), 1.0), None)
+
+    assert memory.drained

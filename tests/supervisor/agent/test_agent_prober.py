@@ -85,26 +85,6 @@ def test_a_silent_peer_does_not_make_my_own_broker_unknown(brokers: Brokers) -> 
     asking.join(PATIENCE_SECONDS)
 
 
-def test_an_answer_that_was_kept_says_nothing_of_the_next_boot(brokers: Brokers) -> None:
-    """A command is not run for each question; a broker that was started since is unknown until the next one."""
-    clock, brokers.kept = Clock(), MINE
-    prober = Prober(brokers, Policy(), clock)
-    prober.active = True
-    prober.step()
-    clock.now += 1.0
-    prober.step()
-    assert prober.answers(not_before=101.0).facts == MINE
-    prober.active = False
-    prober.step()
-    clock.now += 3.0
-    prober.active = True
-    prober.step()
-    assert prober.answers(not_before=102.0).facts is None
-    brokers.kept = None
-    prober.step()
-    assert prober.answers(not_before=102.0).facts == MINE
-
-
 def test_what_was_provisioned_is_read_once_for_each_moment_that_asks_for_it(brokers: Brokers) -> None:
     """A command is a process: one for a boot, one after provisioning, none for the looks between."""
     prober, seen = Prober(brokers, Policy(), Clock()), []

@@ -8,7 +8,7 @@
 poll_ms() -> 500.
 beat_ms() -> 100.  % as often as the member's own heartbeats
 beats_in_a_row() -> 600.
-late_probability() -> 0.99.
+late_ms() -> 200.
 
 %% Returns when there is no link.
 watch(Node) -> watch(Node, packets(Node)).
@@ -30,9 +30,13 @@ stand_in(Node, Before, BeatsLeft) ->
     Packets =/= Before andalso Packets =/= none andalso gen_server:cast(aten_sink, {hb, Node}),
     stand_in(Node, Packets, BeatsLeft - 1).
 
+%% The detector's own estimate goes through a thousand samples, which would double the work of an idle broker.
 is_late(Node) ->
-    Probabilities = rmqcluster_janitor:attempt(fun aten_sink:get_failure_probabilities/0, #{}),
-    maps:get(Node, Probabilities, 0) >= late_probability().
+    rmqcluster_janitor:attempt(fun() -> is_overdue(maps:find(Node, gen_server:call(aten_sink, get_data))) end, false).
+
+is_overdue({ok, {state, HeardAt, _, _, _, _}}) ->
+    is_integer(HeardAt) andalso erlang:monotonic_time(microsecond) - HeardAt > 1000 * late_ms();
+is_overdue(error) -> false.
 
 packets(Node) ->
     case net_kernel:node_info(Node, in) of

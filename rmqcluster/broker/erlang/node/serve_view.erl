@@ -1,0 +1,40 @@
+%% Starts a process that tells each caller on a Unix socket what this broker sees, in two lines of JSON.
+%% The first needs no peer, so it comes at once. The second lists the nodes as the management API does.
+%% While the application is stopped, callers get no answer.
+fun(Path) ->
+    _ = code:ensure_loaded(rabbit_db_cluster),
+    ReadStatus = case erlang:function_exported(rabbit_db_cluster, cli_cluster_status, 0) of
+        true -> fun() -> rabbit_db_cluster:cli_cluster_status() end;
+        false -> fun() -> rabbit_mnesia:status() end end,
+    Send = fun(Socket, Value) -> ok = gen_tcp:send(Socket, [rabbit_json:encode(Value), $\n]) end,
+    Answer = fun(Socket) ->
+        true = rabbit:is_running(),
+        Send(Socket, #{alarms => rabbit_alarm:format_as_maps(rabbit_alarm:get_alarms())}),
+        Status = ReadStatus(),
+        {_, Running} = lists:keyfind(running_nodes, 1, Status),
+        Send(Socket, #{
+            drained => rabbit_maintenance:is_being_drained_local_read(node()),
+            nodes => [#{name => Node, running => lists:member(Node, Running)}
+                || {nodes, Types} <- Status, {_, Nodes} <- Types, Node <- Nodes]})
+    end,
+
+    %% Each process takes one caller, so a slow answer delays no other. If one fails to accept, the next tries later.
+    Serve = fun Serve(Listener) ->
+        Accepted = gen_tcp:accept(Listener),
+        element(1, Accepted) =:= ok orelse timer:sleep(1000),
+        spawn(fun() -> Serve(Listener) end),
+        {ok, Timer} = timer:kill_after(30000),
+        try Answer(element(2, Accepted)) catch _:_ -> ok end,
+        timer:cancel(Timer)
+    end,
+    Caller = self(),
+    {Owner, Monitor} = spawn_monitor(fun() ->
+        group_leader(whereis(init), self()),
+        _ = file:delete(Path),
+        {ok, Listener} = gen_tcp:listen(0, [{ifaddr, {local, Path}}, {active, false}]),
+        spawn(fun() -> Serve(Listener) end),
+        Caller ! {self(), listening},
+        timer:sleep(infinity)
+    end),
+    receive {Owner, listening} -> null; {'DOWN', Monitor, _, _, Why} -> error(Why) end
+end.
