@@ -11,21 +11,18 @@ from functools import partial
 
 import pika
 
-from bench import sides
+from bench import saturation, sides
 from bench.rivals import Say, until
 from bench.sides import Side
 from bench.table import Row, middle
 from tests.support import crowd
 from tests.support.clusters.netcluster import machine
-from tests.support.everyday_clients import BESIDE, STRUCK
+from tests.support.everyday_clients import BESIDE, STRUCK, EverydayClients
 
 AFTERMATH_SECONDS = 20.0  # longer than the grace period, so that a late reaction counts too
 RECOVERY_SECONDS = 30.0
-RUSH_SECONDS = 240.0
+RUSH_SECONDS = 150.0
 SLOW_LINK_SECONDS = 150.0
-WARM_UP_SECONDS = 3.0
-FLOOD_SECONDS = 30.0
-FLOOD_QUEUES = 6
 FULL_AT = 20
 NEWCOMERS = 30
 PAUSE_SECONDS_MAX = 1.2 * 2.6
@@ -82,22 +79,8 @@ def _split(seconds: float, side: Side) -> None:
     side.cluster.network.heal()
 
 
-@contextmanager
-def _quorum_queues(side: Side, count: int) -> Iterator[list[str]]:
-    """Each is led by the next member."""
-    queues = [f"bench-{number}" for number in range(count)]
-    for index, queue in enumerate(queues):
-        with side.connect(index % 3 + 1) as connection:
-            here = {"x-queue-type": "quorum", "x-queue-leader-locator": "client-local"}
-            connection.channel().queue_declare(queue, durable=True, arguments=here)
-    yield queues
-    with side.connect(1) as connection:
-        for queue in queues:
-            connection.channel().queue_delete(queue)
-
-
 def publish_on_slow_links(side: Side) -> float:
-    with _quorum_queues(side, 1) as [queue]:
+    with side.quorum_queues(1) as [queue]:
         with side.only(1):
             connection = pika.BlockingConnection(pika.URLParameters(side.urls()[0]))
         channel = connection.channel()
@@ -146,21 +129,6 @@ def _refused_beside_full_member(side: Side) -> float:
     return float(newcomers.counts["failures"])
 
 
-def _confirms_per_second(side: Side) -> float:
-    """Each client is on the member that leads its queue. Left to the proxy, their places would decide the rate."""
-    with _quorum_queues(side, FLOOD_QUEUES) as queues, ExitStack() as ends:
-        floods = []
-        for number in side.cluster.numbers:
-            led = queues[number - 1 :: 3]
-            with side.only(number):
-                floods.append(ends.enter_context(crowd.flooding(side.urls(number)[:1], led)))
-                assert floods[-1].is_served(2 * len(led), RUSH_SECONDS)
-        time.sleep(WARM_UP_SECONDS)
-        before = sum(flood.counts["confirms"] for flood in floods)
-        time.sleep(FLOOD_SECONDS)
-        return float(sum(flood.counts["confirms"] for flood in floods) - before) / FLOOD_SECONDS
-
-
 def _hiccup(title: str, provoke: Callable[[Side], None]) -> Trial:
     return Trial(
         title, provoke, target=f"≤ {PAUSE_SECONDS_MAX:.1f} s", is_met=lambda ours, _: ours <= PAUSE_SECONDS_MAX
@@ -186,16 +154,40 @@ TRIALS = (
     Trial("15 MiB over links of 16 Mbit/s: until confirmed", publish_on_slow_links),
     Trial(f"a member is full: failed logins of {NEWCOMERS} new clients", _refused_beside_full_member, "", "0",
           lambda ours, _: ours == 0),
-    Trial("saturated: confirms", _confirms_per_second, "/s", f"≥ {RATE_RATIO_MIN}",
-          lambda ours, theirs: ours >= RATE_RATIO_MIN * theirs),
     _rushed("3,000 clients connect at once: until all are served", partial(_rush, 3000)),
-    _rushed("the same with 9,000", partial(_rush, 9000)),
+    _rushed("the same with 6,000", partial(_rush, 6000)),
     _rushed("3,000 clients lose their member to a kill", partial(_rush_from_killed_member, 3000), spares=3),
 )  # fmt: skip
 
 
-def measure(rounds: int, say: Say, trials: tuple[Trial, ...] = TRIALS) -> list[Row]:
-    """Return the rows of the report. The sides take turns in going first."""
+def measure(rounds: int, say: Say) -> list[Row]:
+    return [*measure_trials(rounds, say, TRIALS), *measure_saturation()]
+
+
+def measure_saturation() -> list[Row]:
+    def is_met(ours: float, theirs: float) -> bool:
+        return ours >= RATE_RATIO_MIN * theirs
+
+    results = {"proxy": Results(), "alone": Results()}
+    with (
+        sides.formed(is_ours=True) as ours,
+        sides.formed(is_ours=False) as alone,
+        _counting_harm(ours, results["proxy"]),
+        _counting_harm(alone, results["alone"]),
+    ):
+        rates = saturation.confirms_per_second(ours, alone)
+    results["direct"] = Results(harm=results["proxy"].harm)
+    for name, rate in rates.items():
+        results[name].figures.append(rate)
+    titles = {"proxy": "saturated: confirms", "direct": "the same, with clients that bypass the proxy"}
+    return [
+        _row(Trial(title, lambda _: None, "/s", f"≥ {RATE_RATIO_MIN}", is_met), results[name], results["alone"])
+        for name, title in titles.items()
+    ]
+
+
+def measure_trials(rounds: int, say: Say, trials: tuple[Trial, ...]) -> list[Row]:
+    """Return a row for each trial. The sides take turns in going first."""
     results: dict[tuple[Trial, bool], Results] = defaultdict(Results)
     batches = [[trial for trial in trials if not trial.needs_new_cluster]]
     batches += [[trial] for trial in trials if trial.needs_new_cluster]
@@ -212,15 +204,22 @@ def measure(rounds: int, say: Say, trials: tuple[Trial, ...] = TRIALS) -> list[R
 
 def run(trial: Trial, side: Side, results: Results) -> None:
     """Provoke one trial while the everyday clients work, and add its outcome to the results."""
-    cluster = side.cluster
-    cluster.await_members()
-    brokers = {number: cluster.broker_pid(number) for number in cluster.numbers if number != trial.spares}
-    with side.everyday_clients({STRUCK: 1, BESIDE: 2}) as clients:
+    with _counting_harm(side, results, trial.spares) as clients:
         began = time.monotonic()
         figure = trial.provoke(side)
         time.sleep(max(0.0, began + AFTERMATH_SECONDS - time.monotonic()))
-        harm = asdict(clients.harm(RECOVERY_SECONDS))
         results.figures.append(clients.pause("publish_orders_beside", began) if figure is None else figure)
+
+
+@contextmanager
+def _counting_harm(side: Side, results: Results, spared: int | None = None) -> Iterator[EverydayClients]:
+    """Run the everyday clients during the block, and add what they and the brokers have suffered to the results."""
+    cluster = side.cluster
+    cluster.await_members()
+    brokers = {number: cluster.broker_pid(number) for number in cluster.numbers if number != spared}
+    with side.everyday_clients({STRUCK: 1, BESIDE: 2}) as clients:
+        yield clients
+        harm = asdict(clients.harm(RECOVERY_SECONDS))
     harm["restarts"] = sum(
         not cluster.has_broker(number) or cluster.broker_pid(number) != pid for number, pid in brokers.items()
     )

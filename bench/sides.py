@@ -92,6 +92,28 @@ class Side:
     def connect(self, number: int) -> pika.BlockingConnection:
         return pika.BlockingConnection(pika.URLParameters(self.direct_urls(number)[0]))
 
+    @contextmanager
+    def quorum_queues(self, count: int, prefix: str = "bench") -> Iterator[list[str]]:
+        """Declare queues for the time of the block. Each is led by the next member."""
+        queues = [f"{prefix}-{number}" for number in range(count)]
+        for index, queue in enumerate(queues):
+            with self.connect(index % 3 + 1) as connection:
+                here = {"x-queue-type": "quorum", "x-queue-leader-locator": "client-local"}
+                connection.channel().queue_declare(queue, durable=True, arguments=here)
+        yield queues
+        with self.connect(1) as connection:
+            for queue in queues:
+                connection.channel().queue_delete(queue)
+
+    def server_pids(self) -> list[int]:
+        """List the brokers, and on our side the supervisors, Redis and the proxy."""
+        pids = list(self.cluster.broker_pids().values())
+        if self.proxy is not None:
+            pids += map(self.cluster.supervisor_pid, self.cluster.numbers)
+            with self.cluster.redis() as client:
+                pids += [client.info("server")["process_id"], self.proxy.pid]
+        return pids
+
     def everyday_clients(self, members: Mapping[str, int] = MEMBERS) -> AbstractContextManager[EverydayClients]:
         mqtt = (HOST, self.proxy.ports["mqtt"]) if self.proxy else (self.cluster.address(members[STRUCK]), MQTT_PORT)
         urls = {name: self.urls(number) for name, number in members.items()}

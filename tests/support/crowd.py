@@ -32,8 +32,9 @@ PROJECT = Path(__file__).parents[2]
 
 
 class Crowd:
-    def __init__(self, lines):
-        self.counts = Counter()  # `served` now; `failures`, `disconnections` and `confirms` so far
+    def __init__(self, lines, pid):
+        self.pid = pid
+        self.counts = Counter()  # `served` now; `failures`, `disconnections`, `confirms` and `milliseconds` so far
         self.began = json.loads(next(lines))
         threading.Thread(target=self._follow, args=(lines,), daemon=True).start()
 
@@ -69,7 +70,7 @@ def _program(settings):
     environment = {**os.environ, "SETTINGS": json.dumps(settings)}
     with subprocess.Popen(argv, env=environment, cwd=PROJECT, stdout=subprocess.PIPE, text=True) as process:
         try:
-            yield Crowd(process.stdout)
+            yield Crowd(process.stdout, process.pid)
         finally:
             process.kill()
 
@@ -171,7 +172,8 @@ async def _main(settings):
     jobs = settings.get("count", 0) * [(_subscribe,)]
     jobs += [(work, queue) for work in (_consume, _publish) for queue in settings.get("queues", ())]
     counts = Counter()
-    print(time.monotonic(), flush=True)
+    began = time.monotonic()
+    print(began, flush=True)
     async with asyncio.TaskGroup() as clients:
         for number, job in enumerate(jobs):
             order = random.sample(servers, len(servers))
@@ -179,6 +181,7 @@ async def _main(settings):
             order.sort(key=lambda server, first=first: server is not first)
             clients.create_task(_keep_connected(cycle(order), counts, *job))
         while True:
+            counts["milliseconds"] = round(1000 * (time.monotonic() - began))
             print(json.dumps(counts), flush=True)
             await asyncio.sleep(REPORT_SECONDS)
 
