@@ -25,6 +25,7 @@ class MockMember:
     def __init__(self, ends, questions):
         self.management_status = 200
         self.witness_status = 200
+        self.dropped = None  # the member about which it answers 410 in any case
         self.admission = ProxyAdmission.OPEN
         self._questions = questions
         self.client_port, self.management_port, self.http_port = (
@@ -45,7 +46,7 @@ class MockMember:
             request.wfile.write(f"{self.admission}\n".encode())
         elif line:
             self._questions.append(line.split()[1])
-            answer(request, self.witness_status)
+            answer(request, 410 if f"member={self.dropped}" in line else self.witness_status)
 
 
 def answer(request, status):
@@ -161,3 +162,17 @@ def test_a_member_without_a_majority_loses_its_clients_once_the_others_have_drop
 
     scene.witnesses_answer(410)
     wait_until(lambda: scene.served() == 4, PATIENCE_SECONDS, "its clients are disconnected")
+
+
+@pytest.mark.parametrize("management_status", [SILENT, 503], ids=["slow", "full"])
+def test_a_dropped_member_loses_its_clients_although_no_other_passes_its_probe(scene, management_status):
+    for member in scene.members.values():
+        member.management_status = management_status
+    scene.await_questions(12)
+    assert scene.served() == 6
+
+    scene.members[1].dropped = scene.members[2].dropped = "rmq3"
+    wait_until(lambda: scene.served() == 4, PATIENCE_SECONDS, "its clients are disconnected")
+    scene.proxy.await_open(1, 2)
+    scene.await_questions(6)
+    assert scene.served() == 4

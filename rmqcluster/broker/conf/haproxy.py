@@ -66,9 +66,12 @@ backend probes
     default-server agent-check agent-inter 1s agent-send "{request}\\n"
 """
 _WITNESSES = """\
-# The supervisors of the members that get new clients. They know whether the brokers have dropped another one.
+# The supervisors know whether the brokers have dropped another member. Those of members that get new clients are
+# asked first. While there is none, any other will do.
 backend witnesses
     mode http
+    option allbackups
+    balance random # taken in turn, each could be asked only about itself
     timeout server 2s
     retries 0
 """
@@ -86,15 +89,15 @@ _VERDICT_RULES = """\
     acl answers var(txn.answers) -m bool
     acl is_willing var(txn.weight) -m int gt 0
     acl is_up var(txn.is_up) -m bool
-    acl none_is_open nbsrv(witnesses) eq 0 # then the probes may be what is broken
-    http-request return status 200 if answers || !is_up || none_is_open
+    acl none_is_open nbsrv(probes) eq 0 # then the probes may be what is broken
+    http-request return status 200 if answers || !is_up
     http-request set-query member=%[path,word(1,/)]
     http-request set-query %[query]&clients=%[var(txn.clients)] if {{ var(txn.clients) -m int gt 0 }}
     http-request set-path {path}
     default_backend witnesses
     http-after-response set-status {dropped} reason down if {{ status {dropped} }}
     http-after-response set-status 200 reason drain unless {{ status {dropped} }}
-    http-after-response set-status 200 reason ready if none_is_open
+    http-after-response set-status 200 reason ready if none_is_open !{{ status {dropped} }}
     http-after-response set-status 200 reason "up drain" if answers
     http-after-response set-status 200 reason "up ready" if answers is_willing || answers none_is_open
 """
@@ -208,6 +211,8 @@ def _witnesses(setup: ProxySetup) -> Iterator[str]:
     yield _WITNESSES
     for member in setup.members:
         yield f"    server {member.name} {member.host}:{member.http_port} track probes/{member.name}\n"
+    for member in setup.members:
+        yield f"    server {member.name}-last {member.host}:{member.http_port} backup\n"
 
 
 def _verdicts(setup: ProxySetup) -> Iterator[str]:

@@ -21,13 +21,11 @@ class Witness:
         unlinked_from: Callable[[str], Collection[str]],
         submit: Callable[[Event], None],
         *,
-        is_costly: bool = False,
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
-        """`unlinked_from` asks the brokers which of them have no link to a node. It `is_costly` if it starts a VM."""
+        """`unlinked_from` asks the brokers which of them have no link to a node."""
         self._unlinked_from = unlinked_from
         self._submit = submit
-        self._is_costly = is_costly
         self._monotonic = monotonic
         self._asking = Lock()
         self._readings: dict[str, tuple[float, Collection[str]]] = {}  # by node, with the time of the answer
@@ -57,8 +55,8 @@ class Witness:
             self._asking.release()
 
     def _is_dropped(self, o: Observation, node: str) -> bool:
-        if self._is_costly and o.view is not None and node in o.view.running:
-            return False
+        if o.view is not None and node in o.view.running:
+            return False  # without a command, which would add to the load of a member that is only busy
         if node not in self._readings or self._monotonic() - self._readings[node][0] >= KEPT_SECONDS:
             unlinked = self._unlinked_from(node)
             self._readings[node] = (self._monotonic(), unlinked)

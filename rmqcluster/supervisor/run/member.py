@@ -261,7 +261,7 @@ def _run(site: Site, python: Interpreter) -> int:
     notifier = Notifier(settings, lambda: snapshot(task_watch.lasting_health), courier, worker.submit, site.journal)
     steppers += notifier.steppers()
     routes = lookups(only_when_ready(api.ask_own, lambda: prober.active), _scheduler(settings.scheduler))
-    witness = Witness(ctl.unlinked_from, worker.submit, is_costly=not ctl.speaks_plain_tcp)
+    witness = Witness(ctl.unlinked_from, worker.submit)
     site.http.attach(lambda: snapshot(task_watch.health), store, routes, witness.answer)
     jobs = (forwarder(), heir(settings), finisher())
     keepers = [Keeper(job, settings, site.environment, python, site.children, site.journal) for job in jobs]

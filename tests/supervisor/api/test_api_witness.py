@@ -17,12 +17,12 @@ WITHOUT_IT = View(ALL, frozenset(MAJORITY))
 
 
 class Rig:
-    def __init__(self, unlinked, *, is_costly=False):
+    def __init__(self, unlinked):
         self.unlinked = unlinked
         self.asked = []
         self.events = []
         self.now = 0.0
-        self._witness = Witness(self._read, self.events.append, is_costly=is_costly, monotonic=lambda: self.now)
+        self._witness = Witness(self._read, self.events.append, monotonic=lambda: self.now)
 
     def _read(self, node):
         self.asked.append(node)
@@ -31,7 +31,7 @@ class Rig:
         return self.unlinked
 
     def status(self, query="member=c&clients=12", proxy="10.0.0.7", **observed):
-        known = replace(context(snapshot(**observed)), reach=Reach(witness=self._witness.answer))
+        known = replace(context(snapshot(**{"view": WITHOUT_IT, **observed})), reach=Reach(witness=self._witness.answer))
         return answer(Request("GET", "/dropped", query, client=proxy), known).status
 
 
@@ -39,10 +39,10 @@ class Rig:
     ("unlinked", "observed", "status"),
     [
         (MAJORITY, {}, 410),
-        (set(), {"view": WITHOUT_IT}, 200),  # a view misses a member that only stalls
-        ({ME}, {"view": WITHOUT_IT}, 200),
+        (set(), {}, 200),  # a view misses a member that only stalls
+        ({ME}, {}, 200),
         ({ME, "rabbit@stranger"}, {}, 200),
-        (None, {"view": WITHOUT_IT}, 503),
+        (None, {}, 503),
         (MAJORITY, {"phase": BrokerPhase.STARTING}, 503),
     ],
 )
@@ -94,7 +94,7 @@ def test_many_proxies_share_one_question_to_the_broker():
     assert len(rig.asked) == 2
 
 
-def test_no_vm_is_started_for_a_member_that_is_seen_running():
-    rig = Rig(MAJORITY, is_costly=True)
-    assert (rig.status(), rig.asked) == (200, [])
+def test_no_broker_is_asked_for_a_member_that_is_seen_running():
+    rig = Rig(MAJORITY)
+    assert (rig.status(view=View(ALL, ALL)), rig.asked) == (200, [])
     assert rig.status(view=WITHOUT_IT) == 410
