@@ -44,12 +44,22 @@ def test_a_member_without_its_management_port_keeps_its_clients(side):
 
 @pytest.mark.proves("N4")
 def test_a_member_that_was_cut_off_learns_which_clients_have_left(side):
-    """These have no heartbeats, and the broker has nothing to send them."""
+    """These have no heartbeats, and the broker has nothing to send them. A direct client keeps its socket as it was."""
+
+    def keepalives():
+        """Return the options of the socket of each connection."""
+        options = "inet:getopts(Socket, [keepalive | [{raw, 6, Option, 4} || Option <- [4, 5, 6]]])"
+        sockets = "Pid <- rabbit_networking:local_connections(), {links, Links} <- [process_info(Pid, links)]"
+        return cluster.ctl(1, "--longnames", "eval", f"[{options} || {sockets}, Socket <- Links, is_port(Socket)].")
+
     cluster = side.cluster
     count = "length(rabbit_networking:local_connections())."
+    direct = pika.BlockingConnection(pika.URLParameters(f"{side.direct_urls(1)[0]}?heartbeat=0"))
+    usual_keepalives = keepalives()
+    assert "keepalive" in usual_keepalives
     with side.only(1):
         idle = [pika.BlockingConnection(pika.URLParameters(f"{side.urls()[0]}?heartbeat=0")) for _ in range(3)]
-    assert int(cluster.ctl(1, "--longnames", "eval", count)) == len(idle)
+    assert int(cluster.ctl(1, "--longnames", "eval", count)) == len(idle) + 1
 
     cluster.network.cable(machine(1), "down")
     records = wait_until(lambda: cluster.history("disconnect"), PATIENCE_SECONDS, "the cut is recorded")
@@ -57,7 +67,10 @@ def test_a_member_that_was_cut_off_learns_which_clients_have_left(side):
     cluster.network.cable(machine(1), "up")
 
     assert f"disconnects 3 clients of {cluster.name(1)}" in records[0]
-    wait_until(lambda: int(cluster.ctl(1, "--longnames", "eval", count)) == 0, PATIENCE_SECONDS, "the broker lets go")
+    wait_until(lambda: int(cluster.ctl(1, "--longnames", "eval", count)) == 1, PATIENCE_SECONDS, "the broker lets go")
+    wait_until(lambda: keepalives() == usual_keepalives, PATIENCE_SECONDS, "the socket's options are restored")
+    with direct:
+        assert direct.channel().is_open
     for connection in idle:
         with pytest.raises(pika.exceptions.AMQPConnectionError):
             connection.channel()
