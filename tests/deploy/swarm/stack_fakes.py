@@ -35,6 +35,7 @@ class FakeEngine:
     looks: list[Callable[[], object]] = field(default_factory=list)
     hosts: tuple[Node, ...] = tuple(map(node, MANAGERS))
     lines: list[str] = field(default_factory=list)
+    ages: dict[str, float | None] = field(default_factory=dict)  # by task; any other is old
 
     def start(self, name: str, *tasks: SwarmTask, **changes: Any) -> None:
         """A service with these tasks; one that runs when none is given."""
@@ -68,6 +69,9 @@ class FakeEngine:
 
     def logs(self, service_id: str, lines: int) -> list[str]:
         return self.lines[-lines:]
+
+    def age_seconds(self, task: SwarmTask) -> float | None:
+        return self.ages.get(task.id, 3600.0)
 
     def my_node(self) -> str:
         return self.hosts[0].id

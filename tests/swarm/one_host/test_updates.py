@@ -7,6 +7,7 @@ import socket
 
 import pytest
 
+from tests.support.swarm.images import Images
 from tests.support.swarm.stack import (
     BROKERS,
     COMES_BACK_SECONDS,
@@ -70,3 +71,32 @@ def test_ports_are_published_one_broker_after_the_other(stack: Stack) -> None:
         answers.append(connection.getresponse().status)
         connection.close()
     assert answers == [401, 200]
+
+
+@pytest.mark.release
+def test_up_fails_if_a_new_proxy_does_not_stay_up(stack: Stack, images: Images) -> None:
+    """The service is new, as in a first `up`, so there is no update that Swarm could pause."""
+    host = stack.swarm.manager
+    dying = "rmqcluster/dying-proxy:test"
+    script = r"printf '#!/bin/sh\nsleep 1; echo out of luck; exit 1\n' >$(command -v haproxy)"
+    host.docker(
+        "run",
+        "--name=dying",
+        "--network=none",
+        "--user=0",
+        "--entrypoint=sh",
+        images.names["PROXY_IMAGE"],
+        "-c",
+        script,
+    )
+    host.docker("commit", "dying", dying)
+    host.docker("rm", "dying")
+    host.docker("service", "rm", f"{NAME}_rabbitmq-proxy")
+    try:
+        for _ in range(2):  # the second has nothing to deploy
+            said = stack.fails("up", PROXY_IMAGE=dying)
+            assert "rabbitmq-proxy does not run: failed on" in said, said
+            assert "| out of luck" in said, said
+    finally:
+        said = stack.make("up")
+    assert "rabbitmq-proxy: 1 of 1 running" in said

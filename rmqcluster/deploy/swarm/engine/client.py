@@ -10,6 +10,7 @@ import shutil
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from datetime import datetime
 from typing import Any
 
 import docker
@@ -98,6 +99,15 @@ class Engine:
         if swarm.get("LocalNodeState") != "active":
             return None
         return "manager" if swarm.get("ControlAvailable") else "worker"
+
+    def age_seconds(self, task: SwarmTask) -> float | None:
+        """How long ago Swarm last changed the task, or None. The engine's clock counts, as this host's may differ."""
+        with docker_errors():
+            now = str(self.client.info().get("SystemTime"))
+        try:
+            return (datetime.fromisoformat(now) - datetime.fromisoformat(task.changed)).total_seconds()
+        except (TypeError, ValueError):
+            return None
 
     def my_node(self) -> str:
         with docker_errors():

@@ -1,5 +1,6 @@
 """Waits for services to run, and reports progress; if they do not, the task's error and the last lines of its log."""
 
+import time
 from collections.abc import Collection, Mapping, Sequence
 
 from rmqcluster.base.commands import UP
@@ -12,6 +13,7 @@ from rmqcluster.errors import NotRunning
 POLL_SECONDS = 1.0
 FAILURES_MAX = 3  # failed tasks of one service after which waiting ends
 LOG_LINES = 15
+STEADY_SECONDS = 5.0  # a task that has run for so long has started
 
 
 FIXES = {
@@ -33,7 +35,8 @@ def await_running(
 ) -> None:
     """Wait until each service has a running task, other than the one in `old_tasks`. Raises NotRunning.
 
-    A task counts as running once its health check has succeeded.
+    A task counts once its health check has succeeded. If the service has none, or has failed before, the task also
+    has to stay up for `STEADY_SECONDS`.
     """
     watch = _Watch(engine, stack, names, say, old_tasks or {})
     for name in Retry(seconds, POLL_SECONDS).until_gone(watch.poll):
@@ -50,6 +53,7 @@ class _Watch:
         self._hosts = {node.id: node.name for node in engine.nodes()}
         self._reported: dict[str, str] = {}
         self._failed_before: dict[str, set[str]] = {}
+        self._running_since: dict[str, float] = {}  # by task
 
     def poll(self) -> list[str]:
         """The services that are still waited for. Raises NotRunning for one that fails repeatedly."""
@@ -76,10 +80,10 @@ class _Watch:
             return self._runs_everywhere(service, tasks)
         newest = tasks[0] if tasks else None
         self._tell(name, in_words(newest, self._hosts))
-        before = self._failed_before.setdefault(name, {task.id for task in tasks if task.has_failed})
-        if newest is not None and newest.runs and newest.id != self._old.get(name):
-            return not (service and name in self._old and _may_have_old_leader(service))
-        failed = [task for task in tasks if task.has_failed and task.id not in before]
+        failed = self._new_failures(name, tasks)
+        if service is not None and newest is not None and newest.runs and newest.id != self._old.get(name):
+            is_steady = self._stay_up(service, [newest], tasks)
+            return is_steady and not (name in self._old and _may_have_old_leader(service))
         if service is not None and (len(failed) >= FAILURES_MAX or service.update == "paused"):
             task = failed[0] if failed else newest
             raise NotRunning(explain(self._engine, self._stack, service, task, self._hosts))
@@ -89,14 +93,28 @@ class _Watch:
         current = on_ready_hosts(tasks, self._engine.nodes())
         lacking = [task for task in current if not task.runs]
         self._tell(service.name, f"running on {len(current) - len(lacking)} of {len(current)} hosts")
-        before = self._failed_before.setdefault(service.name, {task.id for task in tasks if task.has_failed})
-        failed = [task for task in tasks if task.has_failed and task.id not in before]
+        failed = self._new_failures(service.name, tasks)
         if len(failed) >= FAILURES_MAX or service.update == "paused":
             # The one that paused the update may have failed before the first poll.
-            cause = next((task for task in tasks if task.has_failed), tasks[0] if tasks else None)
+            cause = next((task for task in tasks if _has_ended_unasked(task)), tasks[0] if tasks else None)
             raise NotRunning(explain(self._engine, self._stack, service, cause, self._hosts))
         is_outdated = service.update == "updating" or any(task.id == self._old.get(service.name) for task in current)
-        return bool(current) and not lacking and not is_outdated
+        return bool(current) and not lacking and not is_outdated and self._stay_up(service, current, tasks)
+
+    def _new_failures(self, name: str, tasks: Sequence[SwarmTask]) -> list[SwarmTask]:
+        ended = [task for task in tasks if _has_ended_unasked(task)]
+        before = self._failed_before.setdefault(name, {task.id for task in ended})
+        return [task for task in ended if task.id not in before]
+
+    def _stay_up(self, service: Service, running: Sequence[SwarmTask], tasks: Sequence[SwarmTask]) -> bool:
+        """Have these tasks run for long enough? Without a health check, Swarm calls a task running once it starts."""
+        if _has_health_check(service) and not any(map(_has_ended_unasked, tasks)):
+            return True
+        for task in running:
+            if task.id not in self._running_since:
+                age_seconds = max(0.0, self._engine.age_seconds(task) or 0.0)
+                self._running_since[task.id] = time.monotonic() - age_seconds
+        return all(time.monotonic() - self._running_since[task.id] >= STEADY_SECONDS for task in running)
 
     def _tell(self, name: str, words: str) -> None:
         if self._reported.get(name) != words:
@@ -109,6 +127,17 @@ def on_ready_hosts(tasks: Sequence[SwarmTask], nodes: Sequence[Node]) -> list[Sw
     wanted = sorted((task for task in tasks if not task.is_unwanted), key=lambda task: not task.runs)
     by_host = {task.node_id: task for task in reversed(wanted)}
     return [by_host[node.id] for node in nodes if node.is_ready and node.id in by_host]
+
+
+def _has_ended_unasked(task: SwarmTask) -> bool:
+    """A task that Swarm stops is `shutdown`. One that exits with 0 by itself is `complete`."""
+    return task.has_failed or task.state == "complete"
+
+
+def _has_health_check(service: Service) -> bool:
+    """Does its description have one? That of an image is not seen here."""
+    check = service.spec.get("TaskTemplate", {}).get("ContainerSpec", {}).get("Healthcheck") or {}
+    return check.get("Test") not in (None, [], ["NONE"])
 
 
 def _may_have_old_leader(service: Service) -> bool:
@@ -129,6 +158,8 @@ def in_words(task: SwarmTask | None, hosts: Mapping[str, str]) -> str:
 def explain(engine: Engine, stack: str, service: Service, task: SwarmTask | None, hosts: Mapping[str, str]) -> str:
     """The service, Swarm's message on its task, the fix, and the last lines of its log."""
     lines = [f"{service.name} does not run: {in_words(task, hosts)}"]
+    if task is not None and task.state == "complete":
+        lines.append("its command ended with exit code 0, but has to keep running")
     if service.update == "paused":
         lines.append(f"Swarm paused its update: {service.update_words}")
     words = " ".join([task.words if task else "", service.update_words])
