@@ -1,5 +1,6 @@
 %% Lists what the stream coordinator waits for although no process works on it, as [VHost, Name, Node, RaftIndex].
-%% Fails unless the coordinator has a leader among the running nodes that answers and commits.
+%% Fails unless the coordinator has a leader among the running nodes that answers and commits, and whose state
+%% has a known shape.
 %%
 %% The leader starts and stops each replica in a process of its own, which reports through the Raft log. A report from
 %% an earlier epoch of the stream is dropped, and the coordinator then leaves that replica alone.
@@ -13,10 +14,18 @@ fun(RunningNames) ->
             false -> timer:sleep(200), Again(Index, Tries - 1)
         end
     end,
+    %% After 4.3, actions beyond a limit wait in a queue. RabbitMQ renames this record whenever it changes its shape.
+    Actions = fun
+        ({aux, Begun, _}) -> maps:values(Begun);
+        ({aux_v2, Begun, _, Waiting, _, _, _}) ->
+            maps:values(Begun) ++ lists:map(fun({Kind, Id, Args, _}) -> {Id, Kind, Args} end, queue:to_list(Waiting))
+    end,
+    %% `sleeping` is no action: after 4.3 its number is the time of a retry.
     Unattended = fun(#{machine := #{streams := Streams}, aux := Aux}) ->
-        Attended = lists:map(fun({Id, _, #{node := Node}}) -> {Id, Node} end, maps:values(element(2, Aux))),
+        Attended = lists:map(fun({Id, _, #{node := Node}}) -> {Id, Node} end, Actions(Aux)),
         [{Id, Node, Index} || {Id, #{members := Members}} <- maps:to_list(Streams),
-            {Node, #{current := {_, Index}}} <- maps:to_list(Members),
+            {Node, #{current := {Kind, Index}}} <- maps:to_list(Members),
+            lists:member(Kind, [starting, stopping, deleting, updating]),
             is_integer(Index), lists:member(Node, Running), not lists:member({Id, Node}, Attended)]
     end,
     %% A report that is in the log and not yet applied is only late.
