@@ -15,6 +15,19 @@ Series = tuple[int, int]
 Flags = frozenset[str]
 
 NEWEST: Series = (4, 3)
+# A conversion calls RabbitMQ's internal functions, and its fence depends on how each protocol logs in. Raise this when
+# tests/operate/conversion passes on the new series. In 4.4, STOMP is to have no channels.
+NEWEST_FENCED: Series = (4, 3)
+# What depends on RabbitMQ's internals, each with the newest series on which it runs. The janitor does the first four.
+_RUNS_UP_TO: dict[str, Series] = {
+    "removing a lost member's temporary queues": NEWEST,
+    "disconnecting clients that would wait for ever": NEWEST,
+    "dropping the link to a frozen broker early": NEWEST,
+    "keeping leaders on a slow link": NEWEST,
+    "checking an upgrade's requirements": NEWEST,
+    "moving messages inside the broker": NEWEST,
+    "converting queues": NEWEST_FENCED,
+}
 _SKIPS: dict[Series, tuple[Series, ...]] = {(3, 13): ((4, 0), (4, 1), (4, 2)), (4, 0): ((4, 1), (4, 2))}
 _REQUIRED_SINCE: dict[Series, str] = {
     (3, 11): "implicit_default_bindings maintenance_mode_status quorum_queue user_limits virtual_host_metadata",
@@ -113,6 +126,15 @@ def warning(version: str | None) -> str:
         f"RabbitMQ {version} is newer than {_name(NEWEST)}, the newest series that this rmqcluster knows: an upgrade "
         "by one series is allowed, but its requirements are not checked. Read its release notes, and update rmqcluster"
     )
+
+
+def turned_off(version: str | None) -> str:
+    """Names the protections and features that are off because `version` is too new; "" if none is."""
+    mine = series(version)
+    names = [name for name, newest in _RUNS_UP_TO.items() if mine is not None and mine > newest]
+    if mine is None or not names:
+        return ""
+    return f"RabbitMQ {_name(mine)} is newer than this rmqcluster knows, so these are OFF: {', '.join(names)}"
 
 
 def undetectable(version: str | None) -> str:

@@ -7,7 +7,7 @@ from rmqcluster.cluster.core import certificates
 from rmqcluster.cluster.core.differences import VERSIONS_DIFFER, by_node, differences
 from rmqcluster.cluster.core.queues.plugin_data import DRAIN, MANUAL, PluginData, why_not_migrate
 from rmqcluster.cluster.core.risks import RiskKind
-from rmqcluster.cluster.core.versions import KHEPRI
+from rmqcluster.cluster.core.versions import KHEPRI, turned_off
 from rmqcluster.cluster.status import risks
 from rmqcluster.cluster.status.format import in_full, names, shown
 from rmqcluster.cluster.status.picture import Note, Picture
@@ -30,6 +30,9 @@ def versions(picture: Picture) -> Iterator[Note]:
     if len(set(picture.versions.values())) > 1 and not any(one.of_versions for one in reported):
         do = "" if picture.change else "finish the upgrade, so that all members run the same RabbitMQ"
         yield Note(shown(f"{VERSIONS_DIFFER} ({by_node(picture.versions)})"), do=do, harmless=True)
+    for protections in sorted(set(map(turned_off, picture.versions.values())) - {""}):
+        do = "update rmqcluster: see docs/versions.md"
+        yield Note(f"WARN {protections}", do=do, harmless=True, essential=True, is_warning=True)
     if pending := picture.pending_flags:
         ready = picture.change is None and all(member.proven and member.takes_clients for member in picture.members)
         do = _finalizing(pending, picture.plugin_data) if ready and not picture.is_adopting else ""

@@ -100,6 +100,8 @@ def _is_in_step(version: str, target: str) -> bool:
 
 def warnings(o: Observed) -> tuple[str, ...]:
     found = [*_unconfirmed(o), versions.warning(o.deployment.version) if is_hop(o) else ""]
+    if is_hop(o) or not running(o):
+        found.append(versions.turned_off(o.deployment.version))
     if begins(o) and o.features.deprecated is None:
         found.append("the running RabbitMQ does not tell which deprecated features are in use; read the release notes")
     if begins(o):

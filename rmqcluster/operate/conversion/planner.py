@@ -25,14 +25,10 @@ from rmqcluster.broker.definitions.translation_policies import PolicyTranslation
 from rmqcluster.cluster.core.queues import on_purpose
 from rmqcluster.cluster.core.queues.room import MOVER_MARGIN_BYTES, RESERVE, UNKNOWN_DISK_REMEDY
 from rmqcluster.cluster.core.upkeep import listed
-from rmqcluster.cluster.core.versions import Series, is_older, series
+from rmqcluster.cluster.core.versions import NEWEST_FENCED, is_older, series
 from rmqcluster.operate.conversion import queues
 from rmqcluster.operate.conversion.facts import ConversionFacts, VhostFacts
 from rmqcluster.operate.conversion.routing import VhostRouting
-
-# Not `versions.NEWEST`: a conversion calls RabbitMQ's internal functions, and its fence depends on how each protocol
-# logs in. Raise it when tests/operate/conversion passes on the new series. In 4.4, STOMP is to have no channels.
-NEWEST_FENCED: Series = (4, 3)
 
 # For the estimate of the pause. Every message is moved twice.
 _FENCE_SECONDS, _QUEUE_SECONDS = 1.5, 0.5

@@ -58,3 +58,12 @@ def test_an_unknown_new_version_is_pointed_out_if_a_member_gets_it(differences, 
     plan = planner.plan(replace(found, deployment=replace(found.deployment, seats=seats, version=None)))
 
     assert ["does not tell its version" in one for one in plan.warnings] == [True] * warns
+
+
+@pytest.mark.parametrize(("version", "warns"), [("4.3.7", False), ("4.4.0", True)])
+def test_the_plan_for_a_newer_series_says_which_protections_are_off(version, warns):
+    world = World(Spec("4.3.6"))
+    world.edit(version=version)
+
+    for plan in (world.plan(), all_down("4.3.6", version).plan()):
+        assert any("OFF: removing a lost member's temporary queues" in warning for warning in plan.warnings) is warns
