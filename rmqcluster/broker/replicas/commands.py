@@ -17,8 +17,8 @@ from rmqcluster.base.retry import Retry
 from rmqcluster.broker.erlang import as_json, function, json_call
 from rmqcluster.broker.replicas import disks, inspection, stream_coordinator
 from rmqcluster.cluster.core.placement import Replica, Steps
+from rmqcluster.cluster.core.queues import churn, growth
 from rmqcluster.cluster.core.queues import facts as q
-from rmqcluster.cluster.core.queues import growth
 from rmqcluster.cluster.core.queues.facts import Growth, Move, QueueHistory, QueueKind, QueueReport
 from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed
@@ -78,6 +78,7 @@ class Replicas:
         self._sleep, self._monotonic = sleep, monotonic
         self._within = partial(Retry, every=_POLL_SECONDS, sleep=sleep, monotonic=monotonic)
         self._history = QueueHistory()
+        self._ages = churn.QueueAges()
 
     def queues(self, deadline_seconds: float = inspection.DEADLINE_SECONDS, *, with_disks: bool = False) -> QueueReport:
         """All queues with their replicas, leaders, and which have caught up; one process, whatever their number.
@@ -85,8 +86,7 @@ class Replicas:
         A second one measures the disks, if a replica is missing or has crashed, or `with_disks` asks for it.
         The stream coordinator is asked only while a stream is interrupted.
         """
-        answer = self._tools.read_json(inspection.EXPRESSION, deadline_seconds=deadline_seconds)
-        report = inspection.parse(answer, self._node)
+        report = self._ages.judge(self._confirmed_report(deadline_seconds), self._monotonic())
         if any(queue.is_interrupted_stream(report.running) for queue in report.queues):
             with suppress(CommandFailed):  # its state stays unknown, which starts no repair
                 question = stream_coordinator.lost_actions(report.running)
@@ -99,6 +99,22 @@ class Replicas:
                 answer = self._tools.read_json(disks.EXPRESSION, deadline_seconds=disks.DEADLINE_SECONDS)
                 return replace(report, disks=disks.parse(answer, self._node))
         return report
+
+    def _confirmed_report(self, deadline_seconds: float) -> QueueReport:
+        """Looks at the brokers, and again while a fault may be that of a queue or vhost that comes or goes."""
+
+        def look() -> QueueReport:
+            answer = self._tools.read_json(inspection.EXPRESSION, deadline_seconds=deadline_seconds)
+            return inspection.parse(answer, self._node)
+
+        confirmation = churn.Confirmation(look(), self._ages.previous)
+        ends_at = self._monotonic() + churn.LOOKING_SECONDS
+        for pause in churn.PAUSES_SECONDS:
+            if not confirmation.is_in_doubt or self._monotonic() >= ends_at:
+                break
+            self._sleep(pause)
+            confirmation.add(look())
+        return confirmation.report
 
     def grow(self) -> None:
         """Bring every queue to its own target on the running members that are not drained and have room.
@@ -131,12 +147,21 @@ class Replicas:
 
         `seen` saves the first inspection if it shows what to move: a replica that lags now, or a leader that has moved,
         refuses. It is never taken as proof that nothing is left to move.
+
+        While queues come and go there is always another move, so then only those of the first plan are awaited.
         """
         known = [seen] if seen is not None and _spreading(seen) else []
-        moves = self._within(MOVE_SECONDS).until_gone(
-            lambda: _spreading(known.pop() if known else self.queues()), self._move
-        )
-        if moves:
+        first: QueueReport | None = None
+
+        def left() -> tuple[Move, ...]:
+            nonlocal first
+            if known:
+                return _spreading(known.pop())
+            report = self.queues()
+            first = first or report
+            return churn.moves_left(first, report)
+
+        if moves := self._within(MOVE_SECONDS).until_gone(left, self._move):
             raise CommandFailed(f"queues whose leaders did not move: {len(moves)}, {moves[0].name} first")
 
     def repair_streams(self, seen: QueueReport) -> None:

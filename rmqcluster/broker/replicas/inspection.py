@@ -22,6 +22,7 @@ with the very same code.
 - Mirrors: only synchronised ones hold all messages. RabbitMQ 4 has none, nor the function that lists them.
 - Queues: `list` and `list_down` together have those of nodes that are down as well, some of them twice (3.10 to
   4.3). Exclusive queues are left out.
+- Ids: a quorum queue that is declared again has the same record, but Ra gives each replica a new id. A stream has one.
 """
 
 from collections.abc import Mapping, Sequence
@@ -99,6 +100,7 @@ def _facts(row: Sequence[Any], mark: object) -> QueueFacts:
     more.append(frozenset((node, index) for node, index, _ in lagging if node in members))
     more.append(frozenset(node for node, _, live in lagging if node in members and not live))
     named = {**by_name, "on_purpose": on_purpose.is_classic_on_purpose(mark, vhost, name)}
+    named["ids"] = frozenset(by_name.get("ids", ()))
     return QueueFacts(vhost, name, QueueKind(kind), durable, leader, *replicas, *more, **named)
 
 

@@ -112,7 +112,7 @@ def rebalance_pending(o: Observation) -> bool:
     A restart that is too short to be noticed changes no member, but moves its leaders elsewhere; a network cut between
     two others keeps them there. Attempts become rarer while they do not help.
     """
-    spread = o.queues is None or not q.rebalance_moves(o.queues, usable(o))
+    spread = o.queues is None or not q.is_worth_rebalancing(o.queues, usable(o))
     soonest, latest = REBALANCE_AGAIN_SECONDS
     again_seconds = min(latest, max(soonest, o.rebalanced_at - o.members_changed_at))
     return not spread and (o.rebalanced_at < o.members_changed_at or o.waited(o.rebalanced_at, again_seconds))

@@ -89,8 +89,17 @@ fun(OnNodes, RoundSource, ReadParts, ReadPlugins, ReadProvisioned, ReadStranded,
         Mirrors when is_list(Mirrors) -> lists:any(fun(Mirror) -> lists:member(node(Mirror), Running) end, Mirrors);
         _ -> false end end,
 
+    %% With only some nodes' answers, one queue could pass for two.
+    Directories = erpc:multicall([Node || {Node, _, _, _, _} <- Second], ra_directory, list_registered,
+        [quorum_queues], 2000),
+    Registered = try [maps:from_list(element(2, {ok, _} = Reply)) || Reply <- Directories] catch _:_ -> [] end,
+    Ids = fun(Q) -> case {amqqueue:get_pid(Q), amqqueue:get_type_state(Q)} of
+        {{Ra, _}, _} -> [erlang:phash2(UId) || #{Ra := UId} <- Registered];
+        {_, #{name := Id}} -> [erlang:phash2(Id)];
+        _ -> [] end end,
+
     ByName = fun(Q, Node) -> #{unacknowledged => element(2, maps:get({Node, amqqueue:get_name(Q)}, Held, {0, 0, 0})),
-        auto_delete => amqqueue:is_auto_delete(Q), mirrored => IsMirrored(Q)} end,
+        auto_delete => amqqueue:is_auto_delete(Q), mirrored => IsMirrored(Q), ids => Ids(Q)} end,
 
     OnPurpose = maps:from_list([{VHost, [Name || Name <- Names, is_binary(Name)]}
         || Mark <- [rabbit_runtime_parameters:value_global(OnPurposeParameter)], is_list(Mark),

@@ -22,6 +22,7 @@ LASTING_SECONDS = 60.0  # how long evidence must last before anything destructiv
 P = ParamSpec("P")
 T = TypeVar("T")
 STUCK_SECONDS = 10.0
+STRANDED_SECONDS = 4.0  # what the janitors get to remove a lost member's temporary queues
 STREAM_START_SECONDS = 120.0  # a stream's replica shows no progress while it starts
 CRASH_LOOP_STARTS = 3  # RabbitMQ never gives up on a replica that takes seconds to crash
 GAP_SECONDS = 90.0  # inspections further apart say nothing about the time between them
@@ -81,6 +82,8 @@ class QueueFacts:
     lost_actions: frozenset[tuple[str, int]] | None = None
     untracked: bool = False  # the same lost action was in several inspections
     unproven: frozenset[str] = frozenset()  # replicas that are back, and have not yet caught up or advanced
+    ids: frozenset[int] = frozenset()  # a queue that is declared again under its name shares none. Empty: unknown
+    is_young: bool = False  # it was declared a moment ago, and may be gone as soon
 
     @property
     def label(self) -> str:
@@ -186,10 +189,25 @@ def rebalance_moves(report: QueueReport, running: frozenset[str]) -> tuple[Move,
     """Leader moves that balance the number of quorum queue leaders on `running` nodes; () when they are balanced.
 
     A leader moves only to a caught-up replica on a running node, so a queue with one replica stays where it is and
-    does not count towards its node's movable load.
+    does not count towards its node's movable load. No other queue moves to make up for young ones.
     """
-    counts = Counter(q.leader for q in report.queues if q.kind is QueueKind.QUORUM)
-    at = {q: q.leader for q in sorted(report.queues, key=_order) if q.kind is QueueKind.QUORUM and q.leader}
+    counts: Counter[str | None] = Counter()
+    quorum = [q for q in sorted(report.queues, key=_order) if q.kind is QueueKind.QUORUM]
+    moves = _balance([q for q in quorum if not q.is_young], counts, running)
+    return moves + _balance([q for q in quorum if q.is_young], counts, running)
+
+
+@cache_last
+def is_worth_rebalancing(report: QueueReport, running: frozenset[str]) -> bool:
+    """Would a queue move that is not young? Short-lived ones would call for one rebalance after another."""
+    young = {(q.vhost, q.name) for q in report.queues if q.is_young}
+    return any((move.vhost, move.name) not in young for move in rebalance_moves(report, running))
+
+
+def _balance(queues: list[QueueFacts], counts: Counter[str | None], running: frozenset[str]) -> tuple[Move, ...]:
+    """Adds the leaders of these queues to `counts`, where the returned moves put them."""
+    counts.update(q.leader for q in queues)
+    at = {q: q.leader for q in queues if q.leader}
     changed = True
     while changed:  # each move makes the sum of squares smaller, so this ends
         changed = False
@@ -331,8 +349,11 @@ class QueueHistory:
 
         queues = self._with_unproven(tuple(map(judged, report.queues)))
         parts = tuple(judged_part(part) for part in report.down_parts if part.node in usable)
+        stranded = tuple(
+            replace(left, is_recent=not lasts(STRANDED_SECONDS, "stranded", left.node)) for left in report.stranded
+        )
         self._since, self._starts, self._last_at = since, starts, now
-        return replace(report, queues=queues, down_parts=parts)
+        return replace(report, queues=queues, down_parts=parts, stranded=stranded)
 
     def _with_unproven(self, queues: tuple[QueueFacts, ...]) -> tuple[QueueFacts, ...]:
         """Under load some replicas always lag. One that was down has to show that it works."""

@@ -63,6 +63,8 @@ def _conversion(report: QueueReport) -> Iterator[QueueNote]:
 
 def _stranded(report: QueueReport) -> Iterator[QueueNote]:
     for queues in report.stranded:
+        if queues.is_recent:
+            continue
         count = _many(queues.count, "temporary queue")
         clients = f"clients of {_listed(queues.labels)[:EXAMPLE_CHARACTERS]}"
         if queues.exchanges:

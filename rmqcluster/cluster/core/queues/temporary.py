@@ -15,6 +15,7 @@ class StrandedQueues:
     count: int
     labels: tuple[str, ...]  # of the first few
     exchanges: tuple[str, ...] = ()  # the labels of the first few that route to any of the queues
+    is_recent: bool = False  # the janitors may be removing them right now
 
 
 @dataclass(frozen=True, slots=True)
