@@ -62,6 +62,9 @@ class SimCommands:
         self._cluster()
         return ()
 
+    def glance_at_queues(self) -> QueueReport:
+        return self.queues()
+
     def queues(self) -> QueueReport:
         self._process.step("commands.queues")
         self._process.block(self._world.random.uniform(0.05, 0.5))

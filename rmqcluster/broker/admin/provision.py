@@ -137,6 +137,9 @@ class Provisioner:
         self.join, self.strange_contents, self.within = acts.join, acts.strange_contents, acts.within
         self._settling = Retry(SETTLE_SECONDS, _POLL_SECONDS, sleep=sleep, monotonic=monotonic)
 
+    def glance_at_queues(self) -> QueueReport:
+        return self._acts.replicas.look()
+
     def queues(self) -> QueueReport:
         """The part `queues` of port `Commands`, with what differs from the definitions."""
         report = self._acts.replicas.queues()

@@ -100,20 +100,20 @@ class Replicas:
                 return replace(report, disks=disks.parse(answer, self._node))
         return report
 
+    def look(self, deadline_seconds: float = inspection.DEADLINE_SECONDS) -> QueueReport:
+        """Asks the brokers once. A queue that is being declared or deleted seems broken."""
+        answer = self._tools.read_json(inspection.EXPRESSION, deadline_seconds=deadline_seconds)
+        return inspection.parse(answer, self._node)
+
     def _confirmed_report(self, deadline_seconds: float) -> QueueReport:
         """Looks at the brokers, and again while a fault may be that of a queue or vhost that comes or goes."""
-
-        def look() -> QueueReport:
-            answer = self._tools.read_json(inspection.EXPRESSION, deadline_seconds=deadline_seconds)
-            return inspection.parse(answer, self._node)
-
-        confirmation = churn.Confirmation(look(), self._ages.previous)
+        confirmation = churn.Confirmation(self.look(deadline_seconds), self._ages.previous)
         ends_at = self._monotonic() + churn.LOOKING_SECONDS
         for pause in churn.PAUSES_SECONDS:
             if not confirmation.is_in_doubt or self._monotonic() >= ends_at:
                 break
             self._sleep(pause)
-            confirmation.add(look())
+            confirmation.add(self.look(deadline_seconds))
         return confirmation.report
 
     def grow(self) -> None:

@@ -212,7 +212,7 @@ class OperationRunner:
 
         The record stays: it ends when this member has left.
         """
-        critical = q.critical_without(self._commands.queues(), self._me)
+        critical = q.critical_without(self._commands.glance_at_queues(), self._me)  # a stop has only seconds
         asked_at = o.stop_asked_at if o.stop_asked_at is not None else o.now
         left = asked_at + o.policy.stop_seconds - operations.STOPPING_TAKES_SECONDS - self._clock.monotonic()
         if left > 0:

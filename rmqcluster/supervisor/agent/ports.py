@@ -190,6 +190,10 @@ class Commands(Protocol):
         """All queues with their replicas, leaders, and who has caught up."""
         ...
 
+    def glance_at_queues(self) -> QueueReport:
+        """The same from a single look, which is quick. A queue that is being declared or deleted seems broken."""
+        ...
+
     def strange_contents(self) -> tuple[str, ...]:
         """What my broker holds that no founding creates, as text."""
         ...

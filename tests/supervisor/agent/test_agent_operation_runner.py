@@ -62,6 +62,7 @@ class Broker:
     """Port `Commands`: what was done, and what is to fail."""
 
     report: QueueReport = WHOLE
+    full_inspections: int = field(default=0, kw_only=True)
     fails: CommandFailed | None = None
     done: list[str] = field(default_factory=list)
     blind: CommandFailed | None = None
@@ -72,6 +73,10 @@ class Broker:
         return nullcontext()
 
     def queues(self) -> QueueReport:
+        self.full_inspections += 1
+        return self.glance_at_queues()
+
+    def glance_at_queues(self) -> QueueReport:
         if self.blind is not None:
             raise self.blind
         return self.report
@@ -298,6 +303,7 @@ def test_a_stop_moves_its_leaders_away() -> None:
     r = rig(OperationKind.STOP)
     r.run()
     assert r.broker.done == ["prepare_stop 4.5"]
+    assert r.broker.full_inspections == 0  # one that finds a broken queue would use up the budget
     assert r.memory.stop_prepared
     assert r.ends == []
 
