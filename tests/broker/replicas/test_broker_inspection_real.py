@@ -81,3 +81,23 @@ def test_a_synchronised_mirror_is_a_second_copy(monkeypatch):
         wait_until(lambda: set(single()) == {"/fog late", "/fog plain"}, 60, "only the empty queue is synchronised")
         second.stop()
         wait_until(lambda: "/fog early" in single(), 60, "its mirror is missed")
+
+
+@pytest.mark.release
+def test_a_queue_that_is_declared_again_has_other_ids():
+    with rigs() as [rig]:
+
+        def ids():
+            return {queue.name: queue.ids for queue in rig.ctl.replicas.look().queues}
+
+        rig.start_ready()
+        rig.ctl.run("rabbitmqctl", "eval", USER, deadline_seconds=PATIENCE_SECONDS)
+        seen = []
+        with channel(rig) as on:
+            for _ in range(2):
+                for kind in ("quorum", "stream"):
+                    on.queue_delete(kind)
+                    declare(on, kind, kind)
+                seen.append(ids())
+        assert ids() == seen[1]
+        assert [len(seen[0][kind] | seen[1][kind]) for kind in ("quorum", "stream")] == [2, 2]
