@@ -40,7 +40,7 @@ class StoreUnavailable(RmqclusterError):
 
 
 class StoreRefused(StoreUnavailable):
-    """Redis answered, but denied access: a wrong login or a missing permission. Only an operator can fix it."""
+    """Redis answered, but only an operator can make it usable: a wrong login, a missing permission, cluster mode."""
 
 
 class BrokerUnavailable(RmqclusterError):

@@ -30,6 +30,7 @@ from rmqcluster.cluster.status.model import Status
 from rmqcluster.cluster.status.warnings import gap_line, gaps, omitted_line, since_words, total
 from rmqcluster.cluster.store.facts import ServerFacts
 from rmqcluster.cluster.store.redis_store import RedisStore
+from rmqcluster.cluster.store.trouble import CLUSTER_MODE_FIX
 from rmqcluster.errors import ConfigurationError, StoreRefused, StoreUnavailable
 from rmqcluster.operate.status_sources import NoAnswer, fetch
 
@@ -88,7 +89,7 @@ def redis_server(store: RedisStore, settings: Settings) -> Iterator[Finding]:
     try:
         facts = store.ping_facts()
     except StoreRefused as error:
-        yield Finding("redis", Level.WRONG, str(error), "fix REDIS_USER and REDIS_PASS, or the ACL of that user")
+        yield _unusable("redis", error)
         return
     except StoreUnavailable as error:
         fix = "start Redis, or fix REDIS_HOST, REDIS_PORT or REDIS_URL; running brokers need nothing"
@@ -100,6 +101,8 @@ def redis_server(store: RedisStore, settings: Settings) -> Iterator[Finding]:
         yield Finding(
             "redis role", Level.WRONG, f"{address} is not a master ({shown(facts.role)}): it accepts no writes", fix
         )
+    else:
+        yield from _commands(store, facts)
     yield _eviction(facts.eviction_policy)
     if facts.asks_password is False:
         fix = "set requirepass or ACL users in Redis, and REDIS_PASS_FILE here"
@@ -114,6 +117,22 @@ def redis_server(store: RedisStore, settings: Settings) -> Iterator[Finding]:
     yield _bounded(
         "clock", offset, CLOCK_SECONDS_MAX, "run NTP here and on Redis' host; only displayed times are affected"
     )
+
+
+def _commands(store: RedisStore, facts: ServerFacts) -> Iterator[Finding]:
+    try:
+        store.try_commands()
+    except StoreUnavailable as error:
+        yield _unusable("redis commands", error)
+        return
+    if facts.is_in_cluster_mode:
+        risk = "cluster mode works only as long as this one server has all slots"
+        yield Finding("redis mode", Level.WARN, risk, CLUSTER_MODE_FIX)
+
+
+def _unusable(about: str, error: StoreUnavailable) -> Finding:
+    fix = error.fix or "fix REDIS_USER and REDIS_PASS, or the ACL of that user"
+    return Finding(about, Level.WRONG, str(error).removesuffix(f"; {fix}"), fix)
 
 
 def _eviction(policy: str | None) -> Finding:

@@ -1,6 +1,7 @@
 """`init`, `build`, `check`, `render`, `haproxy` and `env`: a cluster's files, and what its clients need."""
 
 import os
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
@@ -25,7 +26,7 @@ from rmqcluster.cli.session import json_option, target_options
 from rmqcluster.cli.terminal import say
 from rmqcluster.cli.validate import CheckResult
 from rmqcluster.deploy.demo import change, rabbitmq, state
-from rmqcluster.errors import ConfigurationError, WrongArgument
+from rmqcluster.errors import ConfigurationError, StoreRefused, StoreUnavailable, WrongArgument
 from rmqcluster.operate.targets.base import ClusterTarget
 from rmqcluster.operate.targets.choice import observe
 from rmqcluster.operate.targets.local import DemoTarget, HostsTarget, LocalTarget
@@ -114,8 +115,8 @@ def build(target: ClusterTarget) -> int:
 def check(target: ClusterTarget, before_build: bool, as_json: bool) -> int:
     """Check settings, rabbitmq.conf, plugins and definitions with RabbitMQ's own parser, and change nothing.
 
-    For a stack it also checks the Swarm, labels, secrets and images. On plain hosts, run it in a member's environment.
-    Exits with 78 if there are problems.
+    For a stack it also checks the Swarm, labels, secrets and images. On plain hosts, run it in a member's environment;
+    it also tries Redis. Exits with 78 if there are problems.
     """
     if not isinstance(target, LocalTarget):
         return validate.report(_check_stack(cast("StackTarget", target), before_build), as_json)
@@ -123,7 +124,23 @@ def check(target: ClusterTarget, before_build: bool, as_json: bool) -> int:
     if isinstance(target, DemoTarget):
         return validate.report(_check_demo(target), as_json)
     note_overriding(target)
-    return validate.report(validate.examine_member(), as_json)
+    redis = _check_redis(target)  # first, as the other checks give up root
+    member = validate.examine_member()
+    problems = [*member.problems, *redis.problems]
+    return validate.report(replace(member, problems=problems, warnings=[*member.warnings, *redis.warnings]), as_json)
+
+
+def _check_redis(target: LocalTarget) -> CheckResult:
+    """A Redis that is only away, or takes no writes for now, is no mistake in the configuration."""
+    try:
+        target.session.store.try_commands()
+    except StoreRefused as error:
+        return CheckResult(problems=[str(error)])
+    except StoreUnavailable as error:
+        return CheckResult(warnings=[str(error)])
+    except ConfigurationError:
+        pass  # the check of the settings reports it
+    return CheckResult()
 
 
 def _check_demo(target: DemoTarget) -> CheckResult:

@@ -20,6 +20,7 @@ class ServerFacts:
     asks_password: bool | None
     clock_offset_seconds: float  # the server's clock minus ours
     reply_seconds: float
+    is_in_cluster_mode: bool = False
 
 
 def read_facts(client: Any, answers_without_password: Callable[[], bool | None]) -> ServerFacts:
@@ -40,6 +41,7 @@ def read_facts(client: Any, answers_without_password: Callable[[], bool | None])
         asks_password=None if anybody is None else not anybody,
         clock_offset_seconds=seconds + micros / 1e6 - (asked_on + took / 2),
         reply_seconds=took,
+        is_in_cluster_mode=info.get("cluster_enabled") == 1,
     )
 
 

@@ -149,3 +149,16 @@ while at <= #ARGV do
 end
 return 1
 """)
+
+TRY_COMMANDS = _script("""
+-- ARGV: a key that nothing uses. It is absent afterwards, whichever command fails: DEL is tried before it is needed.
+local key = ARGV[1]
+for _, call in ipairs({
+  {'SET', key, 'x', 'XX'}, {'DEL', key}, {'GETRANGE', key, 0, 0}, {'PTTL', key}, {'SMEMBERS', key}, {'SREM', key, 'x'},
+  {'SADD', key, 'x'}, {'DEL', key}, {'XADD', key, '*', 'x', 'x'}, {'DEL', key},
+}) do
+  local reply = redis.pcall(unpack(call))
+  if type(reply) == 'table' and reply.err then return redis.error_reply(reply.err .. ' (' .. call[1] .. ')') end
+end
+return 1
+""")

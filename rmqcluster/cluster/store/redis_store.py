@@ -219,6 +219,15 @@ class RedisStore:
         with self._calling(self._redis):
             return facts.read_facts(self._redis, lambda: client.answers_without_password(self._settings))
 
+    def try_commands(self) -> None:
+        """Use each command that a member needs, and leave Redis as it was. Without the cookie, it only reads."""
+        if self._settings.cookie:
+            with self._calling(self._redis):
+                self._redis.eval(lua.TRY_COMMANDS.text, 0, f"{self._settings.prefix}:trial")
+        self.snapshot()
+        self.recent_events(1)
+        self.wait_for_event("$", 0.0)
+
     def close(self) -> None:
         self._redis.close()
         self._follower.close()

@@ -4,6 +4,7 @@ Passwords and URLs never get into a message, and the client's own exception is n
 traceback would show what it carries.
 """
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -14,6 +15,12 @@ from rmqcluster.errors import StoreRefused, StoreUnavailable
 
 REASON_LIMIT = 200
 CREDENTIALS_FIX = "check REDIS_USER and REDIS_PASS (or the login in REDIS_URL) against the server's users"
+CLUSTER_MODE_FIX = "use a Redis with `cluster-enabled no`; for failover, use Sentinel"
+_UNKNOWN_COMMAND_FIX = (
+    "remove its rename-command for those in docs/redis.md. If this is a Sentinel's port, "
+    "set REDIS_URL=redis+sentinel://HOST:PORT/SERVICE"
+)
+_OF_CLUSTER_MODE = (redis.exceptions.AskError, redis.exceptions.ClusterDownError)  # MOVED is a kind of ASK
 
 
 class PasswordUnreadable(redis.AuthenticationError):
@@ -22,7 +29,12 @@ class PasswordUnreadable(redis.AuthenticationError):
 
 # redis-py keeps the code of an error or strips it, depending on its version and on the code; inside a script older
 # servers put it behind a text of their own. So both the code and the text that follows it are searched for.
+_CLUSTER_MODE = "runs in cluster mode, which spreads keys that rmqcluster reads together"
 _REPLIES = (
+    (("non local key", "cluster is down", "same slot", "in cluster mode"), True, _CLUSTER_MODE, CLUSTER_MODE_FIX),
+    (("unknown command", "unknown Redis command"), True, "lacks a command", _UNKNOWN_COMMAND_FIX),
+    (("DB index is out of range",), True,
+     "has no such database", "correct the number at the end of REDIS_URL, or raise Redis' setting `databases`"),
     (("NOPERM", "can't access at least one", "no permissions", "can't run this command", "ACL failure"), True,
      "denies a command or key", "grant the commands and keys that docs/redis.md lists"),
     (("NOAUTH", "WRONGPASS", "invalid password", "DENIED"), True, "refuses the login", CREDENTIALS_FIX),
@@ -65,6 +77,8 @@ def _translate(error: redis.RedisError) -> tuple[type[StoreUnavailable], str, st
     for signs, refused, what, fix in _REPLIES:
         if any(sign.lower() in text.lower() for sign in signs):
             return StoreRefused if refused else StoreUnavailable, f"{what}: {_reason(text)}", fix
+    if isinstance(error, _OF_CLUSTER_MODE):  # after the table: redis-py counts MASTERDOWN among them
+        return StoreRefused, f"{_CLUSTER_MODE}: {_reason(text)}", CLUSTER_MODE_FIX
     if isinstance(error, redis.AuthenticationError | redis.exceptions.AuthorizationError):
         return StoreRefused, "refuses the login", CREDENTIALS_FIX
     if isinstance(error, redis.ConnectionError):
@@ -73,5 +87,6 @@ def _translate(error: redis.RedisError) -> tuple[type[StoreUnavailable], str, st
 
 
 def _reason(text: str) -> str:
-    """The server's message on one line, without the arguments that some of its errors repeat."""
-    return printable(text.partition("with args")[0].strip().rstrip(".,"), REASON_LIMIT)
+    """The server's message on one line, without the arguments that some of its errors repeat, or a script's digest."""
+    message = re.split(r"with args| script: [0-9a-f]{40}", text)[0]
+    return printable(message.strip().rstrip(".,"), REASON_LIMIT)
