@@ -73,6 +73,7 @@ JOBS = {
         "federation": Listing("applications.bus"),
     },
     "Repair": {
+        "restart-broker": Listing("maintain.restart_broker"),
         "replace": Listing(_OPERATIONS),
         "rejoin": Listing(_OPERATIONS),
         "accept": Listing(_OPERATIONS),

@@ -76,6 +76,17 @@ def drain(view: StoreView, node: str) -> str | None:
     return _majority_without(view, node)
 
 
+def restart_broker(view: StoreView, node: str) -> str | None:
+    """Its supervisor has to start it again, and the other members have to serve meanwhile."""
+    said = view.announcements.get(node)
+    if said is None:
+        return f"the supervisor of {node} is not heard: nothing might start its broker again"
+    if said.broker is not BrokerPhase.READY:
+        return f"the broker of {node} is {said.broker}: only one that has booted can be restarted"
+    absent = m.listed(view) - m.serving(view) - {node}
+    return f"{_why(view, absent)}: one member at a time" if absent else None
+
+
 def is_too_small_to_drain(view: StoreView, size: int) -> bool:
     """Whether the majority needs every member, even once all `size` of them have joined."""
     count = max(size, len(m.known(view)))

@@ -34,6 +34,10 @@ pytestmark = pytest.mark.redis
         (alone, "recover --from a", "--accept-data-loss"),
         (lost, "drain b", "rabbit@c is not heard"),
         (healthy, "forget c", "rabbit@c is alive"),
+        (healthy, "restart-broker b", ""),
+        (lost, "restart-broker b", "rabbit@c is not heard: one member at a time"),
+        (lost, "restart-broker c", "nothing might start its broker again"),
+        (drained, "restart-broker c", "rabbit@b is in maintenance"),
         (healthy, "clear --identity", "still alive"),
     ],
 )

@@ -2,12 +2,35 @@
 %% A broker that boots or is drained stops parts on purpose, and lists none.
 fun(QuorumQueues) ->
     Now = erlang:monotonic_time(second),
-    VHostState = fun(VHost) ->
-        case rabbit_vhost_sup_sup:get_vhost_sup(VHost) of {ok, _} -> starting; _ -> stopped end
+
+    %% A recovery is a chain of processes, each of which waits for the next by a link or a monitor. A server at rest is
+    %% no part of it. Nor is one with a name, which works for others too.
+    AtRest = [{gen_server, loop}, {gen_server, loop_hibernate}, {gen_server2, process_next_msg}, {erlang, hibernate}],
+    Follow = fun
+        Again([], Reductions) -> lists:sum(maps:values(Reductions));
+        Again([Pid | Rest], Reductions) when is_pid(Pid), node(Pid) =:= node(), not is_map_key(Pid, Reductions) ->
+            case process_info(Pid, [registered_name, current_function, reductions, links, monitors]) of
+                [{_, []}, {_, {Module, Function, _}}, {_, Count}, {_, Links}, {_, Monitors}] ->
+                    case lists:member({Module, Function}, AtRest) of
+                        true -> Again(Rest, Reductions#{Pid => 0});
+                        false -> Again(Links ++ [Other || {_, Other} <- Monitors] ++ Rest, Reductions#{Pid => Count})
+                    end;
+                _ -> Again(Rest, Reductions)
+            end;
+        Again([_ | Rest], Reductions) -> Again(Rest, Reductions)
+    end,
+    %% All recoveries count together: they share the pool of workers, and a restart would interrupt each.
+    Work = fun
+        ([]) -> 0;
+        (Sups) -> Follow([Pid || Sup <- [whereis(worker_pool_sup) | Sups], is_pid(Sup),
+            {links, Linked} <- [process_info(Sup, links)], Pid <- Linked], #{})
     end,
     VHosts = fun() ->
-        [#{kind => vhost, vhost => VHost, state => VHostState(VHost)}
-            || VHost <- rabbit_vhost:list_names(), not rabbit_vhost_sup_sup:is_vhost_alive(VHost)]
+        Down = [{VHost, rabbit_vhost_sup_sup:get_vhost_sup(VHost)}
+            || VHost <- rabbit_vhost:list_names(), not rabbit_vhost_sup_sup:is_vhost_alive(VHost)],
+        Done = Work([Sup || {_, {ok, Sup}} <- Down]),
+        [#{kind => vhost, vhost => VHost, state => starting, work => Done} || {VHost, {ok, _}} <- Down]
+            ++ [#{kind => vhost, vhost => VHost, state => stopped} || {VHost, {error, _}} <- Down]
     end,
 
     Listeners = fun() ->

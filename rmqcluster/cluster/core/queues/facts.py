@@ -13,7 +13,7 @@ from enum import StrEnum
 from typing import ParamSpec, TypeVar
 
 from rmqcluster.cluster.core.queues.migration import MigrationFacts
-from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
+from rmqcluster.cluster.core.queues.parts import HUNG_SECONDS, WORK_STEP, DownPart, PartKind, PartState
 from rmqcluster.cluster.core.queues.plugin_data import PluginData
 from rmqcluster.cluster.core.queues.temporary import StrandedQueues
 
@@ -345,7 +345,8 @@ class QueueHistory:
                 earlier = self._starts.get(part.label, frozenset()) if before else frozenset()
                 starts[part.label] = earlier if len(earlier) >= CRASH_LOOP_STARTS else earlier | {part.process}
                 lasting = lasting and len(starts[part.label]) >= CRASH_LOOP_STARTS
-            return replace(part, lasting=lasting)
+            is_hung = part.work is not None and lasts(HUNG_SECONDS, part.label, "work", part.work // WORK_STEP)
+            return replace(part, lasting=lasting, is_hung=is_hung)
 
         queues = self._with_unproven(tuple(map(judged, report.queues)))
         parts = tuple(judged_part(part) for part in report.down_parts if part.node in usable)

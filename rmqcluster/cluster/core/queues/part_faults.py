@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from rmqcluster.base.commands import Advice, Command
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueReport, cache_last
-from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
+from rmqcluster.cluster.core.queues.parts import HUNG_SECONDS, DownPart, PartKind, PartState
 from rmqcluster.cluster.core.queues.room import DiskRoom
 from rmqcluster.cluster.core.remarks import NoteKind, QueueNote
 
@@ -65,9 +65,7 @@ def notes(report: QueueReport) -> Iterator[QueueNote]:
     if stopped := parts_in(PartState.STOPPED):
         advice = "" if any(part.lasting for part in stopped) else "wait: the monitor starts it if this lasts"
         yield QueueNote(f"clients are REFUSED: {_first(stopped)}", advice, NoteKind.REFUSING)
-    if starting := [part for part in parts_in(PartState.STARTING) if part.lasting]:
-        do = Advice("wait, as a restart would only repeat the recovery; follow it with ", _logs(starting))
-        yield QueueNote(f"clients are REFUSED while it loads its data: {_first(starting)}", do, NoteKind.REFUSING)
+    yield from _recoveries([part for part in parts_in(PartState.STARTING) if part.lasting])
     if closed := parts_in(PartState.CLOSED):
         advice = "unless that is intended, run there: rabbitmqctl resume_listeners. If that fails, restart the member"
         yield QueueNote(f"a listener was suspended or CLOSED: {_first(closed)}", advice, NoteKind.REFUSING)
@@ -82,6 +80,26 @@ def notes(report: QueueReport) -> Iterator[QueueNote]:
         held = [replica for replica in crashing if crashing[replica] == obstacle]
         do = Advice("delete none of its files; look for the cause with ", _logs(held))
         yield QueueNote(f"a replica keeps crashing and is NOT REBUILT, as {obstacle}: {_first(held)}", do)
+
+
+def _recoveries(starting: list[DownPart]) -> Iterator[QueueNote]:
+    """Advises a restart only of a member on which no vhost may still be making progress, and of one at a time."""
+    loading = [part for part in starting if not part.is_hung]
+    if loading:
+        wait = (
+            f"wait: a restart would repeat the recovery. It counts as hung after {HUNG_SECONDS:.0f} s without progress"
+        )
+        do = Advice(f"{wait}. Follow it with ", _logs(loading))
+        yield QueueNote(f"clients are REFUSED while it loads its data: {_first(loading)}", do, NoteKind.REFUSING)
+    busy = {part.node for part in loading}
+    if hung := [part for part in starting if part.node not in busy]:
+        # Two notes, because `status` withholds the advice of a STUCK one while another member is away.
+        yield QueueNote(f"clients are REFUSED, as its recovery HANGS: {_first(hung)}", kind=NoteKind.REFUSING)
+        node = hung[0].node
+        do = Advice("restart that broker: ", Command(f"restart-broker {node}"))
+        yield QueueNote(
+            f"STUCK, the recovery on {node} has made no progress for {HUNG_SECONDS:.0f} s", do, NoteKind.STUCK
+        )
 
 
 def _logs(parts: list[DownPart]) -> Command:

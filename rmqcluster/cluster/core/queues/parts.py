@@ -5,6 +5,9 @@ from enum import StrEnum, auto
 
 from rmqcluster.base.commands import shell_word
 
+HUNG_SECONDS = 120.0
+WORK_STEP = 1000  # reading the reductions of a process costs it a few
+
 
 class PartKind(StrEnum):
     VHOST = auto()
@@ -34,6 +37,8 @@ class DownPart:
     process: str = ""  # of a replica that is starting
     has_crashed: bool = False  # a replica, after the monitor last started it and while its disk took writes
     lasting: bool = False  # over several inspections; a replica that is starting also had to start over
+    work: int | None = None  # of a vhost that is starting: the reductions of its broker's processes that recover vhosts
+    is_hung: bool = False  # that work has stood still for `HUNG_SECONDS`
 
     @property
     def label(self) -> str:

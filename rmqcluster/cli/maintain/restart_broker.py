@@ -1,0 +1,40 @@
+"""`restart-broker`: ends one broker that cannot stop in order, so that its supervisor starts it again."""
+
+import click
+
+from rmqcluster.base.commands import STATUS
+from rmqcluster.base.text import Say
+from rmqcluster.cli.completing import member_names
+from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, carry_out, plan_printout, run_options
+from rmqcluster.cli.session import Session, command_options
+from rmqcluster.cluster.control import members
+from rmqcluster.cluster.control.names import resolve
+from rmqcluster.operate import broker_restart
+
+
+@click.command("restart-broker")
+@click.argument("node", metavar="N", shell_complete=member_names)
+@command_options()
+@run_options
+def restart_broker(session: Session, node: str, options: RunOptions) -> int:
+    """End a member's broker at once, when a part of it hangs. Its supervisor starts it again.
+
+    It is refused unless all other members serve. For a healthy cluster, use `rmqcluster restart`.
+    """
+    view = session.store.snapshot()
+    node = resolve(node, members.known(view))
+    refusal = broker_restart.refusal(view, node)
+
+    def apply(_progress: Say) -> Printout:
+        broker_restart.end_broker(session, node)
+        text = f"the broker of {node} ends, and its supervisor starts it again"
+        return Printout(f"done: {text}. See: {STATUS}", {"outcome": "done", "node": node, "text": text})
+
+    consequences = (
+        f"The broker of {node} ends without an orderly stop, and its clients are disconnected.",
+        "Its classic queues are away until it has loaded them again, and lose their transient messages.",
+    )
+    plan = plan_printout(consequences, {"node": node}, refusal, options)
+    return carry_out(
+        Proposal(plan, apply, f"restart {node}", [Question()], refusal, only_result_on_stdout=True), options
+    )
