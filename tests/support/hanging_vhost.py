@@ -9,7 +9,7 @@ def crash(vhost: str) -> str:
 
 
 def hang(vhost: str) -> str:
-    """Its recovery opens a pipe that nobody writes to. The pipe is then removed, so that the next boot does not hang."""
+    """Its recovery opens a pipe that nobody writes to. The pipe is then removed, so that the next boot works."""
     pipe = f'filename:join([rabbit_vhost:msg_store_dir_path({as_json(vhost)}), "msg_store_persistent", "9999.rdq"])'
     workers = "[Pid || {_, Pid, _, _} <- supervisor:which_children(worker_pool_sup)]"
     opening = "{current_function, {prim_file, open_nif, 2}}"

@@ -6,7 +6,7 @@ from enum import StrEnum, auto
 from rmqcluster.base.commands import shell_word
 
 HUNG_SECONDS = 120.0
-WORK_STEP = 1000  # reading the reductions of a process costs it a few
+WORK_STEP = 250  # an inspection itself adds about 6, and each file that is loaded at least 100
 
 
 class PartKind(StrEnum):
