@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import re
 import ssl
 from collections.abc import Mapping
 from contextlib import closing, suppress
@@ -23,6 +24,12 @@ LOOPBACK = "127.0.0.1"
 CONNECT_SECONDS_MAX = 15.0
 STATISTICS_SECONDS = 6.0  # the management API's are up to 5 s old
 DENIED = (401, 403)
+BASIC_AUTH_SETTING = "management.disable_basic_auth"
+PREFIX_SETTING = "management.path_prefix"
+_BASIC_AUTH_REASON = "basic auth disabled"  # only this text tells it from a wrong password
+_LISTING = re.compile(r"/api/[a-z-]+(\?.*)?")  # it names nothing that could be absent
+_IF_NOBODY_LISTENS = "If that broker runs, check that its enabled_plugins has rabbitmq_management"
+_REOPEN = "remove {} from its rabbitmq.conf or advanced.config, and restart the brokers in turn"
 _REASON_CHARACTERS = 400
 _CUT = (ssl.SSLEOFError, ssl.SSLZeroReturnError)  # by a broker that stops
 
@@ -41,6 +48,15 @@ class StatusError(BrokerUnavailable):
 
 class _RefusedStatusError(StatusError, BrokerRefused):
     pass
+
+
+class ApiClosed(_RefusedStatusError):
+    """This `setting` of the broker closes its management API to us, whatever the account."""
+
+    def __init__(self, message: str, status: int = 0, reason: str = "", setting: str = "") -> None:
+        super().__init__(message, status, reason)  # callers raise its type again with only a longer message
+        self.setting = setting
+        self.fix = _REOPEN.format(setting)
 
 
 class Https:
@@ -89,6 +105,8 @@ class ManagementClient:
 
     def get(self, path: str, also_accept: int = 200) -> Any:
         status, body = self._request("GET", path, None)
+        if status == http.client.NOT_FOUND and _LISTING.fullmatch(path):
+            raise self._closed_by(PREFIX_SETTING, status, "")
         if status not in (200, also_accept):
             raise self._status_error(path, status, body)
         try:
@@ -99,10 +117,7 @@ class ManagementClient:
 
     def rows(self, path: str) -> list[dict[str, Any]]:
         """GET a listing."""
-        rows = self.get(path)
-        if not isinstance(rows, list) or not all(isinstance(row, dict) for row in rows):
-            raise BrokerUnavailable(f"the broker at {self.address} answered {path} with something else than a list")
-        return rows
+        return as_rows(self.get(path), self.address, path)
 
     def send(self, method: str, path: str, document: object = None) -> Any:
         """PUT, POST or DELETE, never repeated here. The status decides; the answer is None unless it is JSON."""
@@ -132,6 +147,8 @@ class ManagementClient:
                     "RMQCLUSTER_TLS and RMQCLUSTER_TLS_CA here"
                 ) from error
             words = f"the management API at {host}:{port} did not answer in time: {str(error) or type(error).__name__}"
+            if isinstance(error, ConnectionRefusedError):
+                words += f". {_IF_NOBODY_LISTENS}"
             raise (BrokerUnavailable if opened is None else ReplyLost)(words) from error
 
     def _exchange(
@@ -161,15 +178,28 @@ class ManagementClient:
             parts.append(part)
         return b"".join(parts)
 
+    def _closed_by(self, setting: str, status: int, reason: str) -> ApiClosed:
+        closed = f"{setting} closes the management API at {self.address} to rmqcluster (HTTP {status})"
+        return ApiClosed(f"{closed}; {_REOPEN.format(setting)}", status, reason, setting)
+
     def _status_error(self, path: str, status: int, body: bytes) -> StatusError:
         answer = _json_or_none(body)
         reason = printable(str(answer.get("reason") or ""), _REASON_CHARACTERS) if isinstance(answer, Mapping) else ""
+        if status in DENIED and _BASIC_AUTH_REASON in reason:
+            return self._closed_by(BASIC_AUTH_SETTING, status, reason)
         kind, words = StatusError, f"answered {path} with HTTP {status}"
         if status in DENIED:
             kind, words = _RefusedStatusError, f"does not accept the account {self.user} (HTTP {status})"
         elif status == http.client.NOT_FOUND:
-            kind, words = _RefusedStatusError, f"has no {path} (HTTP 404): management.path_prefix has moved it"
+            kind, words = _RefusedStatusError, f"has no {path} (HTTP 404)"
         return kind(f"the broker at {self.address} {words}", status, reason)
+
+
+def as_rows(answer: Any, address: str, path: str) -> list[dict[str, Any]]:
+    """Check that the answer is a listing. Raises BrokerUnavailable."""
+    if not isinstance(answer, list) or not all(isinstance(row, dict) for row in answer):
+        raise BrokerUnavailable(f"the broker at {address} answered {path} with something else than a list")
+    return answer
 
 
 def _json_or_none(body: bytes) -> Any:

@@ -12,12 +12,14 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from rmqcluster.base.commands import STATUS
 from rmqcluster.base.config import parse
 from rmqcluster.base.config.accounts import accounts_in
+from rmqcluster.base.config.keyring import keyring
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.config.sources import Reader
+from rmqcluster.broker.admin import inside_api
 from rmqcluster.broker.admin.admin_api import as_administrator, explained
 from rmqcluster.broker.admin.logins import Logins, get_with
 from rmqcluster.broker.conf.endpoints import amqps_context, amqps_port, management_endpoint
-from rmqcluster.broker.http import LOOPBACK, ManagementClient
+from rmqcluster.broker.http import LOOPBACK, ApiClosed, ManagementClient, as_rows
 from rmqcluster.broker.node.remote import Remote
 from rmqcluster.deploy.demo import state
 from rmqcluster.deploy.demo.layout import default_directory
@@ -58,7 +60,8 @@ def first_answer(
         try:
             return ask(node)
         except passed_over as error:
-            cause = error
+            if not isinstance(cause, ApiClosed):  # a member that is down must not hide the setting
+                cause = error
     reason = if_none if cause is None else str(cause)
     raise BrokerUnavailable(f"{failure}: {reason}. See: {STATUS}" if failure else reason) from cause
 
@@ -68,10 +71,37 @@ def read_api(session: Session, nodes: Iterable[str], logins: Logins, path: str, 
     tls = management_endpoint(session.settings).tls
 
     def read(node: str) -> object:
-        return get_with(logins, ManagementClient(session.brokers[node], tls=tls, seconds=seconds), path)
+        try:
+            return get_with(logins, ManagementClient(session.brokers[node], tls=tls, seconds=seconds), path)
+        except ApiClosed as closed:
+            return evaluate_instead(session, node, closed, inside_api.reading(path, seconds), seconds)
 
     if_none = "no running broker is known to this machine's disk; ask again on a host of a member"
     return first_answer(nodes, read, if_none=if_none)
+
+
+def rows_as_administrator(session: Session, path: str) -> list[dict[str, Any]]:
+    """Read a listing from the first broker that answers. Raises BrokerUnavailable and ConfigurationError."""
+
+    def read(node: str, address: str) -> list[dict[str, Any]]:
+        admin = replace(as_administrator(session.settings, address, "read and move messages"), bytes_max=2**26)
+        try:
+            with explained(address):
+                return admin.rows(path)
+        except ApiClosed as closed:
+            answer = evaluate_instead(session, node, closed, inside_api.reading(path, admin.seconds), admin.seconds)
+            return as_rows(answer, address, path)
+
+    return first_known(session, read)
+
+
+def evaluate_instead(session: Session, node: str, closed: ApiClosed, expression: str, seconds: float) -> Any:
+    """Use the cookie where the management API is `closed`. Raises BrokerUnavailable, which names that setting."""
+    try:
+        cookie = keyring(session.settings).own or members_cookie(session)
+        return evaluator(session, cookie)(node, expression, seconds)
+    except (CommandFailed, ConfigurationError) as error:
+        raise BrokerUnavailable(f"{closed}. The cookie did not work in its place: {error}") from error
 
 
 def first_known(session: Session, ask: Callable[[str, str], Answer]) -> Answer:

@@ -10,7 +10,7 @@ from rmqcluster.base.text import printable
 from rmqcluster.broker.admin.logins import administrator_logins
 from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.definitions.export import BYTES_MAX, VALUES_MAX, completed
-from rmqcluster.broker.http import DENIED, ManagementClient, StatusError, api_path
+from rmqcluster.broker.http import DENIED, ApiClosed, ManagementClient, StatusError, api_path, as_rows
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed, ConfigurationError
 
 NODES_SECONDS = 20.0
@@ -39,6 +39,8 @@ def explained(address: str, refusal: str = "", only: int | None = None) -> Itera
     """Turns a denied login into advice and, given a `refusal`, any other status (or `only` one) into CommandFailed."""
     try:
         yield
+    except ApiClosed:
+        raise
     except StatusError as error:
         if error.status in DENIED:
             raise BrokerRefused(
@@ -86,8 +88,7 @@ class AdminApi:
 
     def exchange_types(self) -> list[str] | None:
         """Those that this broker has; None if it does not say."""
-        with explained(self._address):
-            overview = self._client.get("/api/overview?disable_stats=true")
+        overview = self._get("/api/overview?disable_stats=true")
         types = overview.get("exchange_types") if isinstance(overview, dict) else None
         return [str(row.get("name")) for row in types if isinstance(row, dict)] if isinstance(types, list) else None
 
@@ -103,8 +104,7 @@ class AdminApi:
 
     def definitions(self) -> dict[str, Any]:
         """The export, with what RabbitMQ leaves out of it."""
-        with explained(self._address):
-            export = self._client.get("/api/definitions")
+        export = self._get("/api/definitions")
         listings = self._rows(_EXCHANGES), self._rows("/api/global-parameters")
         try:
             return completed(export, *listings)
@@ -117,7 +117,7 @@ class AdminApi:
         for section, rows in definitions.items():
             step, what = _ROWS_AT_ONCE.get(section, _OTHER_ROWS_AT_ONCE), f"the {section.replace('_', ' ')}"
             for start in range(0, len(rows), step):
-                self._post("/api/definitions", {section: rows[start : start + step]}, what, ROW_REFUSED)
+                self._import({section: rows[start : start + step]}, what)
 
     def add_replica(self, vhost: str, queue: str, node: str) -> None:
         """Of a quorum queue; from RabbitMQ 3.13 on."""
@@ -125,8 +125,14 @@ class AdminApi:
         self._post(path, {"node": node}, f"a replica of {printable(queue, 80)} on {node}")
 
     def _rows(self, path: str, seconds: float = REPLY_SECONDS) -> list[dict[str, Any]]:
+        return as_rows(self._get(path, seconds), self._address, path)
+
+    def _get(self, path: str, seconds: float = REPLY_SECONDS) -> Any:
         with explained(self._address):
-            return replace(self._client, seconds=seconds).rows(path)
+            return replace(self._client, seconds=seconds).get(path)
+
+    def _import(self, definitions: Mapping[str, Sequence[Mapping[str, Any]]], what: str) -> None:
+        self._post("/api/definitions", definitions, what, ROW_REFUSED)
 
     def _post(self, path: str, document: object, what: str, only: int | None = None) -> None:
         with explained(self._address, f"RabbitMQ refused {what}", only):

@@ -6,7 +6,7 @@ from typing import Any
 
 from rmqcluster.base.config.settings import Rights, Secret, Settings
 from rmqcluster.broker.account import MONITOR_USER, monitor_passwords
-from rmqcluster.broker.http import ManagementClient
+from rmqcluster.broker.http import ApiClosed, ManagementClient
 from rmqcluster.errors import BrokerRefused
 
 Logins = Sequence[tuple[str, Secret]]  # each a user and a password
@@ -29,6 +29,8 @@ def get_with(logins: Logins, client: ManagementClient, path: str) -> Any:
     for user, password in logins:
         try:
             return replace(client, user=user, password=password).get(path)
+        except ApiClosed:
+            raise
         except BrokerRefused as error:
             refusal = error
     raise refusal

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from rmqcluster.base.text import printable
-from rmqcluster.broker.http import ManagementClient, StatusError, api_path
+from rmqcluster.broker.http import ApiClosed, ManagementClient, StatusError, api_path
 from rmqcluster.errors import CommandFailed, RmqclusterError
 
 PLANNED, PURGED, FAILED, LEFT_ALONE = "planned", "purged", "failed", "left_alone"  # the outcome for a queue
@@ -60,4 +60,6 @@ def summary(entries: list[Entry]) -> dict[str, Any]:
 
 
 def briefly(error: RmqclusterError) -> str:
+    if isinstance(error, ApiClosed):
+        return str(error)
     return f"HTTP {error.status}" if isinstance(error, StatusError) else str(error.__cause__ or error)

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from rmqcluster.base.config import certificates, public_certificate
 from rmqcluster.base.config.settings import Secret, Settings
-from rmqcluster.broker.conf import distribution, listeners, operator_files, overrides, plugins
+from rmqcluster.broker.conf import distribution, listeners, management_access, operator_files, overrides, plugins
 from rmqcluster.broker.conf import generated as conf
 from rmqcluster.broker.conf.decided_keys import sift, terms
 from rmqcluster.broker.conf.findings import Findings
@@ -57,6 +57,7 @@ def files(settings: Settings, version: str | None, *, knows_accounts: bool = Tru
         found.warnings += left_out
         listeners.review(settings, given, found)
         kept = conf.operators(settings)
+        found.warnings += management_access.warnings(kept)
         overrides.check(kept, conf.completed(generated(settings, version), settings, kept), settings, found)
         if not conf.is_plain(settings.vhost):
             found.warnings.append(

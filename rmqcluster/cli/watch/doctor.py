@@ -17,6 +17,7 @@ from rmqcluster.errors import BrokerUnavailable, ConfigurationError, ExitCode, S
 from rmqcluster.operate import doctor_checks
 from rmqcluster.operate.doctor_checks import Finding, Level
 from rmqcluster.operate.doctor_limits import connection_limits
+from rmqcluster.operate.doctor_management import management_api
 from rmqcluster.operate.doctor_policies import queue_policies
 from rmqcluster.operate.doctor_queues import delivery_limits
 from rmqcluster.operate.management import ask_a_broker
@@ -90,6 +91,7 @@ def _run_checks(session: Session, manager: ManagerFacts) -> list[Finding]:
         *doctor_checks.peers(view, settings),
         *doctor_checks.temporary_queues(view, settings),
     ]
+    found += management_api(session, view)
     ask = _asking_once(session, view)
     found += [*delivery_limits(ask), *queue_policies(ask), *connection_limits(ask, settings)]
     if not session.demo:  # the demo's members have their own directories and ports, all checked when it starts

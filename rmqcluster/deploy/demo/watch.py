@@ -16,8 +16,9 @@ from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import Say
 from rmqcluster.broker.conf.endpoints import https
 from rmqcluster.broker.definitions.desired import PARAMETER
-from rmqcluster.broker.http import ManagementClient
+from rmqcluster.broker.http import ApiClosed, ManagementClient
 from rmqcluster.deploy.demo import layout
+from rmqcluster.deploy.demo.stamp import has_stamp
 from rmqcluster.deploy.demo.state import ADMIN_USER, HOST, DemoState, NodeState
 from rmqcluster.errors import BrokerUnavailable, NotRunning
 
@@ -66,8 +67,12 @@ def lets_admin_in(state: DemoState, node: NodeState) -> bool:
     port, tls = node.management_port, None
     if node.tls.mode is TlsMode.ONLY:
         port, tls = node.management_tls_port, https(TlsSettings(ca=state.tls_file("ca")), HOST)
-    rows = _get(ManagementClient(f"{HOST}:{port}", ADMIN_USER, password, tls, ANSWER_SECONDS), "/api/global-parameters")
-    return isinstance(rows, list) and any(isinstance(row, dict) and row.get("name") == PARAMETER for row in rows)
+    client = ManagementClient(f"{HOST}:{port}", ADMIN_USER, password, tls, ANSWER_SECONDS)
+    try:
+        return any(row.get("name") == PARAMETER for row in client.rows("/api/global-parameters"))
+    except BrokerUnavailable as error:
+        is_closed = isinstance(error, ApiClosed) or isinstance(error.__cause__, ConnectionRefusedError)
+        return is_closed and has_stamp(state, node)
 
 
 def await_members(

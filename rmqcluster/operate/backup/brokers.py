@@ -18,12 +18,14 @@ from rmqcluster.broker.admin.admin_api import AdminApi
 from rmqcluster.broker.argument_types import EXACT, TYPED
 from rmqcluster.broker.definitions.export import without_helpers
 from rmqcluster.broker.erlang import as_json, json_call
+from rmqcluster.broker.http import ApiClosed
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, RmqclusterError
 from rmqcluster.operate.backup import exact
 from rmqcluster.operate.backup.contents import Row
+from rmqcluster.operate.backup.inside import InsideAdminApi
 from rmqcluster.operate.backup.replica_room import fitting
 from rmqcluster.operate.backup.rings import IN_TURN
-from rmqcluster.operate.broker_choice import evaluator, first_known, members_cookie
+from rmqcluster.operate.broker_choice import evaluate_instead, evaluator, first_known, members_cookie
 from rmqcluster.operate.session import Session
 
 GROW_SECONDS, GROW_POLL_SECONDS = 30.0, 1.0  # a queue takes one new replica at a time
@@ -59,7 +61,12 @@ def answer(session: Session, request: str, argument: Any) -> Any:
 
     def with_majority(node: str, address: str) -> _Broker:
         api = AdminApi(session.settings, address)
-        nodes = api.nodes()
+        try:
+            nodes = api.nodes()
+        except ApiClosed as closed:
+            evaluate = partial(evaluate_instead, session, node, closed, seconds=exact.SECONDS)
+            api = InsideAdminApi(session.settings, address, evaluate)
+            nodes = api.nodes()
         if sum(nodes.values()) <= len(nodes) // 2:
             raise BrokerUnavailable(f"the broker at {address} sees no majority of the members")
         return _Broker(session, node, api)

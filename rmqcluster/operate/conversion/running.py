@@ -17,7 +17,7 @@ from rmqcluster.cluster.core.queues.helpers import JOURNAL
 from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.deploy.rollout.background import repeating
 from rmqcluster.errors import BrokerUnavailable, Busy, CommandFailed, RmqclusterError
-from rmqcluster.operate.broker_choice import administrator
+from rmqcluster.operate.broker_choice import rows_as_administrator
 from rmqcluster.operate.command_record import CommandRecord, is_taken_over
 from rmqcluster.operate.conversion.converting import VhostConversion
 from rmqcluster.operate.conversion.planner import unknown_series
@@ -50,7 +50,7 @@ class ConversionResult:
 
 def unfinished(session: Session) -> list[tuple[str, str]]:
     """Vhost and name of each queue whose conversion was begun and has not ended. Only reads."""
-    rows = administrator(session).rows("/api/global-parameters")
+    rows = rows_as_administrator(session, "/api/global-parameters")
     try:
         journals = [row["value"] for row in rows if row["name"] == JOURNAL]
         queues = [(queue["vhost"], queue["name"]) for journal in journals for queue in journal["queues"]]

@@ -18,7 +18,7 @@ from rmqcluster.broker.definitions.conversion import CLASSIC, TYPE, Row
 from rmqcluster.broker.definitions.exchange_types import DELAYED
 from rmqcluster.broker.definitions.export import BYTES_MAX, VALUES_MAX, completed, without_helpers
 from rmqcluster.broker.definitions.name_patterns import fits, sparing
-from rmqcluster.broker.http import DENIED, Https, ManagementClient, StatusError, api_path
+from rmqcluster.broker.http import BASIC_AUTH_SETTING, DENIED, ApiClosed, Https, ManagementClient, StatusError, api_path
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable
 from rmqcluster.operate.migration.addresses import SourceAddress, trusting
 from rmqcluster.operate.migration.answers import checked
@@ -215,6 +215,8 @@ class SourceBroker:
         try:
             yield
         except StatusError as error:
+            if isinstance(error, ApiClosed) and error.setting == BASIC_AUTH_SETTING:
+                raise BrokerRefused(f"{where} accepts no password, because of {error.setting}: {error.fix}") from error
             if error.status in DENIED:
                 fix = "check its password, and that it is an administrator who may log in from this host"
                 raise BrokerRefused(f"{where} does not accept the account {user}: {fix}") from error
