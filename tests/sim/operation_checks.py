@@ -145,6 +145,11 @@ class ActChecker:
     # ---- forget (S4) ----
     def forgets(self, process: "SimProcess", node: str) -> None:
         operation = self.performs(process, "forget", node)
+        cluster = process.disk.db.cluster
+        if operation.kind is OperationKind.REJOIN and operation.subject == node and node not in cluster.members:
+            if only := [q.name for q in cluster.queues.values() if q.is_replicated and q.voters == {node}]:
+                raise Violation("S2", f"{process.instance} deletes {', '.join(only)} for the rejoin of {node}")
+            return
         if operation.kind not in (OperationKind.FORGET, OperationKind.REPLACE) or operation.subject != node:
             raise Violation("S2", f"{process.instance} forgets {node} within {operation}")
         if operation.kind is OperationKind.FORGET and not operation.by.startswith("operator"):

@@ -173,6 +173,11 @@ def is_repair(operation: Operation) -> bool:
     return is_unasked or KINDS[operation.kind].repairs
 
 
+def is_automatic(operation: Operation) -> bool:
+    """Has a supervisor requested it, which would do so again at once? The monitor always records why."""
+    return operation.kind in (OperationKind.JOIN, OperationKind.STOP) or bool(operation.why)
+
+
 def in_words(operation: Operation) -> str:
     """`replace rabbit@b (by operator ann@host)`."""
     what = f"{operation.kind} {operation.subject}".strip()

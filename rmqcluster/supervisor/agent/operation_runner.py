@@ -135,7 +135,9 @@ class OperationRunner:
             self._memory.act_failed_at = self._clock.monotonic()  # retried soon, as nothing failed
             self._tell("waiting", f"{operation.kind} was not begun yet: {reason}", operation.id)
         except OperationRefused as refusal:
-            self._end(EndOperation(operation, "refused", str(refusal), rule, refusal.code), failed=True)
+            # A failure delays the monitor's own work, which may be what the operator's request is waiting for.
+            end = EndOperation(operation, "refused", str(refusal), rule, refusal.code)
+            self._end(end, failed=operations.is_automatic(operation))
         except (StoreUnavailable, NotSeen) as error:
             self._memory.undone(step(operation, act.part))  # nothing was begun: it is retried
             self._fail("failed", f"{operation.kind} was not begun: {error}", operation)
@@ -365,9 +367,25 @@ class OperationRunner:
         self._memory.queues, self._memory.queues_at = report, asked_at
         listed = q.replicas_on(report, subject)
         self._check_place(subject, report, o)
-        if listed:
+        if listed and act.operation.kind is OperationKind.REJOIN and subject not in report.members:
+            self._finish_forgetting(act, o, report)
+        elif listed:
             raise OperationRefused(f"{subject} is still a replica of {u.listed(listed)}: its old self is removed first")
         return self._admit_subject(act.operation)
+
+    def _finish_forgetting(self, act: Perform, o: Observation, report: q.QueueReport) -> None:
+        """Remove the replicas that an interrupted forget left on the subject. No queue is deleted."""
+        subject = act.operation.subject
+        held = (queue for queue in report.queues if queue.is_replicated and subject in queue.members)
+        if stuck := tuple(sorted(queue.label for queue in held if queue.leader not in report.members)):
+            words = f"{subject} is still a replica of {u.listed(stuck)}, which no member leads"
+            is_hopeless = q.critical_without(report, subject, in_the_end=True) or q.dies_with(report, subject)
+            if _is_young(act.operation, o) and not is_hopeless:
+                raise NotYet(words)
+            raise OperationRefused(f"{words}: bring their other replicas back, or delete them, and try again")
+        self._still_mine(act, o)
+        self._commands.forget(subject)
+        self._memory.queues = None
 
     def _check_place(self, subject: str, report: q.QueueReport, o: Observation) -> None:
         """A member beyond the expected size is admitted only if it was configured with a larger one."""

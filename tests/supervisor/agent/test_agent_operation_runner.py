@@ -358,7 +358,7 @@ def test_a_forget_waits_a_minute_for_replicas_that_catch_up(
         ("waiting", "forget was not begun yet: it waits for other replicas of /fog tasks to catch up")
     ]
     assert ("op-1" in r.memory.handled) is bool(end)
-    assert r.memory.failures == len(end)
+    assert r.memory.failures == 0, "the refusal of an operator's request delays the monitor"
 
 
 SOLE = QueueFacts("/fog", "only", QueueKind.QUORUM, True, None, frozenset({C}))
