@@ -35,6 +35,7 @@ class Cluster:
     queues: dict[str, SimQueue] = field(default_factory=dict)
     served: bool = False  # a message was confirmed to a client
     committed_at: float = 0.0  # when a majority last served
+    repair_tries: dict[tuple[str, str], list[float]] = field(default_factory=dict)
 
 
 @dataclass(eq=False, slots=True)
@@ -51,10 +52,12 @@ class Db:
     damaged: bool = False  # no broker boots with it
     names_damage: bool = False  # and its output is known to mean that
     shortened: bool = False  # its logs have lost what was synced, which RabbitMQ does not notice
+    broken: frozenset[str] = frozenset()  # queues whose replica crashes for a lost segment
+    restarted: frozenset[str] = frozenset()  # those of them that the monitor has tried to start
 
     @property
     def is_unfit(self) -> bool:
-        return self.old or self.damaged or self.shortened
+        return self.old or self.damaged or self.shortened or bool(self.broken)
 
     @property
     def holds(self) -> int:
@@ -88,6 +91,7 @@ class SimDisk:
     stalled_at: float = math.inf
     has_room: bool = True
     was_rebuilt: bool = False
+    version: str | None = None  # of the RabbitMQ that is started on it, if not that of all others
 
     @property
     def is_of_value(self) -> bool:
@@ -181,7 +185,7 @@ class SimBroker:
             target=boot.target if boot else None,
             cluster_id=boot.cluster_id if boot else None,
             exits=self._exits,
-            version=self.world.options.version,
+            version=self.disk.version or self.world.options.version,
             was_ready=self._was_ready,
         )
 

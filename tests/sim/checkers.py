@@ -41,6 +41,7 @@ class Checker:
     def __init__(self, world: "World") -> None:
         self.world = world
         self.committed: list[str] = []  # ids, in the order of their commits
+        self.recovered: set[str] = set()  # those under which a member has continued alone
         self._down_since: dict[str, float] = {}
         self.acts = ActChecker(world)
         self.queues = QueueChecker(world)
@@ -91,7 +92,7 @@ class Checker:
         self.committed.append(cluster_id)
 
     def _restores(self, cluster_id: str, before: Before) -> None:
-        if before.record is None or before.record.cluster_id == cluster_id:
+        if before.record is None or before.record.cluster_id == cluster_id or cluster_id in self.recovered:
             return
         carriers = sum(1 for d in self.world.disks.values() if d.marker and d.marker.cluster_id == cluster_id)
         if carriers < self.world.policy.majority:
@@ -145,7 +146,8 @@ class Checker:
                 self._becomes_member(process, marker)
             return
         lost = process.disk.db is None  # nothing is behind the old marker any more
-        if (marker.cluster_id, marker.stage) != (old.cluster_id, old.stage) and not lost:
+        recovers = marker.cluster_id in self.recovered and process.disk.db is not None and process.disk.db.is_member
+        if (marker.cluster_id, marker.stage) != (old.cluster_id, old.stage) and not (lost or recovers):
             raise Violation("S2", f"the member marker of {process.instance} was replaced by {marker}")
         if marker.epoch < old.epoch:
             raise Violation("S12", f"the epoch on the disk of {process.instance} sank to {marker.epoch}")

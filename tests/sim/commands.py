@@ -4,14 +4,17 @@ A command that timed out goes on behind the back of who began it: its effect com
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import TYPE_CHECKING
 
 from rmqcluster.cluster.core.model import BrokerPhase
+from rmqcluster.cluster.core.operations import recovered_id
 from rmqcluster.cluster.core.queues import facts as q
 from rmqcluster.cluster.core.queues import growth
 from rmqcluster.cluster.core.queues.facts import Move, QueueKind, QueueReport
+from rmqcluster.cluster.core.queues.parts import DownPart
+from rmqcluster.cluster.core.repairs import Diagnosis
 from rmqcluster.errors import CommandFailed
 from tests.sim.brokers import Cluster
 from tests.sim.kernel import Crash, Fiber
@@ -124,13 +127,41 @@ class SimCommands:
 
     def prepare_boot(self) -> None:
         self._world.checker.acts.gives_up_others(self._process)
-        raise CommandFailed("going on alone is not simulated")
+        db = self._process.disk.db
+        db.cluster.members = {self._process.node: db}
+        self._world.changed()
 
     def release(self) -> None:
-        raise CommandFailed("going on alone is not simulated")
+        """The boot needs nobody else since `prepare_boot`."""
 
     def settle(self, lost: frozenset[str]) -> tuple[str, ...]:
-        raise CommandFailed("going on alone is not simulated")
+        """What only the lost members had is gone, as the operator has agreed."""
+        cluster, me = self._cluster(), self._process.node
+        cluster.queues = {name: queue for name, queue in cluster.queues.items() if me in queue.voters}
+        for queue in cluster.queues.values():
+            queue.voters = {me}
+            queue.confirmed = queue.confirmed_before = self._world.queues.log_of(cluster, queue, me)
+        cluster.founding_id = recovered_id(self._world.state.operation)
+        self._world.checker.committed.append(cluster.founding_id)
+        self._world.checker.recovered.add(cluster.founding_id)
+        return ()
+
+    def count_try(self, diagnosis: Diagnosis, nodes: frozenset[str]) -> None:
+        for label in diagnosis.labels:
+            self._cluster().repair_tries.setdefault((diagnosis.repair.kind, label), []).append(self._world.kernel.now)
+
+    def restart_parts(self, parts: Sequence[DownPart]) -> None:
+        for part in parts:
+            self._cluster().members[part.node].restarted |= {part.name}
+        raise CommandFailed("the replicas have crashed again (simulated)")
+
+    def rebuild_replica(self, replica: DownPart) -> str | None:
+        cluster = self._cluster()
+        if not self._world.queues.remove(cluster, cluster.queues[replica.name], replica.node):
+            raise CommandFailed("the removal was not committed (simulated)")
+        cluster.members[replica.node].broken -= {replica.name}
+        self._world.queues.add(cluster, cluster.queues[replica.name], replica.node)
+        return None
 
     # ---- how they run ----
     @contextmanager

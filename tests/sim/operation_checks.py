@@ -131,10 +131,12 @@ class ActChecker:
 
     # ---- continuing alone (S14) ----
     def gives_up_others(self, process: "SimProcess") -> None:
-        """No other member with data was there for a minute; one that started since the last question is forgiven."""
+        """No other member with sound data was there for a minute; one that has only just started is forgiven."""
         now = self.world.kernel.now
         for node, other in sorted(self.world.processes.items()):
             if node == process.node or other.disk.db is None or now - other.started_at < FENCE_SECONDS:
+                continue
+            if other.disk.db.is_unfit and other.broker.phase is BrokerPhase.DOWN:
                 continue
             silent_seconds = now - other.ended_at if other.dead else 0.0
             if silent_seconds < SILENT_SECONDS - FENCE_SECONDS:
@@ -175,7 +177,7 @@ class ActChecker:
         asked = self.world.operator.asked.keys() & {
             (k, process.node) for k in (OperationKind.REJOIN, OperationKind.REPLACE)
         }
-        db = process.disk.db
+        db = (process.disk.beside or process.disk).db
         marker = process.disk.marker
         worthless = db is not None and not db.holds and (marker is None or marker.stage is not Stage.MEMBER)
         is_lost = db is not None and (db.old or db.shortened or db.names_damage)

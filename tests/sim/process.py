@@ -110,6 +110,7 @@ class SimVolume:
         disk = self._disk
         disk.epoch = max(disk.epoch, disk.marker.epoch if disk.marker else 0)
         disk.db, self._read = None, None  # the data goes first
+        disk.beside = None
         self._process.step("volume.data_set_aside")
         disk.marker, self._read = None, None
         disk.was_rebuilt = disk.was_rebuilt or bool(damage)
@@ -220,7 +221,9 @@ class SimApi:
 
     def signs_of_life(self, lost: Mapping[str, tuple[str, ...]]) -> tuple[str, ...]:
         self._process.step("api.signs_of_life")
-        return tuple(f"{n} answers (simulated)" for n in lost if self._world.lives(n, self._process.node))
+        booted = {broker.name for broker in self._world.brokers() if broker.phase is not BrokerPhase.DOWN}
+        asked = (n for n in lost if n in booted or any(where.endswith(":15680") for where in lost[n]))
+        return tuple(f"{n} answers (simulated)" for n in asked if self._world.lives(n, self._process.node))
 
     def _answers(self, broker: SimBroker) -> bool:
         if broker.phase is not BrokerPhase.READY or broker.disk.db is None:

@@ -5,10 +5,12 @@ voters, each of which agrees to any log that is not behind its own. A voter with
 that is how a member that comes back empty under a listed name loses what was confirmed.
 """
 
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from rmqcluster.cluster.core.queues.facts import MemberDisk, QueueFacts, QueueKind, QueueReport
+from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
 
 if TYPE_CHECKING:
     from tests.sim.brokers import Cluster, SimBroker
@@ -79,7 +81,8 @@ class Queues:
 
     def online(self, cluster: "Cluster", queue: SimQueue, asked_by: str) -> list[str]:
         """Voters whose replica runs, as seen from a node."""
-        up = {b.name for b in self._members_up(cluster) if not b.drained and self._world.reachable(b.name, asked_by)}
+        able = (b for b in self._members_up(cluster) if not b.drained and queue.name not in b.disk.db.broken)
+        up = {b.name for b in able if self._world.reachable(b.name, asked_by)}
         return sorted(queue.voters & up)
 
     def caught_up(self, cluster: "Cluster", queue: SimQueue, asked_by: str) -> list[str]:
@@ -95,7 +98,23 @@ class Queues:
         drained = frozenset(b.name for b in self._members_up(cluster) if b.drained)
         facts = [self._facts(cluster, queue, broker.name) for queue in cluster.queues.values()]
         disks = {node: self._disk(cluster, node) for node in view.running - self.unmeasured}
-        return QueueReport(tuple(facts), view.members, view.running, drained & view.running, disks=disks)
+        now = self._world.kernel.now
+        return QueueReport(
+            tuple(facts),
+            view.members,
+            view.running,
+            drained & view.running,
+            disks=disks,
+            down_parts=tuple(self._crashed(cluster)),
+            repair_tries={key: tuple(now - at for at in times) for key, times in cluster.repair_tries.items()},
+        )
+
+    def _crashed(self, cluster: "Cluster") -> Iterator[DownPart]:
+        for broker in self._members_up(cluster):
+            db = broker.disk.db
+            for name in sorted(db.broken):
+                again = name in db.restarted
+                yield DownPart(broker.name, PartKind.REPLICA, PartState.STOPPED, "/", name, "", again, lasting=True)
 
     def spare_bytes(self, cluster: "Cluster", node: str) -> int:
         used = sum(queue.size_bytes for queue in cluster.queues.values() if node in queue.voters)

@@ -1,58 +1,19 @@
 """A cluster that was made by hand is converted under faults, and stays as it is until the operator agrees."""
 
-import math
 from dataclasses import replace
 
 import pytest
 
-from rmqcluster.cluster.core.model import BrokerPhase, Purpose
 from rmqcluster.cluster.core.operations import OperationKind
-from rmqcluster.cluster.core.records import Boot
 from rmqcluster.supervisor.api.document import status_of
-from tests.sim.brokers import Db
+from tests.sim.adoption_rig import Stock, hand_made, wait
 from tests.sim.commands import WANTED_STAMP
 from tests.sim.faults import Options, draw
-from tests.sim.process import SimProcess
 from tests.sim.run import converge
 from tests.sim.status_checks import SETTINGS
 from tests.sim.world import World
 
-BY_HAND = "the operator's own accounts"
 FAULTS = ("kill", "kill_at_call", "kill_broker", "stop", "pause", "all_down", "partition", "op_rebalance", "op_drain")
-
-
-class Stock(SimProcess):
-    """A broker without a supervisor."""
-
-    def _turn(self):
-        if self.broker.phase is BrokerPhase.DOWN:
-            self.broker.start(Boot(Purpose.DATA))
-        return math.inf
-
-    def _store_step(self):
-        return math.inf
-
-    _probe_step = _store_step
-
-
-def wait(world, seconds):
-    world.kernel.run_until(world.kernel.now + seconds)
-
-
-def hand_made(seed):
-    """Its queue `q0` has fewer replicas than rmqcluster would give it."""
-    world = World(seed, Options(commands_fail=False, version="4.3.6"))
-    world.checker.status.shows = lambda *_: None  # it takes a missing replica or supervisor for a fault
-    cluster = world.new_cluster("uid0")
-    world.checker.committed.append(cluster.uid)
-    for node in world.names:
-        world.disks[node].db = cluster.members[node] = Db(node, cluster)
-        world.processes[node] = Stock(world, node, world.disks[node], f"stock {node}")
-    wait(world, 10.0)
-    world.queues.declare(cluster, world.names[0])
-    cluster.queues["q0"].voters.discard(world.names[2])
-    cluster.stamp = BY_HAND
-    return world, cluster
 
 
 def contents(cluster):

@@ -164,7 +164,7 @@ def test_a_damaged_majority_is_held():
         restart_damaged(world, node)
     run(world, 90.0)
 
-    assert all(f"accept {node}" in held(world, node) for node in world.names[:2])
+    assert all(f"recover --from {world.names[2]}" in held(world, node) for node in world.names[:2])
     assert not world.checker.acts.aside
 
 

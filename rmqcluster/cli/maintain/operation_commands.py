@@ -137,7 +137,7 @@ revive = _of_member(
 replace = _of_member(
     OperationKind.REPLACE,
     guards.replace,
-    "Give up the old disk of N, which came back blank or cannot boot: it is forgotten, and joins again.",
+    "Give up the old disk of N, which is blank, foreign or cannot boot: it is forgotten, and joins again.",
     "{N} cannot start from its data. Its OLD DISK IS GIVEN UP: what its volume holds is moved aside, never deleted.",
     "If it is started with that data later, it is held as forgotten.",
     LOSSES,

@@ -13,7 +13,7 @@ from rmqcluster.cluster.core.evidence import majority_of
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, StoreView
 from rmqcluster.cluster.core.operations import OperationKind, in_words
 from rmqcluster.cluster.core.remarks import HoldKind
-from rmqcluster.cluster.core.retirement import is_outside
+from rmqcluster.cluster.core.retirement import is_foreign, is_forgotten
 from rmqcluster.cluster.core.versions import join_refusal
 from rmqcluster.cluster.status.format import duration, shown, utc
 from rmqcluster.cluster.status.model import Verdict
@@ -121,7 +121,10 @@ def forget(view: StoreView, node: str) -> str | None:
 
 
 def replace(view: StoreView, node: str) -> str | None:
-    """Only a listed member that announces a disk without its data, or whose broker cannot boot with it."""
+    """Only a listed member that announces a disk without its data, or whose broker cannot boot with it.
+
+    A foreign volume need not be listed: `recover` forgets the members that it gives up.
+    """
     said = view.announcements.get(node)
     cannot_boot = said is not None and said.cannot_boot
     witnesses = m.seen_running_by(view, node)
@@ -134,8 +137,10 @@ def replace(view: StoreView, node: str) -> str | None:
             f"{node} announces a disk that is not blank ({said.disk}), and does not report that its broker keeps "
             "failing to boot: there is nothing to give up"
         )
-    if node not in m.listed(view):
+    if node not in m.listed(view) and not is_foreign(said):
         return f"no broker lists {node}: " + (f"see {STATUS}" if cannot_boot else "it joins by itself")
+    if node not in m.listed(view) and len(m.listed(view)) >= said.size:
+        return f"{node} would be one more than the {said.size} members of RMQCLUSTER_SIZE"
     return join_refusal(node, view.announcements.values()) or _majority_without(view, node)
 
 
@@ -149,7 +154,7 @@ def rejoin(view: StoreView, node: str) -> str | None:
         return refusal
     if said.disk is DiskKind.RENAMED:
         return f"{node} is listed: mount its own volume" if node in m.listed(view) else None
-    if not is_outside(said):
+    if not is_forgotten(said):
         held = f"it is held for another reason: {from_member(str(said.held))}" if said.held else "it is not held"
         return f"{node} was not forgotten by its peers ({held})"
     return None if said.disk is DiskKind.DATA else f"{node} announces no data ({said.disk}): there is nothing to keep"
@@ -193,7 +198,7 @@ def recover(view: StoreView, verdict: Verdict, node: str) -> str | None:
     sound = {member for member in disks if not view.announcements[member].damage}
     if said.listed and len(sound) >= majority_of(len(said.listed)):
         return f"{', '.join(sorted(sound))} are present with their disks, a majority: they recover by themselves"
-    there = ", ".join(sorted(disks - {node}))
+    there = ", ".join(sorted(sound - {node}))
     return f"{there} is not lost, its disk is present: stop it first if it is to be given up as well" if there else None
 
 

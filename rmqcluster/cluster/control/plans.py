@@ -5,6 +5,7 @@
 
 from dataclasses import dataclass
 
+from rmqcluster.base.commands import Advice
 from rmqcluster.cluster.control import guards, members
 from rmqcluster.cluster.control.names import resolve
 from rmqcluster.cluster.control.request import OperationRequest
@@ -62,6 +63,8 @@ def accept(view: StoreView, node: str, lost: tuple[str, ...]) -> Plan:
             "Confirmed messages may then be lost on ALL members, unless all others are running and have caught up.",
             "Its replicas may never catch up: save what only it has, and then rebuild it as docs/disks.md says.",
         )
+        advised = Advice(said.held.do).commands if said.held is not None else []
+        follows += tuple(f"Safer: {command}" for command in advised if command.words.startswith(OperationKind.RECOVER))
         return Plan(request, refusal or ("--lost is only for old copies of disks" if named else None), follows)
     if back is None:
         follows = (

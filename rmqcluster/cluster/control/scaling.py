@@ -13,7 +13,7 @@ from rmqcluster.cluster.core.evidence import majority_of
 from rmqcluster.cluster.core.model import BrokerPhase, StoreView
 from rmqcluster.cluster.core.operations import OperationKind, in_words
 from rmqcluster.cluster.core.placement import NOBODY_STAYS
-from rmqcluster.cluster.core.retirement import is_outside
+from rmqcluster.cluster.core.retirement import is_forgotten
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +77,7 @@ def _down(view: StoreView, leaving: frozenset[str]) -> str | None:
     """One whose broker boots is waited for, and so is one that has left while a member's report is still old."""
     for node in sorted(leaving):
         said = view.announcements.get(node)
-        is_busy = said is not None and (is_outside(said) or (said.held is None and said.disk in m.DATA))
+        is_busy = said is not None and (is_forgotten(said) or (said.held is None and said.disk in m.DATA))
         if not is_busy and not m.seen_running_by(view, node):
             return f"{node} is down: start it, or if it is gone for good: {Command('forget')} {node}"
     return None

@@ -75,6 +75,7 @@ class FileCheck:
 class Damage:
     evidence: str
     obstacle: str = ""  # why the member does not offer itself for a rebuild
+    remedy: str = ""  # what removes that obstacle, if a rebuild cannot succeed before
 
 
 @dataclass(frozen=True, slots=True)

@@ -42,9 +42,11 @@ def have_waited(o: Observation) -> bool:
 
 
 def has_blank_disk(o: Observation, node: str) -> bool:
-    """Does this member announce that its disk is without data, and its broker down?"""
+    """Does this member announce that its disk is without usable data, and its broker down?"""
     said = e.others(o).get(node)
-    return said is not None and said.broker is BrokerPhase.DOWN and said.disk in (DiskKind.BLANK, DiskKind.AMNESIC)
+    if said is None or said.broker is not BrokerPhase.DOWN:
+        return False
+    return said.disk in (DiskKind.BLANK, DiskKind.AMNESIC) or bool(said.damage)
 
 
 def patience_seconds(o: Observation) -> float:

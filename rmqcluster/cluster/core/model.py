@@ -108,6 +108,7 @@ class Announcement:
     cannot_boot: bool = False  # its broker cannot run with a member's data, which it moves aside if it is replaced
     only_copies: tuple[OnlyCopies, ...] = ()  # of the lease holder, for each member that `replace` accepts
     damage: str = ""  # the evidence that its files are damaged
+    accepted_damage: bool = False  # the operator has lately booted it with damaged files
     disk_health: DiskHealth | None = None
     stuck_queues: tuple[str, ...] = ()  # of the lease holder: the labels of the first few
     last_backup: LastBackup | None = None  # of the lease holder; also None if there was none

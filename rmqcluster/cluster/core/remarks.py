@@ -12,13 +12,24 @@ DO = " DO: "  # between a fact and its advice, where both travel as one text
 
 
 class HoldKind(StrEnum):
-    """Why a member is held, as far as that permits or forbids something."""
+    """Why a member is held. For each, a test in `tests/sim/test_sim_holds.py` follows its advice to the end."""
 
-    OTHER = auto()  # also that of a later release: it permits nothing
+    OTHER = auto()  # that of an earlier or a later release: it permits nothing
     FORGOTTEN = auto()  # it retired, or its peers no longer list it: it may rejoin
     OLD_COPY = auto()  # of its disk, which may be accepted
     ROLLBACK = auto()  # the same, and the old copies would outvote a newer disk
     DAMAGED = auto()  # its files, which may be accepted as they are
+    FOREIGN = auto()  # its volume belongs to another cluster, or was given up by `recover`: it may be replaced
+    RENAMED = auto()  # its volume belongs to another node name
+    BLANK_DISK = auto()  # under a name that the cluster knows
+    ALL_BLANK = auto()  # Redis remembers a cluster, and no disk does
+    NO_PLACE = auto()
+    COOKIE = auto()
+    VERSION = auto()
+    NOT_ADOPTED = auto()
+    UNCHECKED = auto()  # the check of its files does not end
+    SPOILED_FOUNDING = auto()
+    UNPROVEN_JOIN = auto()
 
 
 class BlockerKind(StrEnum):
@@ -27,6 +38,12 @@ class BlockerKind(StrEnum):
     NOTHING = auto()
     WAITS = auto()  # it resolves by itself
     OPERATOR = auto()  # also that of a later release
+    NEEDED = auto()  # a queue has no majority without its disk, so not even the operator can replace it
+
+    @property
+    def holds(self) -> bool:
+        """Is the member held for it?"""
+        return self in (BlockerKind.OPERATOR, BlockerKind.NEEDED)
 
 
 class NoteKind(StrEnum):

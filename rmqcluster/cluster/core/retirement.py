@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from rmqcluster.cluster.core.model import Announcement, Marker, Observation, Stage
+from rmqcluster.cluster.core.model import Announcement, BrokerPhase, Marker, Observation, Stage
 from rmqcluster.cluster.core.remarks import HoldKind
 
 
@@ -18,5 +18,15 @@ def retired(o: Observation) -> bool:
 
 
 def is_outside(announced: Announcement) -> bool:
-    """Is it held because it retired or was forgotten? It is no member then, and what its disk lists is out of date."""
+    """Is it held as retired, forgotten or foreign? It is no member then, and what its disk lists does not count."""
+    return is_forgotten(announced) or is_foreign(announced)
+
+
+def is_foreign(announced: Announcement) -> bool:
+    """Is its broker kept down because the volume belongs to another cluster?"""
+    is_held = announced.held is not None and announced.held.kind is HoldKind.FOREIGN
+    return is_held and announced.broker is BrokerPhase.DOWN
+
+
+def is_forgotten(announced: Announcement) -> bool:
     return announced.held is not None and announced.held.kind is HoldKind.FORGOTTEN

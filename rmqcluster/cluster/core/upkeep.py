@@ -1,5 +1,7 @@
 """Questions the lease holder asks: are queues replicated, is the cluster settled, may a wiped member go."""
 
+from dataclasses import replace
+
 from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core import generations as g
 from rmqcluster.cluster.core.hosts import host_name, is_same_host
@@ -16,6 +18,7 @@ INSPECT_SECONDS_MIN, INSPECT_SECONDS_MAX = 2.0, 30.0
 SUSPECT_SECONDS = 6.0  # between inspections while a replica does not respond
 REBALANCE_AGAIN_SECONDS = (60.0, 600.0)
 GRACE_PERIODS_AFTER_STALL = 4  # before leaders are moved again
+ACCEPTED_SECONDS = 3600.0  # how long accepted damage explains why a member's replicas crash
 FAILED_SECONDS, FAILED_SECONDS_MAX = 10.0, 300.0  # after a command that failed, and after many
 
 
@@ -186,6 +189,8 @@ def replacement_blocker(o: Observation, node: str) -> Blocker | None:
         return _stray(o.queues, node)
     if refusal := join_refusal(node, o.store.announcements.values() if o.store is not None else ()):
         return Blocker(node, refusal)
+    if needed := needed_disk(o, node):
+        return needed
     if may_return := disk_may_return(o, node, e.others(o).get(node)):
         return Blocker(node, may_return)
     dying = q.lost_with(o.queues, node)
@@ -204,6 +209,34 @@ def damage_of(o: Observation, node: str) -> str:
     """The evidence that another member announces against its own files."""
     announced = e.others(o).get(node)
     return announced.damage if announced is not None else ""
+
+
+def has_accepted_damage(o: Observation) -> bool:
+    return o.damage_accepted_at is not None and o.now - o.damage_accepted_at < ACCEPTED_SECONDS
+
+
+def with_known_damage(o: Observation, report: q.QueueReport) -> q.QueueReport:
+    """Adds which members the operator has lately booted with damaged files."""
+    accepted = {node: said.accepted_damage for node, said in e.others(o).items()} | {o.me: has_accepted_damage(o)}
+    return replace(report, accepted_damage=frozenset(node for node in report.running if accepted.get(node)))
+
+
+def needed_disk(o: Observation, node: str) -> Blocker | None:
+    """Names the queues that have no majority without `node`, and will not get one by waiting."""
+    if o.queues is None or not is_current(o):
+        return None
+    report = o.queues
+    crashed = {(part.vhost, part.name, part.node) for part in report.down_parts if part.has_crashed and part.lasting}
+
+    def needs_it(queue: q.QueueFacts) -> bool:
+        others = queue.members - {node}
+        if node not in queue.members or not others or not others <= report.running:
+            return False
+        working = [other for other in others if (queue.vhost, queue.name, other) not in crashed]
+        return queue.stays_leaderless or len(working) <= len(queue.members) // 2
+
+    labels = listed(tuple(queue.label for queue in report.queues if needs_it(queue)))
+    return Blocker(node, f"its old disk is needed for a majority of {labels}", BlockerKind.NEEDED) if labels else None
 
 
 def disk_may_return(o: Observation, node: str, announced: Announcement | None) -> str:
@@ -242,18 +275,7 @@ def _stray(report: q.QueueReport, node: str) -> Blocker:
 
 
 def _endangered(o: Observation, report: q.QueueReport, node: str) -> Blocker | None:
-    """Why `node` cannot be forgotten: queues that would lose their majority or lack replicas."""
-    hopeless = tuple(
-        queue.label
-        for queue in report.queues
-        if node in queue.members
-        and len(queue.members) > 1
-        and len((queue.members - {node}) & report.running) <= len(queue.members) // 2
-        and queue.members - {node} <= report.running
-    )
-    if hopeless:
-        queues = listed(hopeless)
-        return Blocker(node, f"its old disk is needed for a majority of {queues}; mount it, or delete them first")
+    """Why `node` cannot be forgotten yet: queues that would lose their majority or lack replicas."""
     critical = q.critical_without(report, node)
     if critical:
         return _waits(node, f"other replicas of {listed(critical)} to be present and caught up")

@@ -6,6 +6,7 @@ from rmqcluster.cluster.core.actions import EndOperation, WriteMarker
 from rmqcluster.cluster.core.adoption import BEFORE_CONSENT, NOT_ADOPTED, is_pending, unconverted
 from rmqcluster.cluster.core.model import DiskKind, Observation, Stage
 from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.remarks import HoldKind
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
 from rmqcluster.cluster.rules.proven import maintenance_requested
 from rmqcluster.cluster.rules.shared import (
@@ -58,6 +59,7 @@ def hold_until_adopted(o: Observation) -> Outcome:
             ADOPT,
             f" and before that, if it replaces a lost disk, rabbitmqctl forget_cluster_node {o.me}",
         ),
+        HoldKind.NOT_ADOPTED,
     )
 
 

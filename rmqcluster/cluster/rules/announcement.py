@@ -1,7 +1,7 @@
 """What a member announces, what it keeps on its disk about the others, and whom it asks directly."""
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from rmqcluster.cluster.core import evidence as e
@@ -80,8 +80,9 @@ def announcement(
         crash_loop=_is_crash_loop(o, decision),
         cannot_boot=_cannot_boot(o, decision),
         damage=o.disk.damage.evidence if o.disk.damage is not None else "",
+        accepted_damage=u.has_accepted_damage(o),
         disk_health=o.disk_health,
-        findings=tuple(u.replacement_blocker(o, n) or Blocker(n, kind=BlockerKind.NOTHING) for n in wiped),
+        findings=_findings(o, wiped) if coordinator else (),
         only_copies=_only_copies(o, wiped) if coordinator else (),
         whole=fully_replicated_with(o),
         generation=o.disk.generation,
@@ -100,10 +101,18 @@ def with_standing_blockers(o: Observation, said: Announcement, before: Announcem
     """A blocker stands until an inspection lifts it. Otherwise its member's hold would lapse after each operation."""
     if not said.findings or u.is_current(o):
         return said
-    standing = {blocker.node: blocker for blocker in before.findings if blocker.kind is BlockerKind.OPERATOR}
+    standing = {blocker.node: blocker for blocker in before.findings if blocker.kind.holds}
     if operation := e.operation(o):
         standing.pop(operation.subject, None)
     return replace(said, findings=tuple(standing.get(blocker.node, blocker) for blocker in said.findings))
+
+
+def _findings(o: Observation, wiped: Sequence[str]) -> tuple[Blocker, ...]:
+    """A damaged member that does not offer itself for a rebuild has to know too whether queues need its disk."""
+    held = (node for node, said in e.others(o).items() if said.damage and said.cannot_boot)
+    blockers = {node: u.needed_disk(o, node) for node in held}
+    blockers |= {node: u.replacement_blocker(o, node) for node in wiped}
+    return tuple(blockers[node] or Blocker(node, kind=BlockerKind.NOTHING) for node in sorted(blockers))
 
 
 def _only_copies(o: Observation, wiped: Iterable[str]) -> tuple[OnlyCopies, ...]:
@@ -153,7 +162,7 @@ def _is_crash_loop(o: Observation, decision: Decision) -> bool:
 
 
 def _cannot_boot(o: Observation, decision: Decision) -> bool:
-    is_down_for_good = o.disk.damage is not None or _is_crash_loop(o, decision)
+    is_down_for_good = o.disk.damage is not None or _is_crash_loop(o, decision) or (broker_down(o) and foreign(o))
     return is_down_for_good and has_member_data(o) and not broker_ready(o)
 
 

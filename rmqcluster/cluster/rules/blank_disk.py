@@ -5,7 +5,7 @@ from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core.actions import AbandonClaim, ClaimFounding, ExitProcess, StartBroker
 from rmqcluster.cluster.core.evidence import claim_is_mine
 from rmqcluster.cluster.core.model import Observation, Purpose
-from rmqcluster.cluster.core.remarks import Code
+from rmqcluster.cluster.core.remarks import Code, HoldKind
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
 from rmqcluster.cluster.rules.founding import hold_spoiled, spoiled_again
 from rmqcluster.cluster.rules.shared import (
@@ -117,7 +117,9 @@ def hold_different_cookie(o: Observation) -> Outcome:
     return holding(
         f"Erlang cookie differs from that of {found or 'the cluster whose record is in Redis'}, or it runs an older "
         "rmqcluster.",
-        "set the same RABBITMQ_ERLANG_COOKIE (or _FILE) on all members, and update them all",
+        "set the same RABBITMQ_ERLANG_COOKIE (or _FILE) on all members, and update them all. If this one had the "
+        "wrong cookie, also delete .erlang.cookie in its home directory",
+        HoldKind.COOKIE,
     )
 
 
@@ -127,6 +129,7 @@ def hold_all_blank(o: Observation) -> Outcome:
         f"Redis remembers cluster {cluster_name(record.cluster_id if record else None)}, "
         "but every disk that announced itself is blank.",
         Advice("start a member that has its disk; if all disks are gone for good: ", Command("clear --identity")),
+        HoldKind.ALL_BLANK,
     )
 
 

@@ -1,6 +1,5 @@
 """A member whose files are damaged never boots with them unasked. It is replaced like a wiped one, or held."""
 
-from rmqcluster.base.commands import Advice, Command
 from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core import generations as g
 from rmqcluster.cluster.core.disk import SUSPECT_DAYS, Damage, FileCheck
@@ -8,13 +7,13 @@ from rmqcluster.cluster.core.model import Observation
 from rmqcluster.cluster.core.records import DAMAGED
 from rmqcluster.cluster.core.remarks import BlockerKind, HoldKind
 from rmqcluster.cluster.core.retirement import retired
+from rmqcluster.cluster.rules import damage_advice
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
 from rmqcluster.cluster.rules.lost_disks import data_lost, majority_boots
 from rmqcluster.cluster.rules.shared import broker_down, foreign, has_member_data, holding, unregister
 
 FAILED_BOOTS = 2  # RabbitMQ repairs some files during a boot that fails
 CHECK_SECONDS = 600.0
-MANUAL = "docs/disks.md"
 
 
 def diagnose(o: Observation) -> Damage | None:
@@ -24,7 +23,7 @@ def diagnose(o: Observation) -> Damage | None:
     evidence = o.files.loss or _failed_boots(o)
     if not evidence or foreign(o) or retired(o) or g.only_redis_objects(o) or g.all_restored(o):
         return None
-    return Damage(evidence, _obstacle(o, o.files))
+    return Damage(evidence, *_obstacle(o, o.files))
 
 
 def _failed_boots(o: Observation) -> str:
@@ -36,16 +35,19 @@ def _failed_boots(o: Observation) -> str:
     return recent[-1].damage if agree else ""
 
 
-def _obstacle(o: Observation, files: FileCheck) -> str:
+def _obstacle(o: Observation, files: FileCheck) -> tuple[str, str]:
+    """Returns why it does not offer itself for a rebuild, and what to do about that if `replace` would not help."""
     if _is_only_member(o):
-        return "no other member has a copy"
+        return "no other member has a copy", ""
     if o.disk.adopting:
-        return "the cluster is not adopted yet"
+        return "the cluster is not adopted yet", ""
     if files.has_room is None or files.was_rebuilt_lately is None:
-        return "its volume could not be measured"
+        return "its volume could not be measured", "Make all of its files readable for the broker's user"
+    if not files.has_room:
+        return "its volume has no room for a new copy beside the old data", "Free space on its volume, or enlarge it"
     if files.was_rebuilt_lately:
-        return f"it was rebuilt less than {SUSPECT_DAYS} days ago, so its disk or its memory is suspect"
-    return "" if files.has_room else "its volume has no room for a new copy beside the old data"
+        return f"it was rebuilt less than {SUSPECT_DAYS} days ago, so its disk or its memory is suspect", ""
+    return "", ""
 
 
 def _is_only_member(o: Observation) -> bool:
@@ -63,7 +65,8 @@ def files_damaged(o: Observation) -> bool:
 def wait_for_check(o: Observation) -> Outcome:
     if o.unchecked_since is not None and o.waited(o.unchecked_since, CHECK_SECONDS):
         overdue = f"the check of its files has not ended within {CHECK_SECONDS / 60:g} minutes."
-        return holding(overdue, "repair its storage, whose reads hang or are very slow. It then boots by itself")
+        do = "repair its storage, whose reads hang or are very slow. It then boots by itself"
+        return holding(overdue, do, HoldKind.UNCHECKED)
     return Outcome(unregister(o), "checks the broker's files", "starting")
 
 
@@ -96,15 +99,15 @@ def _waiting(o: Observation, awaited: str) -> Outcome:
 
 
 def _held(o: Observation, obstacle: str) -> Outcome:
-    accept = Advice(f"copy its volume, read {MANUAL}, and boot with what is left: ", Command(f"accept {o.me}"))
     if _is_only_member(o) or o.disk.adopting:
-        do = accept
-    elif _others_serve(o):
-        do = Advice(
-            f"delete no file. To save what only it has, see {MANUAL}; to rebuild it: ", Command(f"replace {o.me}")
-        )
+        do: str = damage_advice.accept_what_is_left(o.me)
+    elif not _others_serve(o):
+        do = damage_advice.without_a_majority(o)
+    elif (blocker := e.blocker(o)) is not None and blocker.kind is BlockerKind.NEEDED:
+        obstacle = blocker.what
+        do = damage_advice.accept_for_its_queues(o.me)
     else:
-        do = Advice("start the other members. Only if too few have good disks, ", accept)
+        do = damage_advice.beside_a_majority(o.me, _damage(o))
     return holding(f"DAMAGED FILES: {_damage(o).evidence}. Not rebuilt: {obstacle}.", do, HoldKind.DAMAGED)
 
 

@@ -15,6 +15,7 @@ from rmqcluster.cluster.core.actions import (
 )
 from rmqcluster.cluster.core.founding_facts import Founding
 from rmqcluster.cluster.core.model import BrokerPhase, Observation, Purpose, Stage
+from rmqcluster.cluster.core.remarks import HoldKind
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
 from rmqcluster.cluster.rules.shared import (
     STANDING_SECONDS,
@@ -150,6 +151,7 @@ def hold_spoiled(o: Observation) -> Outcome:
         f"its broker held {o.founding.spoiled[-1][1]}.",
         "find what creates that (the broker's own files and variables, a manual rabbitmqctl, another cluster with "
         "the same node names), remove it, then restart this node",
+        HoldKind.SPOILED_FOUNDING,
     )
 
 

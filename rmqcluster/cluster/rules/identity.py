@@ -97,6 +97,7 @@ def hold_renamed(o: Observation) -> Outcome:
     return holding(
         f"ANOTHER NAME: this volume belongs to {', '.join(o.disk.others)}, not to {o.me}. Nothing was done.",
         Advice(f"start it as {owner} (RABBITMQ_NODENAME, or that host name), or ", other_way),
+        HoldKind.RENAMED,
     )
 
 
@@ -105,6 +106,8 @@ RULES = section(broker_down,
     Rule(210, (name_taken, owner_proven_dead), take_name, "the last owner of this name is dead"),
     Rule(220, (name_taken, owner_alive), refuse_duplicate, "one name, one live instance"),
     Rule(230, (name_taken,), watch_owner, "a restart within the TTL is not a twin"),
+    Rule(258, (has_member_data, foreign, not_listed, join_is_granted, data_given_up), set_aside,
+         "the operator gave up the foreign data; a copy is kept"),
     Rule(260, (has_member_data, foreign), hold_foreign, "two clusters must never mix"),
     Rule(268, (has_member_data, forgotten, join_is_granted, data_given_up), set_aside,
          "the operator gave up the old data; a copy is kept"),

@@ -5,6 +5,7 @@ from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core.actions import ExitProcess, JoinByCommand, KillBroker
 from rmqcluster.cluster.core.evidence import stands_alone, strayed
 from rmqcluster.cluster.core.model import JoinMode, Observation, Purpose, Stage
+from rmqcluster.cluster.core.remarks import HoldKind
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
 from rmqcluster.cluster.rules.shared import (
     broker_ready,
@@ -101,6 +102,7 @@ def hold_unproven(o: Observation) -> Outcome:
         f"JOINED WITHOUT PROOF: the broker of {o.me} has run for {o.policy.master_wait_seconds:g} s, and it and a "
         "majority of the members did not confirm that they list each other. It is left running, as it may be a member.",
         f"start the members that are missing; if all run, restart {o.me} {HOW_TO_RESTART}",
+        HoldKind.UNPROVEN_JOIN,
     )
 
 

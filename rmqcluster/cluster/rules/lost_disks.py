@@ -93,7 +93,7 @@ def hold_lost_disk(o: Observation) -> Outcome:
             return hold_old_disk(o)
     if not serves:
         do = "mount the right volume, or start the members that have theirs; none of them serves now"
-        return holding(what + "Nothing was done.", do)
+        return holding(what + "Nothing was done.", do, HoldKind.BLANK_DISK)
     found = e.blocker(o)
     if found is None or found.kind is BlockerKind.WAITS:
         state = OLD_DISK if o.disk.went_back else "waiting"
@@ -101,9 +101,12 @@ def hold_lost_disk(o: Observation) -> Outcome:
         return Outcome(text=what + awaited, state=state)
     if not listing:
         what = "BLANK DISK under a name that queues still list; client ports CLOSED. "
-        return holding(f"{what}Nothing was done: {found.what}", "remove that blocker; then it joins by itself")
-    do = Advice("mount its good disk again; only if that is gone for good: ", Command(f"replace {o.me}"))
-    return holding(f"{what}Nothing was done: {found.what}", do)
+        do = "remove that blocker; then it joins by itself"
+    elif found.kind is BlockerKind.NEEDED:
+        do = "mount its good disk again; only if that is gone for good, repair or delete those queues"
+    else:
+        do = Advice("mount its good disk again; only if that is gone for good: ", Command(f"replace {o.me}"))
+    return holding(f"{what}Nothing was done: {found.what}", do, HoldKind.BLANK_DISK)
 
 
 def majority_boots(o: Observation) -> bool:

@@ -129,7 +129,7 @@ def cluster_name(cluster_id: str | None) -> str:
     return cluster_id[:8] if cluster_id else "unknown"
 
 
-def holding(what: str, do: str, kind: HoldKind = HoldKind.OTHER) -> Outcome:
+def holding(what: str, do: str, kind: HoldKind) -> Outcome:
     """Hold the node for the operator: what happened, and one thing to do."""
     return Outcome((), what, "held", Hold(what, do, kind))
 
@@ -176,18 +176,26 @@ def take_name(o: Observation) -> Outcome:
 
 
 def hold_foreign(o: Observation) -> Outcome:
+    do: str = f"mount the volume of {o.me} that belongs to this cluster, or give this one to the stack it came from"
+    if no_place_left(o):
+        do = _stop_or_grow(o)
+    elif broker_down(o):
+        given_up = ". If `recover` gave this one up, or the right one is gone for good: "
+        do = Advice(do, given_up, Command(f"replace {o.me}"), " (its data is kept aside)")
     return holding(
         f"FOREIGN VOLUME: it belongs to cluster {cluster_name(o.disk.cluster_id)}, "
         f"the members here are cluster {cluster_name(e.majority_cluster_id(o))}. Nothing was done.",
-        f"mount the volume of {o.me} that belongs to this cluster, or give this one to the stack it came from",
+        do,
+        HoldKind.FOREIGN,
     )
 
 
 def hold_forgotten(o: Observation) -> Outcome:
+    kept = " (it joins as a new member; the old directory is kept beside the new one)"
     return holding(
         f"FORGOTTEN: {', '.join(e.unlisted_by(o))} no longer list {o.me}, but its disk has data. "
         "Nothing was reset, client ports stay closed.",
-        Advice(Command(f"rejoin {o.me}"), " (it joins as a new member; the old directory is kept beside the new one)"),
+        _stop_or_grow(o) if no_place_left(o) else Advice(Command(f"rejoin {o.me}"), kept),
         HoldKind.FORGOTTEN,
     )
 
@@ -201,8 +209,14 @@ def hold_surplus(o: Observation) -> Outcome:
     return holding(
         f"NO PLACE: {o.me} is none of the {len(taken)} members ({', '.join(taken)}), and RMQCLUSTER_SIZE is "
         f"{o.policy.size}. Nothing was done.",
-        Advice(replaces, f"stop it, or to grow start it with RMQCLUSTER_SIZE={len(taken) + 1 + len(taken) % 2}"),
+        Advice(replaces, _stop_or_grow(o)),
+        HoldKind.NO_PLACE,
     )
+
+
+def _stop_or_grow(o: Observation) -> str:
+    taken = len(e.places(o))
+    return f"stop it, or to grow start it with RMQCLUSTER_SIZE={taken + 1 + taken % 2}"
 
 
 def boot_with_data(o: Observation) -> Outcome:

@@ -3,6 +3,7 @@
 from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core import versions as v
 from rmqcluster.cluster.core.model import Observation
+from rmqcluster.cluster.core.remarks import HoldKind
 from rmqcluster.cluster.rules.boot_with_data import join_may_have_succeeded
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
 from rmqcluster.cluster.rules.lost_disks import blank_under_known_name, data_lost
@@ -35,7 +36,7 @@ def boots_its_data(o: Observation) -> bool:
 def hold_version(o: Observation) -> Outcome:
     refusal = _refusal(o)
     assert refusal is not None, "guarded by version_unsupported"
-    return holding(f"UNSUPPORTED VERSION: {refusal.why}. Its broker was not started.", refusal.fix)
+    return holding(f"UNSUPPORTED VERSION: {refusal.why}. Its broker was not started.", refusal.fix, HoldKind.VERSION)
 
 
 # fmt: off

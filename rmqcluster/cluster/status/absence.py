@@ -115,8 +115,11 @@ def majority(picture: Picture) -> Iterator[Note]:
     recover = Advice(". All these disks gone for good: ", asked) if lasts else ""
     places = [name(node) + picture.place(node) for node in useful]
     choosing = {node for node, hold in _holds(picture).items() if hold.kind is HoldKind.ROLLBACK}
+    damaged = [node for node in absent if (disk := picture.said(node)) is not None and disk.damage]
     if len(useful) < wanted and choosing >= set(gone):  # their holds name both ways out
         yield Note(f"{len(gone)} of {len(picture.listed)} volumes are old copies ({names(gone)})")
+    elif damaged and len(set(useful) - set(damaged)) < wanted:  # their holds name the way that loses least
+        yield Note(f"{len(damaged)} of {len(picture.listed)} members have damaged files ({names(damaged)})")
     elif len(useful) < wanted:
         yield Note(
             f"{len(gone)} of {len(picture.listed)} disks are gone ({names(gone)}): a majority of the disks is lost",

@@ -8,7 +8,7 @@ from rmqcluster.cluster.core.model import Announcement, BrokerPhase
 from rmqcluster.cluster.core.operations import KINDS, By, OperationKind, in_words
 from rmqcluster.cluster.core.queues.helpers import PASSING_NOTES
 from rmqcluster.cluster.core.records import OLD_DISK
-from rmqcluster.cluster.core.remarks import BlockerKind, NoteKind
+from rmqcluster.cluster.core.remarks import NoteKind
 from rmqcluster.cluster.status.format import clock, duration, names, shown
 from rmqcluster.cluster.status.members import known_views
 from rmqcluster.cluster.status.model import MemberStatus
@@ -109,7 +109,7 @@ def _blocker(picture: Picture, node: str) -> tuple[str, bool]:
     for blocker in picture.coordinator.findings if picture.coordinator else ():
         if blocker.node == node:
             what = picture.quoted(shown(blocker.what))
-            return what or "nothing blocks its replacement", blocker.kind is not BlockerKind.OPERATOR
+            return what or "nothing blocks its replacement", not blocker.kind.holds
     return "its queues have not been inspected yet", True
 
 

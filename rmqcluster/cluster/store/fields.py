@@ -177,7 +177,7 @@ _ANNOUNCEMENT = record(
         maybe(record(View, {nodes: "members running", _short: "alarms"})): "view",
     },
     {
-        flag: "drained adopting answers crash_loop cannot_boot",
+        flag: "drained adopting answers crash_loop cannot_boot accepted_damage",
         text: "trouble held_kind origin damage",
         record(DiskHealth, {word: "state", text: "path error"}): "disk_health",
         word: "seen_cluster_id",

@@ -16,6 +16,7 @@ from rmqcluster.cluster.core.model import Decision, Marker, Observation, Purpose
 from rmqcluster.cluster.core.operations import KINDS, step
 from rmqcluster.cluster.core.records import Boot, Counted, Event, Identity, counted, event_for
 from rmqcluster.cluster.core.remarks import Code
+from rmqcluster.cluster.core.upkeep import with_known_damage
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, DiskUnavailable, RmqclusterError
 from rmqcluster.supervisor.agent.journal import Journal
 from rmqcluster.supervisor.agent.memory import Memory
@@ -216,7 +217,7 @@ class Executor:
     def _inspect(self, act: a.Inspect, o: Observation, d: Decision) -> None:
         def inspect() -> None:
             asked_at = self._clock.monotonic()
-            report = self._commands.queues()
+            report = with_known_damage(o, self._commands.queues())
             self._memory.queues, self._memory.queues_at = as_found(report) if o.disk.adopting else report, asked_at
 
         self._long("look", inspect, d, quiet=True)

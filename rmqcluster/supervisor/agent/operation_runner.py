@@ -456,7 +456,7 @@ class OperationRunner:
         """Count a try, if a fresh inspection still calls for the repair. No repair runs uncounted."""
         if o.store is not None and o.store.paused is not None:
             raise OperationRefused("the cluster was paused before the repair began")
-        report = self._inspect_queues()
+        report = u.with_known_damage(o, self._inspect_queues())
         self._memory.queues = None
         diagnosis = next((due for due in repairs.next_tries(report) if due.repair.kind is act.operation.kind), None)
         if diagnosis is None:

@@ -303,9 +303,20 @@ def test_recover_neither_keeps_a_damaged_disk_nor_counts_it_towards_a_majority()
 
     for view in (held, to_be_rebuilt):
         assert f"the files of {B} are damaged" in guards.recover(view, Verdict.UNAVAILABLE, B)
-    assert guards.recover(held, Verdict.UNAVAILABLE, A).startswith(f"{B} is not lost, its disk is present: stop it")
-    assert guards.recover(to_be_rebuilt, Verdict.UNAVAILABLE, A) is None
+        assert guards.recover(view, Verdict.UNAVAILABLE, A) is None
     assert guards.recover(cluster(b=DAMAGED), Verdict.UNAVAILABLE, A).startswith(f"{A}, {C} are present with")
+
+
+def test_a_foreign_volume_is_replaced_only_while_its_broker_is_down_and_it_has_a_place() -> None:
+    def refusal(size: int, broker: BrokerPhase) -> str | None:
+        foreign = replace(said(C, (A, B, C), broker=broker), held=Hold("FOREIGN", kind=HoldKind.FOREIGN))
+        foreign = replace(foreign, view=None, mutual=None, cannot_boot=True, size=size)
+        view = cluster(2)
+        return guards.replace(replace(view, announcements=view.announcements | {C: foreign}), C)
+
+    assert refusal(3, BrokerPhase.DOWN) is None
+    assert "one more than the 2 members" in refusal(2, BrokerPhase.DOWN)
+    assert refusal(3, BrokerPhase.READY)
 
 
 def test_accept_waits_until_the_monitor_has_decided() -> None:

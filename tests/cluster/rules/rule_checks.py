@@ -60,6 +60,8 @@ def is_understood_by_older_releases(hold: Hold) -> bool:
     """They know no damage. They permit `accept` for an old copy, so it must read as one exactly if that is advised."""
     if hold.kind is HoldKind.DAMAGED:
         hold = replace(hold, kind=HoldKind.OLD_COPY if " accept " in hold.do else HoldKind.OTHER)
+    if hold.kind not in older_releases.HOLDS.values():
+        hold = replace(hold, kind=HoldKind.OTHER)
     return older_releases.hold(str(hold)) == hold
 
 

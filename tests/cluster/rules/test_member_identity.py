@@ -51,6 +51,20 @@ def test_230_watches_before_it_judges() -> None:
     fires(230, owned(owner_moves=1))
 
 
+def test_258_puts_foreign_data_aside_only_with_consent_and_once_its_name_is_free() -> None:
+    mine = replace(DATA, marker=Marker(OTHER_ID, Stage.MEMBER, 1))
+    members = member(B, {B, C}), member(C, {B, C})
+    agreed = replace(operation(OperationKind.REPLACE, ready=True), consent=True)
+    o = observe(mine, store=committed(*members, operation=agreed))
+
+    fires(258, o, act.SetAside)
+    fires(260, replace(o, handled=frozenset({"op-1"})))
+    fires(260, observe(mine, store=committed(operation=agreed)))
+    fires(260, observe(mine, store=committed(*members, operation=replace(agreed, consent=False))))
+    fires(260, observe(mine, store=committed(*members, operation=operation(OperationKind.REJOIN))))
+    fires(268, replace(o, disk=DATA), act.SetAside)
+
+
 def test_260_holds_a_foreign_volume() -> None:
     """260: a confirmed member, or a majority of the disks, says another id: two clusters must never mix."""
     mine = replace(DATA, marker=Marker(OTHER_ID, Stage.MEMBER, 1))

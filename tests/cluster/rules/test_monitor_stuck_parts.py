@@ -151,6 +151,12 @@ def test_a_replica_that_the_others_cannot_replace_is_only_restarted(reason):
     assert any("NOT REBUILT" in note.what for note in notes_of(o))
 
 
+def test_damage_that_the_operator_has_accepted_is_no_sign_of_a_common_cause():
+    o = seeing(CRASHING, replace(REPLICA, node=B, name="other"), accepted_damage=frozenset({B, C}))
+
+    assert OperationKind.REBUILD_REPLICA in [diagnosis.repair.kind for diagnosis in repairs.diagnose(o.queues)]
+
+
 @pytest.mark.parametrize("version", ["4.1.8", None])
 def test_nothing_is_rebuilt_unless_the_versions_are_equal(version):
     assert repairs.due(seeing(CRASHING, version=version)) is None

@@ -109,10 +109,12 @@ def test_every_kind_is_read_alike_with_its_code_and_without(situations):
         document = sent(announcement)
         with_codes = fields.announcement(document)
         assert (with_codes.held, with_codes.findings) == (announcement.held, announcement.findings)
+        if with_codes.held and with_codes.held.kind not in older_releases.HOLDS.values():  # it was `other` to them
+            with_codes = replace(with_codes, held=replace(with_codes.held, kind=HoldKind.OTHER))
         assert fields.announcement({name: part for name, part in document.items() if name not in CODES}) == with_codes
 
-    assert {one.held.kind for one in announced if one.held} == set(HoldKind) - {HoldKind.DAMAGED}  # always has its code
-    assert {blocker.kind for one in announced for blocker in one.findings} == set(BlockerKind)
+    assert {one.held.kind for one in announced if one.held} >= set(older_releases.HOLDS.values())
+    assert {blocker.kind for one in announced for blocker in one.findings} == set(older_releases.BLOCKERS.values())
     never_sent_without_code = {NoteKind.UNKNOWN, NoteKind.CONVERTING, NoteKind.REPAIR_DUE, *LATER_NOTES}
     never_sent_without_code.add(NoteKind.REFUSING)
     assert {note.kind for note in NOTES} == set(NoteKind) - never_sent_without_code

@@ -32,6 +32,7 @@ LATER_FIELDS = (
     *("origin", "covers"),
     "adopting",
     "crash_loop",
+    "accepted_damage",
     *("cannot_boot", "damage", "only_copies", "stuck_queues"),
     "operations",
     "drained",

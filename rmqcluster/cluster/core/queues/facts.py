@@ -134,6 +134,7 @@ class QueueReport:
     # By kind of repair and label of what it was for: the age in seconds of each try that still counts. None: unknown.
     repair_tries: Mapping[tuple[str, str], tuple[float, ...]] | None = field(default_factory=dict)
     stranded: tuple[StrandedQueues, ...] = ()
+    accepted_damage: frozenset[str] = frozenset()  # members that the operator has booted with damaged files
 
 
 @dataclass(frozen=True, slots=True)

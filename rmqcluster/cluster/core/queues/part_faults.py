@@ -36,7 +36,7 @@ def _crashing(report: QueueReport) -> Mapping[DownPart, str]:
     crashing = [part for part in report.down_parts if part.has_crashed and part.needs_repair]
     if not crashing:
         return {}
-    struck = {part.node for part in report.down_parts if part.kind is PartKind.REPLICA}
+    struck = {part.node for part in report.down_parts if part.kind is PartKind.REPLICA} - report.accepted_damage
     struck |= {part.node for part in report.down_parts if part.state is PartState.UNKNOWN}
     if len(struck) > max(1, len(report.members) // 2):
         return dict.fromkeys(crashing, "replicas are down or unknown on most members, which points to a common cause")
