@@ -41,6 +41,7 @@ nav:
       - queues.md
       - change.md
       - configure.md
+      - logins.md
       - versions.md
       - scale.md
       - tls.md

@@ -23,6 +23,7 @@ from rmqcluster.broker.admin.management import ManagementApi
 from rmqcluster.cluster.core import older_releases
 from rmqcluster.cluster.core.certificates import TlsState
 from rmqcluster.cluster.core.disk import DiskHealth
+from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
 from rmqcluster.cluster.core.records import FROZEN, UNRESPONSIVE, Past
 from rmqcluster.cluster.core.task_health import TaskHealth
@@ -30,6 +31,7 @@ from rmqcluster.cluster.core.workload.report import WorkloadReport
 from rmqcluster.cluster.status.history import EVENTS_READ, read_past
 from rmqcluster.cluster.status.model import ProxyCount, Sources, Status
 from rmqcluster.cluster.status.summary import summarise
+from rmqcluster.cluster.store import fields
 from rmqcluster.deploy.demo import state
 from rmqcluster.deploy.demo.layout import default_directory
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError, StoreUnavailable
@@ -289,7 +291,15 @@ def _report(node: str, document: Mapping[str, Any]) -> Announcement | None:
         state=_part(row, "state", str) or "",
         held=older_releases.hold(held, _part(row, "held_kind", str)) if held else None,
         tls=TlsState(mode, own, ca, public, None if expiring is None else tuple(map(str, expiring))) if mode else None,
+        logins=_logins(row),
     )
+
+
+def _logins(row: Mapping[str, Any]) -> tuple[LoginCheck, ...] | None:
+    try:
+        return fields.login_checks(row.get("logins"))
+    except fields.Malformed:  # an earlier release has none
+        return None
 
 
 def _rows(document: object) -> list[dict[str, Any]]:

@@ -3,6 +3,8 @@
 from dataclasses import dataclass
 from enum import StrEnum, auto
 
+MONITOR_USER = "rmqcluster-monitor"  # the supervisors' own account in the broker
+
 
 class Removal(StrEnum):
     """What has to be known of a member before its temporary queues are removed."""

@@ -7,9 +7,8 @@ from typing import Any, Generic
 
 from rmqcluster.base.config.container_setup import ContainerSetup
 from rmqcluster.base.config.parse import Parser, T
+from rmqcluster.base.config.policy import MONITOR_USER as MONITOR_USER
 from rmqcluster.base.config.policy import Policy, Removal
-
-MONITOR_USER = "rmqcluster-monitor"  # the supervisors' own account in the broker
 
 
 @dataclass(frozen=True, slots=True)
@@ -189,6 +188,7 @@ class Settings:
     advertised_stream_tls_port: int | None = None
     setup: ContainerSetup = ContainerSetup.NONE
     default_account: Account | None = None  # RABBITMQ_DEFAULT_USER; only a cluster that was founded with it has it
+    login_check_seconds: float = 60.0  # 0 turns the check off
 
     @property
     def known_accounts(self) -> tuple[Account, ...]:

@@ -95,6 +95,10 @@ JOIN = _policy.shown("RMQCLUSTER_JOIN", "boot", parse.choice(*JoinMode), member_
 """how a blank node joins: boot (the broker's own discovery, given the master) or rabbitmqctl"""
 WARNING_PATIENCE = _general.shown("RMQCLUSTER_WARNING_PATIENCE", "1", parse.factor(0.1, 10), services=MEMBERS)
 """multiplies the times after which warnings about applications begin and end; below 1, normal work may raise some"""
+LOGIN_CHECK = _node.shown(
+    "RMQCLUSTER_LOGIN_CHECK_SECONDS", "60", parse.seconds(1, 86400, or_zero=True), services=MEMBERS
+)
+"""how often a supervisor logs in to its broker as a client; 0: never, so `up` does not notice a lockout"""
 NOTIFY_URL = _node.secret("RMQCLUSTER_NOTIFY_URL", None, receivers.notify_url, services=MEMBERS)
 """the webhook (https://…) or mail server (smtp://…) to notify of a new verdict, and when a warning begins or ends"""
 HEARTBEAT_URL = _node.secret("RMQCLUSTER_HEARTBEAT_URL", None, receivers.heartbeat_url, services=MEMBERS)

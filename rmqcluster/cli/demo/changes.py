@@ -88,4 +88,5 @@ def _survey(arguments: Sequence[str]) -> Completed:
     """The `survey` command within this process."""
     given, session = survey.make_context("survey", list(arguments)).params, Session(demo=True)
     with closing(session.store):
-        return Completed(0, json.dumps(surveyed(session, given["note"], given["node"], given["end_note"])).encode())
+        document = surveyed(session, given["note"], given["node"], given["end_note"], given["login"])
+    return Completed(0, json.dumps(document).encode())

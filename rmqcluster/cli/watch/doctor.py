@@ -17,6 +17,7 @@ from rmqcluster.errors import BrokerUnavailable, ConfigurationError, ExitCode, S
 from rmqcluster.operate import doctor_checks
 from rmqcluster.operate.doctor_checks import Finding, Level
 from rmqcluster.operate.doctor_limits import connection_limits
+from rmqcluster.operate.doctor_logins import logins
 from rmqcluster.operate.doctor_management import management_api
 from rmqcluster.operate.doctor_policies import queue_policies
 from rmqcluster.operate.doctor_queues import delivery_limits
@@ -87,6 +88,7 @@ def _run_checks(session: Session, manager: ManagerFacts) -> list[Finding]:
     view, status = _view(session), read_everything(session, manager)
     found += [
         *doctor_checks.cluster(status),
+        *logins(status),
         *doctor_checks.workload(status.workload),
         *doctor_checks.peers(view, settings),
         *doctor_checks.temporary_queues(view, settings),

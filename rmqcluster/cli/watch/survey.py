@@ -9,6 +9,7 @@ import click
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.deploy.rollout.survey import survey_of
 from rmqcluster.errors import StoreUnavailable
+from rmqcluster.operate.login_at import login_at
 from rmqcluster.operate.status_sources import read_sources
 
 NOTE_SECONDS = 60.0
@@ -19,16 +20,29 @@ NOTE_SECONDS = 60.0
 @click.option("--node", default="", metavar="N", help="The member that the change restarts now.")
 @click.option("--end-note", is_flag=True, help="The change has ended.")
 @click.option("--schedulers", type=click.IntRange(0), hidden=True, help="From `up`: how many it has deployed.")
+@click.option("--login", type=(str, str), hidden=True, help="From `up`: only log in at this listener and address.")
 @command_options()
-def survey(session: Session, note: str | None, node: str, end_note: bool, schedulers: int | None, **_: object) -> None:
+def survey(
+    session: Session,
+    note: str | None,
+    node: str,
+    end_note: bool,
+    schedulers: int | None,
+    login: tuple[str, str] | None,
+    **_: object,
+) -> None:
     """Print the members' state as JSON, for a rollout."""
     if schedulers is not None:
         session.store.note_schedulers(schedulers)
-    echo_json(surveyed(session, note, node, end_note), indent=None)
+    echo_json(surveyed(session, note, node, end_note, login), indent=None)
 
 
-def surveyed(session: Session, note: str | None, node: str, end_note: bool) -> dict[str, Any]:
-    """Record or end the note; returns the survey as a document."""
+def surveyed(
+    session: Session, note: str | None, node: str, end_note: bool, login: tuple[str, str] | None = None
+) -> dict[str, Any]:
+    """Record or end the note; returns the survey as a document. With `login`, return only the result of that."""
+    if login:
+        return {"logins": [asdict(login_at(session.settings, *login))]}
     with suppress(StoreUnavailable):  # the survey reports that
         if note:
             session.store.note_change(note, NOTE_SECONDS, node)

@@ -22,6 +22,7 @@ from rmqcluster.cluster.core.disk import DiskReport as DiskReport
 from rmqcluster.cluster.core.disk import Marker as Marker
 from rmqcluster.cluster.core.disk import Stage as Stage
 from rmqcluster.cluster.core.founding_facts import Founding
+from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.operations import Operation
 from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.cluster.core.queues.plugin_data import PluginData
@@ -112,6 +113,7 @@ class Announcement:
     disk_health: DiskHealth | None = None
     stuck_queues: tuple[str, ...] = ()  # of the lease holder: the labels of the first few
     last_backup: LastBackup | None = None  # of the lease holder; also None if there was none
+    logins: tuple[LoginCheck, ...] | None = None  # empty if the check is off; None from older releases
 
     @property
     def has_identity(self) -> bool:

@@ -101,6 +101,7 @@ def _describe_member(node: str, sources: Sources, views: Mapping[str, View]) -> 
         disk_state=_optional(disk.state if disk else None),
         disk_path=_optional(disk.path if disk else None),
         host=_optional(host_name(said.host) if said and said.host else None),
+        logins=said.logins if said and not sources.ignores_logins else None,
     )
 
 

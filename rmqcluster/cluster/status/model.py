@@ -12,6 +12,7 @@ from enum import StrEnum
 
 from rmqcluster.base.commands import PLAIN, Command, Here, Shell
 from rmqcluster.cluster.core.disk import TOLERATED_STATES
+from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.model import Announcement, Policy, StoreView, View
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.queues.single_copies import SingleCopies
@@ -77,6 +78,7 @@ class Sources:
     proxies: ProxyCount | None = None
     tasks: TaskHealth = field(default_factory=TaskHealth)
     is_plain_container: bool = False  # Compose or a plain stack file runs the members
+    ignores_logins: bool = False  # for a rollout, which has to be able to restart members that refuse them
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,6 +106,7 @@ class MemberStatus:
     disk_state: str | None = None  # a `DiskState`
     disk_path: str | None = None
     host: str | None = None
+    logins: tuple[LoginCheck, ...] | None = None  # empty if the check is off
 
     @property
     def has_failed_disk(self) -> bool:

@@ -13,7 +13,7 @@ from rmqcluster.cluster.core.records import Moved
 from rmqcluster.cluster.core.remarks import NoteKind
 from rmqcluster.cluster.status import absence as absence
 from rmqcluster.cluster.status import checks as checks
-from rmqcluster.cluster.status import disks, notices, risks, single_copies, tasks, warnings
+from rmqcluster.cluster.status import disks, logins, notices, risks, single_copies, tasks, warnings
 from rmqcluster.cluster.status import operations as acts
 from rmqcluster.cluster.status.checks import store_trouble
 from rmqcluster.cluster.status.format import advice_for, duration, in_full, name, names, short_name, shown
@@ -37,6 +37,7 @@ CHECKS: tuple[Callable[[Picture], Iterator[Note]], ...] = (
     absence.held,
     absence.failed,
     absence.unresponsive,
+    logins.notes,
     checks.troubled,
     acts.blank,
     acts.restored,
@@ -180,6 +181,8 @@ def _verdict(picture: Picture, has_reasons: bool) -> Verdict:
         nothing_read = picture.sources.store is None and not picture.members
         may_serve = picture.undecided and picture.serving + picture.undecided >= picture.needed
         return Verdict.UNKNOWN if nothing_read or may_serve else Verdict.UNAVAILABLE
+    if logins.is_outage(picture):
+        return Verdict.UNAVAILABLE
     return Verdict.DEGRADED if has_reasons else Verdict.HEALTHY
 
 
@@ -196,7 +199,10 @@ def _not_whole(picture: Picture, verdict: Verdict, bad: Iterable[Note]) -> str:
 
 
 def _headline(picture: Picture, verdict: Verdict) -> str:
-    sources, count = picture.sources, f"{picture.serving} of {picture.total}"
+    locked = logins.locked(picture)
+    sources, count = picture.sources, f"{picture.serving - len(locked)} of {picture.total}"
+    if picture.serving >= picture.needed and (of_logins := logins.headline(picture)):
+        return f"{verdict.name}  {of_logins}"
     if verdict is Verdict.UNKNOWN:
         return f"UNKNOWN  {count} brokers seen to run; the others could not be read."
     if verdict is Verdict.UNAVAILABLE:
@@ -204,11 +210,12 @@ def _headline(picture: Picture, verdict: Verdict) -> str:
     if picture.alarms:
         return f"BLOCKED  publishers blocked on ALL nodes; consumers work. {count} members serve."
     if sources.store is None:
-        clients = ", clients unaffected" if picture.serving == picture.total else ""
+        clients = ", clients unaffected" if picture.serving == picture.total and not locked else ""
         return f"COORDINATION LOST{_since(sources.store_lost_seconds)}. Brokers {count} serve{clients}."
     if verdict is Verdict.HEALTHY:
         return f"HEALTHY  {count} members serve."
     open_to_clients = [short_name(one.node) for one in picture.members if one.serves and one.takes_clients]
+    open_to_clients = [node for node in open_to_clients if node not in (short_name(member.node) for member in locked)]
     via = f", clients OK via {' '.join(open_to_clients)}" if 0 < len(open_to_clients) < picture.total else ""
     via = via if _were_vhosts_seen_to_serve(picture) else ""
     last = " One more loss stops all quorum queues." if picture.serving == picture.needed > 1 else ""

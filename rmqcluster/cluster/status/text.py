@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from rmqcluster.cluster.core.logins import keeps_clients_out
 from rmqcluster.cluster.status.format import clock, duration, short_name, shown, utc
 from rmqcluster.cluster.status.model import DONT, MemberStatus, Status
 from rmqcluster.cluster.status.tasks import tasks_word
@@ -73,6 +74,8 @@ def member_word(member: MemberStatus) -> str:
         return "running, not registered"
     if member.registered is True and member.heartbeat_age_seconds is None:
         return "running, no heartbeat"
+    if keeps_clients_out(member.logins):
+        return "running, but new clients cannot log in"
     return "healthy"
 
 

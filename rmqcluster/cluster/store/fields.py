@@ -11,6 +11,7 @@ from rmqcluster.cluster.core import older_releases
 from rmqcluster.cluster.core.certificates import TlsState
 from rmqcluster.cluster.core.disk import DiskHealth
 from rmqcluster.cluster.core.hosts import own_address
+from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.model import (
     Announcement,
     BrokerPhase,
@@ -160,6 +161,7 @@ _plugin_data = record(PluginData, {each(_plugin_table): "tables", each(_mnesia_p
 _tls = record(
     TlsState, {word: "mode", maybe(number): "certificate_days ca_days public_certificate_days"}, {_short: "expiring"}
 )
+login_checks = each(record(LoginCheck, {word: "outcome listener", number: "port", flag: "is_moved", text: "detail"}), 8)
 _ANNOUNCEMENT = record(
     _announced,
     {
@@ -188,6 +190,7 @@ _ANNOUNCEMENT = record(
         _commands: "held_commands",
         each(_commands, REMARKS_LIMIT): "notes_commands later_notes_commands",
         _tls: "tls",
+        login_checks: "logins",
         record(LastBackup, {seconds: "at", number: "overdue_hours"}): "last_backup",
         _single_copies: "single_copies",
         each(record(OnlyCopies, {node: "node", number: "count", _short: "labels"})): "only_copies",

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
+from rmqcluster.base.config.policy import MONITOR_USER
 from rmqcluster.cluster.core.queues.helpers import MOVER_ACCOUNT, PREFIX
 from rmqcluster.cluster.core.workload.report import Client, Subject, WarningKind, WorkloadWarning
 from rmqcluster.cluster.core.workload.sample import Sample
@@ -63,5 +64,5 @@ class Check:
 
 
 def is_ours(client: Client | None) -> bool:
-    """`messages` and `migrate` hold and pile up messages on purpose."""
-    return client is not None and client.account.startswith(MOVER_ACCOUNT)
+    """`messages` and `migrate` hold and pile up messages on purpose, and the login check has its own report."""
+    return client is not None and (client.account.startswith(MOVER_ACCOUNT) or client.account == MONITOR_USER)

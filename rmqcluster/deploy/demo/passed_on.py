@@ -24,6 +24,7 @@ ROWS: tuple[table.Setting[Any], ...] = (
     table.BACKUP_OVERDUE,
     table.CONNECTIONS_MAX,
     table.WARNING_PATIENCE,
+    table.LOGIN_CHECK,
     table.PEER_TIMEOUT,
     table.REMOVE_TEMPORARY_QUEUES,
     table.TRANSIENT_QUEUES,

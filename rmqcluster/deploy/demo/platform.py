@@ -21,6 +21,7 @@ from rmqcluster.broker.conf import haproxy
 from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.broker.version import Scripts
 from rmqcluster.cluster.core.disk import Disk
+from rmqcluster.cluster.core.logins import AMQP, AMQPS
 from rmqcluster.deploy.demo import (
     acts,
     app_definitions,
@@ -39,7 +40,7 @@ from rmqcluster.deploy.demo import (
     watch,
 )
 from rmqcluster.deploy.demo.layout import Owner
-from rmqcluster.deploy.demo.state import SECRET_SUFFIX, DemoState, NodeState, Setup, TlsUse
+from rmqcluster.deploy.demo.state import HOST, SECRET_SUFFIX, DemoState, NodeState, Setup, TlsUse
 from rmqcluster.deploy.demo.tcp_ports import free_ports
 from rmqcluster.deploy.rollout.files import file_differences, permitted_features, plugin_change
 from rmqcluster.deploy.rollout.model import (
@@ -135,15 +136,17 @@ class DemoPlatform:
         wanted = self._wanted
         conf = wanted.files["rabbitmq.conf"] if wanted else b""
         seats = tuple(map(self._seat, NUMBERS))
+        of_proxy = self._proxy(wanted, seats) if wanted else []
         return Deployment(
             seats=seats,
             credentials=self._credentials(seats),
             size=wanted.size if wanted else None,
             version=wanted.scripts.version if wanted else None,
-            companions=(*self._companions(wanted), *self._proxy(wanted, seats)) if wanted else (),
+            companions=(*self._companions(wanted), *of_proxy) if wanted else (),
             intent=Intent.from_text(self.demo.intent),
             permitted=permitted_features(conf, wanted.settings if wanted else None),
             can_define=wanted is not None,
+            proxy={} if of_proxy else proxy.addresses(self.demo),
         )
 
     def invoke(self, arguments: Sequence[str], seconds: float) -> Completed:
@@ -301,6 +304,7 @@ class DemoPlatform:
             disk = disk_of(self.demo, one)
             return replace(seat, version=disk.marker.version if disk and disk.marker else None)
         setup = setups.of_node(self.demo, one)
+        ports = {AMQP: one.amqp_port, AMQPS: one.amqps_port}
         is_renewed = self._wanted is not None and setup.tls.mode is self._tls.mode and setup.tls != self._tls
         if self._wanted:
             before = setups.files_of(self.demo, one)[setups.PLUGINS]
@@ -318,6 +322,7 @@ class DemoPlatform:
             definitions=tuple(self._other_definitions(one, setup, self._wanted)) if self._wanted else (),
             secrets=(*rotation.changing(self.demo, one, self._secrets), *([CERTIFICATES] if is_renewed else [])),
             together=self._together(one),
+            addresses={listener: f"{HOST}:{port}" for listener, port in ports.items() if port},
             failure="" if runs else watch.with_log(self.demo, number, watch.EXITED, self._started[number]),
         )
 

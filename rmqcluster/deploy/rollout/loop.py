@@ -9,9 +9,11 @@ from typing import Any
 
 from rmqcluster.base.commands import STATUS
 from rmqcluster.base.retry import Retry, changes
+from rmqcluster.cluster.core.logins import keeps_clients_out
 from rmqcluster.cluster.core.operations import TOO_FEW_REPLICAS
-from rmqcluster.deploy.rollout import moves, planner, upgrade
+from rmqcluster.deploy.rollout import logins, moves, planner, upgrade
 from rmqcluster.deploy.rollout.background import repeating
+from rmqcluster.deploy.rollout.login_probe import LoginProbe
 from rmqcluster.deploy.rollout.model import DefinitionsPlan, Observed, Platform, RolloutPlan, Step, StepKind
 from rmqcluster.deploy.rollout.moves import (
     Await,
@@ -72,6 +74,7 @@ class Rollout:
         self._platform, self._plan, self._command, self._say = platform, plan, command, say
         self._timer = timer or Timer()
         self._observer = Observer(platform, plan.definitions)
+        self._logins = LoginProbe(platform)
         self._tell = changes(lambda words: say(f"  {words}"))
         self._done: list[NextMove] = []
         self._deployments = Counter[str]()
@@ -113,7 +116,12 @@ class Rollout:
             steps = planner.steps(found)
             if steps:
                 self._begin(found, steps)
-                return self._make(moves.next_move(found, steps[0], self._done))
+                found = self._logins.completed(found, steps[0])
+                next_move = moves.next_move(found, steps[0], self._done)
+                ends_restart = isinstance(next_move, Remember) and next_move.ends_restart
+                if ends_restart and (why := self._logins.proxy_trouble(found, steps[0])):
+                    return why
+                return self._make(next_move)
             if self._note != NO_NOTE:  # while it stands, status calls differences expected
                 self._note = NO_NOTE
                 return ""
@@ -219,23 +227,28 @@ class Rollout:
         if not failing.is_certain and self._timer.monotonic() - since < FAILING_SECONDS:
             return f"{failing.name}: {failing.why}"
         lines = [f"{failing.name} failed: {failing.why}"]
-        lines.append(self._roll_back(failing.name) if failing.reversible else f"{failing.name} is left as it is.")
+        lines.append(self._roll_back(failing) if failing.reversible else f"{failing.name} is left as it is.")
         raise NotRunning("\n".join([*lines, f"No further member was changed. Fix it, then type: {self._command}"]))
 
-    def _roll_back(self, name: str) -> str:
+    def _roll_back(self, failing: Failing) -> str:
+        name = failing.name
         self._say(f"rolling {name} back")
         self._platform.roll_back(name)
 
-        def is_back() -> bool:
+        def outcome() -> str:
             with suppress(PlatformUnavailable):
                 found = self._observer.observe(*self._note)
                 seat, intent = found.deployment.seat(name), found.deployment.intent
-                if seat.runs and found.survey.member(seat.node).ready:
+                member = found.survey.member(seat.node)
+                is_new = not failing.supervisor or member.instance != failing.supervisor
+                if seat.runs and member.ready and is_new and not logins.is_pending(member.logins):
                     underway = {other: one for other, one in intent.underway.items() if other != name}
                     self._platform.remember(replace(intent, underway=underway))
-                    return True
-            return False
+                    if keeps_clients_out(member.logins):
+                        return f"{name} was rolled back, but clients still cannot log in to it. See: {STATUS}"
+                    return f"{name} was rolled back, and serves again."
+            return ""
 
-        if Retry(WAIT_SECONDS, POLL_SECONDS, (), self._timer.sleep, self._timer.monotonic).until(is_back):
-            return f"{name} was rolled back, and serves again."
+        if words := Retry(WAIT_SECONDS, POLL_SECONDS, (), self._timer.sleep, self._timer.monotonic).until(outcome):
+            return words
         return f"{name} was rolled back, but does not serve after {WAIT_SECONDS:g} s. See: {STATUS}"

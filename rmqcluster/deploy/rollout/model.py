@@ -4,12 +4,13 @@ import json
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from enum import Enum, StrEnum, auto
-from typing import Protocol
+from typing import Any, Protocol
 
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import Say
-from rmqcluster.deploy.rollout.survey import Survey
+from rmqcluster.cluster.core.logins import LoginCheck
+from rmqcluster.deploy.rollout.survey import Survey, logins_in
 
 SIZES = (1, 3, 5, 7)
 SILENCE_SECONDS = 3600.0  # of a command that reports its progress
@@ -45,6 +46,7 @@ class Seat:
     together: str = ""  # why it cannot talk to members with the wanted description, so that all restart at once
     definitions: tuple[str, ...] = ()  # how those that it was started with differ; not among its `differences`
     plugins: PluginChange = field(default_factory=PluginChange)
+    addresses: Mapping[str, str] = field(default_factory=dict)  # of its AMQP listeners, for a command in the cluster
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +79,14 @@ class Underway:
     reversible: bool = False  # it worked before, and its disk meets no other RabbitMQ
     joins: bool = False  # if it is wanted and its volume turns out to be a former member's, that is set aside
     leaves: bool = False
+    logins: tuple[LoginCheck, ...] = ()
+    changes: tuple[str, ...] = ()  # that it is restarted for
+
+    @classmethod
+    def from_json(cls, record: Mapping[str, Any]) -> "Underway":
+        """Raises KeyError or TypeError. Earlier releases record neither logins nor changes."""
+        required = (record[key] for key in ("revision", "instance", "supervisor", "reversible", "joins", "leaves"))
+        return replace(cls(*required), logins=logins_in(record) or (), changes=tuple(record.get("changes", ())))
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,10 +108,7 @@ class Intent:
         """An unreadable record counts as none: every step checks the cluster itself before it acts."""
         try:
             found = parse_json(text)
-            underway = {
-                name: Underway(**{key: one[key] for key in Underway.__slots__})
-                for name, one in found["underway"].items()
-            }
+            underway = {name: Underway.from_json(record) for name, record in found["underway"].items()}
             return cls(dict(found["restart"]), underway, bool(found["spread"]), dict(found.get("rotating", {})))
         except (ValueError, KeyError, TypeError, AttributeError):
             return cls()
@@ -120,6 +127,7 @@ class Deployment:
     credentials: tuple[Credential, ...] = ()  # that this command has not installed yet
     fingerprints: Mapping[str, str] = field(default_factory=dict)  # of the wanted secrets, where they can be edited
     can_define: bool = False  # the wanted definitions are at hand, for `Platform.define`
+    proxy: Mapping[str, str] = field(default_factory=dict)  # as a seat's `addresses`; empty while it is to be replaced
 
     def seat(self, name: str) -> Seat:
         return next(one for one in self.seats if one.name == name)

@@ -6,7 +6,7 @@ Each move either changes what is observed or can be repeated, so a rollout may b
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 
-from rmqcluster.deploy.rollout import definitions, rotation
+from rmqcluster.deploy.rollout import definitions, logins, rotation
 from rmqcluster.deploy.rollout.model import COOKIE, Consent, Intent, Observed, Seat, Step, StepKind, Underway
 
 
@@ -23,12 +23,14 @@ class Failing:
     why: str
     is_certain: bool
     reversible: bool
+    supervisor: str = ""  # its instance, if that stays ready although it has failed
 
 
 @dataclass(frozen=True, slots=True)
 class Remember:
     intent: Intent
     words: str = ""
+    ends_restart: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +128,15 @@ def _restart(o: Observed, step: Step, done: list[NextMove]) -> NextMove:
         blocked = (_failing(o) or Await(f"{away[0]} does not serve")) if away else None
         return blocked or _begin(o, [seat]) or Deploy(step.names)
     is_drainable = step.consent is not Consent.OUTAGE and drain(seat) not in done
-    return _not_whole(o) or _begin(o, [seat]) or (drain(seat) if is_drainable else Deploy(step.names))
+    waiting = _not_whole(o) or _unchecked(o, seat)
+    return waiting or _begin(o, [seat]) or (drain(seat) if is_drainable else Deploy(step.names))
+
+
+def _unchecked(o: Observed, seat: Seat) -> Await | None:
+    """Wait for the login check that the one after the restart is compared with."""
+    is_missing = seat.name not in o.deployment.intent.underway and not logins.baseline(o, seat)
+    is_coming = logins.is_pending(o.survey.member(seat.node).logins)
+    return Await(f"{seat.name}: no login was tried yet") if is_missing and is_coming else None
 
 
 def _add(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
@@ -144,11 +154,27 @@ def _catch_up(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
             why = o.survey.operation or ("" if is_new else f"{seat.name}: {seat.progress or 'starting'}")
             return Await(why) if why else Invoke(("rejoin", seat.node, "--yes"))
         if is_new and now.ready and not now.drained and (not now.instance or now.instance != before.supervisor):
+            if obstacle := _login_obstacle(o, seat, before):
+                return obstacle
             rest = {name: one for name, one in intent.underway.items() if name != seat.name}
             words = f"{seat.name}: {'joined' if before.joins else 'restarted'}"
-            return Remember(replace(intent, underway=rest, spread=intent.spread or before.joins), words)
+            return Remember(
+                replace(intent, underway=rest, spread=intent.spread or before.joins), words, not before.joins
+            )
     states = (f"{one.name}: {o.survey.member(one.node).state or 'starting'}" for one in seats)
     return _failing(o, seats) or Await(_progress(seats) or ", ".join(states))
+
+
+def _login_obstacle(o: Observed, seat: Seat, before: Underway) -> Await | Failing | None:
+    """A member that refuses logins still counts for the majority, so it goes back only while the others serve."""
+    member = o.survey.member(seat.node)
+    if why := logins.undecided(before.logins, member.logins):
+        return Await(f"{seat.name}: {why}")
+    if finding := logins.lockout(before.logins, member.logins):
+        others_serve = all(o.survey.member(node).ready for node in o.survey.listed or ())
+        why = logins.explanation(before, finding)
+        return Failing(seat.name, why, True, before.reversible and others_serve, member.instance)
+    return None
 
 
 def _retire(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
@@ -209,7 +235,9 @@ def _begin(o: Observed, seats: list[Seat]) -> Remember | None:
             same = seat.version is not None and seat.version == o.deployment.version
             fits = same and COOKIE not in seat.secrets and not seat.together  # its volume and its peers, as it was
             reversible = changes and fits and (now.ready or before.reversible)
-            underway[seat.name] = Underway(seat.revision, seat.instance, now.instance, reversible, before.joins)
+            begun = Underway(seat.revision, seat.instance, now.instance, reversible, before.joins)
+            baseline = before.logins or logins.baseline(o, seat)  # a second attempt is held to the same standard
+            underway[seat.name] = replace(begun, logins=baseline, changes=logins.changes(seat))
     return None if underway == intent.underway else Remember(replace(intent, underway=underway))
 
 

@@ -8,6 +8,7 @@ size, the definitions, everything else.
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 
+from rmqcluster.cluster.core.logins import keeps_clients_out
 from rmqcluster.deploy.rollout import definitions, rotation, upgrade
 from rmqcluster.deploy.rollout.model import (
     Companion,
@@ -120,10 +121,11 @@ def _catching_up(o: Observed, stale: Sequence[Seat]) -> list[Seat]:
     return [one for one in begun if one.wanted or (one in leavers(o) and not underway[one.name].leaves)]
 
 
-def _restart_order(o: Observed, seat: Seat) -> tuple[bool, bool, bool]:
+def _restart_order(o: Observed, seat: Seat) -> tuple[bool, ...]:
     """One that is out of service already comes first, and the master last, so that its label moves only once."""
     begun = seat.name in o.deployment.intent.underway
-    return not begun, not o.survey.member(seat.node).drained, seat.node == o.survey.master
+    member = o.survey.member(seat.node)
+    return not begun, not member.drained, not keeps_clients_out(member.logins), seat.node == o.survey.master
 
 
 def _restart(o: Observed, seat: Seat, members: int) -> Step:

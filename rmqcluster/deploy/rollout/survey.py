@@ -7,6 +7,7 @@ from typing import Any
 from rmqcluster.base.commands import from_member
 from rmqcluster.cluster.core import older_releases
 from rmqcluster.cluster.core.adoption import is_pending
+from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.operations import in_words
 from rmqcluster.cluster.core.remarks import HoldKind
 from rmqcluster.cluster.status.checks import founding_again
@@ -16,6 +17,7 @@ from rmqcluster.cluster.status.model import MemberStatus, Sources, Status
 from rmqcluster.cluster.status.picture import Picture, picture_of
 from rmqcluster.cluster.status.single_copies import largest_in_words
 from rmqcluster.cluster.status.summary import summarise
+from rmqcluster.cluster.store.fields import Malformed, login_checks
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +30,7 @@ class SurveyedMember:
     state: str = ""
     failure: str = ""  # why it will not come up by itself
     is_forgotten: bool = False
+    logins: tuple[LoginCheck, ...] | None = None  # empty if its check is off; None if its release has none
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +60,7 @@ def unanswered(why: str) -> Survey:
 
 
 def survey_of(sources: Sources) -> Survey:
-    picture, status = picture_of(sources), summarise(sources)
+    picture, status = picture_of(sources), summarise(replace(sources, ignores_logins=True))
     return Survey(
         members={one.node: _member(one, picture) for one in picture.members} | _exited(picture),
         listed=tuple(sorted(picture.listed)) if picture.listed or _is_blank(sources) else None,
@@ -115,6 +118,7 @@ def _member(one: MemberStatus, picture: Picture) -> SurveyedMember:
         state=": ".join(filter(None, (one.state, trouble))),
         failure=from_member(one.held or ("" if one.running else why)),
         is_forgotten=one.held_kind == HoldKind.FORGOTTEN,
+        logins=one.logins,
     )
 
 
@@ -128,12 +132,21 @@ def _exited(picture: Picture) -> dict[str, SurveyedMember]:
 def from_json(document: Mapping[str, Any]) -> Survey:
     """The output of `rmqcluster survey`, which may be of a later release. Raises KeyError or TypeError."""
     rows = {node: {"is_forgotten": _is_forgotten(row["failure"]), **row} for node, row in document["members"].items()}
+    rows = {node: {**row, "logins": logins_in(row)} for node, row in rows.items()}
     members = {node: SurveyedMember(*(row[name] for name in SurveyedMember.__slots__)) for node, row in rows.items()}
     listed = None if document["listed"] is None else tuple(document["listed"])
     words = (document[name] for name in ("master", "operation", "lacking", "unsettled"))
     optional = ("provisioned", "adopting", "takes_definitions", "single_copies")
     later = {name: document[name] for name in optional if name in document}
     return replace(_of_older_image(Survey(members, listed, *words)), **later)
+
+
+def logins_in(document: Mapping[str, Any]) -> tuple[LoginCheck, ...] | None:
+    """Read the login checks of a JSON object; None if it has none."""
+    try:
+        return login_checks(document.get("logins"))
+    except Malformed:
+        return None
 
 
 def from_status(document: Mapping[str, Any], lacking: str) -> Survey:

@@ -12,6 +12,7 @@ from rmqcluster.cluster.core.actions import ExitProcess
 from rmqcluster.cluster.core.certificates import TlsState
 from rmqcluster.cluster.core.disk import DiskHealth
 from rmqcluster.cluster.core.generations import while_running
+from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.model import (
     Announcement,
     BrokerPhase,
@@ -69,6 +70,7 @@ class Agent:
         self.sign_of_life: Callable[[str], None] = lambda _words: None  # until the first snapshot exists
         self.name_trouble: Callable[[], str] = lambda: ""
         self.tls_state: Callable[[], TlsState | None] = lambda: None
+        self.login_checks: Callable[[], tuple[LoginCheck, ...] | None] = lambda: None
         self.disk_health: Callable[[bool], DiskHealth | None] = lambda _is_broker_down: None
         self.file_watch: FileWatch | None = None
         self.member_rules: tuple[Rule, ...] = MEMBER_RULES
@@ -195,6 +197,7 @@ class Agent:
         memory.was_registered = registered = e.registers(o)
         troubles = say.troubles(o, decision, [self.trouble, self.name_trouble(), *memory.failing_acts(o.now)])
         said = replace(say.announcement(o, decision, self._identity, self._notes(o), troubles), tls=self.tls_state())
+        said = replace(said, logins=self.login_checks())
         if said.inspected_seconds is not None:
             said = replace(
                 said,

@@ -1,8 +1,11 @@
 """Is this member alive, may clients connect to it, and why does it do what it does?"""
 
+from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core.admission import ProxyAdmission, admission
 from rmqcluster.cluster.core.hosts import host_name
+from rmqcluster.cluster.core.logins import accepts_logins, keeps_clients_out
 from rmqcluster.cluster.core.model import BrokerPhase, Decision
+from rmqcluster.cluster.core.records import Snapshot
 from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 from rmqcluster.cluster.rules.why_not import why_not
 from rmqcluster.cluster.status.format import shown
@@ -33,7 +36,16 @@ def for_proxy(context: Context) -> ProxyAdmission:
     """Answer HAProxy's agent check. A supervisor that knows nothing current leaves it to the check of the broker."""
     if context.snapshot is None or context.tick_age_seconds > LIVE_SECONDS:
         return ProxyAdmission.OPEN
-    return admission(context.snapshot.observation, is_ready=not _not_ready(context))
+    return admission(
+        context.snapshot.observation, is_ready=not (_not_ready(context) or _refuses_alone(context.snapshot))
+    )
+
+
+def _refuses_alone(snapshot: Snapshot) -> bool:
+    """Do others accept the logins that this member refuses? With the fewest clients, it would get all new ones."""
+    if not keeps_clients_out(snapshot.said.logins):
+        return False
+    return any(accepts_logins(said.logins) for said in e.others(snapshot.observation).values())
 
 
 def dropped(context: Context) -> Answer:

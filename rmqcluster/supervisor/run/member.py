@@ -32,6 +32,7 @@ from rmqcluster.base.process.privileges import BROKER_USER, confine, step_down
 from rmqcluster.base.process.reserve import raise_limit
 from rmqcluster.base.process.signals import Wakeup
 from rmqcluster.broker.admin.life import signs_of_life
+from rmqcluster.broker.admin.login_check import LoginChecker
 from rmqcluster.broker.admin.management import ManagementApi
 from rmqcluster.broker.admin.provision import Provisioner
 from rmqcluster.broker.conf import generated, operator_files, review
@@ -63,6 +64,7 @@ from rmqcluster.supervisor.agent.janitor_watch import JanitorWatch
 from rmqcluster.supervisor.agent.journal import Journal
 from rmqcluster.supervisor.agent.keeper import Keeper, finisher, forwarder, heir
 from rmqcluster.supervisor.agent.khepri_watch import KhepriWatch
+from rmqcluster.supervisor.agent.login_watch import LoginWatch
 from rmqcluster.supervisor.agent.name_check import NameCheck
 from rmqcluster.supervisor.agent.prober import Prober
 from rmqcluster.supervisor.agent.store_worker import StoreWorker
@@ -250,6 +252,8 @@ def _run(site: Site, python: Interpreter) -> int:
     janitor_watch = _janitor_watch(site, ctl, worker)
     khepri_watch = _khepri_watch(site, ctl)
     steppers += [_woken_by(janitor_watch, "janitor", site), _woken_by(khepri_watch, "khepri", site)]
+    login_watch = _login_watch(site, agent, ctl, worker)
+    steppers.append(_woken_by(login_watch, "logins", site))
     task_watch = TaskWatch(partial(_read_tasks, settings, agent))
     steppers.append(Stepper("tasks", task_watch.step, site.journal))
 
@@ -265,7 +269,7 @@ def _run(site: Site, python: Interpreter) -> int:
     site.http.attach(lambda: snapshot(task_watch.health), store, routes, witness.answer)
     jobs = (forwarder(), heir(settings), finisher())
     keepers = [Keeper(job, settings, site.environment, python, site.children, site.journal) for job in jobs]
-    _report_turns(agent, site, [*keepers, janitor_watch, khepri_watch])
+    _report_turns(agent, site, [*keepers, janitor_watch, khepri_watch, login_watch])
     raise_if_stopped(site.wakeup, "before its broker was started")
     budget = StopBudget(policy.stop_seconds, time.monotonic)
     supervisor = Supervisor(
@@ -313,7 +317,15 @@ def _khepri_watch(site: Site, ctl: Ctl) -> KhepriWatch:
     return KhepriWatch(remove_from_file, ctl.ignore_partitions, site.journal)
 
 
-def _woken_by(watch: JanitorWatch | KhepriWatch, name: str, site: Site) -> Stepper:
+def _login_watch(site: Site, agent: Agent, ctl: Ctl, worker: StoreWorker) -> LoginWatch:
+    settings = site.settings
+    checker = LoginChecker(settings, ctl.read_json)
+    watch = LoginWatch(checker.check, settings.login_check_seconds, settings.node, worker.submit)
+    agent.login_checks = watch.checks
+    return watch
+
+
+def _woken_by(watch: JanitorWatch | KhepriWatch | LoginWatch, name: str, site: Site) -> Stepper:
     """Make the thread that runs the steps of `watch`, and let `watch` wake it."""
     stepper = Stepper(name, watch.step, site.journal)
     watch.wake = stepper.wake
@@ -332,7 +344,7 @@ def _workload_watch(site: Site, agent: Agent, ctl: Ctl, store: RedisStore) -> Wo
     )
 
 
-def _report_turns(agent: Agent, site: Site, keepers: list[Keeper | JanitorWatch | KhepriWatch]) -> None:
+def _report_turns(agent: Agent, site: Site, keepers: list[Keeper | JanitorWatch | KhepriWatch | LoginWatch]) -> None:
     """The health check, systemd's watchdog and the lease holder's processes follow the same signs."""
 
     def starting(words: str) -> None:

@@ -22,7 +22,7 @@ WARNING_KEYS = ["warnings", "warnings_omitted", "unchecked"]
 MEMBER_KEYS = [
     *("node", "role", "registered", "heartbeat_age_seconds", "running", "mutual", "state", "version", "http"),
     *("management", "held", "held_kind", "tls", "certificate_days", "ca_days", "public_certificate_days"),
-    *("expiring", "disk_state", "disk_path", "host"),
+    *("expiring", "disk_state", "disk_path", "host", "logins"),
 ]
 
 
@@ -95,6 +95,7 @@ def test_healthy_document() -> None:
         "disk_state": None,
         "disk_path": None,
         "host": None,
+        "logins": None,
     }
 
 

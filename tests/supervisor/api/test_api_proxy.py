@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from rmqcluster.cluster.core.admission import ProxyAdmission
+from rmqcluster.cluster.core.logins import LoginCheck, LoginOutcome
 from rmqcluster.cluster.core.model import BrokerPhase, View
 from rmqcluster.supervisor.api.health import LIVE_SECONDS, for_proxy
 from tests.support.builders.scenes import ALL, ME, context, snapshot, store
@@ -22,7 +23,16 @@ def drained(shown):
     return replace(shown, observation=replace(shown.observation, drained=True))
 
 
+def refusing(shown):
+    return replace(shown, said=replace(shown.said, logins=REFUSING))
+
+
+ACCEPTING = (LoginCheck(LoginOutcome.ACCEPTED),)
+REFUSING = (LoginCheck(LoginOutcome.DENIED),)
 CASES = {
+    "only it refuses logins": (refusing(snapshot(store=with_others(logins=ACCEPTING))), ProxyAdmission.NO_NEW_CLIENTS),
+    "all refuse logins": (refusing(snapshot(store=with_others(logins=REFUSING))), ProxyAdmission.OPEN),
+    "it refuses logins, and the others do not check": (refusing(snapshot()), ProxyAdmission.OPEN),
     "healthy": (snapshot(), ProxyAdmission.OPEN),
     "no tick yet": (None, ProxyAdmission.OPEN),
     "without Redis": (snapshot(store=None, mutual=None), ProxyAdmission.OPEN),

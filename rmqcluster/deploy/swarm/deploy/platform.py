@@ -14,6 +14,7 @@ from rmqcluster.base.process.programs import Completed
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import Say
 from rmqcluster.cluster.core.hosts import MEMBERS_VARIABLE
+from rmqcluster.cluster.core.logins import AMQP, AMQPS
 from rmqcluster.deploy.rollout.model import (
     COOKIE,
     SILENCE_SECONDS,
@@ -55,6 +56,7 @@ from rmqcluster.deploy.swarm.facts import (
 )
 from rmqcluster.deploy.swarm.images import image_facts
 from rmqcluster.deploy.swarm.project import tls_stages
+from rmqcluster.deploy.swarm.project.ports import AMQP_PORTS
 from rmqcluster.deploy.swarm.project.preflight import fulfils
 from rmqcluster.deploy.swarm.project.wanted import brokers
 from rmqcluster.errors import ExitCode, OperationRefused
@@ -100,16 +102,20 @@ class SwarmPlatform:
         seats = tuple(self._seat(name, services.get(name), hosts) for name in MEMBERS)
         intent = Intent.from_text(specs.labels_of(record).get(INTENT_LABEL, "")) if record else Intent()
         due = self._due(services, seats, intent)
+        companions = self._companions(services, due) if prepared else ()
+        has_proxy = PROXY in services and services[PROXY].is_proxy
+        keeps_proxy = has_proxy and all(companion.name != PROXY for companion in companions)
         return Deployment(
             seats=seats,
             credentials=self._credentials(due),
             size=prepared.project.size if prepared else None,
             version=prepared.version if prepared else None,
-            companions=self._companions(services, due) if prepared else (),
+            companions=companions,
             permitted=prepared.permitted if prepared else frozenset(),
             intent=intent,
             fingerprints=self._fingerprints,
             can_define=prepared is not None and prepared.definitions is not None,
+            proxy=_addresses(PROXY) if keeps_proxy else {},
         )
 
     def invoke(self, arguments: Sequence[str], seconds: float) -> Completed:
@@ -268,6 +274,7 @@ class SwarmPlatform:
             progress=_progress(tasks, hosts),
             failure=self._failure(service, tasks, hosts),
             together=self._together(service),
+            addresses=_addresses(name),
             plugins=changes.changed_plugins(self._prepared, service, self._content)
             if self._prepared
             else PluginChange(),
@@ -366,6 +373,10 @@ def _progress(tasks: Sequence[SwarmTask], hosts: Mapping[str, str]) -> str:
     if last and tasks[0].state == "pending":
         return f"stopping on {hosts.get(last.node_id, last.node_id)}"
     return in_words(tasks[0] if tasks else None, hosts)
+
+
+def _addresses(service: str) -> dict[str, str]:
+    return {AMQP: f"{service}:{AMQP_PORTS.plain}", AMQPS: f"{service}:{AMQP_PORTS.tls}"}
 
 
 def _node(name: str) -> str:

@@ -2,6 +2,7 @@
 
 from html import escape
 
+from rmqcluster.cluster.core.logins import keeps_clients_out
 from rmqcluster.cluster.status.format import duration, name, shown
 from rmqcluster.cluster.status.model import MemberStatus, Status
 from rmqcluster.supervisor.api.page.words import SIGNS
@@ -17,6 +18,7 @@ def card(member: MemberStatus, status: Status, ttl_seconds: float, *, is_linked:
         f"<b>{escape(name(member.node))}</b>{' <em>master</em>' if member.role == 'master' else ''}",
         escape(", ".join(filter(None, map(shown, words)))),
         *(f'<strong class="unavailable">{escape(alarm)} alarm: it blocks publishers</strong>' for alarm in alarms),
+        *(escape(check.finding) for check in member.logins or () if check.has_failed),
         _heartbeat(member, status, ttl_seconds),
         f'<span data-kept="{level}" data-node="{escape(member.node)}"></span>',
         f'<span data-kept="{level}" data-uptime="{escape(member.node)}"></span>',
@@ -31,6 +33,8 @@ def _level(member: MemberStatus, status: Status) -> str:
         return "unavailable"
     if member.running is None:
         return "unknown"
+    if keeps_clients_out(member.logins):
+        return "degraded"
     is_heard = member.heartbeat_age_seconds is not None or not status.redis_reachable
     is_member = member.mutual is not False and member.registered is not False
     return "healthy" if is_heard and is_member and member.takes_clients else "degraded"

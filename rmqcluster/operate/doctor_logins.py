@@ -1,0 +1,21 @@
+"""What `doctor` says of the members' login checks, beyond the faults that it takes from `status`."""
+
+from collections.abc import Iterator
+
+from rmqcluster.cluster.core.logins import accepts_logins
+from rmqcluster.cluster.status.format import names
+from rmqcluster.cluster.status.model import Status
+from rmqcluster.operate.doctor_checks import Finding, Level
+
+
+def logins(status: Status) -> Iterator[Finding]:
+    serving = [member for member in status.members if member.serves and member.takes_clients]
+    if accepting := [member.node for member in serving if accepts_logins(member.logins)]:
+        yield Finding("logins", Level.OK, f"the last login check succeeded on {names(accepting)}")
+    unconfirmed = [
+        member.node
+        for member in serving
+        if member.node not in accepting and not any(check.has_failed for check in member.logins or ())
+    ]
+    if unconfirmed:
+        yield Finding("logins", Level.UNKNOWN, f"no login is confirmed on {names(unconfirmed)}")
