@@ -112,16 +112,12 @@ def _rush_from_killed_member(count: int, side: Side) -> float:
         return time.monotonic() - began if clients.is_served(count, RUSH_SECONDS) else math.inf
 
 
-def _has_room(side: Side, number: int) -> bool:
-    status, _ = side.cluster.api(number, "/api/health/checks/below-node-connection-limit")
-    return bool(status == 200)
-
-
 def _refused_beside_full_member(side: Side) -> float:
     set_limit = partial(side.cluster.ctl, 3, "--longnames", "eval")
     set_limit(f"application:set_env(rabbit, connection_max, {FULL_AT}).")
-    with crowd.rushing(side.direct_urls(3)[:1], FULL_AT):
-        until(lambda: not _has_room(side, 3), "a member that is full")
+    time.sleep(3)  # a supervisor reads the limit with its next probe
+    with crowd.rushing(side.direct_urls(3)[:1], FULL_AT) as occupants:
+        assert occupants.is_served(FULL_AT, RECOVERY_SECONDS)
         time.sleep(2)
         with crowd.rushing(side.urls(), NEWCOMERS) as newcomers:
             newcomers.is_served(NEWCOMERS, RECOVERY_SECONDS)

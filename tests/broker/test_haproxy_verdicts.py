@@ -134,18 +134,17 @@ def test_only_a_witness_ends_the_clients_of_a_silent_member(scene):
 
 def test_a_full_or_drained_member_keeps_its_clients_and_gets_no_more(scene):
     scene.members[2].admission = ProxyAdmission.NO_NEW_CLIENTS
-    scene.members[3].management_status = 503
-    scene.proxy.await_open(1)
+    scene.members[3].management_status = 405  # any answer is a sign of life
+    scene.proxy.await_open(1, 3)
     assert scene.served() == 6
     assert not any("rmq2" in question for question in scene.questions)
 
     scene.members[2].admission = ProxyAdmission.OPEN
-    scene.members[3].management_status = 404  # before RabbitMQ 4.1
     scene.proxy.await_open(1, 2, 3)
 
 
 def test_all_members_get_clients_while_none_passes_its_probe(scene):
-    scene.members[3].management_status = 503
+    scene.members[3].admission = ProxyAdmission.NO_NEW_CLIENTS
     scene.proxy.await_open(1, 2)
     scene.members[1].management_status = scene.members[2].management_status = SILENT
     scene.proxy.await_open(1, 2, 3)
@@ -164,11 +163,10 @@ def test_a_member_without_a_majority_loses_its_clients_once_the_others_have_drop
     wait_until(lambda: scene.served() == 4, PATIENCE_SECONDS, "its clients are disconnected")
 
 
-@pytest.mark.parametrize("management_status", [SILENT, 503], ids=["slow", "full"])
-def test_a_dropped_member_loses_its_clients_although_no_other_passes_its_probe(scene, management_status):
-    for member in scene.members.values():
-        member.management_status = management_status
-    scene.await_questions(12)
+def test_a_dropped_member_loses_its_clients_although_no_other_gets_new_ones(scene):
+    scene.members[1].admission = ProxyAdmission.NO_NEW_CLIENTS
+    scene.members[2].management_status = scene.members[3].management_status = SILENT
+    scene.await_questions(6)
     assert scene.served() == 6
 
     scene.members[1].dropped = scene.members[2].dropped = "rmq3"

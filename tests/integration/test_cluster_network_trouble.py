@@ -2,6 +2,7 @@
 
 import math
 import time
+from functools import partial
 
 import pika
 import pytest
@@ -30,6 +31,16 @@ def test_a_large_message_on_slow_links_is_confirmed(side):
     with side.everyday_clients() as clients:
         assert restraint.publish_on_slow_links(side) < math.inf
         assert clients.harm(PATIENCE_SECONDS) == Harm()
+
+
+def test_a_full_member_gets_no_new_clients(side):
+    set_limit = partial(side.cluster.ctl, 3, "--longnames", "eval")
+    side.proxy.await_open(1, 2, 3)
+    set_limit("application:set_env(rabbit, connection_max, 1).")
+    with side.connect(3):
+        side.proxy.await_open(1, 2)
+    set_limit("application:set_env(rabbit, connection_max, infinity).")
+    side.proxy.await_open(1, 2, 3)
 
 
 def test_a_member_without_its_management_port_keeps_its_clients(side):

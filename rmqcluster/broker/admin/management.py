@@ -53,7 +53,8 @@ class ManagementApi:
         if self._view_socket is not None:
             with suppress(NotOpen):
                 answer = self._view_socket.read()
-                return BrokerFacts(parse_view(answer.get("nodes"), answer), is_drained=answer.get("drained"))
+                view = parse_view(answer.get("nodes"), answer)
+                return BrokerFacts(view, is_drained=answer.get("drained"), is_full=answer.get("full"))
         return BrokerFacts(self._view(self._own, OWN_VIEW_SECONDS))
 
     def provisioned(self) -> BrokerFacts:

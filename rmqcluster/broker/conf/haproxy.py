@@ -57,11 +57,11 @@ resolvers engine # a container that is started again has another address
     hold timeout 24d
 """
 _PROBES = """\
-# A member gets no new clients while its broker is full or misses two requests in a row, or its supervisor says so.
+# A member gets no new clients while its broker misses two requests in a row, or its supervisor says so.
 # The requests go to the management port, since the broker would log each one on a port for clients.
 backend probes
-    option httpchk GET /api/health/checks/below-node-connection-limit
-    http-check expect ! status 503
+    option httpchk OPTIONS /
+    http-check expect status 200-599
     default-server check inter {interval}ms fastinter 20ms fall 2 rise 2{tls}
     default-server agent-check agent-inter 1s agent-send "{request}\\n"
 """

@@ -36,7 +36,10 @@ class ViewSocket:
         self._may_open_at = float("-inf")
 
     def read(self) -> dict[str, Any]:
-        """Return the broker's `alarms`, its `nodes`, and whether it is `drained`. Raises BrokerUnavailable."""
+        """Return the broker's `alarms` and `nodes`, and whether it is `drained` or `full`.
+
+        Raises BrokerUnavailable.
+        """
         try:
             return self._ask()
         except NotOpen:

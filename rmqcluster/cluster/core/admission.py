@@ -24,7 +24,7 @@ def admission(o: Observation, *, is_ready: bool) -> ProxyAdmission:
     others_serve = any(map(_serves, e.others(o).values()))
     if others_serve and o.view is not None and not o.view.sees_majority():
         return ProxyAdmission.DISCONNECT
-    if o.drained or (others_serve and not is_ready):
+    if o.drained or (others_serve and (o.is_full or not is_ready)):
         return ProxyAdmission.NO_NEW_CLIENTS
     return ProxyAdmission.OPEN
 

@@ -314,6 +314,7 @@ class Observation(_Answered):
     rebalanced_at: float = 0.0
     missed_since: Mapping[str, float] = field(default_factory=dict)  # members that my broker misses, since when
     drained: bool = False
+    is_full: bool = False  # my broker is known to have reached its `connection_max`
     stop_prepared: bool = False  # leaders were moved away, or an attempt was made
 
     def __post_init__(self) -> None:

@@ -115,6 +115,7 @@ class BrokerFacts:
     broker_cluster_id: str | None = None
     covers: tuple[str, ...] = ()
     is_drained: bool | None = None
+    is_full: bool | None = None  # also None without a `connection_max`
 
 
 def event_for(action: LoggedAction, node: str) -> Event:

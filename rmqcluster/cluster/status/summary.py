@@ -200,22 +200,23 @@ def _not_whole(picture: Picture, verdict: Verdict, bad: Iterable[Note]) -> str:
 
 def _headline(picture: Picture, verdict: Verdict) -> str:
     locked = logins.locked(picture)
-    sources, count = picture.sources, f"{picture.serving - len(locked)} of {picture.total}"
+    sources = picture.sources
+    open_members = [member for member in picture.members if member.serves and member.takes_clients]
+    open_to_clients = [short_name(member.node) for member in open_members if member not in locked]
+    count = f"{len(open_to_clients)} of {picture.total}"
     if picture.serving >= picture.needed and (of_logins := logins.headline(picture)):
         return f"{verdict.name}  {of_logins}"
     if verdict is Verdict.UNKNOWN:
-        return f"UNKNOWN  {count} brokers seen to run; the others could not be read."
+        return f"UNKNOWN  {picture.serving} of {picture.total} brokers seen to run; the others could not be read."
     if verdict is Verdict.UNAVAILABLE:
         return f"UNAVAILABLE{_since(_unavailable_seconds(picture))}  {_unavailable(picture)}"
     if picture.alarms:
         return f"BLOCKED  publishers blocked on ALL nodes; consumers work. {count} members serve."
     if sources.store is None:
-        clients = ", clients unaffected" if picture.serving == picture.total and not locked else ""
+        clients = ", clients unaffected" if len(open_to_clients) == picture.total else ""
         return f"COORDINATION LOST{_since(sources.store_lost_seconds)}. Brokers {count} serve{clients}."
     if verdict is Verdict.HEALTHY:
         return f"HEALTHY  {count} members serve."
-    open_to_clients = [short_name(one.node) for one in picture.members if one.serves and one.takes_clients]
-    open_to_clients = [node for node in open_to_clients if node not in (short_name(member.node) for member in locked)]
     via = f", clients OK via {' '.join(open_to_clients)}" if 0 < len(open_to_clients) < picture.total else ""
     via = via if _were_vhosts_seen_to_serve(picture) else ""
     last = " One more loss stops all quorum queues." if picture.serving == picture.needed > 1 else ""

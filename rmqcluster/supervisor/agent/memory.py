@@ -289,6 +289,7 @@ def observe(
         store_fix=reading.fix,
         store_refused=reading.refused,
         view=facts.view if facts else None,
+        is_full=facts is not None and facts.is_full is True,
         probe_failed=bool(answers.trouble),
         peer_views=_heard(answers, reading, now - 2 * policy.heartbeat_seconds, memory.missed_since),
         peer_disks=answers.disks,

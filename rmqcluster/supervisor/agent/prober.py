@@ -150,7 +150,8 @@ class Prober:
             self.on_answer()
         if is_news or trouble or asked_at < self._due_at:  # woken early: the list may change only after the log line
             self._calm_at = now + CALM_AFTER_SECONDS
-        pause = max(self._pause(), CALM_SECONDS) if now >= self._calm_at else self._pause()
+        may_fill_up = facts is not None and facts.is_full is not None  # no line of the log announces that
+        pause = max(self._pause(), CALM_SECONDS) if now >= self._calm_at and not may_fill_up else self._pause()
         self._due_at = now + pause
         return pause
 

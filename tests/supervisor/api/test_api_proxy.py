@@ -23,6 +23,10 @@ def drained(shown):
     return replace(shown, observation=replace(shown.observation, drained=True))
 
 
+def full(shown):
+    return replace(shown, observation=replace(shown.observation, is_full=True))
+
+
 def refusing(shown):
     return replace(shown, said=replace(shown.said, logins=REFUSING))
 
@@ -33,6 +37,8 @@ CASES = {
     "only it refuses logins": (refusing(snapshot(store=with_others(logins=ACCEPTING))), ProxyAdmission.NO_NEW_CLIENTS),
     "all refuse logins": (refusing(snapshot(store=with_others(logins=REFUSING))), ProxyAdmission.OPEN),
     "it refuses logins, and the others do not check": (refusing(snapshot()), ProxyAdmission.OPEN),
+    "full": (full(snapshot()), ProxyAdmission.NO_NEW_CLIENTS),
+    "full, and the others are drained": (full(snapshot(store=with_others(drained=True))), ProxyAdmission.OPEN),
     "healthy": (snapshot(), ProxyAdmission.OPEN),
     "no tick yet": (None, ProxyAdmission.OPEN),
     "without Redis": (snapshot(store=None, mutual=None), ProxyAdmission.OPEN),

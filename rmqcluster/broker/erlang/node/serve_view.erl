@@ -13,6 +13,9 @@ fun(Path) ->
         Status = ReadStatus(),
         {_, Running} = lists:keyfind(running_nodes, 1, Status),
         Send(Socket, #{
+            full => case application:get_env(rabbit, connection_max, infinity) of
+                infinity -> null;
+                Limit -> length(rabbit_networking:local_connections()) >= Limit end,
             drained => rabbit_maintenance:is_being_drained_local_read(node()),
             nodes => [#{name => Node, running => lists:member(Node, Running)}
                 || {nodes, Types} <- Status, {_, Nodes} <- Types, Node <- Nodes]})
