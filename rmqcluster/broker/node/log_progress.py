@@ -4,7 +4,6 @@ Progress is recorded only for what is synced, so a tail that a power cut tears o
 """
 
 import os
-import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -16,7 +15,6 @@ from rmqcluster.broker.node import raft_files
 NAMES = "names.dets"  # Ra ignores the files of a replica that this table does not name
 TABLES = (NAMES, "meta.dets")
 _UNWRITTEN = bytes(16)  # the end of a log whose space is allocated in advance, and so is still going to change
-_BINARY = re.compile(rb"m\0\0\0(?=(.)([\w=-]{1,255}))", re.DOTALL)  # in Erlang's term format: its length and text
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,7 +120,7 @@ def _table_losses(table: Path) -> Iterator[tuple[Path, str]]:
 
 
 def _name_losses(system: Path, known: Progress) -> Iterator[tuple[Path, str]]:
-    remaining = {name for name in known.replicas if (system / name).is_dir()}
+    remaining = {name for name in known.replicas if (system / name / "config").exists()}
     # Ra leaves the directory of a replaced replica behind, so a single unnamed one proves nothing.
     if len(remaining - _registered(system)) > max(1, len(remaining) // 2):
         yield system / NAMES, "has lost most of its entries"
@@ -149,7 +147,8 @@ def _replica_losses(replica: Path, known: Progress) -> Iterator[tuple[Path, str]
     if not replica.is_dir():
         return  # its queue was deleted
     if not raft_files.has_config(replica):
-        if last or (replica / "config").exists():  # short-lived queues are often caught half deleted
+        # Short-lived queues are often caught half deleted, before the table has dropped their names.
+        if (replica / "config").exists() or (last and not _is_leftover(replica)):
             yield replica / "config", "is missing or incomplete"
         return
     snapshots = raft_files.snapshots(replica)
@@ -166,6 +165,10 @@ def _replica_losses(replica: Path, known: Progress) -> Iterator[tuple[Path, str]
         yield replica, f"has segments up to entry {extent.highest}, but {last} were synced"
 
 
+def _is_leftover(replica: Path) -> bool:
+    """Was its queue deleted? A flush at that moment writes a new segment, so that Ra cannot remove the directory."""
+    return not (replica / "snapshots").exists() and replica.name not in _registered(replica.parent)
+
+
 def _registered(system: Path) -> set[str]:
-    binaries = _BINARY.findall(raft_files.content_of(system / NAMES))
-    return {text[: length[0]].decode() for length, text in binaries}
+    return raft_files.names_in_table(system / NAMES)

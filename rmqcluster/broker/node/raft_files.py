@@ -18,6 +18,8 @@ _INDEX_RECORDS = {1: struct.Struct(">QQIII"), 2: struct.Struct(">QQQII")}  # ind
 _SNAPSHOT_MAGIC = b"RASN\x01"
 _SNAPSHOT_NAME = re.compile(r"[0-9A-Fa-f]{16}_([0-9A-Fa-f]{16})")  # term and index
 _DETS_MAGIC = b"\x00\xab\xcd\xef"
+_DETS_BUCKET = re.compile(rb"(.{4})\x12\x34\x56\x78", re.DOTALL)  # its size, and the mark of one that is in use
+_BINARY = re.compile(rb"m\0\0\0(?=(.)([\w=-]{1,255}))", re.DOTALL)  # in Erlang's term format: its length and text
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +64,16 @@ def checksum(file: BinaryIO, count: int, start: int = 0) -> int:
 
 def is_table(path: Path) -> bool:
     return content_of(path, 8)[4:] == _DETS_MAGIC
+
+
+def names_in_table(path: Path) -> set[str]:
+    """Lists the names that a table holds now. The bytes of deleted ones stay in its file, outside its buckets."""
+    content = content_of(path)
+    names: set[str] = set()
+    for bucket in _DETS_BUCKET.finditer(content):
+        binaries = _BINARY.findall(content, bucket.end(), bucket.start() + int.from_bytes(bucket[1]))
+        names.update(text[: length[0]].decode() for length, text in binaries)
+    return names
 
 
 def has_config(replica: Path) -> bool:

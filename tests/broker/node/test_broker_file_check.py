@@ -29,8 +29,15 @@ def snapshot(state=b"the state of a queue"):
     return b"RASN\1" + zlib.crc32(state).to_bytes(4) + state
 
 
-def names(*replicas):
-    return TABLE + b"".join(b"m" + len(name).to_bytes(4) + name.encode() + b"more" for name in replicas)
+def bucket(name, status):
+    entry = b"m" + len(name).to_bytes(4) + name.encode() + b"more"
+    return struct.pack(">II", 8 + len(entry), status) + entry
+
+
+def names(*replicas, deleted=()):
+    in_use = (bucket(name, 0x12345678) for name in replicas)
+    freed = (bucket(name, 0x03ABCDEF) for name in deleted)
+    return b"".join((TABLE, *in_use, *freed))
 
 
 class Member:
@@ -123,6 +130,30 @@ def test_this_is_no_loss(member, event):
     member.change(ORDINARY[event])
 
     assert member.loss() == ""
+
+
+def leftover(name):
+    return {name: None, f"{name}/00000001.segment": segment(16)}
+
+
+@pytest.mark.parametrize("is_recorded", [False, True])
+def test_the_segment_that_a_deleted_queue_leaves_behind_is_no_loss(member, is_recorded):
+    member.change({**leftover("ORDERS"), **leftover("IDLE"), "names.dets": names("EMPTY", deleted=("ORDERS", "IDLE"))})
+    if is_recorded:
+        member.checker.record()
+
+    assert member.loss() == ""
+
+
+@pytest.mark.parametrize(
+    "besides",
+    [{}, {"ORDERS/snapshots": None}, {"names.dets": names("EMPTY", "IDLE")}],
+    ids=["alone", "with its snapshots", "with its name"],
+)
+def test_a_missing_config_is_a_loss_unless_everything_points_to_a_deleted_queue(member, besides):
+    member.change({"ORDERS/config": None, **besides})
+
+    assert "ORDERS/config is missing" in member.loss()
 
 
 def test_a_boot_that_died_between_two_logs_may_number_them_anew(member):
