@@ -16,6 +16,7 @@ with the very same code.
   with uncommitted entries has to commit one, within two seconds. A replica that loads its log or a snapshot is exempt.
 - Replicas of streams: the counters of the `osiris` processes that run. The writer of the latest epoch leads, and a
   process of an earlier epoch is no replica of it. One that loads its log is online, and neither lags nor has caught up.
+  So is a replica that its node's stream coordinator does not know yet, since that node refuses its consumers.
 - Messages: the counters of the queue's leader, up to 5 s old; `limit` only where publishers are refused beyond it.
 - Dead letters: a queue with a message TTL and a dead-letter exchange is taken for a delay queue, as Celery's are.
   One that only such queues feed, and that dead-letters itself, is the working queue of a retry loop.

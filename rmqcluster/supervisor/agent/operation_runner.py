@@ -412,7 +412,7 @@ class OperationRunner:
     def _grow(self, act: Perform, o: Observation) -> str:
         self._memory.queues = None
         self._commands.grow()
-        return "every queue has its replicas on the running members that have room"
+        return "the missing replicas were added on the running members that have room, and now catch up"
 
     def _prune(self, act: Perform, o: Observation) -> str:
         self._memory.queues = None
