@@ -3,6 +3,7 @@
 %% For each other member, one job drops the link when it is frozen, one keeps its leaders while its link is only slow,
 %% and one removes its queues when it is lost.
 %% Another ends this broker's own queues once others have removed them, and one protects their durable namesakes.
+%% One ends the broker if its Raft systems crash.
 %% The last finds the connections that were closed while this broker was cut off.
 %% None needs Redis, the lease holder or its own supervisor.
 -module(rmqcluster_janitor).
@@ -104,7 +105,7 @@ loop(Jobs) ->
             attempt(fun rmqcluster_janitor_clients:report/0, ok),
             Peers = attempt(fun() -> rabbit_nodes:list_members() -- [node()] end, []),
             OfPeers = [{Job, Node} || Job <- [peer, link, backlog], Node <- Peers],
-            Missing = [orphans, namesakes, sockets | OfPeers] -- maps:values(Jobs),
+            Missing = [raft, orphans, namesakes, sockets | OfPeers] -- maps:values(Jobs),
             loop(maps:merge(Jobs, maps:from_list([{spawn_link(fun() -> run(Job) end), Job} || Job <- Missing])));
         {'EXIT', Pid, _} ->
             loop(maps:remove(Pid, Jobs));
@@ -115,6 +116,7 @@ loop(Jobs) ->
             loop(Jobs)
     end.
 
+run(raft) -> rmqcluster_janitor_raft:watch();
 run(orphans) -> rmqcluster_janitor_orphans:watch();
 run(sockets) -> rmqcluster_janitor_sockets:watch();
 run(namesakes) -> register(rmqcluster_janitor_namesakes, self()), rmqcluster_janitor_namesakes:watch(#{});
