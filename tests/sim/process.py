@@ -91,10 +91,10 @@ class SimVolume:
         hangs = self._process.world.kernel.now - self._disk.stalled_at >= HANG_SECONDS
         return DiskHealth(DiskState.HANGING if hangs else DiskState.OK, "/data")
 
-    def record(self) -> None:
+    def record(self, *, was_starved: bool = False) -> None:
         """All that a simulated broker has is synced."""
 
-    def check(self, *, is_suspect: bool) -> FileCheck:
+    def check(self, *, is_suspect: bool, was_starved: bool = False) -> FileCheck:
         disk = self._disk
         is_seen = disk.db is not None and disk.db.shortened and self._process.world.plant.checks_files
         return FileCheck("a log is too short" if is_seen else "", disk.has_room, disk.was_rebuilt)

@@ -21,7 +21,7 @@ from rmqcluster.broker.conf.env import broker_environment
 from rmqcluster.broker.conf.operator_conf import ConfSetting, place_in_words
 from rmqcluster.broker.node.boot_progress import BootProgress
 from rmqcluster.broker.node.output import OutputPipe
-from rmqcluster.broker.node.reason import damaged_file, explain, progress, tells_of_membership
+from rmqcluster.broker.node.reason import damaged_file, explain, progress, tells_of_membership, tells_of_shortage
 from rmqcluster.broker.version import Scripts
 from rmqcluster.cluster.core.model import BrokerPhase, BrokerState, Exit, Purpose
 from rmqcluster.cluster.core.records import Boot
@@ -75,6 +75,7 @@ class RabbitProcess:
         self._asked_to_end = False
         self._was_ready = False
         self._was_killed = False
+        self._was_starved = False
         self._progress = BootProgress()
         self._exits: tuple[Exit, ...] = ()
 
@@ -98,6 +99,7 @@ class RabbitProcess:
         self._progress = BootProgress()
         self._asked_to_end = self._was_ready = False
         self._was_killed = False
+        self._was_starved = False
         try:
             self._operators = conf.write(self._conf_directory, self._settings, content)
             environment = broker_environment(self._settings, self._inherited, self._conf_directory, self._notify_socket)
@@ -170,6 +172,7 @@ class RabbitProcess:
         self._forward(line)
         if self._phase is BrokerPhase.STARTING:
             self._progress.hear(line, self._monotonic())
+        self._was_starved = self._was_starved or tells_of_shortage(line)
         if tells_of_membership(line) or _MAINTENANCE.search(line):
             self._on_membership_hint()
 
@@ -201,6 +204,7 @@ class RabbitProcess:
             waits_for=self.waits_for(),
             was_killed=self._was_killed,
             progressed_at=self._progress.at,
+            was_starved=self._was_starved,
         )
 
     def waits_for(self) -> str:

@@ -14,9 +14,11 @@ from typing import Any
 from rmqcluster.base.atomic import sync_file, write_file
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.broker.conf.limits import default_free_bytes
-from rmqcluster.broker.node import log_progress, raft_files
+from rmqcluster.broker.node import log_progress, raft_files, stream_files
 from rmqcluster.broker.node.files import DataVolume, read_flags
 from rmqcluster.broker.node.log_progress import Progress
+from rmqcluster.broker.node.shortage import find_shortage
+from rmqcluster.broker.node.wal_entries import WalEntries
 from rmqcluster.cluster.core.disk import SUSPECT_DAYS, FileCheck
 from rmqcluster.cluster.core.versions import KHEPRI
 
@@ -36,32 +38,63 @@ class FileChecker:
         self._watched: tuple[Path, ...] = ()
         self._recorded_state: object = None
 
-    def record(self) -> None:
+    def record(self, *, was_starved: bool = False) -> None:
         """Record how far the logs have got. At rest, this only looks at the times of a few files."""
-        state = self._state()
-        if state != self._recorded_state:
-            self._advance(self._read())
-            self._recorded_state = state
-
-    def check(self, *, is_suspect: bool) -> FileCheck:
-        """Look for a loss. Only for lost or suspect files is it measured whether a rebuild has room."""
+        state = (self._state(), was_starved)
+        if state == self._recorded_state:
+            return
         known = self._read()
-        loss = self._loss(known)
-        if loss or is_suspect:
-            try:
-                return FileCheck(loss, self._has_room(), self._was_rebuilt_lately())
-            except OSError:
-                return FileCheck(loss)
-        numbered = {name: known[name] for name in known if raft_files.numbered(self._systems[name], ".wal")}
-        if numbered != known:  # without a log, Ra starts at number 1 again
-            self._advance(numbered)
-        return FileCheck()
+        expected = {name: log_progress.without_flushed_wal(self._systems[name], known[name]) for name in known}
+        if expected != known and self._is_starved(was_starved):  # a broker may run on without its logs
+            self._advance_without_room(expected)
+        else:
+            self._advance(known)
+        self._recorded_state = state
 
-    def _loss(self, known: Mapping[str, Progress]) -> str:
+    def check(self, *, is_suspect: bool, was_starved: bool = False) -> FileCheck:
+        """Look for a loss. Only for lost or suspect files is it measured whether a rebuild has room.
+
+        A stream's damaged replica is only marked: the broker boots, and the monitor rebuilds that replica.
+        """
+        known = self._read()
+        loss = self._loss(known, self._is_starved(was_starved))
+        if not loss and not is_suspect:
+            self._prepare_boot(known)
+            return FileCheck()
+        if not loss:
+            with suppress(OSError):  # a suspect member boots once more, and the measurements matter if that fails
+                self._prepare_boot(known)
+        try:
+            return FileCheck(loss, self._has_room(), self._was_rebuilt_lately())
+        except OSError:
+            return FileCheck(loss)
+
+    def _prepare_boot(self, known: Mapping[str, Progress]) -> None:
+        without_logs = (name for name in known if not raft_files.numbered(self._systems[name], ".wal"))
+        expected = {**known, **{name: log_progress.without_wal(known[name]) for name in without_logs}}
+        try:
+            if expected != known:  # without a log, Ra starts at number 1 again
+                self._advance_without_room(expected)
+        finally:
+            stream_files.mark_damaged(self._volume.data_dir / "stream")
+
+    def _advance_without_room(self, known: Mapping[str, Progress]) -> None:
+        """Replace a record that must not stay: once a shortage has ended, it would prove the loss of a log."""
+        try:
+            self._advance(known)
+        except OSError:
+            self._volume.progress_path.unlink(missing_ok=True)  # needs no room, and makes some
+            self._advance(known)
+
+    def _is_starved(self, was_starved: bool) -> bool:
+        return was_starved or find_shortage(self._volume.state_dir) is not None
+
+    def _loss(self, known: Mapping[str, Progress], is_starved: bool) -> str:
         with suppress(OSError):  # the logs may still show a loss
             if lost := self._lost_membership(known):
                 return lost
-        loss = log_progress.first_loss({self._systems[name]: progress for name, progress in known.items()})
+        by_directory = {self._systems[name]: progress for name, progress in known.items()}
+        loss = log_progress.first_loss(by_directory, is_starved=is_starved)
         return f"{loss[0].relative_to(self._volume.data_dir)} {loss[1]}" if loss else ""
 
     def _lost_membership(self, known: Mapping[str, Progress]) -> str:
@@ -92,10 +125,12 @@ class FileChecker:
         progress = {name: asdict(log_progress.advance(systems[name], known.get(name, Progress()))) for name in systems}
         # Beside the systems, in which an earlier release accepts no further field.
         last_segments = {name: fields.pop("last_segments") for name, fields in progress.items()}
+        entries = {name: fields.pop("entries") for name, fields in progress.items()}
         record = {
             "generation": self._volume.read_generation() or 0,
             "systems": progress,
             "last_segments": last_segments,
+            "entries": entries,
         }
         content = {"format": FORMAT, "checksum": _checksum(record), "record": record}
         write_file(self._volume.progress_path, json.dumps(content).encode())
@@ -116,11 +151,14 @@ class FileChecker:
             return {}
 
     def _has_room(self) -> bool:
-        """Does a second copy of the data fit, without raising the disk alarm at its default limit?"""
+        """Does a second copy of the data fit, with its inodes, and without raising the default disk alarm?"""
         data = self._volume.data_dir
-        files = (Path(directory, name) for directory, _, names in os.walk(data) for name in names)
+        paths = [Path(parent, name) for parent, directories, files in os.walk(data) for name in directories + files]
+        inodes = os.statvfs(data)
+        if find_shortage(self._volume.state_dir) or 0 < inodes.f_favail < len(paths):
+            return False
         usage = shutil.disk_usage(data)
-        return usage.free - sum(file.lstat().st_blocks * 512 for file in files) >= default_free_bytes(usage.total)
+        return usage.free - sum(path.lstat().st_blocks * 512 for path in paths) >= default_free_bytes(usage.total)
 
     def _was_rebuilt_lately(self) -> bool:
         try:
@@ -134,9 +172,13 @@ def _progress(record: Mapping[str, Any], system: str) -> Progress:
     fields = record["systems"][system]
     replicas = {name: (snapshot, last) for name, (snapshot, last) in fields["replicas"].items()}
     last_segments = record.get("last_segments", {}).get(system, {})
-    return Progress(
-        **fields | {"tables": tuple(fields["tables"]), "replicas": replicas, "last_segments": last_segments}
-    )
+    entries = record.get("entries", {}).get(system)
+    if entries is not None:
+        entries = WalEntries(
+            entries["head"], entries["end"], tuple(entries["replicas"]), tuple(entries["last_indexes"])
+        )
+    parsed = {"tables": tuple(fields["tables"]), "replicas": replicas}
+    return Progress(**fields | parsed, last_segments=last_segments, entries=entries)
 
 
 def _checksum(record: object) -> int:

@@ -10,7 +10,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from rmqcluster.base.atomic import sync_directory, sync_file
-from rmqcluster.broker.node import raft_files
+from rmqcluster.broker.node import raft_files, wal_entries
+from rmqcluster.broker.node.wal_entries import WalEntries
 
 NAMES = "names.dets"  # Ra ignores the files of a replica that this table does not name
 TABLES = (NAMES, "meta.dets")
@@ -28,22 +29,36 @@ class Progress:
     replicas: Mapping[str, tuple[int, int]] = field(default_factory=dict)  # directory: snapshot index, last index
     flushed_before: int = 0  # the write-ahead log that was the only one when the replicas were read
     last_segments: Mapping[str, int] = field(default_factory=dict)  # directory: the segment with its last index
+    entries: WalEntries | None = None  # of the synced part; None if they are not known
 
 
 def advance(system: Path, known: Progress) -> Progress:
     """Syncs and adds what was written since `known`. Raises OSError, also if Ra removes a file meanwhile."""
     logs = raft_files.numbered(system, ".wal")
+    if _is_numbered_anew(logs, known) and _is_flushed(system, known):
+        known = without_wal(known)
     if not logs or max(logs) < known.wal:
         return known
     newest = max(logs)
     if newest != known.wal:
-        known = replace(known, wal=newest, wal_bytes=0, wal_checksum=0)
+        known = replace(known, wal=newest, wal_bytes=0, wal_checksum=0, entries=WalEntries())
         sync_directory(system)
     progress = _with_wal(logs[newest], known)
     if len(logs) > 1:  # Ra deletes a log once its entries are synced in the segments
         return progress
     with_replicas = _with_replicas(system, progress)
     return with_replicas if raft_files.numbered(system, ".wal") == logs else progress
+
+
+def without_flushed_wal(system: Path, known: Progress) -> Progress:
+    """Stops expecting a write-ahead log if there is none, and the recorded one was flushed."""
+    if not known.wal or raft_files.numbered(system, ".wal") or not _is_flushed(system, known):
+        return known
+    return without_wal(known)
+
+
+def without_wal(known: Progress) -> Progress:
+    return replace(known, wal=0, wal_bytes=0, wal_checksum=0, flushed_before=0, entries=None)
 
 
 def _with_wal(wal: Path, known: Progress) -> Progress:
@@ -55,7 +70,29 @@ def _with_wal(wal: Path, known: Progress) -> Progress:
         os.fdatasync(file.fileno())
         file.seek(known.wal_bytes)
         checksum = raft_files.checksum(file, size - known.wal_bytes, known.wal_checksum)
-    return replace(known, wal_bytes=size, wal_checksum=checksum)
+        entries = known.entries and wal_entries.read(file.fileno(), size, known.entries)
+    return replace(known, wal_bytes=size, wal_checksum=checksum, entries=entries)
+
+
+def _is_numbered_anew(logs: Mapping[int, Path], known: Progress) -> bool:
+    """Has Ra begun at log number 1 again, as it does when it finds none?"""
+    if known.wal in logs:
+        return known.entries is not None and wal_entries.is_another_log(logs[known.wal], known.entries)
+    return bool(logs) and max(logs) < known.wal
+
+
+def _is_flushed(system: Path, known: Progress) -> bool:
+    """Are all recorded entries of the write-ahead log known to be in segments or snapshots?"""
+    if known.entries is None:
+        return False
+    registered = _registered(system)
+    for name, last in zip(known.entries.replicas, known.entries.last_indexes, strict=True):
+        replica = system / name
+        if name in registered and replica.is_dir():
+            snapshot = max(_complete_snapshots(replica), default=0)
+            if raft_files.reach(replica, snapshot).highest < last:
+                return False
+    return True
 
 
 def _with_replicas(system: Path, known: Progress) -> Progress:
@@ -81,8 +118,12 @@ def _with_replicas(system: Path, known: Progress) -> Progress:
     return progress
 
 
+def _complete_snapshots(replica: Path) -> dict[int, Path]:
+    return {index: path for index, path in raft_files.snapshots(replica).items() if raft_files.is_snapshot(path)}
+
+
 def _synced_snapshot(replica: Path) -> int:
-    complete = {index: path for index, path in raft_files.snapshots(replica).items() if raft_files.is_snapshot(path)}
+    complete = _complete_snapshots(replica)
     snapshot = max(complete, default=0)
     if complete:
         sync_file(complete[snapshot])
@@ -90,13 +131,14 @@ def _synced_snapshot(replica: Path) -> int:
     return snapshot
 
 
-def first_loss(known: Mapping[Path, Progress]) -> tuple[Path, str] | None:
+def first_loss(known: Mapping[Path, Progress], *, is_starved: bool = False) -> tuple[Path, str] | None:
     """Finds a file of these systems that no longer has what was recorded, and says what is wrong with it.
 
-    The broker must be down. An unreadable file raises OSError, but only if no other file shows a loss.
+    The broker must be down. `is_starved`: it may have been unable to create a file.
+    An unreadable file raises OSError, but only if no other file shows a loss.
     """
     unreadable = None
-    for losses in (check for system, progress in known.items() for check in _checks(system, progress)):
+    for losses in (check for system, progress in known.items() for check in _checks(system, progress, is_starved)):
         try:
             if loss := next(losses, None):
                 return loss
@@ -107,8 +149,8 @@ def first_loss(known: Mapping[Path, Progress]) -> tuple[Path, str] | None:
     return None
 
 
-def _checks(system: Path, known: Progress) -> Iterator[Iterator[tuple[Path, str]]]:
-    yield _wal_losses(system, known)
+def _checks(system: Path, known: Progress, is_starved: bool) -> Iterator[Iterator[tuple[Path, str]]]:
+    yield _wal_losses(system, known, is_starved)
     yield from (_table_losses(system / name) for name in known.tables)
     yield _name_losses(system, known)
     yield from (_replica_losses(system / name, known) for name in sorted(known.replicas))
@@ -126,8 +168,16 @@ def _name_losses(system: Path, known: Progress) -> Iterator[tuple[Path, str]]:
         yield system / NAMES, "has lost most of its entries"
 
 
-def _wal_losses(system: Path, known: Progress) -> Iterator[tuple[Path, str]]:
+def _wal_losses(system: Path, known: Progress, is_starved: bool) -> Iterator[tuple[Path, str]]:
+    """Ra deletes a flushed log whether or not it could create the next one.
+
+    That the recorded entries were flushed is not enough: a deleted log may have had later ones.
+    """
     logs = raft_files.numbered(system, ".wal")
+    is_next_begun = any(name.endswith(".tmp") for name in raft_files.names_in(system))
+    has_failed_to_roll_over = _is_numbered_anew(logs, known) if logs else is_starved or is_next_begun
+    if has_failed_to_roll_over and _is_flushed(system, known):
+        return
     if wal := logs.get(known.wal):
         with wal.open("rb") as file:
             size = os.fstat(file.fileno()).st_size
@@ -135,11 +185,8 @@ def _wal_losses(system: Path, known: Progress) -> Iterator[tuple[Path, str]]:
                 yield wal, f"has {size} bytes, but {known.wal_bytes} were synced"
             elif raft_files.checksum(file, known.wal_bytes) != known.wal_checksum:
                 yield wal, "differs from what was written"
-    elif max(logs, default=0) < known.wal:
-        # A booting Ra may delete the flushed log a moment before it has created the next one.
-        is_next_begun = any(name.endswith(".tmp") for name in raft_files.names_in(system))
-        if not is_next_begun:
-            yield system, "has lost its write-ahead log"
+    elif max(logs, default=0) < known.wal and not (is_next_begun and known.entries is None):
+        yield system, "has lost its write-ahead log"
 
 
 def _replica_losses(replica: Path, known: Progress) -> Iterator[tuple[Path, str]]:

@@ -15,6 +15,10 @@ _TELLING = re.compile(
     r"|Error (parsing|validating)|accessible by owner only|no_reg_reply_from_epmd|register/listen error"
     r"|rabbitmq-server: |Invalid value for|disabled_required_feature_flag|incompatible_feature_flags"
     r"|inconsistent_cluster|timeout_waiting_for|Cookie file|Failed to (create|write)|eheap_alloc|cannot allocate"
+    r"|edquot|emfile|enfile"
+)
+_STARVED = re.compile(
+    r"\b(?:enospc|edquot|emfile|enfile)\b|[Nn]o space left|quota exceeded|[Tt]oo many open files|file table overflow"
 )
 _MEMBERSHIP = re.compile(r"> (?:rabbit on )?node '?[\w.-]+@[\w.-]+'? (?:up|down)\b")
 _REASON_CHARACTERS_MAX = 900  # an event of the history holds 1000
@@ -51,9 +55,14 @@ def damaged_file(lines: Iterable[str], status: int | None) -> str:
     """Names the file whose contents made a boot fail; "" unless that is the only cause that the output shows."""
     text = "\n".join(map(_message, lines))
     has_other_cause = _OF_THE_SYSTEM.search(text) or any(re.search(pattern, text) for pattern, _, _ in _RULES)
-    if has_other_cause or _signal(status):
+    if has_other_cause or _STARVED.search(text) or _signal(status):
         return ""
     return next((words for pattern, words in _DAMAGE if re.search(pattern, text)), "")
+
+
+def tells_of_shortage(line: str) -> bool:
+    """Does this line report a file that was refused for lack of space, inodes, quota or descriptors?"""
+    return _STARVED.search(line) is not None
 
 
 def tells_of_membership(line: str) -> bool:
@@ -178,13 +187,15 @@ _RULES = (
     ),
     (r'"([^"]+)",\s*enospc', False, r"no space left on the volume: \1"),
     (r"enospc", False, "no space left on the volume"),
+    (r"\bedquot\b", False, "disk quota exceeded on the volume"),
+    (r"\b(?:emfile|enfile)\b", False, r"the broker ran out of file descriptors (\g<0>)"),
     (r'"([^"]+)",\s*erofs', True, r"the volume is read-only: \1"),
     (r"\{error,\s*erofs", True, "the volume is read-only"),
     (r'"([^"]+)",\s*eacces', True, r"permission denied: \1"),
     (r"\{error,\s*eacces", True, "permission denied"),
     (r"eheap_alloc: Cannot allocate|[Cc]annot allocate \d+ bytes", False, r"the broker ran out of memory: \g<0>"),
 )
-_OF_THE_SYSTEM = re.compile(r"\b(?:eio|erofs|eacces|eperm|edquot|emfile|enfile|enomem|estale|system_limit)\b")
+_OF_THE_SYSTEM = re.compile(r"\b(?:eio|erofs|eacces|eperm|enomem|estale|system_limit)\b")
 _SYNTAX_ERROR = r'",\s*\{\d+,\s*(?:erl_parse|erl_scan|file_io_server),'
 _DAMAGE = (
     (r"wal_checksum_validation_failure|unknown_wal_file_format", "a write-ahead log is corrupt"),

@@ -9,11 +9,13 @@ from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
 
 CALL_SECONDS = 5.0
 REBUILD_SECONDS = 120.0
+FOLLOW_SECONDS = 30.0  # through all segments of a stream
 TOOL_SECONDS = 20.0  # what the tool itself may add to a call
 _DOWN_PARTS = function("parts/down_parts")
 _COUNT_TRY = function("parts/count_try")
 _START = function("parts/start_parts")
-_REBUILD = function("parts/rebuild_replica")
+_REBUILD = {PartKind.REPLICA: function("parts/rebuild_replica"), PartKind.STREAM: function("streams/rebuild_replica")}
+_IS_UNBROKEN = function("streams/is_unbroken")
 
 
 def _call(fun: str, nodes: str, arguments: str, seconds: float) -> str:
@@ -35,7 +37,12 @@ def start(node: str, parts: Iterable[DownPart]) -> str:
 
 def rebuild(replica: DownPart) -> str:
     """The expression that replaces a replica."""
-    return _expression(_REBUILD, [replica.node], [replica.vhost, replica.name], REBUILD_SECONDS)
+    return _expression(_REBUILD[replica.kind], [replica.node], [replica.vhost, replica.name], REBUILD_SECONDS)
+
+
+def is_unbroken(nodes: Iterable[str], vhost: str, stream: str) -> str:
+    """The expression that gives true for each of these brokers whose replica of the stream has no gap."""
+    return _expression(_IS_UNBROKEN, nodes, [vhost, stream], FOLLOW_SECONDS)
 
 
 def _expression(fun: str, nodes: Iterable[str], arguments: list[object], seconds: float) -> str:

@@ -83,7 +83,7 @@ class Replicas:
     def queues(self, deadline_seconds: float = inspection.DEADLINE_SECONDS, *, with_disks: bool = False) -> QueueReport:
         """All queues with their replicas, leaders, and which have caught up; one process, whatever their number.
 
-        A second one measures the disks, if a replica is missing or has crashed, or `with_disks` asks for it.
+        A second one measures the disks, if a replica is missing, crashed or damaged, or `with_disks` asks for it.
         The stream coordinator is asked only while a stream is interrupted.
         """
         report = self._ages.judge(self._confirmed_report(deadline_seconds), self._monotonic())
@@ -93,7 +93,7 @@ class Replicas:
                 answer = self._tools.read_json(question, deadline_seconds=stream_coordinator.DEADLINE_SECONDS)
                 report = stream_coordinator.with_lost_actions(report, answer)
         report = self._history.judge(report, self._monotonic())
-        with_disks = with_disks or any(part.has_crashed for part in report.down_parts)
+        with_disks = with_disks or any(part.has_crashed or part.evidence for part in report.down_parts)
         if with_disks or growth.withheld(report, self._default):  # unmeasured, every missing replica is withheld
             with suppress(CommandFailed):  # the room stays unknown, which the status reports
                 answer = self._tools.read_json(disks.EXPRESSION, deadline_seconds=disks.DEADLINE_SECONDS)

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from rmqcluster.broker.replicas import broker_parts
 from rmqcluster.broker.replicas.commands import Tools
 from rmqcluster.cluster.core.queues.facts import QueueReport
-from rmqcluster.cluster.core.queues.parts import DownPart, PartState
+from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
 from rmqcluster.cluster.core.repairs import Diagnosis
 from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed
@@ -41,7 +41,9 @@ class PartRepairs:
         self._check_started(parts)
 
     def rebuild_replica(self, replica: DownPart) -> str | None:
-        """Replace a replica of a quorum queue. Returns the directory of its old files, if it had any."""
+        """Replace a replica of a quorum queue or a stream. Returns the directory of its old files, if it had any."""
+        if replica.kind is PartKind.STREAM:
+            self._check_other_replicas(replica)
         answer = self._answer_of(replica.node, broker_parts.rebuild(replica), broker_parts.REBUILD_SECONDS)
         if not isinstance(answer, dict):
             raise CommandFailed(f"no answer while {replica.label} was rebuilt", timed_out=True)
@@ -49,6 +51,19 @@ class PartRepairs:
             raise CommandFailed(f"{replica.label} could not be rebuilt: {answer['error']}")
         self._check_started([replica])
         return str(answer["kept"]) if answer["kept"] else None
+
+    def _check_other_replicas(self, replica: DownPart) -> None:
+        streams = (
+            queue for queue in self._inspect().queues if (queue.vhost, queue.name) == (replica.vhost, replica.name)
+        )
+        others = sorted({node for stream in streams for node in stream.members} - {replica.node})
+        if not others:
+            raise CommandFailed(f"{replica.label} was left as it is: the stream has no other replica")
+        expression = broker_parts.is_unbroken(others, replica.vhost, replica.name)
+        seconds = broker_parts.FOLLOW_SECONDS + broker_parts.TOOL_SECONDS
+        by_node = self._tools.eval_json(expression, deadline_seconds=seconds)
+        if doubted := tuple(node for node in others if not isinstance(by_node, dict) or by_node.get(node) is not True):
+            raise CommandFailed(f"{replica.label} was left as it is: the copy on {listed(doubted)} may have a gap too")
 
     def _answer_of(self, node: str, expression: str, seconds: float) -> object:
         by_node = self._tools.eval_json(expression, deadline_seconds=seconds + broker_parts.TOOL_SECONDS)

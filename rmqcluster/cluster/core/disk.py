@@ -37,6 +37,14 @@ class DiskState(StrEnum):
     UNKNOWN = "unknown"  # the probe was refused, for a reason that says nothing about the device
 
 
+class Shortage(StrEnum):
+    """What a volume lacks for a new file. The values are announced."""
+
+    SPACE = "space"
+    INODES = "inodes"
+    QUOTA = "quota"
+
+
 TOLERATED_STATES = (DiskState.OK, DiskState.SLOW, DiskState.UNKNOWN)  # in which a broker may run
 
 
@@ -47,12 +55,15 @@ class DiskHealth:
     state: str  # a `DiskState`, possibly of a later release
     path: str
     error: str = ""
+    shortage: str | None = None  # a `Shortage`, if that is why the state is unknown
 
     @property
     def is_unusable(self) -> bool:
         return self.state not in TOLERATED_STATES
 
     def __str__(self) -> str:
+        if self.shortage:
+            return f"the disk of {self.path} has {self.error}"
         symptoms: dict[str, str] = {
             DiskState.SLOW: f"is slow: each synced write takes over {SLOW_SECONDS:g} s",
             DiskState.HANGING: f"hangs: a write has waited for over {HANG_SECONDS:g} s",

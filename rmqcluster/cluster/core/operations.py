@@ -138,7 +138,7 @@ KINDS = {
     OperationKind.RESTART_SHOVELS: Kind(By.MONITOR, "a shovel plugin that has stopped is started", repairs=True),
     OperationKind.RESTART_FEDERATION: Kind(By.MONITOR, "a federation plugin that has stopped is started", repairs=True),
     OperationKind.REBUILD_REPLICA: Kind(
-        By.MONITOR, "a replica that keeps crashing is rebuilt from the others", destructive=True, repairs=True
+        By.MONITOR, "a crashing or damaged replica is rebuilt from the others", destructive=True, repairs=True
     ),
 }
 JOINS = frozenset(kind for kind, row in KINDS.items() if row.joins)

@@ -13,8 +13,8 @@ from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core import upkeep as u
 from rmqcluster.cluster.core.model import Observation
 from rmqcluster.cluster.core.operations import KINDS, OperationKind
+from rmqcluster.cluster.core.queues import damaged_streams, part_faults
 from rmqcluster.cluster.core.queues import facts as q
-from rmqcluster.cluster.core.queues import part_faults
 from rmqcluster.cluster.core.queues.parts import DownPart, PartKind
 from rmqcluster.cluster.core.remarks import NoteKind, QueueNote
 
@@ -50,6 +50,7 @@ class Repair:
     last_resort: QueueNote | None = None  # shown once the tries are used up
     at_once: int = 200
     counted_seconds: float = 3600.0  # how long a try counts towards `TRIES_MAX`
+    caution: str = ""  # precedes `by_hand` wherever it is advised
 
 
 # The smallest comes first.
@@ -107,6 +108,17 @@ REPAIRS = (
         ),
         at_once=1,
         counted_seconds=86400.0,
+    ),
+    Repair(
+        OperationKind.REBUILD_REPLICA,
+        damaged_streams.to_rebuild,
+        "a stream's replica is damaged",
+        lambda node, vhost, name: with_names(
+            "delete that replica with its files: rabbitmq-streams delete_replica", name, node, vhost=vhost
+        ),
+        at_once=1,
+        counted_seconds=86400.0,
+        caution="only if another member delivers the whole stream, ",
     ),
 )
 
@@ -181,13 +193,14 @@ def notes(o: Observation, diagnoses: tuple[Diagnosis, ...]) -> Iterator[QueueNot
         fault = f"STUCK, {diagnosis}"
         if diagnosis.tries >= TRIES_MAX:
             source = Command("logs" if diagnosis.parts else "history")
-            do = Advice("look for the cause with ", source, f" and then {diagnosis.by_hand}")
+            do = Advice("look for the cause with ", source, f" and then {repair.caution}{diagnosis.by_hand}")
             yield QueueNote(f"{fault}; the monitor gave up after {TRIES_MAX} repairs", do, NoteKind.STUCK)
             if repair.last_resort is not None:
                 yield repair.last_resort
         elif obstacle := _obstacle(o, repair.kind):
             caution = "only if its log shows damaged files, " if KINDS[repair.kind].destructive else ""
-            yield QueueNote(f"{fault}; not repaired {obstacle}", caution + diagnosis.by_hand, NoteKind.STUCK)
+            do_by_hand = (repair.caution or caution) + diagnosis.by_hand
+            yield QueueNote(f"{fault}; not repaired {obstacle}", do_by_hand, NoteKind.STUCK)
         else:
             yield QueueNote(fault, kind=NoteKind.REPAIR_DUE)
 

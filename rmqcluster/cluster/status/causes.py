@@ -9,6 +9,7 @@ FIXES = {  # the first match wins
     "feature flags are incompatible": "run the same RabbitMQ version as the other members",
     "host name .* does not resolve": "make that name resolve on every member (DNS, network alias or /etc/hosts)",
     "no space left|enospc": "free space on its volume",
+    "quota exceeded|edquot": "raise the disk quota of its volume",
     "input/output error|the disk of .* has not answered": "check its disk: see docs/disks.md",
     "read-only": "make its volume writable",
     "permission denied": "give its volume to the user that runs it",

@@ -2,10 +2,16 @@
 
 from collections.abc import Iterator
 
-from rmqcluster.cluster.core.disk import DiskState
+from rmqcluster.cluster.core.disk import DiskState, Shortage
 from rmqcluster.cluster.core.model import BrokerPhase
 from rmqcluster.cluster.status.format import in_full
 from rmqcluster.cluster.status.picture import Note, Picture
+
+_REMEDIES: dict[str, str] = {
+    Shortage.SPACE: "free space on the volume of {}",
+    Shortage.INODES: "remove files that are not the broker's from the volume of {}; df -i there counts its inodes",
+    Shortage.QUOTA: "raise the disk quota of the broker's user or directory on {}",
+}
 
 
 def notes(picture: Picture) -> Iterator[Note]:
@@ -16,6 +22,10 @@ def notes(picture: Picture) -> Iterator[Note]:
         if said is None or health is None or health.state == DiskState.OK:
             continue
         place = f"{node}{picture.place(node)}"
+        if remedy := _REMEDIES.get(health.shortage or ""):
+            do = f"{remedy.format(place)}. Restart it if it does not recover then"
+            yield Note(in_full(f"{place}: {health}"), do=do, essential=True)
+            continue
         if health.state == DiskState.UNKNOWN:
             do = f"check that the volume of {place} is mounted, has space and quota, and belongs to the broker's user"
             if said.broker is BrokerPhase.READY:  # one that is down has its own reason

@@ -3,10 +3,11 @@
 import errno
 import os
 from collections import deque
+from collections.abc import Callable
 from pathlib import Path
 
 from rmqcluster.base.process.lock import DirectoryLock
-from rmqcluster.cluster.core.disk import HANG_SECONDS, SLOW_SECONDS, DiskHealth, DiskState
+from rmqcluster.cluster.core.disk import HANG_SECONDS, SLOW_SECONDS, DiskHealth, DiskState, Shortage
 from rmqcluster.supervisor.agent.ports import Clock
 
 PROBE_SECONDS = 5.0
@@ -19,12 +20,20 @@ _INCONCLUSIVE = frozenset(
 
 
 class DiskProbe:
-    def __init__(self, volume: Path, directory: Path, lock: DirectoryLock, clock: Clock) -> None:
+    def __init__(
+        self,
+        volume: Path,
+        directory: Path,
+        lock: DirectoryLock,
+        clock: Clock,
+        find_shortage: Callable[[Path], Shortage | None] = lambda _directory: None,
+    ) -> None:
         """`volume` is the name by which the operator knows the disk, and `directory` our own on it."""
         self._volume = str(volume)
         self._file = directory / FILE_NAME
         self._lock = lock
         self._clock = clock
+        self._find_shortage = find_shortage
         self._health: DiskHealth | None = None
         self._writing_since: float | None = None
         self._durations: deque[float] = deque([0.0], maxlen=SLOW_PROBES)
@@ -51,7 +60,7 @@ class DiskProbe:
         else:
             self._durations.append(self._clock.monotonic() - began_at)
             state = DiskState.SLOW if min(self._durations) >= SLOW_SECONDS else DiskState.OK
-            self._health = DiskHealth(state, self._volume)
+            self._health = self._shortage() or DiskHealth(state, self._volume)
         finally:
             self._writing_since = None
         return PROBE_SECONDS
@@ -65,7 +74,12 @@ class DiskProbe:
             if self._is_unused:
                 self._lock.suspend()  # or the operator could not unmount the volume
         elif not is_blank and not has_failed:
-            self._health = DiskHealth(DiskState.UNKNOWN, self._volume, reason)
+            self._health = self._shortage() or DiskHealth(DiskState.UNKNOWN, self._volume, reason)
+
+    def _shortage(self) -> DiskHealth | None:
+        """Reports a volume that takes no new file. A state of its own would mean a failed disk to earlier releases."""
+        shortage = self._find_shortage(self._file.parent)
+        return DiskHealth(DiskState.UNKNOWN, self._volume, f"run out of {shortage}", shortage) if shortage else None
 
     def _write(self) -> None:
         """Overwrites the same block, which needs no free space."""

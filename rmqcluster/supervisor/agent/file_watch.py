@@ -25,6 +25,7 @@ class FileWatch:
         self._files = files
         self._journal = journal
         self._is_recording = False
+        self._was_starved = False
         self._request: _Request | None = None
         self._answer: tuple[_Request, FileCheck] | None = None
         self.wake: Callable[[], None] = lambda: None
@@ -35,6 +36,7 @@ class FileWatch:
 
         `disk` is None while it cannot be used. A new `accepted_at` calls for a new check.
         """
+        self._was_starved = broker.was_starved
         has_member_data = disk is not None and disk.kind is DiskKind.DATA
         self._is_recording = has_member_data and broker.phase is not BrokerPhase.DOWN
         if not has_member_data or self._is_recording:
@@ -42,7 +44,8 @@ class FileWatch:
                 self._request = None
                 self.wake()
             return FileCheck()
-        request = _Request(broker.since, accepted_at, is_suspect=bool(broker.exits and broker.exits[-1].damage))
+        is_suspect = bool(broker.exits and broker.exits[-1].damage)
+        request = _Request(broker.since, accepted_at, is_suspect)
         if request != self._request:
             self._request = request
             self.wake()
@@ -55,7 +58,7 @@ class FileWatch:
         if request is None:
             if self._is_recording:
                 with suppress(OSError):  # the next step tries again, and a full or failing disk is reported elsewhere
-                    self._files.record()
+                    self._files.record(was_starved=self._was_starved)
             return RECORD_SECONDS
         answer = self._answer
         if answer is None or answer[0] is not request:
@@ -67,7 +70,7 @@ class FileWatch:
 
     def _check(self, request: _Request) -> FileCheck | None:
         try:
-            return self._files.check(is_suspect=request.is_suspect)
+            return self._files.check(is_suspect=request.is_suspect, was_starved=self._was_starved)
         except OSError as error:
             self._journal.say(f"the broker's files could not be checked: {error}", kind="trouble")
         except Exception as error:  # a bug of ours must not keep all brokers from booting

@@ -450,7 +450,8 @@ class OperationRunner:
         diagnosis, _ = self._begin_repair(act, o)
         [replica] = diagnosis.parts
         kept = self._commands.rebuild_replica(replica)
-        return f"{replica.label} has a new replica" + (f"; the old files are kept in {kept}" if kept else "")
+        cause = f" (in the old one, {replica.evidence})" if replica.evidence else ""
+        return f"{replica.label} has a new replica{cause}" + (f"; the old files are kept in {kept}" if kept else "")
 
     def _begin_repair(self, act: Perform, o: Observation) -> tuple[repairs.Diagnosis, q.QueueReport]:
         """Count a try, if a fresh inspection still calls for the repair. No repair runs uncounted."""

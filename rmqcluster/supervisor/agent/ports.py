@@ -79,11 +79,11 @@ class Volume(Protocol):
 class Files(Protocol):
     """The broker's own files; slow. Raises OSError."""
 
-    def record(self) -> None:
-        """While the broker runs: note how far its logs have got."""
+    def record(self, *, was_starved: bool = False) -> None:
+        """While the broker runs: note how far its logs have got. `was_starved`: it has been refused a file."""
         ...
 
-    def check(self, *, is_suspect: bool) -> FileCheck:
+    def check(self, *, is_suspect: bool, was_starved: bool = False) -> FileCheck:
         """While it is down: compare them with that note. `is_suspect`: a boot has complained of a file."""
         ...
 

@@ -45,6 +45,7 @@ from rmqcluster.broker.node.boot import RabbitProcess
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.broker.node.file_check import FileChecker
 from rmqcluster.broker.node.files import DataVolume
+from rmqcluster.broker.node.shortage import find_shortage
 from rmqcluster.broker.node.view_socket import ViewSocket
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.broker.workload.sampler import Sampler
@@ -291,7 +292,7 @@ def _name_and_certificate_steppers(site: Site, agent: Agent) -> list[Stepper]:
 
 def _disk_steppers(site: Site, agent: Agent) -> list[Stepper]:
     """Two threads, since a long check of the files must not pass for a disk that hangs."""
-    probe = DiskProbe(site.settings.paths.mnesia_base, site.volume.state_dir, site.lock, time)
+    probe = DiskProbe(site.settings.paths.mnesia_base, site.volume.state_dir, site.lock, time, find_shortage)
     files = FileWatch(FileChecker(site.volume), site.journal)
     checking = Stepper("files", files.step, site.journal)
     files.wake = checking.wake

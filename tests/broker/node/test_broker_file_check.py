@@ -1,17 +1,22 @@
 """What was synced to the Raft logs is missed if it is lost. Whatever Ra or a power cut does to them is no loss."""
 
+import errno
+import json
 import os
 import shutil
 import struct
 import time
 import zlib
+from contextlib import suppress
 from types import SimpleNamespace
 
 import pytest
 
+from rmqcluster.broker.node import file_check
 from rmqcluster.broker.node.file_check import FileChecker
 from rmqcluster.broker.node.files import DataVolume
-from rmqcluster.broker.node.reason import damaged_file
+from rmqcluster.broker.node.reason import damaged_file, explain, tells_of_shortage
+from rmqcluster.cluster.core.disk import Shortage
 
 NODE = "rabbit@a"
 WAL = "00000007.wal"
@@ -27,6 +32,20 @@ def segment(*indexes):
 
 def snapshot(state=b"the state of a queue"):
     return b"RASN\1" + zlib.crc32(state).to_bytes(4) + state
+
+
+def log(*entries, body=b"a message"):
+    """Each entry is a replica and an index."""
+    numbers = {}
+    content = bytearray(b"RAWA\1")
+    for name, index in entries:
+        if name in numbers:
+            content += (1 << 22 | numbers[name]).to_bytes(3)
+        else:
+            content += len(numbers).to_bytes(3) + len(name).to_bytes(2) + name.encode()
+            numbers[name] = len(numbers)
+        content += struct.pack(">IIQQ", index, len(body), index, 1) + body
+    return bytes(content)
 
 
 def bucket(name, status):
@@ -59,8 +78,8 @@ class Member:
             else:
                 path.unlink()
 
-    def loss(self):
-        return FileChecker(self.volume).check(is_suspect=False).loss
+    def loss(self, was_starved=False):
+        return FileChecker(self.volume).check(is_suspect=False, was_starved=was_starved).loss
 
 
 FILES = {
@@ -162,6 +181,127 @@ def test_a_boot_that_died_between_two_logs_may_number_them_anew(member):
 
     member.change({"00000008.tmp": None, "00000001.wal": b"RAWA\1"})
     assert member.loss() == ""
+
+
+NEXT_WAL = "00000008.wal"
+UNFLUSHED = log(("ORDERS", 16), ("IDLE", 1), ("ORDERS", 17))
+FLUSHED = {NEXT_WAL: None, "ORDERS/00000005.segment": segment(16, 17), "IDLE/00000001.segment": segment(1)}
+SIGNS_OF_A_FAILED_ROLL_OVER = {
+    "the broker's output": ({}, True, None),
+    "a volume without inodes": ({}, False, Shortage.INODES),
+    "a log that was begun": ({"00000009.tmp": b""}, False, None),
+    "a new first log": ({"00000001.wal": log()}, False, None),
+    "a new log with the same number": ({NEXT_WAL: log(("ORDERS", 18))}, False, None),
+}
+
+
+@pytest.fixture
+def writing(member):
+    member.change({WAL: None, NEXT_WAL: UNFLUSHED})
+    member.checker.record()
+    return member
+
+
+@pytest.mark.parametrize("sign", SIGNS_OF_A_FAILED_ROLL_OVER)
+@pytest.mark.parametrize(
+    ("besides", "is_loss"),
+    [
+        ({}, False),
+        ({"IDLE": None}, False),
+        ({"ORDERS/00000005.segment": None, SNAPSHOT.replace("0A/", "11/"): snapshot()}, False),
+        ({"ORDERS/00000005.segment": None, SNAPSHOT.replace("0A/", "11/"): b""}, True),
+        ({"ORDERS/00000005.segment": segment(16)}, True),
+        ({"IDLE/00000001.segment": b""}, True),
+    ],
+)
+def test_a_log_without_a_successor_is_lost_only_if_its_entries_are(writing, monkeypatch, sign, besides, is_loss):
+    files, is_in_output, shortage = SIGNS_OF_A_FAILED_ROLL_OVER[sign]
+    monkeypatch.setattr(file_check, "find_shortage", lambda _: shortage)
+    for changes in (FLUSHED, files, besides):
+        writing.change(changes)
+
+    assert bool(writing.loss(is_in_output)) == is_loss
+
+
+def test_a_log_that_went_without_any_shortage_may_have_had_unrecorded_entries(writing):
+    writing.change(FLUSHED)
+
+    assert "has lost its write-ahead log" in writing.loss()
+
+
+@pytest.mark.parametrize("refusals", [0, 1, 2])
+def test_a_failed_roll_over_is_no_loss_after_the_shortage_either(writing, monkeypatch, refusals):
+    errors = [OSError(errno.ENOSPC, "no inode")] * refusals
+    write_file = file_check.write_file
+
+    def write_unless_refused(path, content):
+        if errors:
+            raise errors.pop()
+        write_file(path, content)
+
+    monkeypatch.setattr(file_check, "write_file", write_unless_refused)
+    writing.change(FLUSHED)
+    with suppress(OSError):
+        writing.loss(was_starved=True)
+
+    assert writing.loss() == ""
+
+
+@pytest.mark.parametrize(
+    ("files", "is_in_output", "is_loss"),
+    [(FLUSHED, True, False), (FLUSHED, False, True), ({NEXT_WAL: None}, True, True)],
+)
+def test_a_broker_that_runs_on_without_a_log_is_judged_at_once(writing, files, is_in_output, is_loss):
+    writing.change(files)
+    writing.checker.record(was_starved=is_in_output)
+    assert bool(writing.loss()) == is_loss
+
+    writing.change({SNAPSHOT: None})
+    assert writing.loss()
+
+
+@pytest.mark.parametrize("name", ["00000001.wal", NEXT_WAL])
+def test_the_record_follows_a_running_broker_that_numbers_its_logs_anew(writing, name):
+    writing.change(FLUSHED | {name: log(("ORDERS", 18))})
+    writing.checker.record()
+    assert writing.loss() == ""
+
+    writing.change({name: log()})
+    assert writing.loss()
+
+
+@pytest.mark.parametrize("body", [b"x", b"x" * 997, b"x" * 200_000], ids=len)
+def test_entries_are_followed_wherever_a_reading_ends(member, body):
+    entries = [(name, index) for index in range(16, 16 + 300_000 // (len(body) + 30)) for name in ("ORDERS", "IDLE")]
+    content = log(*entries, ("EMPTY", 3), body=body)
+    member.change({WAL: None})
+    for size in (5, 9, 20, 70_001, len(content) - 1, len(content)):
+        member.change({NEXT_WAL: content[:size]})
+        member.checker.record()
+
+    recorded = json.loads(member.volume.progress_path.read_text())["record"]["entries"]["quorum"]
+    last = entries[-1][1]
+    assert (recorded["replicas"], recorded["last_indexes"]) == (["ORDERS", "IDLE", "EMPTY"], [last, last, 3])
+
+
+def test_a_second_copy_needs_inodes_too(member, monkeypatch):
+    member.change({f"small/{number}": b"" for number in range(100)})
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(total=10**9, free=10**9))
+    for free, has_room in ((99, False), (200, True)):
+        monkeypatch.setattr(os, "statvfs", lambda _, free=free: SimpleNamespace(f_bavail=1, f_favail=free))
+        assert member.checker.check(is_suspect=True).has_room is has_room
+
+
+@pytest.mark.parametrize(
+    ("error", "cause"),
+    [("enospc", "no space left"), ("edquot", "quota"), ("emfile", "file descriptors"), ("enfile", "file descriptors")],
+)
+def test_an_exit_for_want_of_a_file_names_what_ran_out(error, cause):
+    lines = [f"exception exit: {{badmatch,{{error,{error}}}}}"]
+
+    assert tells_of_shortage(lines[0])
+    assert cause in explain(lines, 1, was_ready=True)[0]
+    assert not tells_of_shortage("exception exit: {badmatch,{error,eio}} in queue systemfiles")
 
 
 def test_the_record_follows_a_growing_log(member):

@@ -1,12 +1,14 @@
 """How the answers about a broker's parts are read, and when a repair of one counts as a success."""
 
 from dataclasses import dataclass, field
+from unittest.mock import Mock
 
 import pytest
 
 from rmqcluster.broker.replicas import broker_parts
 from rmqcluster.broker.replicas.commands import Replicas
 from rmqcluster.broker.replicas.part_repairs import PartRepairs
+from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
 from rmqcluster.errors import CommandFailed
 
@@ -63,3 +65,15 @@ def test_a_rebuild_without_an_answer_may_still_run(reply, may_still_run):
 def test_tries_count_while_one_broker_remembers_them(ages):
     answers = {node: {"tries": [["kind", "label", age] for age in own]} for node, own in zip((A, B), ages, strict=True)}
     assert broker_parts.parse_tries(answers) == {("kind", "label"): (5, 60)}
+
+
+@pytest.mark.parametrize("answer", [{A: False}, {}, None])
+def test_a_streams_replica_is_not_touched_unless_all_others_prove_to_have_no_gap(answer):
+    stream = QueueFacts("/", "log", QueueKind.STREAM, members=frozenset({A, B}))
+    tools = Mock(**{"eval_json.return_value": answer})
+    with pytest.raises(CommandFailed, match=f"the copy on {A} may have a gap"):
+        PartRepairs(tools, A, lambda: QueueReport((stream,))).rebuild_replica(
+            DownPart(B, PartKind.STREAM, PartState.DAMAGED, "/", "log")
+        )
+
+    assert [call.args[0] for call in tools.eval_json.call_args_list] == [broker_parts.is_unbroken([A], "/", "log")]

@@ -6,6 +6,7 @@ from dataclasses import asdict, replace
 import pytest
 
 from rmqcluster.cluster.core.disk import DiskHealth
+from rmqcluster.cluster.core.model import BrokerPhase
 from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.cluster.store import fields
 from rmqcluster.supervisor.api.metrics import metrics_text
@@ -57,3 +58,17 @@ def test_no_disk_is_given_up_when_all_hang():
     assert report.verdict is Verdict.UNAVAILABLE
     assert "takes no writes" in report.headline
     assert not [advice for advice in report.do if "recover" in advice or "replace" in advice]
+
+
+@pytest.mark.parametrize("broker", [BrokerPhase.READY, BrokerPhase.DOWN])
+@pytest.mark.parametrize(("shortage", "remedy"), [("space", "free space"), ("inodes", "df -i"), ("quota", "quota")])
+def test_a_shortage_is_named_whether_or_not_the_broker_runs(broker, shortage, remedy):
+    announced = dict(coordinator(whole=frozenset(f"i-{node}" for node in ALL)).announcements)
+    health = DiskHealth("unknown", "/data", f"run out of {shortage}", shortage)
+    starved = replace(announced[C], broker=broker, disk_health=health)
+    announced[C] = fields.announcement(json.loads(json.dumps(asdict(starved), default=sorted)))
+    report = status(store(announced))
+
+    assert report.verdict is Verdict.DEGRADED
+    assert any(f"the disk of /data has run out of {shortage}" in reason for reason in report.reasons)
+    assert any(remedy in advice for advice in report.do)

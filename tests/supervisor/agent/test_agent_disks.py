@@ -2,6 +2,7 @@
 
 import errno
 import os
+import tempfile
 import threading
 from contextlib import closing, suppress
 from pathlib import Path
@@ -11,6 +12,7 @@ from unittest.mock import Mock
 import pytest
 
 from rmqcluster.base.process.lock import DirectoryLock
+from rmqcluster.broker.node.shortage import find_shortage
 from rmqcluster.cluster.core.disk import Disk, FileCheck, Marker, Stage
 from rmqcluster.cluster.core.model import BrokerPhase, BrokerState
 from rmqcluster.errors import DiskUnavailable, IdentityRefused
@@ -62,6 +64,46 @@ def test_only_errors_of_the_device_count(probe, error, state):
     probe()
 
     assert [probe(error=error)[1], probe(error=errno.ENOENT)[1], probe()[1]] == [state, state, "ok"]
+
+
+@pytest.mark.parametrize(
+    ("free_blocks", "inodes", "free_inodes", "error", "shortage"),
+    [
+        (9, 1000, 0, errno.ENOSPC, "inodes"),
+        (9, 1000, 2, None, "inodes"),
+        (0, 1000, 0, errno.ENOSPC, "space"),
+        (9, 0, 0, errno.ENOSPC, "space"),
+        (9, 1000, 500, errno.EDQUOT, "quota"),
+        (0, 0, 0, None, None),  # a file system that counts neither
+        (9, 1000, 500, errno.EOPNOTSUPP, None),
+    ],
+)
+def test_a_volume_that_takes_no_new_file_is_named_and_has_not_failed(
+    tmp_path, monkeypatch, free_blocks, inodes, free_inodes, error, shortage
+):
+    volume = SimpleNamespace(f_bavail=free_blocks, f_files=inodes, f_favail=free_inodes)
+    monkeypatch.setattr(os, "statvfs", lambda _: volume)
+    if error:
+        monkeypatch.setattr(tempfile, "TemporaryFile", Mock(side_effect=OSError(error, "refused")))
+    prober = DiskProbe(Path("/data"), tmp_path, Mock(), Mock(**{"monotonic.return_value": 0.0}), find_shortage)
+    prober.step()
+    health = prober.health(is_broker_down=False)
+
+    assert (health.shortage, health.state) == (shortage, "unknown" if shortage else "ok")
+    assert not shortage or str(health) == f"the disk of /data has run out of {shortage}"
+
+
+def test_the_check_is_told_that_the_broker_was_refused_a_file():
+    files = Mock(**{"check.return_value": FileCheck()})
+    watch = FileWatch(files, Mock())
+    watch.follow(MEMBER, BrokerState(was_starved=True), None)
+    watch.step()
+
+    files.check.assert_called_once_with(is_suspect=False, was_starved=True)
+
+    watch.follow(MEMBER, BrokerState(BrokerPhase.READY, was_starved=True), None)
+    watch.step()
+    files.record.assert_called_once_with(was_starved=True)
 
 
 def test_a_failed_volume_is_let_go_once_the_broker_is_down_and_locked_again_before_it_counts(probe, tmp_path):

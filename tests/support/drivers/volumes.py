@@ -26,10 +26,11 @@ class LoopVolume:
         self.directory = directory
         self._image = directory.with_suffix(".ext4")
 
-    def create(self) -> None:
+    def create(self, inodes: int | None = None) -> None:
         status = self.directory.stat()
         options = f"root_owner={status.st_uid}:{status.st_gid}"
-        _run("mkfs.ext4", "-q", "-E", options, "-d", self.directory, self._image, SIZE)
+        limit = ("-N", str(inodes)) if inodes else ()
+        _run("mkfs.ext4", "-q", "-E", options, *limit, "-d", self.directory, self._image, SIZE)
         _run("find", self.directory, "-mindepth", "1", "-delete")
         self.mount()
 

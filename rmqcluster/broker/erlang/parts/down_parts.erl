@@ -81,8 +81,33 @@ fun(QuorumQueues) ->
             whereis(Ra) =:= undefined orelse lists:member(Ra, Loading), lists:member(node(), Nodes)]
     end,
 
+    %% broker/node/stream_files.py has left these marks before the boot, and explains their fields.
+    StreamDamage = fun(Queue) ->
+        #{name := Id, nodes := Nodes} = State = amqqueue:get_type_state(Queue),
+        PathOf = fun(File) -> filename:join(osiris_log:directory(#{name => Id}), File) end,
+        {ok, Json} = prim_file:read_file(PathOf("rmqcluster-damage.json")),
+        #{<<"evidence">> := Evidence, <<"index_before">> := Before, <<"index_after">> := After,
+          <<"index_after_begins">> := Begins, <<"retained_bytes">> := Retained} = rabbit_json:decode(Json),
+        {ok, Index} = file:open(PathOf(After), [read, raw, binary]),
+        Beginning = file:read(Index, byte_size(base64:decode(Begins))),
+        ok = file:close(Index),
+        #{retention := Retention} = rabbit_stream_queue:update_stream_conf(Queue, State),
+        {resource, VHost, queue, Name} = amqqueue:get_name(Queue),
+        [#{kind => stream, state => damaged, vhost => VHost, name => Name, evidence => Evidence}
+            || lists:member(node(), Nodes), filelib:is_regular(PathOf(Before)),
+               Beginning =:= {ok, base64:decode(Begins)},
+               Retained =< proplists:get_value(max_bytes, Retention, Retained)]
+    end,
+    Streams = fun() ->
+        [Part || {ok, Directory} <- [application:get_env(osiris, data_dir)],
+            filelib:wildcard("*/rmqcluster-damage.json", unicode:characters_to_list(Directory)) =/= [],
+            Queue <- rabbit_amqqueue:list(), amqqueue:get_type(Queue) =:= rabbit_stream_queue,
+            [Part] <- [catch StreamDamage(Queue)]]
+    end,
+
     Serves = rabbit_boot_state:get() =:= ready andalso not rabbit_maintenance:is_being_drained_local_read(node()),
-    #{down => try [Part || Serves, Part <- VHosts() ++ Listeners() ++ Plugins() ++ Replicas()] catch _:_ -> null end,
+    #{down => try [Part || Serves, Part <- VHosts() ++ Listeners() ++ Plugins() ++ Replicas() ++ Streams()]
+            catch _:_ -> null end,
       tries => [[Kind, Label, Now - At]
           || {Kind, Label, At, Until} <- application:get_env(rmqcluster, repair_tries, []), Until > Now]}
 end.

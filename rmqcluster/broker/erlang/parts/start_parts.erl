@@ -5,14 +5,16 @@ fun(Parts) ->
     false = rabbit_maintenance:is_being_drained_local_read(node()),
     WatchMs = 600000,
     CrashCountsSeconds = 3600,
+    FilesOfAReplica = 8,
 
     %% Ra does not pass on why a start failed. So a crash is held against a replica only if the rest of Ra could work.
     %% The supervisor's probe would not do: it needs no free space, and none of the broker's file descriptors.
     CouldWork = fun() ->
-        Probe = filename:join(rabbit:data_dir(), "rmqcluster-probe"),
-        Written = file:write_file(Probe, <<"probe">>, [raw, sync]),
-        _ = file:delete(Probe),
-        Written =:= ok andalso is_pid(whereis(ra_log_wal)) andalso is_pid(whereis(ra_log_segment_writer))
+        Probes = [filename:join(rabbit:data_dir(), lists:concat(["rmqcluster-probe", erlang:unique_integer()]))
+            || _ <- lists:seq(1, FilesOfAReplica)],
+        Written = lists:usort([file:write_file(Probe, <<"probe">>, [raw, sync]) || Probe <- Probes]),
+        lists:foreach(fun file:delete/1, Probes),
+        Written =:= [ok] andalso is_pid(whereis(ra_log_wal)) andalso is_pid(whereis(ra_log_segment_writer))
             andalso erlang:system_info(process_count) < 0.9 * erlang:system_info(process_limit)
     end,
     Crashes = fun(Ra) ->
@@ -50,7 +52,8 @@ fun(Parts) ->
                     false -> Crashes(Ra)
                 end;
             {error, {already_started, _}} -> Crashes(Ra);
-            {error, Error} -> not lists:member(Error, [system_not_started, eacces, eio, emfile, enfile, enomem])
+            {error, Error} ->
+                not lists:member(Error, [system_not_started, eacces, eio, emfile, enfile, enomem, enospc, edquot])
         end,
         %% RabbitMQ 3.10 lacks that function, and could not rebuild the replica either.
         HasCrashed andalso erlang:function_exported(rabbit, data_dir, 0) andalso CouldWork()

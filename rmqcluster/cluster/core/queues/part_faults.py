@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from rmqcluster.base.commands import Advice, Command
+from rmqcluster.cluster.core.queues import damaged_streams
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueReport, cache_last
 from rmqcluster.cluster.core.queues.parts import HUNG_SECONDS, DownPart, PartKind, PartState
 from rmqcluster.cluster.core.queues.room import DiskRoom
@@ -75,6 +76,7 @@ def notes(report: QueueReport) -> Iterator[QueueNote]:
     if silent := [part for part in report.down_parts if part.state is PartState.SILENT and part.lasting]:
         do = Advice("check its load, and read ", _logs(silent))
         yield QueueNote(f"STUCK, a plugin does not answer: {_first(silent)}", do, NoteKind.STUCK)
+    yield from damaged_streams.notes(report)
     crashing = _crashing(report)
     for obstacle in sorted(set(crashing.values()) - {""}):
         held = [replica for replica in crashing if crashing[replica] == obstacle]

@@ -1,4 +1,4 @@
-"""The parts of a running broker that can be down on their own: a vhost, a listener, a quorum replica, a plugin."""
+"""The parts of a running broker that can be down on their own: a vhost, a listener, a replica, a plugin."""
 
 from dataclasses import dataclass
 from enum import StrEnum, auto
@@ -12,7 +12,8 @@ WORK_STEP = 250  # an inspection itself adds about 6, and each file that is load
 class PartKind(StrEnum):
     VHOST = auto()
     LISTENER = auto()
-    REPLICA = auto()
+    REPLICA = auto()  # of a quorum queue
+    STREAM = auto()  # a replica of one
     SHOVELS = auto()  # the process that runs the dynamic ones, and takes over those of a lost member
     FEDERATION = auto()  # the processes that do the same for its links
 
@@ -22,6 +23,7 @@ class PartState(StrEnum):
     STARTING = auto()  # it loads its data
     CLOSED = auto()  # a listener that was suspended or removed, perhaps on purpose
     SILENT = auto()  # a plugin whose supervisor does not answer, as when a start hangs
+    DAMAGED = auto()  # a stream's replica whose readers would stop before its end
     UNKNOWN = auto()  # stands for all parts of a broker that could not list them
 
 
@@ -39,6 +41,7 @@ class DownPart:
     lasting: bool = False  # over several inspections; a replica that is starting also had to start over
     work: int | None = None  # of a vhost that is starting: the reductions of its broker's processes that recover vhosts
     is_hung: bool = False  # that work has stood still for `HUNG_SECONDS`
+    evidence: str = ""  # of damage
 
     @property
     def label(self) -> str:
@@ -49,6 +52,8 @@ class DownPart:
             return f"port {self.name} on {self.node}"
         if self.kind in (PartKind.SHOVELS, PartKind.FEDERATION):
             return f"{self.kind} on {self.node}"
+        if self.kind is PartKind.STREAM:
+            return f"stream {shell_word(self.vhost)} {self.name} on {self.node}"
         return f"queue {shell_word(self.vhost)} {self.name} on {self.node}"
 
     @property

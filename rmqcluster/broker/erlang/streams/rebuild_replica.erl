@@ -1,0 +1,45 @@
+%% Replaces this broker's replica of a stream. Returns #{kept => Directory} or #{error => Text}.
+%%
+%% It is removed first, so that it never takes part in an election with an empty log. RabbitMQ then deletes its files,
+%% which live on as hard links. If this ends halfway, the next try or the growth of missing replicas completes it.
+fun(VHost, Name) ->
+    Resource = rabbit_misc:r(VHost, queue, Name),
+    State = fun() -> {ok, Queue} = rabbit_amqqueue:lookup(Resource), amqqueue:get_type_state(Queue) end,
+    EndsAt = erlang:monotonic_time(second) + 60,
+    Await = fun Again(IsDone, Failure) ->
+        IsDone() orelse begin
+            erlang:monotonic_time(second) < EndsAt orelse error(Failure),
+            timer:sleep(250),
+            Again(IsDone, Failure)
+        end
+    end,
+    Keep = fun(From, To) ->
+        case file:make_link(From, To) of
+            ok -> ok;
+            {error, enoent} -> ok;
+            {error, _} -> {ok, _} = file:copy(From, To)
+        end
+    end,
+    try
+        ready = rabbit_boot_state:get(),
+        false = rabbit_maintenance:is_being_drained_local_read(node()),
+        #{name := Id} = State(),
+        Directory = osiris_log:directory(#{name => Id}),
+        Kept = filename:join([filename:dirname(filename:dirname(Directory)), "kept-replicas",
+            integer_to_binary(os:system_time(second)), Id]),
+        ok = filelib:ensure_dir(filename:join(Kept, "file")),
+        {ok, Files} = file:list_dir(Directory),
+        lists:foreach(fun(File) -> Keep(filename:join(Directory, File), filename:join(Kept, File)) end, Files),
+        ok = rabbit_stream_queue:delete_replica(VHost, Name, node()),
+        %% The coordinator may lose track of a replica that is still starting when the next election begins.
+        RunsWithoutMe = fun() ->
+            {ok, Members} = rabbit_stream_coordinator:members(Id),
+            not lists:member(node(), maps:keys(Members) ++ maps:get(nodes, State()))
+                andalso lists:all(fun({Pid, _}) -> is_pid(Pid) end, maps:values(Members))
+        end,
+        Await(RunsWithoutMe, replica_not_removed),
+        Await(fun() -> rabbit_stream_queue:add_replica(VHost, Name, node()) =:= ok end, replica_not_added),
+        #{kept => Kept}
+    catch _:Reason -> #{error => unicode:characters_to_binary(io_lib:format("~0tP", [Reason, 10]))}
+    end
+end.

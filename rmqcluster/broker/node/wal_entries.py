@@ -1,0 +1,82 @@
+"""Reads how far each replica has got in a write-ahead log of Ra 2 or 3, as that log grows."""
+
+import os
+import struct
+from dataclasses import dataclass
+from pathlib import Path
+
+from rmqcluster.broker.node import raft_files
+
+_MAGIC = b"RAWA\x01"
+_HEAD_BYTES = 128  # the name, checksum and index of the first entry
+_CHUNK_BYTES = 64 * 1024
+_RECORD = struct.Struct(">I3xIQ")  # two flags and the replica's number in 3 bytes, checksum, length, index
+_RECORD_BYTES = 27  # with the term
+_NAME_LENGTH = struct.Struct(">3xH")
+_IS_KNOWN = 1 << 22  # otherwise the replica's name follows its number
+_NUMBER = _IS_KNOWN - 1
+
+
+@dataclass(frozen=True, slots=True)
+class WalEntries:
+    """What a log holds up to `end`."""
+
+    head: str = ""  # its first bytes in hex, which tell it from another log with the same number
+    end: int = len(_MAGIC)
+    replicas: tuple[str, ...] = ()  # their directories, in the order in which the log numbers them
+    last_indexes: tuple[int, ...] = ()
+
+
+def read(descriptor: int, size: int, known: WalEntries) -> WalEntries | None:
+    """Adds the whole entries within the first `size` bytes to `known`. Returns None for an unknown format."""
+    head = bytes.fromhex(known.head)
+    if len(head) < _HEAD_BYTES:
+        head = os.pread(descriptor, min(size, _HEAD_BYTES), 0)
+    if not head.startswith(_MAGIC):
+        return None
+    replicas = list(known.replicas)
+    last_indexes = list(known.last_indexes)
+    end = known.end
+    try:
+        while length := _read_chunk(os.pread(descriptor, _CHUNK_BYTES, end), size - end, replicas, last_indexes):
+            end += length
+    except (IndexError, ValueError):
+        return None
+    return WalEntries(head.hex(), end, tuple(replicas), tuple(last_indexes))
+
+
+def _read_chunk(chunk: bytes, available: int, replicas: list[str], last_indexes: list[int]) -> int:
+    """Notes the entries that begin in `chunk` and end within `available` bytes. Returns their length."""
+    position = 0
+    last_start = len(chunk) - _RECORD_BYTES
+    while position <= last_start:
+        first_word, length, index = _RECORD.unpack_from(chunk, position)
+        reference = first_word >> 8
+        name = b""
+        start = position
+        if not reference & _IS_KNOWN:
+            start += 2 + _NAME_LENGTH.unpack_from(chunk, position)[0]
+            if start > last_start:
+                break
+            name = chunk[position + _NAME_LENGTH.size : start + 3]
+            _, length, index = _RECORD.unpack_from(chunk, start)
+        end = start + _RECORD_BYTES + length
+        if end > available:
+            break
+        if reference & _IS_KNOWN:
+            last_indexes[reference & _NUMBER] = index
+        elif name and reference & _NUMBER == len(replicas):
+            replicas.append(name.decode())
+            last_indexes.append(index)
+        else:
+            raise ValueError("not an entry")
+        position = end
+    return position
+
+
+def is_another_log(wal: Path, known: WalEntries) -> bool:
+    """Is this file a log, but not the one whose entries were read?"""
+    if not known.replicas:
+        return False
+    head = raft_files.content_of(wal, _HEAD_BYTES)
+    return head.startswith(_MAGIC) and not head.startswith(bytes.fromhex(known.head))
