@@ -31,7 +31,9 @@ class Rig:
         return self.unlinked
 
     def status(self, query="member=c&clients=12", proxy="10.0.0.7", **observed):
-        known = replace(context(snapshot(**{"view": WITHOUT_IT, **observed})), reach=Reach(witness=self._witness.answer))
+        known = replace(
+            context(snapshot(**{"view": WITHOUT_IT, **observed})), reach=Reach(witness=self._witness.answer)
+        )
         return answer(Request("GET", "/dropped", query, client=proxy), known).status
 
 
