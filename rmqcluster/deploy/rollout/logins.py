@@ -62,7 +62,7 @@ def explanation(begun: Underway, finding: str) -> str:
     lines = [f"it locks out clients that could log in before its restart. {finding}"]
     if begun.changes:
         lines += ["What changed:", *(f"  {line}" for line in begun.changes)]
-    lines.append(f"If that is intended, set {SETTING}=0 together with the change.")
+    lines.append(f"If your clients can log in another way, such as by certificate, set {SETTING}=0 with the change.")
     return "\n".join(lines)
 
 

@@ -232,7 +232,8 @@ class Rollout:
 
     def _roll_back(self, failing: Failing) -> str:
         name = failing.name
-        self._say(f"rolling {name} back")
+        reason, _, _ = failing.why.partition("\n")
+        self._say(f"rolling {name} back: {reason}")
         self._platform.roll_back(name)
 
         def outcome() -> str:

@@ -3,7 +3,7 @@
 from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core.admission import ProxyAdmission, admission
 from rmqcluster.cluster.core.hosts import host_name
-from rmqcluster.cluster.core.logins import accepts_logins, keeps_clients_out
+from rmqcluster.cluster.core.logins import NOT_CHECKED_YET, accepts_logins, keeps_clients_out
 from rmqcluster.cluster.core.model import BrokerPhase, Decision
 from rmqcluster.cluster.core.records import Snapshot
 from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
@@ -36,14 +36,17 @@ def for_proxy(context: Context) -> ProxyAdmission:
     """Answer HAProxy's agent check. A supervisor that knows nothing current leaves it to the check of the broker."""
     if context.snapshot is None or context.tick_age_seconds > LIVE_SECONDS:
         return ProxyAdmission.OPEN
-    return admission(
-        context.snapshot.observation, is_ready=not (_not_ready(context) or _refuses_alone(context.snapshot))
-    )
+    is_ready = not _not_ready(context) and not _may_refuse_alone(context.snapshot)
+    return admission(context.snapshot.observation, is_ready=is_ready)
 
 
-def _refuses_alone(snapshot: Snapshot) -> bool:
-    """Do others accept the logins that this member refuses? With the fewest clients, it would get all new ones."""
-    if not keeps_clients_out(snapshot.said.logins):
+def _may_refuse_alone(snapshot: Snapshot) -> bool:
+    """Do others accept logins, while this member refuses them or is not checked yet?
+
+    With the fewest clients, it would get all new ones.
+    """
+    logins = snapshot.said.logins
+    if logins != NOT_CHECKED_YET and not keeps_clients_out(logins):
         return False
     return any(accepts_logins(said.logins) for said in e.others(snapshot.observation).values())
 

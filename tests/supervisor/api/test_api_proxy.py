@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from rmqcluster.cluster.core.admission import ProxyAdmission
-from rmqcluster.cluster.core.logins import LoginCheck, LoginOutcome
+from rmqcluster.cluster.core.logins import NOT_CHECKED_YET, LoginCheck, LoginOutcome
 from rmqcluster.cluster.core.model import BrokerPhase, View
 from rmqcluster.supervisor.api.health import LIVE_SECONDS, for_proxy
 from tests.support.builders.scenes import ALL, ME, context, snapshot, store
@@ -31,10 +31,16 @@ def refusing(shown):
     return replace(shown, said=replace(shown.said, logins=REFUSING))
 
 
+def unchecked(shown):
+    return replace(shown, said=replace(shown.said, logins=NOT_CHECKED_YET))
+
+
 ACCEPTING = (LoginCheck(LoginOutcome.ACCEPTED),)
 REFUSING = (LoginCheck(LoginOutcome.DENIED),)
 CASES = {
     "only it refuses logins": (refusing(snapshot(store=with_others(logins=ACCEPTING))), ProxyAdmission.NO_NEW_CLIENTS),
+    "it is not checked yet": (unchecked(snapshot(store=with_others(logins=ACCEPTING))), ProxyAdmission.NO_NEW_CLIENTS),
+    "none is checked yet": (unchecked(snapshot(store=with_others(logins=NOT_CHECKED_YET))), ProxyAdmission.OPEN),
     "all refuse logins": (refusing(snapshot(store=with_others(logins=REFUSING))), ProxyAdmission.OPEN),
     "it refuses logins, and the others do not check": (refusing(snapshot()), ProxyAdmission.OPEN),
     "full": (full(snapshot()), ProxyAdmission.NO_NEW_CLIENTS),
