@@ -304,7 +304,7 @@ class DemoPlatform:
             disk = disk_of(self.demo, one)
             return replace(seat, version=disk.marker.version if disk and disk.marker else None)
         setup = setups.of_node(self.demo, one)
-        ports = {AMQP: one.amqp_port, AMQPS: one.amqps_port}
+        ports = {AMQP: one.amqp_port, AMQPS: None if setup.tls.mode is TlsMode.OFF else one.amqps_port}
         is_renewed = self._wanted is not None and setup.tls.mode is self._tls.mode and setup.tls != self._tls
         if self._wanted:
             before = setups.files_of(self.demo, one)[setups.PLUGINS]
