@@ -88,7 +88,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
         group, times = GROUPS[name], max(1, getattr(asked, name))
         ticks = steal.cpu_ticks()
         rows = group.measure(times, lambda words: print(words, flush=True))
-        how = f"`--only {name}`, {times:,} {group.unit}{steal.caption_note(ticks, steal.cpu_ticks())}"
+        unit = group.unit.replace("rounds", "round") if times == 1 else group.unit
+        how = f"`--only {name}`, {times:,} {unit}{steal.caption_note(ticks, steal.cpu_ticks())}"
         print(how, *(row.with_verdict() for row in rows), sep="\n", flush=True)
         if not asked.dry:  # after each group: one that fails takes nothing away from those before
             old = REPORT.read_text() if REPORT.exists() else ""
