@@ -152,3 +152,21 @@ def test_a_broker_without_file_descriptors_is_named_and_not_rebuilt(formed: Clus
     wait_until(lambda: formed.logged(3, "ran out of file descriptors"), PATIENCE_SECONDS, "its exit is explained")
     never(lambda: is_accused(formed), WATCHED_SECONDS, "its files count as damaged")
     assert_returns_with_its_files(formed, "without.descriptors")
+
+
+def test_when_all_members_run_out_of_descriptors_all_return_with_their_messages(formed: Cluster) -> None:
+    formed.heal()
+    if "true" not in formed.ctl(3, "eval", f"{HAS_KHEPRI}."):
+        pytest.skip("on Mnesia the broker runs on")
+    publish_and_await_record(formed, "all.short")
+    brokers = formed.broker_pids()
+    for number in brokers:
+        formed.ctl(number, "eval", ROLL_OVER_WITHOUT_DESCRIPTORS)
+    for broker in brokers.values():
+        lower_limit = ["prlimit", f"--pid={broker}", f"--nofile={DESCRIPTORS_IN_USE}"]
+        subprocess.run(lower_limit, user=formed.owner.uid, group=formed.owner.gid, check=True, timeout=PATIENCE_SECONDS)
+
+    wait_until(lambda: not any(Path(f"/proc/{pid}").exists() for pid in brokers.values()), PATIENCE_SECONDS, "all end")
+    formed.await_members()
+    assert not any(formed.logged(number, "DAMAGED FILES") for number in brokers)
+    assert_returns_with_its_files(formed, "all.short")

@@ -28,6 +28,7 @@ from rmqcluster.cluster.core.records import Boot
 from rmqcluster.errors import CommandFailed, ConfigurationError, RmqclusterError
 
 STABLE_SECONDS = 60.0  # after so long a ready broker's earlier failures are forgotten
+SHORTAGE_SECONDS = 120.0  # for so long, a file that was refused can explain a missing write-ahead log
 _EXITS_KEPT = 20
 _EPMD_ANSWER_SECONDS = 0.2
 _MAINTENANCE = re.compile(r"> Marked this node as (?:undergoing|back from) maintenance")
@@ -75,7 +76,7 @@ class RabbitProcess:
         self._asked_to_end = False
         self._was_ready = False
         self._was_killed = False
-        self._was_starved = False
+        self._starved_at: float | None = None
         self._progress = BootProgress()
         self._exits: tuple[Exit, ...] = ()
 
@@ -99,7 +100,7 @@ class RabbitProcess:
         self._progress = BootProgress()
         self._asked_to_end = self._was_ready = False
         self._was_killed = False
-        self._was_starved = False
+        self._starved_at = None
         try:
             self._operators = conf.write(self._conf_directory, self._settings, content)
             environment = broker_environment(self._settings, self._inherited, self._conf_directory, self._notify_socket)
@@ -172,7 +173,8 @@ class RabbitProcess:
         self._forward(line)
         if self._phase is BrokerPhase.STARTING:
             self._progress.hear(line, self._monotonic())
-        self._was_starved = self._was_starved or tells_of_shortage(line)
+        if tells_of_shortage(line):
+            self._starved_at = self._monotonic()
         if tells_of_membership(line) or _MAINTENANCE.search(line):
             self._on_membership_hint()
 
@@ -204,8 +206,13 @@ class RabbitProcess:
             waits_for=self.waits_for(),
             was_killed=self._was_killed,
             progressed_at=self._progress.at,
-            was_starved=self._was_starved,
+            was_starved=self._was_starved(),
         )
+
+    def _was_starved(self) -> bool:
+        """Tell whether the broker was refused a file lately, or shortly before it exited."""
+        until = self._since if self._phase is BrokerPhase.DOWN else self._monotonic()
+        return self._starved_at is not None and until - self._starved_at < SHORTAGE_SECONDS
 
     def waits_for(self) -> str:
         """What a starting broker waits for, "" if unknown; with an unresponsive epmd it waits silently."""

@@ -20,6 +20,8 @@ _TELLING = re.compile(
 _STARVED = re.compile(
     r"\b(?:enospc|edquot|emfile|enfile)\b|[Nn]o space left|quota exceeded|[Tt]oo many open files|file table overflow"
 )
+_REFUSED_FILE = re.compile(r"(?:\{error,\s*|File operation error: )(?:enospc|edquot|emfile|enfile)\b")
+_QUOTED = re.compile(r"""['"].*['"]""")
 _MEMBERSHIP = re.compile(r"> (?:rabbit on )?node '?[\w.-]+@[\w.-]+'? (?:up|down)\b")
 _REASON_CHARACTERS_MAX = 900  # an event of the history holds 1000
 
@@ -61,8 +63,16 @@ def damaged_file(lines: Iterable[str], status: int | None) -> str:
 
 
 def tells_of_shortage(line: str) -> bool:
-    """Does this line report a file that was refused for lack of space, inodes, quota or descriptors?"""
-    return _STARVED.search(line) is not None
+    """Tell whether this line reports a file that was refused for lack of space, inodes, quota or descriptors.
+
+    Clients choose the names of their users, queues and connections, so quoted text and lesser levels do not count.
+    """
+    if _REFUSED_FILE.search(line) is None:
+        return False
+    prefix = _LOG_PREFIX.match(line)
+    if prefix is not None and prefix[1] in ("debug", "info", "notice", "warning"):
+        return False
+    return _REFUSED_FILE.search(_QUOTED.sub("", line)) is not None
 
 
 def tells_of_membership(line: str) -> bool:

@@ -225,7 +225,7 @@ class BrokerState:
     waits_for: str = ""  # what a starting broker says it waits for
     was_killed: bool = False  # a process that waits for its disk outlives SIGKILL
     progressed_at: float = 0.0  # when it last wrote a new kind of line while it was starting
-    was_starved: bool = False  # since its last start, it was refused a file: no space, inode, quota or descriptor
+    was_starved: bool = False  # it was lately refused a file: no space, inode, quota or descriptor
 
 
 @dataclass(frozen=True, slots=True)

@@ -304,6 +304,21 @@ def test_an_exit_for_want_of_a_file_names_what_ran_out(error, cause):
     assert not tells_of_shortage("exception exit: {badmatch,{error,eio}} in queue systemfiles")
 
 
+@pytest.mark.parametrize(
+    ("level", "message", "is_shortage"),
+    [
+        ("error", "** Reason for termination = {badmatch,{error,enospc}}", True),
+        ("error", "File operation error: emfile. Target: /usr/lib/ra_log.beam. Function: get_file.", True),
+        ("error", "PLAIN login refused: user 'enospc' - invalid credentials", False),
+        ("error", "PLAIN login refused: user 'x' {error,enospc} 'y' - invalid credentials", False),
+        ("error", 'no queue <<"{error,emfile}">>', False),
+        ("info", "connection 10.0.0.1:5 has a client-provided name: {error,enospc}", False),
+    ],
+)
+def test_a_name_that_a_client_has_chosen_is_no_shortage(level, message, is_shortage):
+    assert tells_of_shortage(f"2027-01-01 07:00:00.1+00:00 [{level}] <0.7.0> {message}") is is_shortage
+
+
 def test_the_record_follows_a_growing_log(member):
     member.change({WAL: FILES[WAL] + b"later"})
     member.checker.record()

@@ -1,5 +1,6 @@
 """Trouble while a broker is started, and what its end is taken for; no broker is run here."""
 
+import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from signal import SIGKILL, Signals
@@ -10,7 +11,7 @@ import pytest
 
 from rmqcluster.base.config.settings import Paths, Secret, Settings
 from rmqcluster.broker.conf import generated as conf
-from rmqcluster.broker.node.boot import RabbitProcess
+from rmqcluster.broker.node.boot import SHORTAGE_SECONDS, RabbitProcess
 from rmqcluster.broker.version import Scripts
 from rmqcluster.cluster.core.model import BrokerPhase, Purpose
 from rmqcluster.cluster.core.records import Boot
@@ -153,3 +154,17 @@ def test_a_killed_broker_was_killed(bench: Bench, status: int) -> None:
 
     assert "SIGKILL" in ended.reason or "SIGTERM" in ended.reason
     assert not ended.configuration
+
+
+@pytest.mark.parametrize(("runs_on_seconds", "is_remembered"), [(1, True), (SHORTAGE_SECONDS + 1, False)])
+def test_a_shortage_explains_only_an_exit_that_follows_it_soon(bench, runs_on_seconds, is_remembered):
+    bench.process.start(FOUND)
+    os.write(bench.process.output.write_end, b"exception exit: {badmatch,{error,enospc}}\n")
+    bench.process.on_readable()
+    assert bench.process.state().was_starved
+
+    bench.now += runs_on_seconds
+    assert bench.process.state().was_starved is is_remembered
+    bench.process.on_exit(1)
+    bench.now += 10 * SHORTAGE_SECONDS
+    assert bench.process.state().was_starved is is_remembered
