@@ -20,9 +20,6 @@ from rmqcluster.cluster.core.actions import (
     StoreAction,
 )
 from rmqcluster.cluster.core.model import (
-    Announcement,
-    BrokerPhase,
-    DiskKind,
     Marker,
     Observation,
     Silence,
@@ -38,12 +35,13 @@ from rmqcluster.cluster.core.operations import (
     step,
 )
 from rmqcluster.cluster.core.queues import facts as q
-from rmqcluster.cluster.core.records import REPLACING, Event, Identity
+from rmqcluster.cluster.core.records import Event, Identity
 from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.core.retirement import retiring
-from rmqcluster.cluster.core.versions import join_refusal
 from rmqcluster.errors import CommandFailed, OperationRefused, RmqclusterError, StoreUnavailable
+from rmqcluster.supervisor.agent import operation_checks as checks
 from rmqcluster.supervisor.agent.memory import Memory
+from rmqcluster.supervisor.agent.operation_checks import NotYet
 from rmqcluster.supervisor.agent.ports import Clock, Commands, Store, Volume
 
 Tell = Callable[[str, str, str], None]  # kind, text, id of the operation
@@ -54,23 +52,8 @@ class NotMine(RmqclusterError):
     """The record is gone, or another member may carry it out now."""
 
 
-class NotYet(RmqclusterError):
-    """A prerequisite is still pending, so nothing was begun."""
-
-
 class NotSeen(RmqclusterError):
     """The queues could not be read, so nothing was begun."""
-
-
-def _is_young(operation: Operation, o: Observation) -> bool:
-    """Is there still time for a prerequisite that may resolve by itself?"""
-    left = o.store.operation_left_seconds if o.store is not None else 0.0
-    return operation.seconds - left < operations.CATCH_UP_SECONDS
-
-
-def _gives_up_data(operation: Operation, subject: Announcement) -> bool:
-    """Has the operator agreed to replace a member whose broker cannot boot with its data?"""
-    return operation.kind is OperationKind.REPLACE and operation.consent and subject.cannot_boot
 
 
 class OperationRunner:
@@ -296,8 +279,8 @@ class OperationRunner:
             return self._grow_for_join(act, o)
         operation, report = act.operation, self._inspect_queues()
         node = operation.subject
-        self._check_gone(node, report, operation, o)
-        self._check_spared(node, report, operation, o)
+        checks.check_gone(node, report, operation, o, self._store.snapshot())
+        checks.check_spared(node, report, operation, o)
         dying = () if operation.consent else q.lost_with(report, node)
         if dying:
             raise OperationRefused(f"{node} holds the only copy of {u.listed(dying)}")
@@ -311,53 +294,6 @@ class OperationRunner:
             self._submit(ForgetName(node, act.epoch))
         return f"{node} is no longer a member"
 
-    def _check_spared(self, node: str, report: q.QueueReport, operation: Operation, o: Observation) -> None:
-        """No queue may lose its majority with `node`; one whose other replicas only have to catch up is waited for.
-
-        A member that dies while it becomes leader leaves its queue without one for half a minute (measured on 3.10.8).
-        """
-        critical = q.critical_without(report, node)
-        if not critical:
-            return
-        if _is_young(operation, o) and not q.critical_without(report, node, in_the_end=True):
-            raise NotYet(f"it waits for other replicas of {u.listed(critical)} to catch up")
-        raise OperationRefused(f"without {node} no majority is left for {u.listed(critical)}: bring replicas back")
-
-    def _check_gone(self, node: str, report: q.QueueReport, operation: Operation, o: Observation) -> None:
-        """A node that any member reports alive is never removed; the broker itself would remove a paused one.
-
-        Every running member has to report whom it sees: after a flush Redis is empty, which is no evidence.
-        """
-        view = self._store.snapshot()
-        said = view.announcements.get(node)
-        seen = sorted(n for n, a in view.announcements.items() if n != node and a.view and node in a.view.running)
-        runs = node == self._me or node in report.running or node in view.heartbeats or bool(seen)
-        if said is not None and _gives_up_data(operation, said) and (runs or said.state != REPLACING):
-            words = f"the broker of {node} is still trying to boot"
-            raise NotYet(words) if _is_young(operation, o) else OperationRefused(f"{words}: try again if that fails")
-        if runs:
-            by = f", as reported by {', '.join(seen)}" if seen else ""
-            raise OperationRefused(f"{node} runs{by}: only a member that is down can be removed")
-        if said is not None and said.broker is not BrokerPhase.DOWN:
-            raise OperationRefused(f"the broker of {node} is {said.broker}: stop it first")
-        heard = {n for n, a in view.announcements.items() if a.view is not None}
-        if unheard := sorted(report.running - heard - {self._me}):
-            words = f"{', '.join(unheard)} runs and does not report whether it sees {node}"
-            raise NotYet(words) if _is_young(operation, o) else OperationRefused(f"{words}: check its supervisor")
-        if operation.kind is OperationKind.REPLACE:
-            self._check_replaceable(node, view, operation, o)
-
-    def _check_replaceable(self, node: str, view: StoreView, operation: Operation, o: Observation) -> None:
-        """It has no data that counts, may join again, and its good disk is not waited for."""
-        said = view.announcements.get(node)
-        if said is None or not (said.disk in (DiskKind.BLANK, DiskKind.AMNESIC) or _gives_up_data(operation, said)):
-            words = "it is not heard" if said is None else f"it announces a disk that is not blank ({said.disk})"
-            raise OperationRefused(f"{node} cannot be replaced: {words}; start it with an empty volume first")
-        if words := join_refusal(node, view.announcements.values()):
-            raise OperationRefused(f"{node} cannot be replaced: {words}")
-        if not operation.consent and (words := u.disk_may_return(o, node, said)):
-            raise OperationRefused(f"{node} is not replaced by itself any more: {words}")
-
     def _admit(self, act: Perform, o: Observation) -> str:
         """A blank node joins under a name that nothing lists: as an amnesiac voter it could lose messages (S4)."""
         if act.part > 1:
@@ -366,7 +302,7 @@ class OperationRunner:
         report = self._inspect_queues()
         self._memory.queues, self._memory.queues_at = report, asked_at
         listed = q.replicas_on(report, subject)
-        self._check_place(subject, report, o)
+        checks.check_place(subject, report, o)
         if listed and act.operation.kind is OperationKind.REJOIN and subject not in report.members:
             self._finish_forgetting(act, o, report)
         elif listed:
@@ -380,22 +316,12 @@ class OperationRunner:
         if stuck := tuple(sorted(queue.label for queue in held if queue.leader not in report.members)):
             words = f"{subject} is still a replica of {u.listed(stuck)}, which no member leads"
             is_hopeless = q.critical_without(report, subject, in_the_end=True) or q.dies_with(report, subject)
-            if _is_young(act.operation, o) and not is_hopeless:
+            if checks.is_young(act.operation, o) and not is_hopeless:
                 raise NotYet(words)
             raise OperationRefused(f"{words}: bring their other replicas back, or delete them, and try again")
         self._still_mine(act, o)
         self._commands.forget(subject)
         self._memory.queues = None
-
-    def _check_place(self, subject: str, report: q.QueueReport, o: Observation) -> None:
-        """A member beyond the expected size is admitted only if it was configured with a larger one."""
-        said = o.store.announcements.get(subject) if o.store is not None else None
-        size = max(o.policy.size, said.size if said is not None else 0)
-        if subject not in report.members and len(report.members) >= size:
-            raise OperationRefused(
-                f"{subject} would be one more than the {size} members of RMQCLUSTER_SIZE: start it with a larger one, "
-                "or forget the member that it replaces"
-            )
 
     def _admit_subject(self, operation: Operation) -> str:
         """The record stays until its subject is a member and caught up."""
