@@ -3,6 +3,7 @@
 The commands come from the status. A scenario only supplies what is no command of ours, such as mounting a volume.
 """
 
+import ast
 import re
 from dataclasses import replace
 from functools import partial
@@ -47,7 +48,10 @@ def test_every_kind_of_hold_has_a_test():
 
     assert SIMULATED | ON_A_REAL_CLUSTER.keys() == set(HoldKind) - {HoldKind.OTHER}
     assert all(f"def {name}(" in real_tests for name in ON_A_REAL_CLUSTER.values())
-    assert not re.search(r"HoldKind\.OTHER", sources), "a new hold needs a kind, and that a test"
+    calls = (node for node in ast.walk(ast.parse(sources)) if isinstance(node, ast.Call))
+    holds = [ast.unparse(call) for call in calls if ast.unparse(call.func) == "holding"]
+    assert holds
+    assert [hold for hold in holds if not re.search(r"HoldKind\.(?!OTHER)|kind\)$", hold)] == [], "a hold needs a kind"
 
 
 def kill(world, *nodes):

@@ -23,6 +23,7 @@ from rmqcluster.errors import BrokerRefused, BrokerUnavailable
 OWN_VIEW_SECONDS = 20.0
 VIEW_SECONDS = 6.0  # of a peer: others wait for their turn
 READ_SECONDS = 2.0
+_COMMAND_PAUSE_SECONDS = 5.0  # each command starts a process
 _NAME_CHARACTERS_MAX = 255
 
 
@@ -39,7 +40,7 @@ class ManagementApi:
         *,
         by_command: Callable[[str], BrokerFacts] | None = None,
         view_socket: ViewSocket | None = None,
-        monotonic: Callable[[], float] = time.monotonic,  # noqa: ARG002 - programs of earlier releases pass it
+        monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
         endpoint = management_endpoint(settings)
         self._own, self._tls = f"{LOOPBACK}:{endpoint.port}", endpoint.tls
@@ -47,6 +48,8 @@ class ManagementApi:
         self._by_command, self._node = by_command, settings.node
         self._epmd_port = settings.epmd_port
         self._view_socket = view_socket
+        self._monotonic = monotonic
+        self._last_command: tuple[float, BrokerFacts] | None = None
 
     def facts(self) -> BrokerFacts:
         """Read this member's own broker. The management API is asked only if no command can open the socket."""
@@ -55,7 +58,21 @@ class ManagementApi:
                 answer = self._view_socket.read()
                 view = parse_view(answer.get("nodes"), answer)
                 return BrokerFacts(view, is_drained=answer.get("drained"), is_full=answer.get("full"))
+        elif self._by_command is not None:
+            return self._facts_without_socket(self._by_command)
         return BrokerFacts(self._view(self._own, OWN_VIEW_SECONDS))
+
+    def _facts_without_socket(self, by_command: Callable[[str], BrokerFacts]) -> BrokerFacts:
+        """Ask the management API, or a command if that API is closed. A command's answer is reused for a while."""
+        if self._last_command is not None and self._monotonic() - self._last_command[0] < _COMMAND_PAUSE_SECONDS:
+            return self._last_command[1]
+        try:
+            return BrokerFacts(self._view(self._own, OWN_VIEW_SECONDS))
+        except BrokerUnavailable as error:
+            if not _is_closed(error):
+                raise
+            self._last_command = (self._monotonic(), by_command(self._node))
+            return self._last_command[1]
 
     def provisioned(self) -> BrokerFacts:
         """What only a command can read: over HTTP it would need an account that may set policies."""

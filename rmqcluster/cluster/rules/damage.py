@@ -14,6 +14,7 @@ from rmqcluster.cluster.rules.shared import broker_down, foreign, has_member_dat
 
 FAILED_BOOTS = 2  # RabbitMQ repairs some files during a boot that fails
 CHECK_SECONDS = 600.0
+MANUAL = damage_advice.MANUAL  # earlier releases offered it here
 
 
 def diagnose(o: Observation) -> Damage | None:

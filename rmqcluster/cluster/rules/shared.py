@@ -129,7 +129,7 @@ def cluster_name(cluster_id: str | None) -> str:
     return cluster_id[:8] if cluster_id else "unknown"
 
 
-def holding(what: str, do: str, kind: HoldKind) -> Outcome:
+def holding(what: str, do: str, kind: HoldKind = HoldKind.OTHER) -> Outcome:
     """Hold the node for the operator: what happened, and one thing to do."""
     return Outcome((), what, "held", Hold(what, do, kind))
 

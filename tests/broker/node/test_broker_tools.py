@@ -290,6 +290,24 @@ def test_a_peer_without_an_api_for_us_is_asked_by_a_command(api: Api, status: in
     assert asked == ["two@127.0.0.1"]
 
 
+def test_without_a_socket_a_closed_api_is_read_by_a_command_every_five_seconds(api: Api) -> None:
+    api.status = 401
+    facts = BrokerFacts(View(frozenset({ME}), frozenset({ME})), stamp="")
+    asked = []
+    now = [100.0]
+    management = ManagementApi(
+        Settings(ME, Secret("c"), management_port=api.port),
+        by_command=lambda node: asked.append(node) or facts,
+        monotonic=lambda: now[0],
+    )
+
+    assert management.facts() == management.facts() == facts
+    assert asked == [ME]
+    now[0] += 6
+    management.facts()
+    assert asked == [ME, ME]
+
+
 def test_the_api_is_asked_while_no_command_opens_the_socket(api: Api, tmp_path) -> None:
     """The command is tried again only after a pause."""
     api.body = f'[{{"name": "{ME}", "running": true}}]'.encode()
