@@ -1,19 +1,24 @@
 """Ends a broker of which a part hangs. An orderly stop would wait for that part for ever."""
 
-from contextlib import suppress
-
+from rmqcluster.base.commands import STATUS
 from rmqcluster.base.config.keyring import keyring
+from rmqcluster.base.retry import Retry
 from rmqcluster.broker.erlang import json_answer
-from rmqcluster.cluster.control import guards
+from rmqcluster.broker.replicas import inspection
+from rmqcluster.cluster.control import guards, members
 from rmqcluster.cluster.control.request import check_free, refuse
-from rmqcluster.cluster.core.model import StoreView
-from rmqcluster.cluster.core.records import Event
-from rmqcluster.errors import Busy, OperationRefused, RmqclusterError, StoreUnavailable
+from rmqcluster.cluster.core.evidence import majority_of
+from rmqcluster.cluster.core.model import BrokerPhase, StoreView
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.queues.facts import QueueReport, critical_without
+from rmqcluster.cluster.core.upkeep import listed
+from rmqcluster.errors import Busy, CommandFailed, OperationRefused, RmqclusterError
 from rmqcluster.operate.broker_choice import evaluator, members_cookie
+from rmqcluster.operate.command_record import CommandRecord
 from rmqcluster.operate.operation_progress import operator
 from rmqcluster.operate.session import Session
 
-COMMAND = "restart-broker"
+COMMAND = OperationKind.RESTART_BROKER.value
 ANSWER_SECONDS = 20.0
 # The delay lets the answer out. A flush could wait for the very file that hangs.
 HALT = json_answer("element(1, timer:apply_after(500, erlang, halt, [0, [{flush, false}]]))")
@@ -29,13 +34,50 @@ def refusal(view: StoreView, node: str) -> RmqclusterError | None:
     return None
 
 
+def consequences(view: StoreView, node: str) -> tuple[str, ...]:
+    """List what clients will notice."""
+    size = len(members.listed(view))
+    if majority_of(size) >= size:
+        quorum_queues = "The cluster has no majority without it, so it serves NO client until that broker is back."
+    else:
+        quorum_queues = "A quorum queue or stream with fewer than three replicas may stop until that broker is back."
+    return (
+        f"The broker of {node} ends without an orderly stop, and its clients are disconnected.",
+        "Its classic queues are away until it has loaded them again, and lose their transient messages.",
+        quorum_queues,
+    )
+
+
+def why_wait(report: QueueReport, node: str) -> str | None:
+    """Name the queues that need this member only until their other replicas have caught up."""
+    needed_for_good = critical_without(report, node, in_the_end=True)
+    needed_now = tuple(label for label in critical_without(report, node) if label not in needed_for_good)
+    if not needed_now:
+        return None
+    return f"{node} is needed by {listed(needed_now)}: try again when their other replicas have caught up"
+
+
 def end_broker(session: Session, node: str) -> None:
-    """Check again, since the operator may have taken long to agree, and end it. Raises CommandFailed, or a refusal."""
-    if error := refusal(session.store.snapshot(), node):
-        raise error
-    cookie = keyring(session.settings).own or members_cookie(session)
-    evaluator(session, cookie)(node, HALT, ANSWER_SECONDS)
-    with suppress(StoreUnavailable):
-        session.store.record_event(
-            Event(operator(), COMMAND, f"ended the broker of {node}, which disconnects its clients")
-        )
+    """Check again, since the operator may have taken long to agree, and end the broker.
+
+    The operation's record is held until the supervisor reports the exit, so no second member is ended meanwhile.
+    Raises CommandFailed, Busy or OperationRefused.
+    """
+    evaluate = evaluator(session, keyring(session.settings).own or members_cookie(session))
+    record = CommandRecord(session.store, OperationKind.RESTART_BROKER, operator(), node)
+
+    def is_reported_down() -> bool:
+        announcement = session.store.snapshot().announcements.get(node)
+        return announcement is None or announcement.broker is not BrokerPhase.READY
+
+    with record.held():
+        view = session.store.snapshot()
+        refuse(guards.restart_broker(view, node))
+        inspector = min(members.serving(view) - {node}, default=None)
+        if inspector is not None:
+            answer = evaluate(inspector, inspection.EXPRESSION, inspection.DEADLINE_SECONDS)
+            refuse(why_wait(inspection.parse(answer, inspector), node))
+        evaluate(node, HALT, ANSWER_SECONDS)
+        if not Retry(ANSWER_SECONDS, 0.1).until(is_reported_down):
+            raise CommandFailed(f"the broker of {node} was told to end, but has not exited. See: {STATUS}")
+    record.end("done", f"ended the broker of {node}, which disconnects its clients")

@@ -52,6 +52,6 @@ def test_the_advice_for_a_hanging_vhost_leads_to_healthy(cluster: Cluster) -> No
     await_status(cluster, "HEALTHY")
 
     assert [number for number, pid in cluster.broker_pids().items() if pid != before[number]] == [2]
-    assert cluster.history("restart-broker")
+    assert any("ended the broker of" in text for text in cluster.history("done"))
     with cluster.channel(2) as channel:
         assert drain(channel, "kept") == BODIES

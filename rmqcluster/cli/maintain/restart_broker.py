@@ -19,7 +19,8 @@ from rmqcluster.operate import broker_restart
 def restart_broker(session: Session, node: str, options: RunOptions) -> int:
     """End a member's broker at once, when a part of it hangs. Its supervisor starts it again.
 
-    It is refused unless all other members serve. For a healthy cluster, use `rmqcluster restart`.
+    It is refused unless all other members serve and their replicas have caught up. For a healthy cluster, use
+    `rmqcluster restart`.
     """
     view = session.store.snapshot()
     node = resolve(node, members.known(view))
@@ -30,11 +31,7 @@ def restart_broker(session: Session, node: str, options: RunOptions) -> int:
         text = f"the broker of {node} ends, and its supervisor starts it again"
         return Printout(f"done: {text}. See: {STATUS}", {"outcome": "done", "node": node, "text": text})
 
-    consequences = (
-        f"The broker of {node} ends without an orderly stop, and its clients are disconnected.",
-        "Its classic queues are away until it has loaded them again, and lose their transient messages.",
-    )
-    plan = plan_printout(consequences, {"node": node}, refusal, options)
+    plan = plan_printout(broker_restart.consequences(view, node), {"node": node}, refusal, options)
     return carry_out(
         Proposal(plan, apply, f"restart {node}", [Question()], refusal, only_result_on_stdout=True), options
     )

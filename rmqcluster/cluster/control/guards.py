@@ -83,8 +83,11 @@ def restart_broker(view: StoreView, node: str) -> str | None:
         return f"the supervisor of {node} is not heard: nothing might start its broker again"
     if said.broker is not BrokerPhase.READY:
         return f"the broker of {node} is {said.broker}: only one that has booted can be restarted"
-    absent = m.listed(view) - m.serving(view) - {node}
-    return f"{_why(view, absent)}: one member at a time" if absent else None
+    if absent := m.listed(view) - m.serving(view) - {node}:
+        return f"{_why(view, absent)}: one member at a time"
+    if older := m.unaware_of(view, OperationKind.RESTART_BROKER):
+        return f"an older rmqcluster runs on {', '.join(older)}, which does not know this command: update it first"
+    return None
 
 
 def is_too_small_to_drain(view: StoreView, size: int) -> bool:

@@ -48,6 +48,7 @@ class OperationKind(StrEnum):
     RESTART_SHOVELS = "restart-shovels"
     RESTART_FEDERATION = "restart-federation"
     REBUILD_REPLICA = "rebuild-replica"
+    RESTART_BROKER = "restart-broker"
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,6 +132,7 @@ KINDS = {
     OperationKind.ADOPT: Kind(By.MONITOR, "the cluster is adopted", 60.0),
     OperationKind.CONVERT: Kind(By.COMMAND, "queues are converted; clients of their vhost wait", 20.0),
     OperationKind.MIGRATE: Kind(By.COMMAND, "a migration from another broker begins or ends", 20.0),
+    OperationKind.RESTART_BROKER: Kind(By.COMMAND, "a broker that hangs is ended", 20.0),
     OperationKind.REPAIR_STREAMS: Kind(By.MONITOR, "the stream coordinator gets another leader", repairs=True),
     OperationKind.RESTART_LISTENERS: Kind(By.MONITOR, "listeners that have died are started", repairs=True),
     OperationKind.RESTART_REPLICAS: Kind(By.MONITOR, "replicas that have stopped are started", repairs=True),

@@ -11,10 +11,16 @@ from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.deploy.rollout.model import DefinitionsPlan
 from rmqcluster.errors import ExitCode
 from rmqcluster.operate.operation_progress import OperationOutcome
-from tests.cli.cli_bench import OPERATION_KEY
+from tests.cli.cli_bench import NODES, OPERATION_KEY
 from tests.cli.cli_scenes import alone, drained, forgotten, healthy, lost, pruned, restored, wiped
 
 pytestmark = pytest.mark.redis
+
+
+def up_to_date(bench):
+    healthy(bench)
+    for node in NODES:
+        bench.write_heartbeat(node, operations=frozenset(OperationKind))
 
 
 @pytest.mark.parametrize(
@@ -34,7 +40,8 @@ pytestmark = pytest.mark.redis
         (alone, "recover --from a", "--accept-data-loss"),
         (lost, "drain b", "rabbit@c is not heard"),
         (healthy, "forget c", "rabbit@c is alive"),
-        (healthy, "restart-broker b", ""),
+        (up_to_date, "restart-broker b", ""),
+        (healthy, "restart-broker b", "an older rmqcluster"),
         (lost, "restart-broker b", "rabbit@c is not heard: one member at a time"),
         (lost, "restart-broker c", "nothing might start its broker again"),
         (drained, "restart-broker c", "rabbit@b is in maintenance"),
