@@ -24,8 +24,9 @@ def pytest_collection_finish(session: pytest.Session) -> None:
     if "images" not in wanted or session.config.option.collectonly or why_impossible() is not None:
         return
     older = OLDER_SERIES if "upgrade_images" in wanted else ()
+    suite = os.environ.get("SUITE") or DEFAULT_SUITE
     try:
-        session.config.stash[BUILT] = build(os.environ.get("SUITE") or DEFAULT_SUITE, older)
+        session.config.stash[BUILT] = build(suite, older, with_offline_base="images_to_build_on" in wanted)
     except AssertionError as error:
         pytest.exit(f"the images could not be built:\n{error}", returncode=pytest.ExitCode.INTERNAL_ERROR)
 
@@ -50,6 +51,12 @@ def images(request: pytest.FixtureRequest) -> Images:
 @pytest.fixture(scope="session")
 def upgrade_images(images: Images) -> Images:
     """The same, with the members' image on the older series too: see `images.tag_member`."""
+    return images
+
+
+@pytest.fixture(scope="session")
+def images_to_build_on(images: Images) -> Images:
+    """The same, with the base on which hosts build the members' image: see `compose.client_variables`."""
     return images
 
 

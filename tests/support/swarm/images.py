@@ -33,6 +33,7 @@ OFFICIAL_IMAGES = {
 }
 OLDER_SERIES = ("4.1", "4.2")  # from conda-forge's builds
 IMAGE = "rmqcluster:latest"
+OFFLINE_BASE = "rmqcluster/offline-base:latest"
 SCHEDULER_IMAGE = "rmqcluster-scheduler"
 BUILD_SECONDS = 1200.0
 # Of an engine's data: what is never changed in place, except containerd's databases.
@@ -69,10 +70,11 @@ def tag_member(hosts: Iterable[Engine], series: str | None, tag: str = IMAGE) ->
         host.docker("tag", member_on(series or "newest"), tag)
 
 
-def build(suite: str, older: Iterable[str] = ()) -> Images:
+def build(suite: str, older: Iterable[str] = (), *, with_offline_base: bool = False) -> Images:
     """Raises AssertionError with the words of what failed. Needs root, and for stand-ins a Debian mirror.
 
     `older` are series of RabbitMQ on which the members' image is built as well, for `tag_member`.
+    `with_offline_base` adds `OFFLINE_BASE`, on which the hosts can build that image themselves.
     """
     with _alone(SHARED / _store(suite)) as store:
         end_leftover(store)
@@ -82,6 +84,9 @@ def build(suite: str, older: Iterable[str] = ()) -> Images:
             names = _build(engine, suite)
             for series in older:
                 _build_older(engine, suite, series)
+            if with_offline_base:
+                file = "tests/support/swarm/offline.Dockerfile"
+                _docker_build(engine, OFFLINE_BASE, file, [f"BASE={names['RABBITMQ_BASE']}"], PROJECT)
             engine.docker("image", "prune", "--force", seconds=BUILD_SECONDS)  # those that these replaced
             engine.stop()
         finally:
