@@ -23,7 +23,7 @@ def parse_json(text: str | bytes, *, unique_keys: bool = False, values_max: int 
     except RecursionError:
         raise too_deep from None
     # What the parser still manages can be too deep for whatever compares, copies or prints the value.
-    if _is_too_deep(value):
+    if _count_brackets(text) > DEPTH_MAX and _is_too_deep(value):
         raise too_deep
     return value
 
@@ -41,6 +41,13 @@ def _has_too_many_values(text: str, most: int) -> bool:
     if unescaped.count('"') > 4 * most:  # a key and a string for each
         return True
     return count_values("".join(unescaped.split('"')[::2]).encode()) >= most
+
+
+def _count_brackets(text: str | bytes) -> int:
+    """Count the opening brackets, which bound the depth. That is much quicker than a walk through the value."""
+    if isinstance(text, str):
+        return text.count("[") + text.count("{")
+    return text.count(b"[") + text.count(b"{")
 
 
 def _is_too_deep(value: Any) -> bool:

@@ -6,6 +6,8 @@ fun(Targets, Source, Arguments, Timeout) ->
     %% [begin Body end || {Parameters} <- Arguments], for the reason that `inlined` gives in __init__.py.
     Call = [{lc, At, {block, At, Body}, [{generate, At, {tuple, At, Parameters}, {var, At, 'Arguments'}}]}],
     Reached = [rabbit_data_coercion:to_atom(Target) || Target <- Targets],
-    Replies = erpc:multicall(Reached, erl_eval, exprs, [Call, [{'Arguments', [list_to_tuple(Arguments)]}]], Timeout),
+    Bindings = [{'Arguments', [list_to_tuple(Arguments)]}],
+    %% Unlike exprs/2, exprs/3 does not lint the code first, which would be a third of the work.
+    Replies = erpc:multicall(Reached, erl_eval, exprs, [Call, Bindings, none], Timeout),
     lists:zip(Reached, [case Reply of {ok, {value, [Value], _}} -> Value; _ -> null end || Reply <- Replies])
 end.

@@ -43,6 +43,7 @@ Pairs = tuple[tuple[str, str], ...]
 Held = tuple[Operation, float]  # an operation, and when it is overdue
 STALLED_SECONDS = 60.0
 EXPLAINED = (STOPPING, NO_MAJORITY, DAMAGED, DISK_FAILED, "twin")  # states for which the status has its own advice
+_KNOWN_OPERATIONS = frozenset(kind.value for kind in OperationKind)
 
 
 def announcement(
@@ -90,7 +91,7 @@ def announcement(
         size=o.policy.size,
         restart_seconds=_in_steps(seconds_until_restart(o)),
         flags=o.disk.flags,
-        operations=frozenset(kind.value for kind in OperationKind),
+        operations=_KNOWN_OPERATIONS,
         adopting=o.disk.adopting,
         answers=_answers(o),
         seen_cluster_id=None if o.disk.kind is DiskKind.DATA else o.seen_cluster_id,

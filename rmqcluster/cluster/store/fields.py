@@ -32,6 +32,7 @@ NAMES_LIMIT = 256  # members of one cluster, with room for other nodes
 NUMBER_LIMIT = 10**12  # epochs and sequences; Lua counts exactly up to here
 REMARKS_LIMIT = 20  # notes, and findings, of one announcement
 REMARK_LIMIT = 400  # characters of each
+_SHORT_CHARACTERS = 200
 
 T = TypeVar("T")
 Part = Callable[[Any], Any]  # returns the value of one field, or raises Malformed with what was expected
@@ -146,7 +147,20 @@ def _beside(fields: dict[str, Any], name: str, what: str) -> Any:
     return _checked(entries, len(entries) == count, f"one {what} a remark")
 
 
-_short = each(partial(text, characters=200))
+def _short(value: Any) -> tuple[str, ...]:
+    """Read a list of short texts. Every heartbeat reads dozens of them, so sound lists are checked in one go."""
+    if (
+        type(value) is list
+        and len(value) <= NAMES_LIMIT
+        and set(map(type, value)) <= {str}
+        and max(map(len, value), default=0) <= _SHORT_CHARACTERS
+        and "".join(value).isprintable()
+    ):
+        return tuple(value)
+    return _each_short_text(value)
+
+
+_each_short_text = each(partial(text, characters=_SHORT_CHARACTERS))
 _remarks = each(partial(text, characters=REMARK_LIMIT), REMARKS_LIMIT)
 _commands = each(text, REMARKS_LIMIT)
 _single_copies = record(
