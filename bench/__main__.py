@@ -16,6 +16,7 @@ from bench import (
     failover,
     healing,
     hostloss,
+    idle,
     life,
     migration,
     mover,
@@ -50,6 +51,7 @@ class Group:
 GROUPS = {
     "life": Group("Start and crash", life.measure, 3, "rounds"),
     "restraint": Group("Hiccups and rushes", restraint.measure, 1, "rounds"),
+    "idle": Group("An idle cluster", idle.measure, 2, "minutes"),
     "rest": Group("At rest", life.measure_rest, 2, "minutes"),
     "queues": Group("Many queues", queues.measure, 1500, "queues"),
     "watching": Group("The lease holder", watching.measure, 1500, "queues"),
