@@ -1,1 +1,4 @@
-"""The cluster that a command acts on: the demo, a stack on Swarm, or the plain hosts of the settings."""
+"""Chooses and reaches the *target*: the cluster that a command acts on.
+
+A target is the demo, a stack on Docker Swarm, or the plain hosts that the settings name.
+"""

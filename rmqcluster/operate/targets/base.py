@@ -1,4 +1,4 @@
-"""What every kind of cluster offers to the commands."""
+"""The interface through which a command uses its target, whichever kind of cluster that is."""
 
 from abc import ABC, abstractmethod
 from contextlib import ExitStack
@@ -10,35 +10,42 @@ if TYPE_CHECKING:
 
 
 class ClusterTarget(ExitStack, ABC):
-    """The chosen cluster, for the time of one command. Nothing is contacted until it is used."""
+    """The cluster that was chosen for one command.
+
+    Nothing is contacted until the target is used. As a context manager, it closes whatever it has opened.
+    """
 
     @property
     @abstractmethod
     def name(self) -> str:
-        """For questions, so that a yes cannot be meant for another cluster."""
+        """The cluster's name for confirmation prompts, so that the operator cannot mistake it for another cluster."""
 
     @abstractmethod
     def ask(self, request: "Request", operator: "Operator | None" = None) -> "Answer":
-        """Have it answered where the cluster's network is. `operator` has the file and the terminal, on this host.
+        """Handle the request in a place that can reach the cluster's network, and return the answer.
 
-        Raises an error with the exit code of the one that was raised there.
+        `operator` gives the handler access to the file and the terminal on this host. If the handler fails, this raises
+        an error with the same exit code.
         """
 
     def how_to_start(self) -> str:
-        """Advice for when it cannot be reached; "" unless this host knows that it is stopped."""
+        """Return advice to show when the cluster cannot be reached, such as how to start it.
+
+        The result is "" unless this host knows something that would help.
+        """
         return ""
 
     @property
     def option(self) -> str:
-        """What a printed command needs in order to mean this cluster, such as `--demo`."""
+        """The option that a suggested command needs in order to act on this cluster, such as `--demo`."""
         return ""
 
     @property
     def has_directory(self) -> bool:
-        """False for a stack that is known only by its name, and so cannot be deployed."""
+        """Whether the files for deploying the cluster are at hand: not so for a stack known only by its name."""
         return True
 
     @property
     def variables(self) -> dict[str, str]:
-        """The variables that took part in the choice, which a printed command needs too."""
+        """The environment variables that helped to choose this cluster, and that a suggested command needs too."""
         return {}

@@ -1,4 +1,8 @@
-"""Which cluster a command means. It follows from options, files and variables, never from what answers."""
+"""Decides which cluster a command acts on: the demo, a stack on Swarm, or the hosts that the settings name.
+
+The choice depends only on options, files and environment variables. No server is contacted, so an outage cannot
+redirect a command to another cluster. `chosen` is the entry point, and `opening.py` turns its result into a target.
+"""
 
 import re
 from collections.abc import Mapping
@@ -15,16 +19,21 @@ from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.hosts import STACK_VARIABLE
 from rmqcluster.errors import ConfigurationError, WrongArgument
 
-DEFAULT_STACK, COMPOSE, DOTENV = "fog", "compose.yml", ".env"
+DEFAULT_STACK = "fog"
+COMPOSE = "compose.yml"
+DOTENV = ".env"
 _STACK_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
 _FIRST_MEMBER = re.compile(r"""[\r\n][ \t]+["']?rabbitmq1["']?[ \t]*:""")
-_ROLE_LABEL = "rmqcluster.role"  # by which `up` of every release finds the members in its file
+_ROLE_LABEL = "rmqcluster.role"  # In every release, `up` finds the members in its Compose file by this label.
 _PLAIN_FILES = (COMPOSE, "compose.yaml", "docker-compose.yml", "docker-compose.yaml", "compose.dev.yml", "stack.yml")
 _NOTHING_DONE = "Nothing was done"
 
 
 class Endpoint(Enum):
-    """What a command connects to. A setting that names one outside the stack wins over the directory."""
+    """The kind of server that a command connects to.
+
+    If a setting points to such a server outside the stack, that setting wins over the stack's directory.
+    """
 
     REDIS = auto()
     DATABASE = auto()
@@ -33,30 +42,37 @@ class Endpoint(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Named:
-    """What the command line says."""
+    """The cluster that the command line names, if it names one."""
 
     demo: bool = False
-    stack: str | None = None  # a directory or a name
-    swarm: bool = False  # the spelling `swarm VERB`, which means the stack of this directory whatever the settings say
+    stack: str | None = None  # the value of `--stack`: a directory or a stack's name
+    # The command was spelled `swarm VERB`, which means this directory's stack whatever the settings say.
+    swarm: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class TheDemo:
-    pass
+    """The choice of the demo cluster on this machine."""
 
 
 @dataclass(frozen=True, slots=True)
 class TheSettings:
-    overriding: str = ""  # the setting that won over a stack's directory
+    """The choice of the cluster whose addresses are in the settings."""
+
+    overriding: str = ""  # the name of the setting that won over a stack's directory, if one did
 
 
 @dataclass(frozen=True, slots=True)
 class TheStack:
-    """Without a `directory` it can be operated, but not deployed. `name` is None where the directory's files say it."""
+    """The choice of a stack on Docker Swarm.
+
+    Without a `directory`, the stack can be operated but not deployed. `name` is None if the name is to be read from the
+    directory's files.
+    """
 
     directory: Path | None
     name: str | None = None
-    option: str = ""  # what a printed command needs in order to mean it too
+    option: str = ""  # the option that a suggested command needs in order to act on the same stack
 
 
 Choice = TheDemo | TheSettings | TheStack
@@ -64,44 +80,58 @@ Choice = TheDemo | TheSettings | TheStack
 
 @dataclass(frozen=True, slots=True)
 class Directory:
-    """What a directory's files say, together with the environment."""
+    """The facts about a directory that the choice depends on, read from its files and from the environment."""
 
     path: Path
-    is_of_stack: bool
-    settings: Mapping[str, str]  # of the environment and `.env`
-    stack_in_file: str  # the name that its `.env`, or ENV_FILE, gives the stack
-    has_other_env_file: bool  # ENV_FILE names a stack's file that is not `.env`
+    is_of_stack: bool  # it has the Compose file from which `up` deploys a stack
+    settings: Mapping[str, str]  # from the environment and `.env`
+    stack_in_file: str  # the stack's name according to `.env`, or to the file that ENV_FILE names
+    has_other_env_file: bool  # ENV_FILE names a stack's settings file other than `.env`
     has_dotenv: bool
 
 
 def chosen(named: Named, endpoint: Endpoint, path: Path, environ: Mapping[str, str]) -> Choice:
-    """For a command that is typed in `path`. Raises WrongArgument."""
-    if named.demo:  # nothing else is read: the demo's settings never mix with the machine's
+    """Return the cluster for a command that is run in the directory `path`.
+
+    Raises WrongArgument if the options and variables are ambiguous or contradict each other.
+    """
+    if named.demo:  # Read nothing else, so that the machine's settings never mix with the demo's.
         return _demo(named)
-    there = None
+    stack_directory = None
     if named.stack and (path / named.stack).is_dir():
-        there = observe(path / named.stack, environ)
-    return choose(named, endpoint, observe(path, environ), there, environ)
+        stack_directory = observe(path / named.stack, environ)
+    return choose(named, endpoint, observe(path, environ), stack_directory, environ)
 
 
 def observe(path: Path, environ: Mapping[str, str]) -> Directory:
-    own, named = path / DOTENV, path / (environ.get("ENV_FILE") or DOTENV)
-    in_file = Reader({}, named, lenient=True).values
+    """Read the facts about the directory `path` from its files and from the environment."""
+    dotenv = path / DOTENV
+    env_file = path / (environ.get("ENV_FILE") or DOTENV)
+    file_values = Reader({}, env_file, lenient=True).values
     # Other programs have a variable ENV_FILE too, so only a file with an Erlang cookie counts.
-    is_other = bool(in_file.keys() & set(table.ERLANG_COOKIE.names)) and named.resolve() != own.resolve()
-    settings = Reader(environ, own, lenient=True).values
-    stack = in_file.get("STACK") or DEFAULT_STACK
-    return Directory(path, _has_stack_file(path), settings, stack, is_other, own.is_file())
+    has_other_env_file = (
+        bool(file_values.keys() & set(table.ERLANG_COOKIE.names)) and env_file.resolve() != dotenv.resolve()
+    )
+    settings = Reader(environ, dotenv, lenient=True).values
+    stack = file_values.get("STACK") or DEFAULT_STACK
+    return Directory(path, _has_stack_file(path), settings, stack, has_other_env_file, dotenv.is_file())
 
 
 def _has_stack_file(path: Path) -> bool:
-    """An application's directory may have a Compose file of its own, even one that runs our image."""
+    """Tell whether the directory has the Compose file of a stack.
+
+    The file's name is not enough: an application may have a Compose file of its own, even one that runs our image.
+    """
     text = _text_of(path / COMPOSE)
     return _ROLE_LABEL in text and _FIRST_MEMBER.search(text) is not None
 
 
 def plain_file(path: Path, environ: Mapping[str, str]) -> str:
-    """The file in `path` that runs members without `up`; "" if there is none, or a setting names another cluster."""
+    """Return the name of the Compose or stack file in `path` that runs members without `up`.
+
+    The result is "" if there is no such file, if the directory belongs to a stack, or if a setting names another
+    cluster.
+    """
     here = observe(path, environ)
     if here.is_of_stack or any(_outside(endpoint, here.settings) for endpoint in Endpoint):
         return ""
@@ -113,8 +143,10 @@ def plain_file(path: Path, environ: Mapping[str, str]) -> str:
 
 
 def _text_of(file: Path) -> str:
+    """Return the text of the file, or "" if it cannot be read."""
     try:
-        return files.decode(files.read_bytes(file))  # a wrong byte must not choose another cluster
+        # Decode leniently, because one invalid byte must not make the command choose another cluster.
+        return files.decode(files.read_bytes(file))
     except ConfigurationError:
         return ""
 
@@ -122,12 +154,16 @@ def _text_of(file: Path) -> str:
 def choose(
     named: Named, endpoint: Endpoint, here: Directory, there: Directory | None, environ: Mapping[str, str]
 ) -> Choice:
-    """`there` is the directory that `--stack` names, if it names one. Pure; raises WrongArgument."""
+    """Choose the cluster from facts that have already been read.
+
+    `here` is the directory in which the command runs. `there` is the directory that `--stack` names, if it names one.
+    Raises WrongArgument if the options and variables are ambiguous or contradict each other.
+    """
     if named.demo:
         return _demo(named)
-    if (own_stack := environ.get(STACK_VARIABLE)) and not named.swarm:
-        if named.stack not in (None, own_stack):
-            raise WrongArgument(f"this shell is inside stack {own_stack}. {_NOTHING_DONE}. Type it on a manager")
+    if (enclosing_stack := environ.get(STACK_VARIABLE)) and not named.swarm:
+        if named.stack not in (None, enclosing_stack):
+            raise WrongArgument(f"this shell is inside stack {enclosing_stack}. {_NOTHING_DONE}. Type it on a manager")
         return TheSettings()
     choice: Choice
     if named.stack is not None:
@@ -145,27 +181,32 @@ def choose(
 
 
 def _demo(named: Named) -> TheDemo:
+    """Choose the demo. Raises WrongArgument if the command line names a stack as well."""
     if named.stack is not None or named.swarm:
         raise WrongArgument(f"both the demo and a stack are named. {_NOTHING_DONE}. Give either --demo or --stack")
     return TheDemo()
 
 
 def _by_option(typed: str, here: Directory, there: Directory | None, environ: Mapping[str, str]) -> TheStack:
-    option, shown = f"--stack {shell_word(typed)}", printable(typed, 200)
+    """Choose the stack that `--stack` names, where `typed` is that option's value: a directory or a name."""
+    option = f"--stack {shell_word(typed)}"
+    shown_value = printable(typed, 200)
     is_name = _STACK_NAME.fullmatch(typed) is not None
     if there is not None and there.is_of_stack:
         if is_name and there.stack_in_file != typed:
             raise WrongArgument(
-                f"{shown} may be the name of a stack, and is also the directory of stack {there.stack_in_file}. "
-                f"{_NOTHING_DONE}. For the directory, give --stack ./{shown}"
+                f"{shown_value} may be the name of a stack, and is also the directory of stack {there.stack_in_file}. "
+                f"{_NOTHING_DONE}. For the directory, give --stack ./{shown_value}"
             )
-        stack, name = TheStack(there.path, option=option), there.stack_in_file
+        stack = TheStack(there.path, option=option)
+        name = there.stack_in_file
     elif is_name:
         has_files = here.is_of_stack and (environ.get("STACK") or here.stack_in_file) == typed
-        stack, name = TheStack(here.path if has_files else None, typed, option), typed
+        stack = TheStack(here.path if has_files else None, typed, option)
+        name = typed
     else:
         raise WrongArgument(
-            f"--stack {shown} is neither a stack's name nor a directory with its {COMPOSE}. {_NOTHING_DONE}"
+            f"--stack {shown_value} is neither a stack's name nor a directory with its {COMPOSE}. {_NOTHING_DONE}"
         )
     if environ.get("STACK", name) not in ("", name):
         raise WrongArgument(
@@ -176,6 +217,7 @@ def _by_option(typed: str, here: Directory, there: Directory | None, environ: Ma
 
 
 def _by_surroundings(endpoint: Endpoint, here: Directory, environ: Mapping[str, str]) -> Choice:
+    """Choose from the current directory and the environment, for a command line that names no cluster."""
     if here.has_other_env_file:
         overriding = _outside(endpoint, environ)
         if overriding and here.has_dotenv:
@@ -195,7 +237,7 @@ def _by_surroundings(endpoint: Endpoint, here: Directory, environ: Mapping[str, 
 
 
 def _option_for(here: Directory, environ: Mapping[str, str]) -> str:
-    """What a command that is typed here without `swarm` needs, in order to mean the same stack."""
+    """Return the option that selects this directory's stack for a command that is not spelled `swarm VERB`."""
     if not here.is_of_stack:
         return f"--stack {shell_word(environ.get('STACK') or here.stack_in_file)}"
     settings = environ if here.has_other_env_file else here.settings
@@ -203,24 +245,31 @@ def _option_for(here: Directory, environ: Mapping[str, str]) -> str:
 
 
 def _outside(endpoint: Endpoint, settings: Mapping[str, str]) -> str:
-    """The first setting that leads elsewhere than to a service of the stack; "" if there is none."""
-    pairs = [(table.REDIS_URL, table.REDIS_HOST)]
-    pairs += [(table.DATABASE_URL, table.POSTGRES_HOST)] if endpoint is Endpoint.DATABASE else []
-    for url, host in pairs:
+    """Return the name of the first setting that points outside the stack, or "" if none does.
+
+    Only the settings that matter for `endpoint` count.
+    """
+    url_and_host_settings = [(table.REDIS_URL, table.REDIS_HOST)]
+    url_and_host_settings += [(table.DATABASE_URL, table.POSTGRES_HOST)] if endpoint is Endpoint.DATABASE else []
+    for url, host in url_and_host_settings:
         if name := _other_host(url, host, settings):
             return name
-    # A stack names its members itself, so a node name is that of a member on this machine.
-    others = [table.NODENAME, *([table.SERVERS, table.BUS_URL] if endpoint is Endpoint.BROKERS else [])]
-    return next((name for setting in others for name in setting.names if settings.get(name)), "")
+    # A stack names its members itself, so a node name in the settings means a member on this machine instead.
+    broker_settings = [table.NODENAME, *([table.SERVERS, table.BUS_URL] if endpoint is Endpoint.BROKERS else [])]
+    return next((name for setting in broker_settings for name in setting.names if settings.get(name)), "")
 
 
 def _other_host(url: Setting[str], host: Setting[str], settings: Mapping[str, str]) -> str:
-    """The default of `host` is the name of the stack's service. What cannot be read is not taken for it."""
+    """Return the name of the setting that points to another host than the stack's service, or "" if neither does.
+
+    The default of `host` is the name of that service. A URL that is in a file, or that cannot be parsed, counts as
+    pointing elsewhere.
+    """
     if settings.get(file_variable := f"{url.name}_FILE"):
         return file_variable
-    if text := settings.get(url.name):
+    if url_text := settings.get(url.name):
         try:
-            return "" if urlsplit(text).hostname == host.default else url.name
+            return "" if urlsplit(url_text).hostname == host.default else url.name
         except ValueError:
             return url.name
     return host.name if settings.get(host.name, "") not in ("", host.default) else ""

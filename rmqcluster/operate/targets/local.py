@@ -1,4 +1,4 @@
-"""Clusters that this process reaches by itself: the demo, and the plain hosts of the settings."""
+"""The targets that this process can reach directly: the demo, and the plain hosts that the settings name."""
 
 import os
 from pathlib import Path
@@ -20,17 +20,22 @@ if TYPE_CHECKING:
 
 
 class LocalTarget(ClusterTarget):
+    """A cluster whose network this process can reach, so that requests are handled in the same process."""
+
     def __init__(self, session: Session) -> None:
         super().__init__()
         self.session = session
 
     def ask(self, request: "Request", operator: "Operator | None" = None) -> "Answer":
-        from rmqcluster.operate.targets import requests  # it is slow to import, and most commands send none
+        # Imported late, because it is slow to import and most commands send no request.
+        from rmqcluster.operate.targets import requests
 
         return requests.answer(self.session, request, operator or requests.NO_OPERATOR)
 
 
 class DemoTarget(LocalTarget):
+    """The demo cluster, whose servers are processes on this machine."""
+
     def __init__(self) -> None:
         super().__init__(Session(demo=True))
         self.directory = default_directory()
@@ -60,7 +65,11 @@ class DemoTarget(LocalTarget):
 
 
 class HostsTarget(LocalTarget):
-    """Also what a command sees inside a stack's container. `overriding` is the setting that won over a directory."""
+    """The cluster whose addresses are in the settings.
+
+    A command that runs inside one of a stack's containers gets this target too. `overriding` is the name of the setting
+    that won over a stack's directory, if one did.
+    """
 
     def __init__(self, overriding: str = "") -> None:
         super().__init__(Session())
@@ -76,10 +85,14 @@ class HostsTarget(LocalTarget):
 
     @property
     def setup(self) -> ContainerSetup:
-        """By the container that this command runs in, else by the files of its directory."""
-        own = container_setup(os.environ)
-        is_beside_file = own is ContainerSetup.NONE and plain_file(Path(), os.environ)
-        return ContainerSetup.COMPOSE_OR_STACK if is_beside_file else own
+        """How the members' containers are run.
+
+        This is judged by the container in which this command runs or, outside one, by the files in the current
+        directory.
+        """
+        own_setup = container_setup(os.environ)
+        is_beside_compose_file = own_setup is ContainerSetup.NONE and plain_file(Path(), os.environ)
+        return ContainerSetup.COMPOSE_OR_STACK if is_beside_compose_file else own_setup
 
     def how_to_start(self) -> str:
         if file := plain_file(Path(), os.environ):

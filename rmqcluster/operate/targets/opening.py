@@ -1,4 +1,4 @@
-"""From a choice to its target."""
+"""Creates the target object for the cluster that `choice.py` has chosen."""
 
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.operate.targets.base import ClusterTarget
@@ -7,7 +7,10 @@ from rmqcluster.operate.targets.local import DemoTarget, HostsTarget
 
 
 def open_target(choice: Choice) -> ClusterTarget:
-    """Raises ConfigurationError for a stack where Docker's SDK is missing, as it is in our image."""
+    """Return the target for this choice, without contacting the cluster.
+
+    Raises ConfigurationError if a stack was chosen and Docker's SDK is missing, as it is in our image.
+    """
     if isinstance(choice, TheDemo):
         return DemoTarget()
     if isinstance(choice, TheSettings):

@@ -1,4 +1,8 @@
-"""Asks a container of a release up to 0.10, which has a module and a format of its own for each kind of request."""
+"""Sends requests to a container that runs rmqcluster 0.10 or earlier.
+
+Those releases lack the common entry point in `requests.py`. They have a separate module and format for each kind of
+request. This file translates, so that callers get the same answers as from a current release.
+"""
 
 import io
 import json
@@ -21,6 +25,7 @@ from rmqcluster.operate.migration.run import MigrationRequest
 from rmqcluster.operate.targets import requests
 from rmqcluster.operate.targets.requests import Answer, ContentsRequest, PurgeRequest, Request
 
+# The module that handles each kind of request in those releases.
 MODULES: dict[type[Request], str] = {
     BackupRequest: "rmqcluster.operate.backup.brokers",
     ContentsRequest: "rmqcluster.swarm.contents",
@@ -28,21 +33,26 @@ MODULES: dict[type[Request], str] = {
     MigrationRequest: "rmqcluster.operate.migration.requests",
     PurgeRequest: "rmqcluster.swarm.purge",
 }
-_SIGNS_JOURNAL = "0.10."  # the only one of these releases that can name a migration's source
+# Among those releases, only this series signs a migration's journal, so only it can name the source.
+_SIGNS_JOURNAL = "0.10."
 
 
 @dataclass(frozen=True, slots=True)
 class ContainerRelease:
+    """The release of rmqcluster that a container runs."""
+
     version: str
-    modules: frozenset[str]  # of those that answer requests
+    modules: frozenset[str]  # the modules for handling requests that exist in it
 
     @property
     def is_earlier(self) -> bool:
-        """Up to 0.10: it knows neither `requests` nor the operator's shell."""
+        """Whether this is 0.10 or earlier, which has no `requests` module and ignores the operator's shell."""
         return requests.MODULE not in self.modules
 
 
 class _Container(Protocol):
+    """The part of `request_container.MemberContainer` that this module uses."""
+
     @property
     def release(self) -> ContainerRelease: ...
 
@@ -50,7 +60,10 @@ class _Container(Protocol):
 
 
 def ask(container: _Container, request: Request, operator: Operator) -> Answer:
-    """Raises ConfigurationError for what that release cannot do."""
+    """Send the request in the container's own format, and return the answer in the current one.
+
+    Raises ConfigurationError if the container's release cannot handle the request.
+    """
     if MODULES.get(type(request)) not in container.release.modules:
         missing = "backups" if isinstance(request, BackupRequest) else "this command"
         raise ConfigurationError(f"the stack runs an rmqcluster without {missing}. Type:  {BUILD_UP}")
@@ -66,28 +79,36 @@ def ask(container: _Container, request: Request, operator: Operator) -> Answer:
 
 
 def _checked(reply: Answer) -> Answer:
-    """These releases are not told the operator's shell."""
+    """Return the reply, or raise the error that it reports.
+
+    These releases do not know how the operator calls rmqcluster, so the commands in an error's text are completed here.
+    """
     return framing.checked({**reply, "error": from_member(reply["error"])} if "error" in reply else reply)
 
 
 def _framed(container: _Container, request: Request, operator: Operator) -> Answer:
+    """Send a request to a module that exchanges frames (`framing.py`), and return its answer."""
     program = container.python("-m", MODULES[type(request)])
     return _checked(framing.exchange(program, framing.given_fields(request), operator))
 
 
 def _backup(container: _Container, request: BackupRequest) -> Answer:
+    """Send a backup request: its verb on the command line, and its argument as JSON on standard input."""
     program = container.python("-m", MODULES[BackupRequest], request.verb)
     try:
         reply = parse_json(program.output(json.dumps(request.argument).encode()))
     except ValueError as error:
         raise BrokerUnavailable("the answer from the stack's container broke off. Try again") from error
     except CommandFailed as error:
-        raise BrokerUnavailable(str(error)) from error  # CommandFailed is for what RabbitMQ refuses
+        raise BrokerUnavailable(str(error)) from error  # Callers would take CommandFailed for a refusal by RabbitMQ.
     return _checked(reply)
 
 
 def _migration(container: _Container, request: MigrationRequest, operator: Operator) -> Answer:
-    """It sends each line as a write, and then reports progress."""
+    """Send a migration request, and pass the lines that it prints on to the operator.
+
+    These releases send each line as if it were data for the operator's file, and end it with a progress report.
+    """
     if request.verb == "source" and not container.release.version.startswith(_SIGNS_JOURNAL):
         raise ConfigurationError("the stack's rmqcluster signs no journal: name the source with --from")
     line = io.BytesIO()
@@ -101,7 +122,10 @@ def _migration(container: _Container, request: MigrationRequest, operator: Opera
 
 
 def _purge_plan(container: _Container) -> Answer:
-    """Only a backup's request lists the queues as data, and it does not count their messages."""
+    """Return the plan of a purge, built from the list of queues that a backup would read.
+
+    In these releases only that request lists the queues as data, and it does not count their messages.
+    """
     if MODULES[BackupRequest] not in container.release.modules:
         raise ConfigurationError(f"the stack runs an rmqcluster that cannot plan a purge. Type:  {BUILD_UP}")
     rows = _backup(container, BackupRequest("read"))["answer"]["queues"]
@@ -109,15 +133,18 @@ def _purge_plan(container: _Container) -> Answer:
 
 
 def _purge(container: _Container) -> Answer:
-    """It prints only text, so the queues are unknown."""
-    done = _script(container, PurgeRequest)
-    return {"queues": None, "is_complete": done.code == ExitCode.OK, "text": done.out.rstrip()}
+    """Purge the queues. These releases print only text, so "queues" is None in the answer."""
+    completed = _script(container, PurgeRequest)
+    return {"queues": None, "is_complete": completed.code == ExitCode.OK, "text": completed.out.rstrip()}
 
 
 def _script(container: _Container, kind: type[Request]) -> Completed:
-    """Raises BrokerUnavailable, unless it has succeeded or has printed what it left undone."""
+    """Run the module for this kind of request as a script without input, and return its exit code and output.
+
+    Raises BrokerUnavailable unless the script has succeeded, or has printed what it left undone.
+    """
     program = container.python("-m", MODULES[kind])
-    done = programs.run(program.argv, SILENCE_SECONDS, env=program.environment)
-    if done.code == ExitCode.OK or (done.code == ExitCode.DEGRADED and done.out):
-        return done
-    raise BrokerUnavailable(f"{program.name} failed (exit {done.code}): {printable(done.err.strip())}")
+    completed = programs.run(program.argv, SILENCE_SECONDS, env=program.environment)
+    if completed.code == ExitCode.OK or (completed.code == ExitCode.DEGRADED and completed.out):
+        return completed
+    raise BrokerUnavailable(f"{program.name} failed (exit {completed.code}): {printable(completed.err.strip())}")

@@ -1,7 +1,11 @@
-"""What a target can be asked, and the answers. They are worked out where the cluster's network is.
+"""The requests that a command can send to its target, and the functions that handle them.
 
-In a stack that is `python3 -m rmqcluster.targets.requests`, which other releases run by this name. Its first frame is
-an `envelope`. A new kind of request or a new field needs no new VERSION: a release refuses what it does not know.
+A request is the part of a command that needs the cluster's network. For the demo and for plain hosts, it is handled in
+the command's own process. For a stack, a member's container runs `python3 -m rmqcluster.targets.requests`. Other
+releases call this module by that name, so the name has to keep working.
+
+The first frame (see `framing.py`) that the container reads is the request's `envelope`. A new kind of request or a new
+field needs no new VERSION, because a release refuses whatever it does not know.
 """
 
 from collections.abc import Callable, Mapping
@@ -26,21 +30,21 @@ from rmqcluster.operate.migration.run import MigrationRequest
 from rmqcluster.operate.session import Session
 
 MODULE = "rmqcluster.targets.requests"
-VERSION = 1  # of the envelope and the frames
+VERSION = 1  # the version of the format of the envelope and the frames
 NO_OPERATOR = LocalOperator(lambda _: None)  # for a request that has no file and reports no progress
 Answer = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
 class PurgeRequest:
-    """It is answered as by `purge.summary`."""
+    """A request to purge the queues, or only to plan that. The answer is that of `purge.summary`."""
 
     only_plan: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class ContentsRequest:
-    """The queues and the permissions, as tables under the key "text"."""
+    """A request to list the queues and the permissions. The answer has them as tables, under the key "text"."""
 
 
 Request = BackupRequest | ContentsRequest | MessageRequest | MigrationRequest | PurgeRequest
@@ -57,7 +61,7 @@ def _contents(session: Session, _request: ContentsRequest, _operator: Operator) 
 def _migration(session: Session, request: MigrationRequest, operator: Operator) -> Answer:
     def say(line: str) -> None:
         operator.note(line)
-        operator.progress(0)  # so that no step begins after the operator's command has ended
+        operator.progress(0)  # This raises if the operator's command has ended, so that no further step begins.
 
     return migration.answer(session, request, say)
 
@@ -70,7 +74,7 @@ def _purge(session: Session, request: PurgeRequest, operator: Operator) -> Answe
     try:
         for entry in purge.purge(admin):
             entries.append(entry)
-            operator.progress(0)  # so that Ctrl-C spares the remaining queues in a stack too
+            operator.progress(0)  # In a stack, this raises after a Ctrl-C, which spares the remaining queues.
     except BrokerUnavailable as error:
         raise BrokerUnavailable(f"nothing was purged, or not all: {error}. Run it again") from error
     return purge.summary(entries)
@@ -78,7 +82,7 @@ def _purge(session: Session, request: PurgeRequest, operator: Operator) -> Answe
 
 @dataclass(frozen=True, slots=True)
 class _RequestKind:
-    name: str  # in the envelope
+    name: str  # what the envelope calls this kind
     answer: Callable[[Session, Any, Operator], Answer]
 
 
@@ -92,11 +96,16 @@ _KINDS: Mapping[type[Request], _RequestKind] = {
 
 
 def answer(session: Session, request: Request, operator: Operator) -> Answer:
+    """Handle the request in this process, and return the answer."""
     return _KINDS[type(request)].answer(session, request, operator)
 
 
 def envelope(request: Request) -> dict[str, Any]:
-    """With "command", the advice in the answer is written for the operator's shell."""
+    """Return the JSON object that carries the request to a container.
+
+    Its field "command" says how the operator calls rmqcluster, so that the advice in the answer can be pasted into the
+    operator's shell.
+    """
     return {
         "version": VERSION,
         "command": Here.shell.prefix,
@@ -105,15 +114,19 @@ def envelope(request: Request) -> dict[str, Any]:
     }
 
 
-def _opened(received: Mapping[str, Any]) -> Request:
-    """Raises ConfigurationError for what only another release knows: a field that was ignored could be a limit."""
-    request_type = next((known for known, kind in _KINDS.items() if kind.name == received.get("kind")), None)
+def _from_envelope(received: Mapping[str, Any]) -> Request:
+    """Return the request that an envelope carries.
+
+    Raises ConfigurationError for a version, kind or field that this release does not know. Ignoring a field would be
+    unsafe, because it could be a limit.
+    """
+    request_type = next((candidate for candidate, kind in _KINDS.items() if kind.name == received.get("kind")), None)
     if received.get("version") != VERSION:
         unknown = f"version {received.get('version')} of the requests"
     elif request_type is None:
         unknown = f"the request {received.get('kind')}"
-    elif names := received["fields"].keys() - {field.name for field in fields(request_type)}:
-        unknown = f"{', '.join(sorted(names))} in the request {received['kind']}"
+    elif unknown_fields := received["fields"].keys() - {field.name for field in fields(request_type)}:
+        unknown = f"{', '.join(sorted(unknown_fields))} in the request {received['kind']}"
     else:
         return request_type(**received["fields"])
     raise ConfigurationError(
@@ -122,8 +135,9 @@ def _opened(received: Mapping[str, Any]) -> Request:
 
 
 def _in_container(received: dict[str, Any], operator: Operator) -> Answer:
+    """Handle the request in the envelope that this container has received."""
     Here.shell = Shell(program=received.get("command") or Here.shell.program)
-    return answer(Session(), _opened(received), operator)
+    return answer(Session(), _from_envelope(received), operator)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""A stack on Docker Swarm, through the engine of this host, which is one of its managers."""
+"""The target for a stack on Docker Swarm. It uses the Docker engine of this host, which must be a Swarm manager."""
 
 import os
 from contextlib import closing
@@ -23,12 +23,16 @@ if TYPE_CHECKING:
 
 
 class StackTarget(ClusterTarget):
-    """A running stack is inspected and stopped by its name alone. Only deploying it needs its directory."""
+    """A stack on Docker Swarm.
+
+    Its name is enough to inspect or stop a running stack. Only deploying it needs its directory.
+    """
 
     def __init__(self, choice: TheStack) -> None:
         super().__init__()
         self._choice = choice
-        self._asked: dict[str, MemberContainer] = {}  # each is probed once; during an update, their releases differ
+        # Containers are kept so that each is probed only once. During an update, their releases differ.
+        self._containers: dict[str, MemberContainer] = {}
 
     def ask(self, request: "Request", operator: "Operator | None" = None) -> "Answer":
         from rmqcluster.operate.targets.requests import NO_OPERATOR
@@ -36,13 +40,15 @@ class StackTarget(ClusterTarget):
         return self.member().ask(request, operator or NO_OPERATOR)
 
     def member(self) -> "MemberContainer":
-        """The container that stands for the members now. Raises EngineUnavailable."""
-        from rmqcluster.operate.targets.request_container import (
-            MemberContainer,
-        )  # slow to import, and most commands need none
+        """Return a container in which to handle requests: a member's on this host, or else a temporary one.
+
+        Raises EngineUnavailable.
+        """
+        # Imported late, because it is slow to import and most commands send no request.
+        from rmqcluster.operate.targets.request_container import MemberContainer
 
         container = self.inside.container(*MEMBERS)
-        return self._asked.setdefault(container, MemberContainer(self.inside.engine, container))
+        return self._containers.setdefault(container, MemberContainer(self.inside.engine, container))
 
     @property
     def name(self) -> str:
@@ -58,6 +64,7 @@ class StackTarget(ClusterTarget):
 
     @property
     def stack(self) -> str:
+        """The stack's name in Swarm."""
         return self.project.stack
 
     @property
@@ -66,7 +73,7 @@ class StackTarget(ClusterTarget):
 
     @property
     def directory(self) -> Path:
-        """Raises ConfigurationError for a stack that is known only by its name."""
+        """The directory with the stack's files. Raises ConfigurationError if only the stack's name is known."""
         if self._choice.directory is None:
             raise ConfigurationError(
                 f"this needs the files of stack {self.stack}. Type it in the stack's directory, or give --stack DIR"
@@ -75,17 +82,21 @@ class StackTarget(ClusterTarget):
 
     @property
     def dotenv(self) -> Path:
-        """It need not exist. Raises as `directory` does."""
+        """The path of the stack's `.env` file, which need not exist. Raises as `directory` does."""
         return wanted.dotenv(self.directory, os.environ)
 
     @cached_property
     def project(self) -> Project:
-        """As far as it is known without `.env`. Raises ConfigurationError if ENV_FILE names no file."""
+        """The stack's directory and variables, as far as they are known even if `.env` is missing.
+
+        Raises ConfigurationError if ENV_FILE names a missing file and STACK is not set.
+        """
         if self._choice.directory is None:
             return Project(Path.cwd(), {**os.environ, "STACK": str(self._choice.name)})
         path = self.dotenv
         if not (path.exists() or path == self.directory / ".env" or os.environ.get("STACK")):
-            raise ConfigurationError(  # the default stack is not the one that was meant
+            # Falling back to the default name would act on a stack that the operator did not mean.
+            raise ConfigurationError(
                 f"{path} is missing, so the stack is unknown. Correct ENV_FILE, or set STACK. For a new stack, type:  "
                 f"{Command(f'init {shell_word(str(self.directory))}')}"
             )
@@ -93,6 +104,6 @@ class StackTarget(ClusterTarget):
 
     @cached_property
     def inside(self) -> Inside:
-        """Raises EngineUnavailable."""
+        """The means of running programs in the stack's containers. Raises EngineUnavailable."""
         stack = self.stack
         return self.enter_context(Inside(self.enter_context(closing(Engine(os.environ))), stack))

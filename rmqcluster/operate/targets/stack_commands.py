@@ -1,6 +1,7 @@
-"""Runs a command line of rmqcluster inside a stack, with the operator's terminal and copies of the operator's files.
+"""Runs an rmqcluster command line in a container of a stack, with the operator's terminal and copies of local files.
 
-It needs nothing of the stack's own release but that command, so it works with every release.
+This needs nothing from the stack's release but the command itself, so it works with every release. A *part* of a stack
+is one of its services, or all members together.
 """
 
 import re
@@ -16,9 +17,11 @@ from rmqcluster.deploy.swarm.facts import MEMBERS, EngineUnavailable, Service
 from rmqcluster.errors import OperationRefused
 from rmqcluster.operate.backup.streams import Piped
 
-BROKERS = "rabbitmq"  # the part that all members make up
-_CALL_VARIABLE = "STACK_CALL"  # marks the processes of one command in their container
+BROKERS = "rabbitmq"  # the name of the part that consists of all members
+_CALL_VARIABLE = "STACK_CALL"  # Its value identifies the processes of one command in their container.
 _WRITE_COPY = 'umask 077 && mkdir -p "${1%/*}" && cat >"$1"'
+# This script finds the processes that have its argument in their environment. It sends SIGINT to the one with the
+# lowest id, and waits up to 30 s until all have ended.
 _INTERRUPT = """
 import os, signal, sys, time
 def marked():
@@ -39,7 +42,10 @@ while any(marked()) and time.monotonic() < deadline:
 
 @dataclass(frozen=True, slots=True)
 class SentFile:
-    """A word of a command line that names a file of this host: `prefix` and then the path of its copy."""
+    """An argument that names a file on this host.
+
+    The file is copied into the container, where the argument becomes `prefix` followed by the path of the copy.
+    """
 
     name: str
     content: bytes
@@ -47,7 +53,10 @@ class SentFile:
 
 
 def known_services(inside: Inside) -> Mapping[str, Service]:
-    """Empty while Swarm has no leader; this host's containers can still be reached then."""
+    """Return the stack's services by name, or none if Swarm cannot list them.
+
+    That happens while Swarm has no leader. The containers on this host can still be reached then.
+    """
     try:
         return inside.engine.services(inside.stack)
     except EngineUnavailable:
@@ -55,7 +64,10 @@ def known_services(inside: Inside) -> Mapping[str, Service]:
 
 
 def services_of(inside: Inside, part: str) -> Sequence[str]:
-    """The services that make up a part of the stack. Raises OperationRefused if the stack runs without it."""
+    """Return the names of the services that make up a part of the stack.
+
+    Raises OperationRefused if the stack runs without that part.
+    """
     services = known_services(inside)
     members = [name for name in MEMBERS if name in services]
     if part == BROKERS:
@@ -66,39 +78,46 @@ def services_of(inside: Inside, part: str) -> Sequence[str]:
 
 
 def run(inside: Inside, words: Sequence[str | SentFile], part: str = BROKERS, *, terminal: bool) -> int:
-    """`rmqcluster WORDS` in a container of that part; returns its exit code."""
+    """Run `rmqcluster` with the arguments `words` in a container of that part, and return its exit code."""
     return run_in(inside, inside.container(*services_of(inside, part)), words, terminal=terminal)
 
 
 def run_in(inside: Inside, container: str, words: Sequence[str | SentFile], *, terminal: bool) -> int:
-    call = uuid.uuid4().hex
-    variables = {_CALL_VARIABLE: call}
-    with _copies(inside, container, words, f"/tmp/rmqcluster-{call}") as arguments:  # noqa: S108 - a new name
+    """Run `rmqcluster` with the arguments `words` in this container, and return its exit code."""
+    call_id = uuid.uuid4().hex
+    variables = {_CALL_VARIABLE: call_id}
+    with _copies(inside, container, words, f"/tmp/rmqcluster-{call_id}") as arguments:  # noqa: S108 - a new name
         try:
             return inside.attach_to(container, ["rmqcluster", *arguments], terminal=terminal, variables=variables)
         except (KeyboardInterrupt, SystemExit):
-            # Docker passes no signal on, and the command may have to clean up.
+            # Docker does not forward signals, so interrupt the command ourselves: it may have to clean up.
             with suppress(EngineUnavailable):
-                containers.run(inside.engine, container, ["python3", "-c", _INTERRUPT, f"{_CALL_VARIABLE}={call}"])
+                containers.run(inside.engine, container, ["python3", "-c", _INTERRUPT, f"{_CALL_VARIABLE}={call_id}"])
             raise
 
 
 @contextmanager
-def _copies(inside: Inside, container: str, words: Sequence[str | SentFile], directory: str) -> Iterator[list[str]]:
-    """The words, with the path of a copy for each file. The copies are removed afterwards."""
-    engine, arguments = inside.engine, list[str]()
+def _copies(
+    inside: Inside, container: str, command_line: Sequence[str | SentFile], directory: str
+) -> Iterator[list[str]]:
+    """Copy each `SentFile` into `directory` in the container, and yield the arguments with the paths of the copies.
+
+    The copies are removed afterwards.
+    """
+    engine = inside.engine
+    arguments = list[str]()
     try:
-        for position, word in enumerate(words):
-            if isinstance(word, str):
-                arguments.append(word)
+        for position, argument in enumerate(command_line):
+            if isinstance(argument, str):
+                arguments.append(argument)
                 continue
-            plain_name = re.sub(r"[^\w.-]", "_", word.name, flags=re.ASCII)[-100:].strip(".") or "file"
+            plain_name = re.sub(r"[^\w.-]", "_", argument.name, flags=re.ASCII)[-100:].strip(".") or "file"
             path = f"{directory}/{position}/{plain_name}"
             argv = [engine.program(), "exec", "-i", container, "sh", "-c", _WRITE_COPY, "sh", path]
-            Piped(f"copying {plain_name} into the stack", argv, engine.program_environment()).output(word.content)
-            arguments.append(word.prefix + path)
+            Piped(f"copying {plain_name} into the stack", argv, engine.program_environment()).output(argument.content)
+            arguments.append(argument.prefix + path)
         yield arguments
     finally:
-        if any(isinstance(word, SentFile) for word in words):
-            with suppress(EngineUnavailable):  # then the container is gone, and the copies with it
+        if any(isinstance(argument, SentFile) for argument in command_line):
+            with suppress(EngineUnavailable):  # If this fails, the container is gone, and the copies with it.
                 containers.run(engine, container, ["rm", "-rf", directory])
