@@ -1,4 +1,8 @@
-"""Hands definitions to the lease holder, which imports them; then converts the queues that have to be."""
+"""Applies a definitions file to the running cluster, after `planning.py` has compared the two.
+
+The command hands the definitions to the lease holder, which imports them. It then converts the queues whose type or
+arguments have to change.
+"""
 
 import json
 import uuid
@@ -18,42 +22,54 @@ from rmqcluster.operate.session import Session
 
 @dataclass(frozen=True, slots=True)
 class Agreed:
-    """What the operator has agreed to, besides the edits that an import applies."""
+    """What the operator has agreed to, beyond importing the file's edits."""
 
-    converts: bool = False
-    corrects: bool = False
-    removes: bool = False
+    converts: bool = False  # queues may be converted
+    corrects: bool = False  # drift is corrected
+    removes: bool = False  # leftovers are removed
 
 
 def apply(session: Session, examined: Examined, agreed: Agreed, say: Say) -> OperationOutcome:
-    """Raises Busy or OperationRefused. Whatever interrupts it, running it again continues."""
+    """Import the examined definitions, and then convert queues if necessary.
+
+    Raises Busy or OperationRefused. If anything interrupts it, running it again continues the work.
+    """
     if not (agreed.converts or examined.of_edits.is_empty):
         raise OperationRefused("the definitions ask for a conversion, which was not in the plan. Nothing was changed")
     differences = examined.compared.differences
-    keys = [one.key for one in differences if agreed.corrects and one.cause is Cause.DRIFT]
-    leftovers = (one for one in differences if one.cause is Cause.LEFTOVER)
-    keys += [one.key for one in leftovers if agreed.removes and one.action is Action.REMOVE]
-    outcome = _import(session, examined, keys, say)
-    is_converting = examined.has_unfinished or not (examined.of_all if agreed.corrects else examined.of_edits).is_empty
+    agreed_keys = [difference.key for difference in differences if agreed.corrects and difference.cause is Cause.DRIFT]
+    leftovers = (difference for difference in differences if difference.cause is Cause.LEFTOVER)
+    agreed_keys += [difference.key for difference in leftovers if agreed.removes and difference.action is Action.REMOVE]
+    outcome = _import(session, examined, agreed_keys, say)
+    agreed_plan = examined.of_all if agreed.corrects else examined.of_edits
+    is_converting = examined.has_unfinished or not agreed_plan.is_empty
     if outcome.exit_code is not ExitCode.OK or not is_converting:
         return outcome
-    # Planned again, since the import may have changed the policies that have to carry over. An old mismatch that
-    # cannot be converted is no reason to refuse an edit.
+    # Plan again, because the import may have changed the policies that must carry over to the new queues. If
+    # converting the drift is refused, convert only the edits: an old mismatch is no reason to refuse an edit.
     plan = conversion(session, examined.compared, edits_only=not agreed.corrects or bool(examined.of_all.refusals))
     if plan.refusals:
         raise OperationRefused("\n".join(["the rest was applied, but not the conversion:", *map(str, plan.refusals)]))
-    converted = len(carry_out(session, plan, say).queues)
+    converted_count = len(carry_out(session, plan, say).queues)
     try:
-        _import(session, examined, [], lambda _: None)  # so that the record and the status show it at once
+        # Import once more, so that the cluster's record and `status` show the conversion at once.
+        _import(session, examined, [], lambda _: None)
     except Busy:
         say("status shows the conversion after the monitor's next inspection")
-    return replace(outcome, text=f"{converted} converted, {outcome.text}")
+    return replace(outcome, text=f"{converted_count} converted, {outcome.text}")
 
 
-def _import(session: Session, examined: Examined, agreed: list[str], say: Say) -> OperationOutcome:
-    view, source, name = session.store.snapshot(), examined.compared.source, f"request {uuid.uuid4().hex[:8]}"
+def _import(session: Session, examined: Examined, agreed_keys: list[str], say: Say) -> OperationOutcome:
+    """Have the lease holder import the definitions, and wait for the outcome.
+
+    `agreed_keys` name the rows that the operator has agreed to correct or remove. The definitions hold secrets, so they
+    are left in the brokers' memory, and the operation in Redis carries only the request's name.
+    """
+    view = session.store.snapshot()
+    source = examined.compared.source
+    name = f"request {uuid.uuid4().hex[:8]}"
     check_free(view)
-    request = {"name": name, "agreed": agreed}
+    request = {"name": name, "agreed": agreed_keys}
     content = json.dumps({**request, "definitions": source.definitions, "quorum_vhosts": source.quorum_vhosts})
     expression = live.handing_over(content)
     on_a_broker(session, view, expression)

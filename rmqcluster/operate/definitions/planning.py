@@ -1,4 +1,8 @@
-"""What applying a definitions file would do. It only reads a broker, with this machine's RabbitMQ tools."""
+"""Works out what applying a definitions file would do, without changing anything.
+
+It reads a broker's definitions with this machine's RabbitMQ tools. A row that differs is an *edit* if the file has
+changed since it was last applied, and otherwise usually drift or a leftover (see `broker/definitions/comparison.py`).
+"""
 
 import tempfile
 from collections.abc import Collection, Iterator
@@ -32,25 +36,26 @@ from rmqcluster.operate.conversion.planner import decide
 from rmqcluster.operate.conversion.planning import read_facts
 from rmqcluster.operate.session import Session
 
-FILE_NAME = "definitions.json"  # of one that has none
+FILE_NAME = "definitions.json"  # what errors call definitions that arrive without a file name
 _POLICY_SECTIONS = ("policies", "parameters")
 FINISHES_CONVERSION = "this also finishes a conversion that was begun earlier; clients of its virtual host reconnect"
 
 
 @dataclass(frozen=True, slots=True)
 class Examined:
-    """`of_edits` converts what edits ask for; `of_all` also what earlier releases passed over, and drift."""
+    """The result of comparing a definitions file with the running cluster."""
 
     compared: Compared
-    of_edits: ConversionPlan
-    of_all: ConversionPlan
-    is_recorded: bool  # the cluster has this file as the applied one, whichever files the members have
-    is_superseded: bool
-    has_unfinished: bool
+    of_edits: ConversionPlan  # converts the queues that the file's edits ask for
+    of_all: ConversionPlan  # also converts drift, and the mismatches that earlier releases ignored
+    # The cluster's record has this file as the one last applied, and also lists every file that a member has.
+    is_recorded: bool
+    is_superseded: bool  # a later file has been applied in place of this one
+    has_unfinished: bool  # an earlier conversion has not ended
 
 
 def source_in(content: bytes, vhost: str, quorum_vhosts: tuple[str, ...]) -> DefinitionsSource:
-    """Read as a member reads its file. Raises ConfigurationError."""
+    """Parse the content of a definitions file exactly as a member would. Raises ConfigurationError if it is invalid."""
     with tempfile.TemporaryDirectory(prefix="rmqcluster-") as directory:
         path = Path(directory, FILE_NAME)
         path.write_text(files.as_text(content, FILE_NAME), encoding="utf-8")
@@ -61,102 +66,147 @@ def source_in(content: bytes, vhost: str, quorum_vhosts: tuple[str, ...]) -> Def
 
 
 def examine(session: Session, source: DefinitionsSource) -> Examined:
-    """Raises OperationRefused, Busy while the cluster is not provisioned, or what kept it from being read."""
-    view, settings = session.store.snapshot(), session.settings
-    if older := members.unaware_of(view, OperationKind.APPLY):
-        words = "take definitions only from their own file: give all members the file, and restart them one by one"
-        raise OperationRefused(f"{', '.join(older)} run an earlier rmqcluster, and {words}")
+    """Compare `source` with the running cluster, and plan the conversions that it needs.
+
+    Raises OperationRefused if a member runs too old a release or the cluster awaits adoption, and Busy if the cluster
+    has not been provisioned yet. Errors from reading Redis or the brokers pass through.
+    """
+    view = session.store.snapshot()
+    settings = session.settings
+    if older_members := members.unaware_of(view, OperationKind.APPLY):
+        explanation = (
+            "take definitions only from their own file: give all members the file, and restart them one by one"
+        )
+        raise OperationRefused(f"{', '.join(older_members)} run an earlier rmqcluster, and {explanation}")
     if is_pending(view.announcements.values()):
         raise OperationRefused(from_member(NOT_ADOPTED))
     broker = live.parse(on_a_broker(session, view, live.EXPRESSION))
-    now = compared(broker, source, settings, partial(operator_files.provisioned, settings, broker.version))
-    if (last := applied.read(now.record)) is None:
+    comparison = compared(broker, source, settings, partial(operator_files.provisioned, settings, broker.version))
+    if (last_applied := applied.read(comparison.record)) is None:
         raise Busy(f"the cluster has not been provisioned yet. See: {STATUS}")
-    theirs = {said.origin.partition("-")[2] for said in view.announcements.values() if said.origin}
-    is_recorded = last.files[0] == source.fingerprint and theirs <= set(last.files)
-    of_edits = conversion(session, now, edits_only=True)
-    has_more = any(one.action is Action.CONVERT and one.cause is Cause.DRIFT for one in now.differences)
-    of_all = conversion(session, now, edits_only=False) if has_more else of_edits
-    is_superseded = source.fingerprint in last.files[1:]
-    return Examined(now, of_edits, of_all, is_recorded, is_superseded, bool(broker.parameter(JOURNAL)))
+    # A member's origin ends with the fingerprint of its own definitions file.
+    members_fingerprints = {
+        announcement.origin.partition("-")[2] for announcement in view.announcements.values() if announcement.origin
+    }
+    is_recorded = last_applied.files[0] == source.fingerprint and members_fingerprints <= set(last_applied.files)
+    of_edits = conversion(session, comparison, edits_only=True)
+    has_drift_to_convert = any(
+        difference.action is Action.CONVERT and difference.cause is Cause.DRIFT for difference in comparison.differences
+    )
+    of_all = conversion(session, comparison, edits_only=False) if has_drift_to_convert else of_edits
+    is_superseded = source.fingerprint in last_applied.files[1:]
+    return Examined(comparison, of_edits, of_all, is_recorded, is_superseded, bool(broker.parameter(JOURNAL)))
 
 
 def summary(examined: Examined, *, remove_leftovers: bool) -> DefinitionsPlan:
-    """Pure."""
-    differences, of_edits, of_all = examined.compared.differences, examined.of_edits, examined.of_all
-    removed = {one.cause for one in differences if one.action is Action.REMOVE}
-    removes = remove_leftovers and Cause.LEFTOVER in removed
-    has_drift = Cause.DRIFT in removed or any(one.is_importable and one.cause is Cause.DRIFT for one in differences)
-    converts_more = not of_all.refusals and not of_all.is_empty and of_all is not of_edits
-    conflicts = [str(one) for one in differences if one.action is Action.CONFLICT and one.cause is Cause.EDIT]
-    refused = set(of_edits.refusals)
-    passed_over = [f"not converted: {refusal}" for refusal in of_all.refusals if refusal not in refused]
+    """Turn the examination into the plan that is shown to the operator. This reads nothing from the cluster."""
+    differences = examined.compared.differences
+    of_edits = examined.of_edits
+    of_all = examined.of_all
+    removal_causes = {difference.cause for difference in differences if difference.action is Action.REMOVE}
+    removes = remove_leftovers and Cause.LEFTOVER in removal_causes
+    has_drift = Cause.DRIFT in removal_causes or any(
+        difference.is_importable and difference.cause is Cause.DRIFT for difference in differences
+    )
+    converts_drift = not of_all.refusals and not of_all.is_empty and of_all is not of_edits
+    conflicts = [
+        str(difference)
+        for difference in differences
+        if difference.action is Action.CONFLICT and difference.cause is Cause.EDIT
+    ]
+    edit_refusals = set(of_edits.refusals)
+    passed_over = [f"not converted: {refusal}" for refusal in of_all.refusals if refusal not in edit_refusals]
     unfinished = [FINISHES_CONVERSION] if examined.has_unfinished else []
-    imports = any(one.is_due for one in differences) or Cause.EDIT in removed or not examined.is_recorded
+    needs_import = (
+        any(difference.is_due for difference in differences) or Cause.EDIT in removal_causes or not examined.is_recorded
+    )
     return DefinitionsPlan(
-        rows=tuple(one.as_json() for one in sorted(differences, key=lambda one: list(Cause).index(one.cause))),
-        is_due=imports or removes or not of_edits.is_empty or examined.has_unfinished,
+        rows=tuple(
+            difference.as_json()
+            for difference in sorted(differences, key=lambda difference: list(Cause).index(difference.cause))
+        ),
+        is_due=needs_import or removes or not of_edits.is_empty or examined.has_unfinished,
         conversion=() if of_edits.is_empty else tuple(of_edits.lines()),
         removes=removes,
-        can_correct=converts_more or has_drift,
-        correction=tuple(of_all.lines()) if converts_more else (),
+        can_correct=converts_drift or has_drift,
+        correction=tuple(of_all.lines()) if converts_drift else (),
         refusals=(*conflicts, *map(str, of_edits.refusals)),
         warnings=(*unfinished, *passed_over, *_copied_policies(examined.compared)),
     )
 
 
 def on_a_broker(session: Session, view: StoreView, expression: str) -> Any:
-    """The first answer, of the lease holder's if it gives one. Raises ConfigurationError, BrokerUnavailable."""
+    """Evaluate an Erlang expression on the first broker that answers, trying the lease holder's first.
+
+    The expression must be safe to repeat. Raises ConfigurationError or BrokerUnavailable.
+    """
     evaluate = evaluator(session, members_cookie(session), repeatable=True)
     nodes = preferring(members.serving(view), view.lease.node if view.lease else None)
     return first_evaluation(nodes, lambda node: evaluate(node, expression, live.SECONDS), "no broker could be asked")
 
 
 def conversion(session: Session, now: Compared, *, edits_only: bool) -> ConversionPlan:
-    asked = [one for one in now.differences if one.action is Action.CONVERT]
-    asked = [one for one in asked if one.cause is Cause.EDIT or not edits_only]
-    vhosts = {one.row["name"] for one in asked if one.section == QUORUM_VHOSTS}
-    queues = {(row["vhost"], row["name"]): row for row in _classic_by_the_file(now) if row["vhost"] in vhosts}
+    """Plan the conversion that the comparison `now` calls for. With `edits_only`, leave out the drift."""
+    to_convert = [difference for difference in now.differences if difference.action is Action.CONVERT]
+    to_convert = [difference for difference in to_convert if difference.cause is Cause.EDIT or not edits_only]
+    whole_vhosts = {difference.row["name"] for difference in to_convert if difference.section == QUORUM_VHOSTS}
+    queues = {(row["vhost"], row["name"]): row for row in _classic_by_the_file(now) if row["vhost"] in whole_vhosts}
     queues |= {
-        (one.row["vhost"], one.row["name"]): _arguments(now, one, vhosts) for one in asked if one.section == "queues"
+        (difference.row["vhost"], difference.row["name"]): _target_row(now, difference, whole_vhosts)
+        for difference in to_convert
+        if difference.section == "queues"
     }
     wanted = [WantedQueue(*name, row["arguments"]) for name, row in queues.items()]
-    if not asked:
+    if not to_convert:
         return ConversionPlan()
-    facts = read_facts(session, {*vhosts, *(queue.vhost for queue in wanted)})
-    # The same edit may bring the mark that a refusal has asked for.
+    facts = read_facts(session, {*whole_vhosts, *(queue.vhost for queue in wanted)})
+    # The file may mark queues as classic on purpose, as an earlier refusal advised. Use its mark, even though the
+    # broker does not have it yet.
     marks = [row.get("value") for row in now.wanted.of("global_parameters") if row.get("name") == on_purpose.PARAMETER]
-    plan = decide(replace(facts, mark=marks[0]) if marks else facts, wanted, make_default=vhosts)
+    plan = decide(replace(facts, mark=marks[0]) if marks else facts, wanted, make_default=whole_vhosts)
     return survey.surveyed(session, plan)
 
 
-def _arguments(now: Compared, queue: RowDifference, vhosts: Collection[str]) -> Row:
-    """The file's own row where the whole vhost is converted: without a type, it becomes quorum with the others."""
-    written = now.wanted.rows[queue.key][1]
-    return {"arguments": {}, **written} if queue.row["vhost"] in vhosts else queue.row
+def _target_row(comparison: Compared, difference: RowDifference, whole_vhosts: Collection[str]) -> Row:
+    """Return the row that has the arguments to which this queue is converted.
+
+    If its whole vhost is converted, that is the row as the file has it, so that a queue without a type there becomes a
+    quorum queue with the others.
+    """
+    file_row = comparison.wanted.rows[difference.key][1]
+    return {"arguments": {}, **file_row} if difference.row["vhost"] in whole_vhosts else difference.row
 
 
-def _classic_by_the_file(now: Compared) -> Iterator[Row]:
-    """The broker's rows of the classic queues whose row in the file says so."""
-    typed = (row for row in now.wanted.of("queues") if (row.get("arguments") or {}).get(TYPE) == CLASSIC)
-    names = {(row["vhost"], row["name"]) for row in typed}
-    for row in now.broker.definitions["queues"]:
+def _classic_by_the_file(comparison: Compared) -> Iterator[Row]:
+    """Yield the broker's rows of the classic queues that the file explicitly declares as classic."""
+    classic_rows = (row for row in comparison.wanted.of("queues") if (row.get("arguments") or {}).get(TYPE) == CLASSIC)
+    names = {(row["vhost"], row["name"]) for row in classic_rows}
+    for row in comparison.broker.definitions["queues"]:
         if row["type"] == CLASSIC and (row["vhost"], row["name"]) in names:
             arguments = row["arguments"] if isinstance(row["arguments"], dict) else {}
             yield {**row, "arguments": {**arguments, TYPE: CLASSIC}}
 
 
-def _copied_policies(now: Compared) -> Iterator[str]:
-    """What the differences do not show of the copies that conversions have made."""
-    present = {rows.key(name, row) for name in _POLICY_SECTIONS for row in now.broker.definitions[name]}
-    differing = {one.key for one in now.differences}
-    for one in now.differences:
-        if one.section in _POLICY_SECTIONS and one.action in (Action.CHANGE, Action.REMOVE):
-            copy = copy_name(one.row["name"])
-            key = rows.key(one.section, {**one.row, "name": copy})
-            if key in now.wanted.rows and key not in differing:
+def _copied_policies(comparison: Compared) -> Iterator[str]:
+    """Yield a warning for each changed or removed policy whose copy is affected in a way that no difference shows.
+
+    A conversion copies a policy so that the new quorum queues keep its settings.
+    """
+    present_keys = {
+        rows.key(section, row) for section in _POLICY_SECTIONS for row in comparison.broker.definitions[section]
+    }
+    differing_keys = {difference.key for difference in comparison.differences}
+    for difference in comparison.differences:
+        if difference.section in _POLICY_SECTIONS and difference.action in (Action.CHANGE, Action.REMOVE):
+            copy = copy_name(difference.row["name"])
+            copy_key = rows.key(difference.section, {**difference.row, "name": copy})
+            if copy_key in comparison.wanted.rows and copy_key not in differing_keys:
                 yield printable(
-                    f"{one.subject}: quorum queues follow its copy {copy}; edit that in the file, or omit it"
+                    f"{difference.subject}: quorum queues follow its copy {copy}; edit that in the file, or omit it"
                 )
-            elif key in present and key not in now.wanted.rows and one.action is Action.REMOVE:
-                yield printable(f"{one.subject}: its copy {copy} is removed with it")
+            elif (
+                copy_key in present_keys
+                and copy_key not in comparison.wanted.rows
+                and difference.action is Action.REMOVE
+            ):
+                yield printable(f"{difference.subject}: its copy {copy} is removed with it")

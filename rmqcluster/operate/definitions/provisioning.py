@@ -1,4 +1,4 @@
-"""What `provision` decides and does, for that command and for a rollout of the demo."""
+"""The decisions and actions of the `provision` command. A rollout of the demo uses them too."""
 
 import json
 from collections.abc import Sequence
@@ -16,16 +16,24 @@ from rmqcluster.operate.session import Session
 
 @dataclass(frozen=True, slots=True)
 class ProvisionOptions:
-    edits_only: bool
+    """The command's options of the same names."""
+
+    edits_only: bool  # leave drift as it is
     remove_leftovers: bool
-    no_conversion: bool
+    no_conversion: bool  # refuse edits that would need a conversion
 
 
 class Provisioning:
-    """Only `apply` changes anything."""
+    """One run of `provision`: its plan, and the means to apply it. Only `apply` changes anything.
+
+    `may_correct` says that there is drift which the options allow it to correct. `is_idle` says that there is nothing
+    to do and nothing to refuse.
+    """
 
     def __init__(self, session: Session, examined: planning.Examined, options: ProvisionOptions) -> None:
-        self._session, self._examined, self._options = session, examined, options
+        self._session = session
+        self._examined = examined
+        self._options = options
         self.plan = plan = planning.summary(examined, remove_leftovers=options.remove_leftovers)
         self.may_correct = plan.can_correct and not options.edits_only
         self.is_idle = not (plan.refusals or plan.is_due or self.may_correct)
@@ -33,11 +41,12 @@ class Provisioning:
 
     @property
     def refusal(self) -> OperationRefused | None:
+        """The error that lists the plan's refusals, or None if it has none."""
         reasons = self.plan.refusals
         return OperationRefused("\n".join(["refused, and nothing was changed:", *reasons])) if reasons else None
 
     def apply(self, say: Say, *, with_drift: bool) -> OperationOutcome:
-        """Raises Busy or OperationRefused."""
+        """Apply the plan, and correct the drift too if `with_drift` is set. Raises Busy or OperationRefused."""
         if refusal := self.refusal:
             raise refusal
         agreed = applying.Agreed(not self._options.no_conversion, with_drift, self.plan.removes)
@@ -45,7 +54,11 @@ class Provisioning:
 
 
 def provision_demo(content: bytes, quorum_vhosts: str, arguments: Sequence[str], say: Say) -> Completed:
-    """Answers a rollout as `provision --json` does. A new process would spend most of its time on imports."""
+    """Provision the demo in this process, and return the output and exit code that `provision --json` would give.
+
+    A rollout calls this instead of starting that command, which would spend most of its time on imports. `arguments`
+    are the command's options.
+    """
     session = Session(demo=True)
     options = ProvisionOptions(
         edits_only="--edits-only" in arguments,
@@ -55,12 +68,14 @@ def provision_demo(content: bytes, quorum_vhosts: str, arguments: Sequence[str],
     try:
         with closing(session.store):
             source = planning.source_in(content, session.settings.vhost, parse.vhosts(quorum_vhosts))
-            work = Provisioning(session, planning.examine(session, source), options)
-            if "--plan" in arguments or work.is_idle:
-                return Completed(work.plan_exit_code, json.dumps({"definitions": asdict(work.plan)}).encode())
-            outcome = work.apply(say, with_drift=work.may_correct)
+            provisioning = Provisioning(session, planning.examine(session, source), options)
+            if "--plan" in arguments or provisioning.is_idle:
+                return Completed(
+                    provisioning.plan_exit_code, json.dumps({"definitions": asdict(provisioning.plan)}).encode()
+                )
+            outcome = provisioning.apply(say, with_drift=provisioning.may_correct)
     except RmqclusterError as error:
-        for line in str(error).splitlines():  # a rollout repeats only the last one
+        for line in str(error).splitlines():  # Print every line, because a rollout repeats only the last one.
             say(line)
         return Completed(error.exit_code, stderr=str(error).encode(errors="backslashreplace"))
     if outcome.interrupted:
