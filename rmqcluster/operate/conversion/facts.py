@@ -1,8 +1,12 @@
-"""What the plan of a conversion needs to know: the expression that asks a broker, and its answer. Pure.
+"""The facts that planning a conversion needs, the Erlang expression that collects them, and the parser of its
+answer.
 
-Queues and channels are asked themselves. The management API lags, may have no statistics, hides vhosts without
-permissions, and from RabbitMQ 4 on does not show global QoS. The broker also matches the patterns of its policies.
-Each list is read once for all vhosts, because RabbitMQ goes through all of it to find the part of one.
+This module contacts no broker. The expression (`broker/erlang/conversion/facts.erl`) asks the queues and channels
+directly. The management API would not do: it lags, may have no statistics, hides vhosts for which the account has no
+permissions, and from RabbitMQ 4 on does not show global QoS.
+
+The broker also matches the patterns of its own policies. It reads each list once for all vhosts, because RabbitMQ goes
+through the whole list even to find the part of one vhost.
 """
 
 from collections.abc import Collection, Sequence
@@ -25,69 +29,82 @@ _TYPES = {"rabbit_classic_queue": "classic", "rabbit_quorum_queue": "quorum", "r
 
 @dataclass(frozen=True, slots=True)
 class VhostFacts:
-    """Rows are those of a definitions file, and may have more.
+    """The queues, policies, exchanges and bindings of one vhost.
 
-    A queue has its "type", and "exclusive". If it answered, it has "arguments", "messages" and "bytes", and as a
-    classic queue "exclusive_consumer", "global_qos" and "cancels_on_failover". Its "namesakes" are the queues of other
-    vhosts that would have the same name in Raft. A policy may have the "names" of the queues that it matches.
-    An exchange has its "alternate" one. A binding has an encoded "key", and "is_valid" if it could be made again.
+    Rows have the form of a definitions file, with these additional keys:
+
+    - A queue has "type" and "exclusive". Its "namesakes" are the queues of other vhosts that would have the same name
+      in Raft.
+    - A queue that answered has "arguments", "messages" and "bytes". If it is classic, it also has "exclusive_consumer",
+      "global_qos" and "cancels_on_failover", which describe its consumers.
+    - A policy may have "names": the queues that its pattern matches.
+    - An exchange has "alternate": the name of its alternate exchange.
+    - A binding has "key", its routing key in base64, and "is_valid", which says whether it could be created again.
     """
 
     name: str
     queues: Sequence[Row] = ()
     policies: Sequence[Row] = ()
     operator_policies: Sequence[Row] = ()
-    default: str | None = None  # the queue type that is stored in it
-    links: Sequence[str] = ()  # "shovel NAME"
+    default: str | None = None  # the default queue type, if the vhost's metadata has one
+    links: Sequence[str] = ()  # shovels and federation upstreams, such as "shovel NAME"
     exchanges: Sequence[Row] = ()
     bindings: Sequence[Row] = ()
-    queue_limit: int | None = None
+    queue_limit: int | None = None  # the vhost's max-queues
 
 
 @dataclass(frozen=True, slots=True)
 class MemberFacts:
+    """One member's version, free resources and relevant settings."""
+
     name: str
-    version: str | None  # None: it does not answer
-    disk_bytes: int | None = None  # free above the limit of its disk alarm
+    version: str | None  # of RabbitMQ; None if the member does not answer
+    disk_bytes: int | None = None  # how much more disk it can use before its disk alarm
     is_drained: bool = False
-    queue_limit: int | None = None  # of the whole cluster, for declarations on this member
-    is_strict: bool = False  # its configuration forbids relaxed checks of a declaration
-    memory_bytes: int | None = None  # free below the limit of its memory alarm
-    memory_limit: int | None = None
+    queue_limit: int | None = None  # its cluster_queue_limit, which applies to declarations on this member
+    is_strict: bool = False  # its configuration turns off the relaxed checks of redeclarations
+    memory_bytes: int | None = None  # how much more memory it can use before its memory alarm
+    memory_limit: int | None = None  # the bytes at which that alarm is raised
 
 
 @dataclass(frozen=True, slots=True)
 class ConversionFacts:
+    """All that the planner knows about the cluster."""
+
     members: Sequence[MemberFacts]
     vhosts: Sequence[VhostFacts]
-    alarms: Sequence[str] = ()  # "disk rabbit@a"
-    default: str = CLASSIC  # the queue type of vhosts that store none
-    mark: object = None  # of the queues that are classic on purpose
-    older_members: Sequence[str] = ()  # whose rmqcluster does not know conversions
+    alarms: Sequence[str] = ()  # such as "disk rabbit@a"
+    default: str = CLASSIC  # the default queue type of the vhosts that have none of their own
+    mark: object = None  # the value of the global parameter that marks queues as classic on purpose
+    older_members: Sequence[str] = ()  # members whose release of rmqcluster does not know conversions
     queue_count: int = 0  # in all vhosts
-    plugins: Sequence[str] | None = ()  # enabled on any member; None: one did not say
+    plugins: Sequence[str] | None = ()  # those enabled on any member; None if a member did not answer
     has_khepri: bool | None = None
     allows_unknown_disk: bool = False  # the operator watches the disks that RabbitMQ cannot measure
 
     @property
     def version(self) -> str:
-        """Of the oldest series of RabbitMQ among the members."""
+        """The RabbitMQ version of the member that runs the oldest series."""
         versions = (member.version for member in self.members if member.version)
         return min(versions, key=lambda release: series(release) or (0, 0), default=OLDEST)
 
     @property
     def is_too_old(self) -> bool:
+        """Whether a member's RabbitMQ is older than the first version on which queues can be converted."""
         return is_older(self.version, OLDEST)
 
 
 def expression(vhosts: Collection[str] | None) -> str:
-    """It changes nothing. Without `vhosts`, of all."""
-    only = None if vhosts is None else sorted(vhosts)
-    return json_call(_FACTS, as_json(only), as_json(on_purpose.PARAMETER), as_json(ALLOW_UNKNOWN_DISK))
+    """Return the Erlang expression that collects the facts of these vhosts, or of all if `vhosts` is None.
+
+    Evaluating it changes nothing.
+    """
+    vhost_names = None if vhosts is None else sorted(vhosts)
+    return json_call(_FACTS, as_json(vhost_names), as_json(on_purpose.PARAMETER), as_json(ALLOW_UNKNOWN_DISK))
 
 
 def parse(answer: Any) -> ConversionFacts:
-    """Raises CommandFailed if the answer has another shape."""
+    """Parse the broker's answer to `expression`. Raises CommandFailed if it has an unexpected shape."""
     try:
         return ConversionFacts(
             [_member(row) for row in answer["members"]],
@@ -113,9 +130,11 @@ def _member(row: Row) -> MemberFacts:
 
 def _vhost(row: Row) -> VhostFacts:
     rows = row["queues"], row["policies"], row["operator_policies"]
-    default, links = _queue_type(row["default"]), [*map(" ".join, row["links"])]
+    default = _queue_type(row["default"])
+    links = [*map(" ".join, row["links"])]
     return VhostFacts(row["name"], *rows, default, links, row["exchanges"], row["bindings"], row["queue_limit"])
 
 
 def _queue_type(value: str | None) -> str | None:
+    """Return the short name of a queue type, such as "quorum", or None if the value means that none is set."""
     return None if value in (None, "", "undefined") else _TYPES.get(str(value), value)

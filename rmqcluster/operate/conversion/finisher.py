@@ -1,6 +1,8 @@
-"""The process that finishes a conversion whose command has died. The lease holder starts it, by this module's name.
+"""The program that finishes a conversion whose command has died.
 
-It exits with 0 if it has left nothing for another attempt, also when the conversion has failed for good.
+The lease holder's supervisor starts it by this module's name, and sends environment variables as JSON on its standard
+input. It exits with 0 if nothing is left for another attempt. That includes finding that the conversion has failed for
+good.
 """
 
 import os
@@ -21,10 +23,10 @@ def main() -> int:
     log = Journal(session.settings.node, os.environ.get("RMQCLUSTER_LOG", ""))
     log.start()
     try:
-        running.finish_abandoned(session, lambda words: log.say(f"conversion: {words}"))
+        running.finish_abandoned(session, lambda line: log.say(f"conversion: {line}"))
     except Busy:
         return ExitCode.TRY_AGAIN
-    except RmqclusterError as error:  # the next attempt finds out whether anything is left
+    except RmqclusterError as error:  # The next attempt finds out whether any work is left.
         log.say(f"conversion: {error}", kind="trouble")
         return ExitCode.TRY_AGAIN
     finally:

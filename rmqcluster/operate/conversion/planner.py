@@ -1,4 +1,9 @@
-"""Decides a conversion from the facts of a cluster. Pure."""
+"""Decides what a conversion will do, from the facts of a cluster (`facts.py`). It contacts no broker.
+
+Besides the queues to convert, a plan lists *concerns* of three sorts: refusals, which forbid the whole conversion;
+caveats, which the operator should know; and the reasons why a queue stays classic. The *pause* is the time for which a
+vhost's clients are kept out. Meanwhile, each queue's messages wait in a temporary *helper* queue.
+"""
 
 import math
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
@@ -30,9 +35,11 @@ from rmqcluster.operate.conversion import queues
 from rmqcluster.operate.conversion.facts import ConversionFacts, VhostFacts
 from rmqcluster.operate.conversion.routing import VhostRouting
 
-# For the estimate of the pause. Every message is moved twice.
-_FENCE_SECONDS, _QUEUE_SECONDS = 1.5, 0.5
-_MESSAGES_PER_SECOND, _BYTES_PER_SECOND = 5000, 20 * 2**20
+# These four figures are used to estimate the pause. Every message is moved twice.
+_FENCE_SECONDS = 1.5
+_QUEUE_SECONDS = 0.5
+_MESSAGES_PER_SECOND = 5000
+_BYTES_PER_SECOND = 20 * 2**20
 _FEWER = "convert fewer queues at once"
 _RELAXED = "quorum_queue.property_equivalence.relaxed_checks_on_redeclaration"
 _MARK = f"mark it as classic on purpose (the global parameter {on_purpose.PARAMETER})"
@@ -44,28 +51,34 @@ def decide(
     all_in: Collection[str] = (),
     make_default: Collection[str] = (),
 ) -> ConversionPlan:
-    """A `wanted` queue that cannot be converted is a refusal. In the vhosts of `all_in`, such a queue stays classic.
+    """Return the plan that converts the `wanted` queues, and all classic queues in the vhosts of `all_in`.
 
-    The vhosts of `make_default` are converted like those, and then get quorum as their default queue type.
+    If a `wanted` queue cannot be converted, the plan has a refusal. Any other such queue just stays classic. The vhosts
+    of `make_default` are converted like those of `all_in`, and then get quorum as their default queue type.
     """
     version = facts.version
     if facts.is_too_old:
-        words = f"RabbitMQ {version} would refuse the declarations of a converted queue's clients"
-        return ConversionPlan(refusals=(Concern(ConcernKind.VERSION, words, "upgrade to RabbitMQ 3.13 first"),))
+        problem = f"RabbitMQ {version} would refuse the declarations of a converted queue's clients"
+        return ConversionPlan(refusals=(Concern(ConcernKind.VERSION, problem, "upgrade to RabbitMQ 3.13 first"),))
     if refusal := unknown_series(member.version for member in facts.members):
         return ConversionPlan(refusals=(refusal,))
-    asked: dict[str, dict[str, Row | None]] = {vhost: {} for vhost in (*all_in, *make_default)}
+    wanted_by_vhost: dict[str, dict[str, Row | None]] = {vhost: {} for vhost in (*all_in, *make_default)}
     for queue in wanted:
-        asked.setdefault(queue.vhost, {})[queue.name] = queue.arguments
-    whole, safe = set(all_in), set(make_default)
-    parts = [
-        _VhostPlanner(facts, vhost, version, vhost.name in safe).plan(asked[vhost.name], vhost.name in whole)
+        wanted_by_vhost.setdefault(queue.vhost, {})[queue.name] = queue.arguments
+    whole_vhosts = set(all_in)
+    quorum_default_vhosts = set(make_default)
+    vhost_plans = [
+        _VhostPlanner(facts, vhost, version, vhost.name in quorum_default_vhosts).plan(
+            wanted_by_vhost[vhost.name], vhost.name in whole_vhosts
+        )
         for vhost in facts.vhosts
-        if vhost.name in asked
+        if vhost.name in wanted_by_vhost
     ]
-    absent = sorted(asked.keys() - {vhost.name for vhost in facts.vhosts})
-    missing = tuple(Concern(ConcernKind.MISSING, "there is no such vhost", vhost=name) for name in absent)
-    plan = _joined([*parts, ConversionPlan(refusals=missing)])
+    missing_vhosts = sorted(wanted_by_vhost.keys() - {vhost.name for vhost in facts.vhosts})
+    missing_refusals = tuple(
+        Concern(ConcernKind.MISSING, "there is no such vhost", vhost=name) for name in missing_vhosts
+    )
+    plan = _joined([*vhost_plans, ConversionPlan(refusals=missing_refusals)])
     if plan.is_empty:
         return plan
     refusals = (*cluster_refusals(facts, _disk_bytes(plan), _FEWER), *_failing_declarations(facts, plan))
@@ -78,259 +91,337 @@ def decide(
 
 
 def unknown_series(versions: Iterable[str | None]) -> Concern | None:
-    """The refusal if the fence may not hold on one of these releases. None stands for a member that does not say."""
+    """Return a refusal if one of these RabbitMQ versions is unknown or too new, and otherwise None.
+
+    The code that keeps clients out uses RabbitMQ's internals, so it may not work on such a version. A None in
+    `versions` stands for a member that did not report one, and is skipped.
+    """
     for version in filter(None, versions):
-        numbers = series(version)
-        if numbers is None or numbers > NEWEST_FENCED:
-            words = f"RabbitMQ {version} is none of the releases that this rmqcluster can convert queues on"
-            return Concern(ConcernKind.VERSION, words, "update rmqcluster first")
+        release_series = series(version)
+        if release_series is None or release_series > NEWEST_FENCED:
+            problem = f"RabbitMQ {version} is none of the releases that this rmqcluster can convert queues on"
+            return Concern(ConcernKind.VERSION, problem, "update rmqcluster first")
     return None
 
 
 def with_file_edits(plan: ConversionPlan, rows: Iterable[Row]) -> ConversionPlan:
-    """Names each of these queues of the definitions file whose row would contradict the converted queue."""
-    written = {(row["vhost"], row["name"]): row.get("arguments", {}) for row in rows}
+    """Return the plan with a caveat for each converted queue that its row in the definitions file would contradict.
+
+    `rows` are the queues of that file.
+    """
+    arguments_in_file = {(row["vhost"], row["name"]): row.get("arguments", {}) for row in rows}
     edits = []
     for queue in plan.queues:
-        if (asked := written.get((queue.vhost, queue.name))) is None:
+        if (file_arguments := arguments_in_file.get((queue.vhost, queue.name))) is None:
             continue
-        kind = asked.get(TYPE, queue.arguments[TYPE])
-        if kind not in (CLASSIC, QUORUM):
-            words = f"the definitions file calls it a {kind}, but it was declared as a {queue.old_type} queue"
-            fix = f"if it should be a {kind}, empty and delete it instead of converting it"
-            edits.append(Concern(ConcernKind.FILE, words, fix, queue.vhost, queue.name))
-        elif queue.arguments != (quorum_arguments(asked) if kind == QUORUM else {**asked, TYPE: kind}):
-            words, fix = "its row in the definitions file differs", f'give it "arguments": {as_text(queue.arguments)}'
-            edits.append(Concern(ConcernKind.FILE, words, fix, queue.vhost, queue.name))
+        file_type = file_arguments.get(TYPE, queue.arguments[TYPE])
+        if file_type not in (CLASSIC, QUORUM):
+            problem = f"the definitions file calls it a {file_type}, but it was declared as a {queue.old_type} queue"
+            fix = f"if it should be a {file_type}, empty and delete it instead of converting it"
+            edits.append(Concern(ConcernKind.FILE, problem, fix, queue.vhost, queue.name))
+        elif queue.arguments != (
+            quorum_arguments(file_arguments) if file_type == QUORUM else {**file_arguments, TYPE: file_type}
+        ):
+            problem = "its row in the definitions file differs"
+            fix = f'give it "arguments": {as_text(queue.arguments)}'
+            edits.append(Concern(ConcernKind.FILE, problem, fix, queue.vhost, queue.name))
     return replace(plan, caveats=(*edits, *plan.caveats))
 
 
 class _VhostPlanner:
+    """Builds the plan for one vhost. `wants_default` says that its default queue type is to become quorum."""
+
     def __init__(self, facts: ConversionFacts, vhost: VhostFacts, version: str, wants_default: bool) -> None:
-        self._vhost, self._version, self._mark, self._wants_default = vhost, version, facts.mark, wants_default
+        self._vhost = vhost
+        self._version = version
+        self._mark = facts.mark
+        self._wants_default = wants_default
         self._default_now = vhost.default or facts.default
-        self._default = QUORUM if wants_default else self._default_now
+        self._default = QUORUM if wants_default else self._default_now  # after the conversion
         self._changes_default = wants_default and vhost.default != QUORUM
-        self._facts, self._routing = facts, VhostRouting(vhost, version, facts.has_khepri)
+        self._facts = facts
+        self._routing = VhostRouting(vhost, version, facts.has_khepri)
         self._queues = {queue["name"]: queue for queue in vhost.queues}
         self._policies, self._operator_policies = (
             PolicyTranslation([QueuePolicy.of(row, self._queues) for row in rows], version, is_operator)
             for rows, is_operator in ((vhost.policies, False), (vhost.operator_policies, True))
         )
         self._converted: list[QueueConversion] = []
-        self._stays: list[Concern] = []
+        self._stays: list[Concern] = []  # the reasons why queues stay classic
         self._caveats: list[Concern] = []
         self._refusals: list[Concern] = []
 
     def plan(self, asked: Mapping[str, Row | None], is_all: bool) -> ConversionPlan:
-        is_all, name = is_all or self._wants_default, self._vhost.name
+        """Return the plan that converts the queues in `asked` and, if `is_all`, every other classic queue.
+
+        `asked` maps a queue's name to its new arguments, or to None if its present arguments are to be translated.
+        """
+        is_all = is_all or self._wants_default
+        vhost_name = self._vhost.name
         for queue_name, arguments in asked.items():
-            self._named(queue_name, arguments, is_all)
+            self._plan_named(queue_name, arguments, is_all)
         for queue in self._queues.values():
             if is_all and queue["name"] not in asked and queue["type"] == CLASSIC and not queue.get("exclusive"):
-                self._unnamed(queue)
-        new = [self._queues[queue.name] for queue in self._converted if queue.old_type != queue.arguments[TYPE]]
-        policies, operator_policies = (self._added(kind, new) for kind in (self._policies, self._operator_policies))
+                self._plan_unnamed(queue)
+        becoming_quorum = [
+            self._queues[queue.name] for queue in self._converted if queue.old_type != queue.arguments[TYPE]
+        ]
+        policies, operator_policies = (
+            self._added_policies(translation, becoming_quorum)
+            for translation in (self._policies, self._operator_policies)
+        )
         if self._converted:
             self._caveats += self._side_effects()
             self._refusals += self._queue_limits()
         if self._changes_default:
-            words = (
+            consequence = (
                 "new durable queues become quorum queues: declaring one with x-max-priority or x-queue-mode, or "
                 "without a name, gets 406, and consuming from one with global QoS gets 540"
             )
             self._caveats.append(
-                Concern(ConcernKind.NEW_DEFAULT, words, "such clients can ask for x-queue-type classic")
+                Concern(ConcernKind.NEW_DEFAULT, consequence, "such clients can ask for x-queue-type classic")
             )
-        is_pinned = new and self._vhost.default is None and is_older(self._version, "4.0")
+        # Before RabbitMQ 4.0, a converted queue can be redeclared without a type only if its vhost stores a default.
+        stores_default = becoming_quorum and self._vhost.default is None and is_older(self._version, "4.0")
         return ConversionPlan(
             tuple(self._converted),
             policies,
             operator_policies,
-            (name,) if self._changes_default else (),
-            {name: self._default_now} if is_pinned else {},
+            (vhost_name,) if self._changes_default else (),
+            {vhost_name: self._default_now} if stores_default else {},
             stays_classic=tuple(self._stays),
             caveats=tuple(self._placed(self._caveats)),
             refusals=tuple(self._placed(self._refusals)),
             pause_seconds=_pause_seconds(self._converted),
         )
 
-    def _named(self, name: str, asked: Row | None, is_all: bool) -> None:
+    def _plan_named(self, name: str, wanted_arguments: Row | None, is_all: bool) -> None:
+        """Plan a queue that was asked for by name: convert it, leave it if it needs no change, or refuse."""
         queue = self._queues.get(name)
         if queue is None:
             self._refusals.append(Concern(ConcernKind.MISSING, "there is no such queue", queue=name))
             return
-        if queue["type"] == QUORUM and asked is None:
+        if queue["type"] == QUORUM and wanted_arguments is None:
             return
-        arguments = queues.new_arguments(queue, asked, is_all and not self._is_marked(name))
+        arguments = queues.new_arguments(queue, wanted_arguments, is_all and not self._is_marked(name))
         if arguments[TYPE] == CLASSIC == queue["type"]:
-            self._meets_default(queue, is_on_purpose=True)
+            self._check_new_default(queue, is_on_purpose=True)
         if "arguments" in queue and arguments == {**queue["arguments"], TYPE: queue["type"]}:
             return
         if obstacle := self._obstacle(queue):
             self._refusals += self._placed([obstacle], name)
             return
-        refusals = [*queues.refusals(queue, arguments, self._effective(queue), self._version)]
-        if arguments[TYPE] == QUORUM and (asked is None or asked.get("x-overflow") != arguments.get("x-overflow")):
+        refusals = [*queues.refusals(queue, arguments, self._effective_policy(queue), self._version)]
+        if arguments[TYPE] == QUORUM and (
+            wanted_arguments is None or wanted_arguments.get("x-overflow") != arguments.get("x-overflow")
+        ):
             refusals += queues.locked_out(queue, self._default)
         self._refusals += self._placed(refusals, name)
         if not refusals:
             self._convert(queue, arguments)
 
-    def _unnamed(self, queue: Row) -> None:
+    def _plan_unnamed(self, queue: Row) -> None:
+        """Plan a classic queue that is included only because its whole vhost is converted.
+
+        It stays classic if it is marked so, cannot be converted, or would lose a feature.
+        """
         name = queue["name"]
         if self._is_marked(name):
             reasons = [Concern(ConcernKind.MARKED, "it is marked as classic on purpose")]
         elif obstacle := self._obstacle(queue):
             reasons = [obstacle]
         else:
-            arguments, policy = queues.new_arguments(queue, None, True), self._effective(queue)
+            arguments = queues.new_arguments(queue, None, True)
+            policy = self._effective_policy(queue)
             reasons = [
                 *queues.refusals(queue, arguments, policy, self._version),
                 *queues.locked_out(queue, self._default),
             ]
-            anyway = Command.naming("convert", name, vhost=self._vhost.name)
+            convert_command = Command.naming("convert", name, vhost=self._vhost.name)
             losses = queues.losses(queue, policy, self._version)
-            reasons = reasons or [replace(loss, fix=f"to accept that: {anyway}") for loss in losses]
+            reasons = reasons or [replace(loss, fix=f"to accept that: {convert_command}") for loss in losses]
             if not reasons:
                 self._convert(queue, arguments)
                 return
         self._stays += self._placed(reasons, name)
-        self._meets_default(queue, self._is_marked(name) or "x-internal-purpose" in queue.get("arguments", {}))
+        self._check_new_default(queue, self._is_marked(name) or "x-internal-purpose" in queue.get("arguments", {}))
 
     def _obstacle(self, queue: Row) -> Concern | None:
+        """Return the reason why this queue or its bindings cannot be recreated, or None."""
         return queues.obstacle(queue) or self._routing.obstacle(queue["name"])
 
-    def _meets_default(self, queue: Row, is_on_purpose: bool) -> None:
-        """For a queue that stays classic. Whether its clients name that type cannot be seen."""
+    def _check_new_default(self, queue: Row, is_on_purpose: bool) -> None:
+        """Record what a new quorum default means for a queue that stays classic.
+
+        Clients that declare the queue without a type would be refused, and we cannot see whether any do. That is a
+        caveat if the queue is classic on purpose, and otherwise a refusal.
+        """
         name = queue["name"]
         if not self._changes_default or not queues.can_be_quorum(queue) or name.startswith("amq."):
             return
-        words = "once the default is quorum, a client that declares it without x-queue-type classic gets 406"
+        problem = "once the default is quorum, a client that declares it without x-queue-type classic gets 406"
         if is_on_purpose:
-            self._caveats.append(Concern(ConcernKind.REDECLARATION, words, queue=name))
+            self._caveats.append(Concern(ConcernKind.REDECLARATION, problem, queue=name))
         else:
             fix = f"convert it, or change its clients and {_MARK}"
-            self._refusals.append(Concern(ConcernKind.REDECLARATION, words, fix, queue=name))
+            self._refusals.append(Concern(ConcernKind.REDECLARATION, problem, fix, queue=name))
 
     def _convert(self, queue: Row, arguments: Row) -> None:
-        name, backlog = queue["name"], (queue["messages"], queue["bytes"])
-        old = queue["type"], queue["arguments"]
+        """Add the queue to the plan, with its new arguments and its caveats."""
+        name = queue["name"]
+        backlog = (queue["messages"], queue["bytes"])
+        old_type_and_arguments = queue["type"], queue["arguments"]
         caveats = tuple(self._placed(self._queue_caveats(queue, arguments), name))
-        self._converted.append(QueueConversion(self._vhost.name, name, arguments, *backlog, caveats, *old))
+        self._converted.append(
+            QueueConversion(self._vhost.name, name, arguments, *backlog, caveats, *old_type_and_arguments)
+        )
 
     def _queue_caveats(self, queue: Row, arguments: Row) -> Iterator[Concern]:
-        policy = self._effective(queue)
+        policy = self._effective_policy(queue)
         yield from queues.caveats(queue, arguments, policy, self._version, self._default)
         yield from queues.of_backlog(queue)
         yield from self._routing.caveats(queue["name"])
         if self._facts.plugins is None:
             yield Concern(ConcernKind.PLUGIN, "the enabled plugins could not be read, and one may act on it")
         for plugin in unknown_plugins(self._facts.plugins or ()):
-            words = f"rmqcluster does not know the plugin {plugin}, which may act on it or keep data about it"
-            yield Concern(ConcernKind.PLUGIN, words, "check that it works with quorum queues")
+            problem = f"rmqcluster does not know the plugin {plugin}, which may act on it or keep data about it"
+            yield Concern(ConcernKind.PLUGIN, problem, "check that it works with quorum queues")
         if queue["type"] != arguments[TYPE]:
             yield from observed({**queue["arguments"], **arguments}, policy, self._version)
 
     def _queue_limits(self) -> Iterator[Concern]:
-        """All helpers of a vhost exist at once. The trial queue is gone before the first, and needs no further room."""
-        helpers = len(self._converted)
-        of_cluster = [member.queue_limit for member in self._facts.members if member.queue_limit is not None]
-        for name, most, present in (
-            ("the vhost's max-queues", self._vhost.queue_limit, len(self._queues)),
-            ("cluster_queue_limit", min(of_cluster, default=None), self._facts.queue_count),
-        ):
-            if most is not None and present + helpers > most:
-                words = f"{name} is {most:,}, and there are {present:,} queues, but each converted one needs a helper"
-                fewer = f", or convert at most {most - present:,} at once" if most > present else ""
-                yield Concern(ConcernKind.QUEUE_LIMIT, words, f"raise it to {present + helpers:,} meanwhile{fewer}")
+        """Yield a refusal for each limit on the number of queues that the helper queues would exceed.
 
-    def _added(self, translation: PolicyTranslation, new: Sequence[Row]) -> tuple[Row, ...]:
-        existing = {name for name, queue in self._queues.items() if queue["type"] == QUORUM}
-        added, concerns = translation.additions(new, existing, self._changes_default)
+        All helpers of a vhost exist at the same time. The trial queue, which tests the new arguments, is deleted before
+        the first helper is declared, so it needs no further room.
+        """
+        helper_count = len(self._converted)
+        cluster_limits = [member.queue_limit for member in self._facts.members if member.queue_limit is not None]
+        for limit_name, limit, queue_count in (
+            ("the vhost's max-queues", self._vhost.queue_limit, len(self._queues)),
+            ("cluster_queue_limit", min(cluster_limits, default=None), self._facts.queue_count),
+        ):
+            if limit is not None and queue_count + helper_count > limit:
+                problem = (
+                    f"{limit_name} is {limit:,}, and there are {queue_count:,} queues, "
+                    "but each converted one needs a helper"
+                )
+                alternative = f", or convert at most {limit - queue_count:,} at once" if limit > queue_count else ""
+                yield Concern(
+                    ConcernKind.QUEUE_LIMIT,
+                    problem,
+                    f"raise it to {queue_count + helper_count:,} meanwhile{alternative}",
+                )
+
+    def _added_policies(self, translation: PolicyTranslation, becoming_quorum: Sequence[Row]) -> tuple[Row, ...]:
+        """Return the rows of the policies that the new quorum queues need, and record the related caveats."""
+        quorum_names = {name for name, queue in self._queues.items() if queue["type"] == QUORUM}
+        new_policies, concerns = translation.additions(becoming_quorum, quorum_names, self._changes_default)
         self._caveats += concerns
-        used = (translation.applied(queue, CLASSIC) for queue in new)
-        if mirroring := sorted({policy.name for policy in used if policy and policy.definition.keys() & MIRRORING}):
-            words = f"mirroring in the policy {listed(tuple(mirroring))} is not needed for converted queues"
-            self._caveats.append(Concern(ConcernKind.MIRRORING, words, "remove its ha-* keys before RabbitMQ 4"))
-        return tuple(policy.row(self._vhost.name) for policy in added)
+        present_policies = (translation.applied(queue, CLASSIC) for queue in becoming_quorum)
+        if mirroring := sorted(
+            {policy.name for policy in present_policies if policy and policy.definition.keys() & MIRRORING}
+        ):
+            note = f"mirroring in the policy {listed(tuple(mirroring))} is not needed for converted queues"
+            self._caveats.append(Concern(ConcernKind.MIRRORING, note, "remove its ha-* keys before RabbitMQ 4"))
+        return tuple(policy.row(self._vhost.name) for policy in new_policies)
 
     def _side_effects(self) -> Iterator[Concern]:
-        converted = {queue.name for queue in self._converted}
-        others = (queue for name, queue in self._queues.items() if name not in converted)
-        deletions = [deletion for deletion in map(queues.deletion, others) if deletion]
+        """Yield the caveats about the vhost's other queues, and about its shovels and federation links."""
+        converted_names = {queue.name for queue in self._converted}
+        other_queues = (queue for name, queue in self._queues.items() if name not in converted_names)
+        deletions = [deletion for deletion in map(queues.deletion, other_queues) if deletion]
         yield from deletions
         rerouted = self._routing.of_deleting({deletion.queue for deletion in deletions})
-        yield from dict.fromkeys((*rerouted, *self._routing.bystanders(converted)))
+        yield from dict.fromkeys((*rerouted, *self._routing.bystanders(converted_names)))
         for link in self._vhost.links:
             yield Concern(ConcernKind.LINK, f"the {link} restarts, and may repeat messages that were not confirmed")
 
-    def _effective(self, queue: Row) -> Row:
+    def _effective_policy(self, queue: Row) -> Row:
+        """Return the settings that the queue now gets from its policy and its operator policy together."""
         if queue["type"] not in (CLASSIC, QUORUM):
             return {}
-        return merged(*(kind.applied(queue, queue["type"]) for kind in (self._policies, self._operator_policies)))
+        return merged(
+            *(translation.applied(queue, queue["type"]) for translation in (self._policies, self._operator_policies))
+        )
 
     def _is_marked(self, name: str) -> bool:
+        """Tell whether the operator has marked this queue as classic on purpose."""
         return on_purpose.is_classic_on_purpose(self._mark, self._vhost.name, name)
 
     def _placed(self, concerns: Iterable[Concern], queue: str = "") -> list[Concern]:
+        """Return the concerns with this vhost filled in, and with `queue` if that is given."""
         return [replace(concern, vhost=self._vhost.name, queue=queue or concern.queue) for concern in concerns]
 
 
 def _pause_seconds(converted: Sequence[QueueConversion]) -> float:
-    moves = (2 * (queue.messages / _MESSAGES_PER_SECOND + queue.bytes / _BYTES_PER_SECOND) for queue in converted)
-    return round(_FENCE_SECONDS + _QUEUE_SECONDS * len(converted) + sum(moves), 1) if converted else 0.0
+    """Estimate how long clients are kept out while these queues of one vhost are converted."""
+    move_seconds = (
+        2 * (queue.messages / _MESSAGES_PER_SECOND + queue.bytes / _BYTES_PER_SECOND) for queue in converted
+    )
+    return round(_FENCE_SECONDS + _QUEUE_SECONDS * len(converted) + sum(move_seconds), 1) if converted else 0.0
 
 
-def _joined(parts: Sequence[ConversionPlan]) -> ConversionPlan:
+def _joined(plans: Sequence[ConversionPlan]) -> ConversionPlan:
+    """Merge several plans into one. Vhosts are converted one after another, so its pause is their longest."""
     sections = [section.name for section in fields(ConversionPlan) if section.default == ()]
     return ConversionPlan(
-        **{section: tuple(entry for part in parts for entry in getattr(part, section)) for section in sections},
-        pinned_defaults={vhost: kind for part in parts for vhost, kind in part.pinned_defaults.items()},
-        pause_seconds=max(part.pause_seconds for part in parts),
+        **{section: tuple(entry for plan in plans for entry in getattr(plan, section)) for section in sections},
+        pinned_defaults={vhost: queue_type for plan in plans for vhost, queue_type in plan.pinned_defaults.items()},
+        pause_seconds=max(plan.pause_seconds for plan in plans),
     )
 
 
 def _failing_declarations(facts: ConversionFacts, plan: ConversionPlan) -> Iterator[Concern]:
-    quorum = {(queue.vhost, queue.name) for queue in plan.queues if queue.arguments[TYPE] == QUORUM}
-    if quorum and (strict := tuple(member.name for member in facts.members if member.is_strict)):
-        words = f"clients could not declare a converted queue, since {listed(strict)} has {_RELAXED} = false"
-        yield Concern(ConcernKind.SETTING, words, "remove that setting, and restart")
+    """Yield a refusal for each reason why a new quorum queue could not be declared, by us or by its clients."""
+    new_quorum_queues = {(queue.vhost, queue.name) for queue in plan.queues if queue.arguments[TYPE] == QUORUM}
+    if new_quorum_queues and (strict_members := tuple(member.name for member in facts.members if member.is_strict)):
+        problem = f"clients could not declare a converted queue, since {listed(strict_members)} has {_RELAXED} = false"
+        yield Concern(ConcernKind.SETTING, problem, "remove that setting, and restart")
     for vhost in facts.vhosts:
-        for queue in (queue for queue in vhost.queues if (vhost.name, queue["name"]) in quorum):
-            for other in queue.get("namesakes", ()):
-                if other["type"] == QUORUM or (other["vhost"], other["name"]) in quorum:
-                    words = (
-                        f"as a quorum queue it would have the same internal name as {other['vhost']} {other['name']}"
+        for queue in (queue for queue in vhost.queues if (vhost.name, queue["name"]) in new_quorum_queues):
+            for namesake in queue.get("namesakes", ()):
+                if namesake["type"] == QUORUM or (namesake["vhost"], namesake["name"]) in new_quorum_queues:
+                    problem = (
+                        "as a quorum queue it would have the same internal name as "
+                        f"{namesake['vhost']} {namesake['name']}"
                     )
-                    yield Concern(ConcernKind.CLASH, words, f"rename one, or {_MARK}", vhost.name, queue["name"])
+                    yield Concern(ConcernKind.CLASH, problem, f"rename one, or {_MARK}", vhost.name, queue["name"])
 
 
 def _unknown_disks(facts: ConversionFacts, plan: ConversionPlan, fix: str) -> Iterator[Concern]:
+    """Yield a concern with the advice `fix` if queues are converted while a member's free disk space is unknown."""
     if not plan.queues:
         return
-    if unknown := [member.name for member in facts.members if member.version and member.disk_bytes is None]:
-        words = f"the free disk space of {listed(tuple(unknown))} is unknown"
-        yield Concern(ConcernKind.DISK, words, fix)
+    if unmeasured_members := [member.name for member in facts.members if member.version and member.disk_bytes is None]:
+        problem = f"the free disk space of {listed(tuple(unmeasured_members))} is unknown"
+        yield Concern(ConcernKind.DISK, problem, fix)
 
 
 def _scarce_memory(facts: ConversionFacts, plan: ConversionPlan) -> Iterator[Concern]:
-    """No refusal: the mover first has the log of quorum queues written out, which an idle member may never do."""
+    """Yield a caveat for each member that is close to its memory alarm.
+
+    This is no refusal, because the conversion may free that memory: it first makes the quorum queues flush their
+    write-ahead log, which an idle member may never do by itself.
+    """
     for member in facts.members if plan.queues else ():
         if member.memory_bytes is None or member.memory_limit is None:
             continue
         if member.memory_bytes < (margin := min(MOVER_MARGIN_BYTES, math.ceil(member.memory_limit * RESERVE))):
-            words = f"{member.name} is within {_mib(margin)} of its memory alarm, and no message moves while it is"
-            yield Concern(ConcernKind.ALARM, words, "let consumers catch up, or give it more memory")
+            problem = f"{member.name} is within {_mib(margin)} of its memory alarm, and no message moves while it is"
+            yield Concern(ConcernKind.ALARM, problem, "let consumers catch up, or give it more memory")
 
 
 def cluster_refusals(facts: ConversionFacts, needed: int, less: str) -> Iterator[Concern]:
-    """For work that needs so many bytes on each member. `less` says how to need less."""
+    """Yield the reasons why the cluster is not fit for work that takes `needed` bytes of disk on each member.
+
+    `less` is advice on how to need less disk. Migrations use this check too.
+    """
     if len({series(member.version) for member in facts.members if member.version}) > 1:
         yield Concern(ConcernKind.VERSION, "the members run different series of RabbitMQ", "finish the upgrade first")
     if facts.older_members:
-        words = f"an earlier release of rmqcluster runs on {listed(tuple(facts.older_members))}"
-        yield Concern(ConcernKind.OLDER_RELEASE, words, "update all members first")
+        problem = f"an earlier release of rmqcluster runs on {listed(tuple(facts.older_members))}"
+        yield Concern(ConcernKind.OLDER_RELEASE, problem, "update all members first")
     for member in facts.members:
         if member.version is None:
             yield Concern(ConcernKind.MEMBER, f"{member.name} is down or does not answer", f"see: {STATUS}")
@@ -338,16 +429,20 @@ def cluster_refusals(facts: ConversionFacts, needed: int, less: str) -> Iterator
             fix = f"run: {Command(f'revive {member.name}')}"
             yield Concern(ConcernKind.MEMBER, f"{member.name} is in maintenance", fix)
         elif member.disk_bytes is not None and needed > max(member.disk_bytes, 0):
-            words = f"{member.name} needs {_mib(needed)} of disk, and has {_mib(member.disk_bytes)} above its alarm"
-            yield Concern(ConcernKind.DISK, words, f"free some, let consumers catch up, or {less}")
+            problem = f"{member.name} needs {_mib(needed)} of disk, and has {_mib(member.disk_bytes)} above its alarm"
+            yield Concern(ConcernKind.DISK, problem, f"free some, let consumers catch up, or {less}")
     for alarm in facts.alarms:
         yield Concern(ConcernKind.ALARM, f"an alarm blocks publishing ({alarm})", f"see: {STATUS}")
 
 
 def _disk_bytes(plan: ConversionPlan) -> int:
-    """Any member may get a replica of both the helper queue and the new one, and Raft frees a log late."""
-    written = sum(2 * (queue.bytes + queue.messages * queues.PROPERTIES_BYTES) for queue in plan.queues)
-    return written + MOVER_MARGIN_BYTES if plan.queues else 0
+    """Estimate the disk space that the plan needs on each member.
+
+    Every message counts twice: any member may get a replica of both the helper queue and the new queue, and Raft frees
+    a log's space late.
+    """
+    written_bytes = sum(2 * (queue.bytes + queue.messages * queues.PROPERTIES_BYTES) for queue in plan.queues)
+    return written_bytes + MOVER_MARGIN_BYTES if plan.queues else 0
 
 
 def _mib(size_bytes: int) -> str:

@@ -1,4 +1,8 @@
-"""Plans a conversion on the running cluster, with this machine's RabbitMQ tools. It changes nothing."""
+"""Plans a conversion for the running cluster, without changing anything.
+
+It reads the facts from a broker with this machine's RabbitMQ tools, lets `planner.py` decide, and adds what `survey.py`
+finds about disconnecting the clients.
+"""
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -21,7 +25,10 @@ from rmqcluster.operate.session import Session
 
 @dataclass(frozen=True, slots=True)
 class Selection:
-    """The queues that an operator has named, or without `names` all classic ones; and how their arguments change."""
+    """The queues that the operator wants to convert, and the changes to their arguments.
+
+    Without `names`, all classic queues are meant. Without `vhost`, all vhosts are searched.
+    """
 
     names: Sequence[str] = ()
     vhost: str | None = None
@@ -35,7 +42,10 @@ def plan_conversion(
     all_in: Collection[str] = (),
     make_default: Collection[str] = (),
 ) -> ConversionPlan:
-    """See `decide`. Raises BrokerUnavailable, StoreUnavailable and ConfigurationError; refusals are in the plan."""
+    """Read the cluster, and return the plan. The arguments are those of `planner.decide`.
+
+    Refusals are part of the plan. Raises BrokerUnavailable, StoreUnavailable or ConfigurationError.
+    """
     queues = tuple(wanted)
     vhosts = {*all_in, *make_default, *(queue.vhost for queue in queues)}
     if not vhosts:
@@ -44,20 +54,27 @@ def plan_conversion(
 
 
 def plan_selection(session: Session, selection: Selection) -> ConversionPlan:
-    """Also raises WrongArgument."""
+    """Return the plan for the operator's selection, with caveats about contradicting rows in the definitions file.
+
+    Raises WrongArgument if a vhost, queue or argument in the selection is unknown or ambiguous, and otherwise raises as
+    `plan_conversion` does.
+    """
     facts = read_facts(session, None if selection.vhost is None else [selection.vhost])
     if facts.is_too_old:
         return decide(facts)
     if selection.vhost is not None and not facts.vhosts:
         raise WrongArgument(f"there is no vhost {printable(selection.vhost)}")
-    places = _by_name(facts)
-    wanted = [_wanted(places.get(name, {}), selection, name) for name in selection.names]
+    queues_by_name = _by_name(facts)
+    wanted = [_wanted(queues_by_name.get(name, {}), selection, name) for name in selection.names]
     plan = decide(facts, wanted, all_in=() if wanted else [vhost.name for vhost in facts.vhosts])
     return with_file_edits(survey.surveyed(session, plan), _defined_queues(session))
 
 
 def _defined_queues(session: Session) -> Sequence[Row]:
-    """Empty if the file cannot be read here: the conversion does not depend on it."""
+    """Return the queues in the definitions file.
+
+    The result is empty if the file cannot be read here, since the conversion does not depend on it.
+    """
     try:
         return (load(session.settings.paths.definitions, session.settings.vhost) or {}).get("queues", [])
     except ConfigurationError:
@@ -65,46 +82,63 @@ def _defined_queues(session: Session) -> Sequence[Row]:
 
 
 def wanted_queue(facts: ConversionFacts, selection: Selection, name: str) -> WantedQueue:
-    """Raises WrongArgument unless the name is that of exactly one queue. Pure."""
+    """Find the queue of this name in the facts, and apply the selection's changes to its arguments.
+
+    Raises WrongArgument unless exactly one queue has that name.
+    """
     return _wanted(_by_name(facts).get(name, {}), selection, name)
 
 
 def _by_name(facts: ConversionFacts) -> Mapping[str, Mapping[str, Row]]:
-    """The queues of each name, by their vhost."""
-    places: dict[str, dict[str, Row]] = {}
+    """Index the rows of all queues by the queue's name, and then by its vhost."""
+    queues_by_name: dict[str, dict[str, Row]] = {}
     for vhost in facts.vhosts:
         for queue in vhost.queues:
-            places.setdefault(queue["name"], {})[vhost.name] = queue
-    return places
+            queues_by_name.setdefault(queue["name"], {})[vhost.name] = queue
+    return queues_by_name
 
 
-def _wanted(rows: Mapping[str, Row], selection: Selection, name: str) -> WantedQueue:
-    if not rows:
+def _wanted(rows_by_vhost: Mapping[str, Row], selection: Selection, name: str) -> WantedQueue:
+    """Return what the selection wants the queue `name` to become. `rows_by_vhost` are all queues of that name."""
+    if not rows_by_vhost:
         raise WrongArgument(printable(f"there is no queue {name} in {selection.vhost or 'any vhost'}"))
-    if len(rows) > 1:
-        raise WrongArgument(printable(f"there is a queue {name} in {listed(tuple(rows))}: choose one with --vhost"))
-    [(vhost, queue)] = rows.items()
+    if len(rows_by_vhost) > 1:
+        raise WrongArgument(
+            printable(f"there is a queue {name} in {listed(tuple(rows_by_vhost))}: choose one with --vhost")
+        )
+    [(vhost, queue)] = rows_by_vhost.items()
     if not (selection.set_arguments or selection.unset_arguments):
         return WantedQueue(vhost, name)
-    present = queue.get("arguments", selection.unset_arguments)
-    # A known one may be gone because the command is run again.
-    if typos := [key for key in selection.unset_arguments if key not in present and not is_queue_argument(key)]:
+    present_arguments = queue.get("arguments", selection.unset_arguments)
+    # An argument that RabbitMQ knows is no typo: an earlier run of the same command may have removed it.
+    if typos := [
+        key for key in selection.unset_arguments if key not in present_arguments and not is_queue_argument(key)
+    ]:
         raise WrongArgument(printable(f"the queue {name} has no argument {listed(tuple(typos))}"))
-    kept = {key: value for key, value in queue.get("arguments", {}).items() if key not in selection.unset_arguments}
-    return WantedQueue(vhost, name, {**kept, TYPE: QUORUM, **selection.set_arguments})
+    kept_arguments = {
+        key: value for key, value in queue.get("arguments", {}).items() if key not in selection.unset_arguments
+    }
+    return WantedQueue(vhost, name, {**kept_arguments, TYPE: QUORUM, **selection.set_arguments})
 
 
 def read_facts(session: Session, vhosts: Collection[str] | None) -> ConversionFacts:
-    """From the first broker that answers, this machine's own first."""
+    """Read the facts of these vhosts, or of all if `vhosts` is None.
+
+    They come from the first broker that answers, and this machine's own is tried first.
+    """
     cookie = members_cookie(session)
-    expression, view = conversion_facts.expression(vhosts), session.store.snapshot()
-    announced = ConversionFacts([MemberFacts(node, said.version) for node, said in view.announcements.items()], ())
-    if announced.is_too_old:  # it lacks what the expression calls
-        return announced
-    older = members.unaware_of(view, OperationKind.CONVERT)
-    evaluate, nodes = evaluator(session, cookie), preferring(members.serving(view), session.settings.node)
+    expression = conversion_facts.expression(vhosts)
+    view = session.store.snapshot()
+    announced_facts = ConversionFacts(
+        [MemberFacts(node, announcement.version) for node, announcement in view.announcements.items()], ()
+    )
+    if announced_facts.is_too_old:  # Such a RabbitMQ lacks functions that the expression calls.
+        return announced_facts
+    older_members = members.unaware_of(view, OperationKind.CONVERT)
+    evaluate = evaluator(session, cookie)
+    nodes = preferring(members.serving(view), session.settings.node)
 
     def inspect(node: str) -> ConversionFacts:
         return conversion_facts.parse(evaluate(node, expression, conversion_facts.DEADLINE_SECONDS))
 
-    return replace(first_evaluation(nodes, inspect, "the queues could not be inspected"), older_members=older)
+    return replace(first_evaluation(nodes, inspect, "the queues could not be inspected"), older_members=older_members)

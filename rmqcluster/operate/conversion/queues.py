@@ -1,4 +1,8 @@
-"""Whether one queue can be converted, to which arguments, and what its users have to know. Pure."""
+"""Judges a single queue for `planner.py`: whether it can be converted, to which arguments, and with which caveats.
+
+A `queue` is a row as described in `facts.VhostFacts`, and `arguments` are those of the queue that replaces it. A
+`policy` is the queue's effective one: its policy merged with its operator policy. Nothing here contacts a broker.
+"""
 
 from collections.abc import Iterator
 
@@ -17,11 +21,14 @@ from rmqcluster.broker.definitions.translation import (
 )
 from rmqcluster.cluster.core.versions import is_older
 
-PROPERTIES_BYTES = 256  # assumed of a message, where only the size of its body is known
+PROPERTIES_BYTES = 256  # the assumed size of a message's properties, since only the size of its body is known
+# Arguments that belong to quorum queues, and those that belong to streams.
 _OF_QUORUM = ("x-delivery-limit", "x-dead-letter-strategy", "x-quorum-initial-group-size", "x-max-in-memory-length")
 _OF_STREAMS = ("x-max-age", "x-stream-max-segment-size-bytes", "x-stream-filter-size-bytes", "x-initial-cluster-size")
+# For each queue type, the arguments that it does not support.
 _FOREIGN = {CLASSIC: (*_OF_QUORUM, "x-max-in-memory-bytes", *_OF_STREAMS), QUORUM: (*CLASSIC_ARGUMENTS, *_OF_STREAMS)}
-# Relaxed checks compare only these. They apply to a declaration that says "classic", as the vhost's default may.
+# When a client redeclares a quorum queue as classic, explicitly or through the vhost's default, RabbitMQ's
+# relaxed checks compare only these arguments.
 _ALWAYS_COMPARED = frozenset(
     {"x-dead-letter-exchange", "x-dead-letter-routing-key", "x-expires", "x-message-ttl"}
     | {"x-max-length", "x-max-length-bytes", "x-single-active-consumer"}
@@ -29,16 +36,24 @@ _ALWAYS_COMPARED = frozenset(
 
 
 def can_be_quorum(queue: Row) -> bool:
-    """Only for such a declaration does a vhost's default queue type count."""
+    """Tell whether the queue is durable, and neither exclusive nor auto-delete.
+
+    A vhost's default queue type applies only to such a queue.
+    """
     return bool(queue.get("durable")) and not (queue.get("exclusive") or queue.get("auto_delete"))
 
 
 def obstacle(queue: Row) -> Concern | None:
-    """Why it cannot be made again, whatever its arguments."""
+    """Return the reason why the queue cannot be replaced, whatever its new arguments are, or None."""
     if queue["type"] not in (CLASSIC, QUORUM):
         return Concern(ConcernKind.TYPE, f"it is a {queue['type']}, and only classic and quorum queues are converted")
     if not can_be_quorum(queue):
-        trait = "exclusive" if queue.get("exclusive") else "auto-delete" if queue.get("auto_delete") else "transient"
+        if queue.get("exclusive"):
+            trait = "exclusive"
+        elif queue.get("auto_delete"):
+            trait = "auto-delete"
+        else:
+            trait = "transient"
         return Concern(ConcernKind.TEMPORARY, f"it is {trait}, which a quorum queue cannot be")
     if queue["name"].startswith("amq.") or "x-internal-purpose" in queue.get("arguments", {}):
         return Concern(ConcernKind.RESERVED, "RabbitMQ or one of its plugins named it, and only they can declare it")
@@ -50,91 +65,114 @@ def obstacle(queue: Row) -> Concern | None:
 
 
 def new_arguments(queue: Row, asked: Row | None, prefers_quorum: bool) -> Row:
+    """Return all arguments of the queue that replaces this one, including its type.
+
+    If `asked` is None, the present arguments are translated for a quorum queue. If `asked` names no type, the queue
+    keeps its type, unless `prefers_quorum` is set.
+    """
     if asked is None:
         return quorum_arguments(queue.get("arguments", {}))
-    kind = asked.get(TYPE, QUORUM if prefers_quorum else queue["type"])
-    if kind != QUORUM:
-        return {**asked, TYPE: kind}
-    # Without a type, they may still be those of the classic queue that a quorum queue once was.
+    new_type = asked.get(TYPE, QUORUM if prefers_quorum else queue["type"])
+    if new_type != QUORUM:
+        return {**asked, TYPE: new_type}
+    # Arguments without a type are translated even for a quorum queue: they may date from when it was classic.
     return quorum_arguments(asked) if queue["type"] == CLASSIC or TYPE not in asked else asked
 
 
 def refusals(queue: Row, arguments: Row, policy: Row, version: str) -> Iterator[Concern]:
-    """What would lose messages or lock a client out. `policy` is the effective one."""
-    kind, becomes_quorum = arguments[TYPE], queue["type"] != arguments[TYPE]
-    if kind not in (QUORUM, queue["type"]):
-        yield Concern(ConcernKind.TYPE, f"a {queue['type']} queue is never converted to {kind}", "use a new queue")
+    """Yield the reasons why converting the queue to these arguments would fail, lose messages or lock a client out."""
+    new_type = arguments[TYPE]
+    becomes_quorum = queue["type"] != arguments[TYPE]
+    if new_type not in (QUORUM, queue["type"]):
+        yield Concern(ConcernKind.TYPE, f"a {queue['type']} queue is never converted to {new_type}", "use a new queue")
         return
-    foreign = [key for key in _FOREIGN[kind] if key in arguments] + Target(version, None).refused_arguments(arguments)
-    foreign += [REJECT_DLX] if kind == QUORUM and arguments.get("x-overflow") == REJECT_DLX else []
-    wrong = [f"a {kind} queue of RabbitMQ {version} does not support {key}" for key in foreign] + argument_mistakes(
+    unsupported = [key for key in _FOREIGN[new_type] if key in arguments] + Target(version, None).refused_arguments(
         arguments
     )
-    yield from (Concern(ConcernKind.ARGUMENTS, words) for words in wrong)
+    unsupported += [REJECT_DLX] if new_type == QUORUM and arguments.get("x-overflow") == REJECT_DLX else []
+    mistakes = [f"a {new_type} queue of RabbitMQ {version} does not support {key}" for key in unsupported]
+    mistakes += argument_mistakes(arguments)
+    yield from (Concern(ConcernKind.ARGUMENTS, problem) for problem in mistakes)
     if becomes_quorum and queue.get("global_qos"):
-        words = "a consumer uses global QoS, for which a quorum queue closes its connection (540)"
+        problem = "a consumer uses global QoS, for which a quorum queue closes its connection (540)"
         fix = "stop it, convert, and start it with a prefetch per consumer (Celery: with quorum as its queue type)"
-        yield Concern(ConcernKind.GLOBAL_QOS, words, fix)
+        yield Concern(ConcernKind.GLOBAL_QOS, problem, fix)
     if becomes_quorum and queue.get("cancels_on_failover") and is_older(version, "4.0.0"):
-        words = "a consumer sets x-cancel-on-ha-failover, for which a quorum queue closes its channel (406)"
-        yield Concern(ConcernKind.ARGUMENTS, words, "remove that argument from the consumer")
-    is_counted = kind == QUORUM and becomes_quorum and translation.counts_properties(version)
-    size = queue["bytes"] + (queue["messages"] * PROPERTIES_BYTES if is_counted else 0)
-    for key, held in (("max-length", queue["messages"]), ("max-length-bytes", size)):
-        if (most := limit(arguments, policy, key)) is not None and held > most:
-            words = f"its backlog ({held:,}) is above its {key} ({most:,}), so not all messages would fit back in"
-            yield Concern(ConcernKind.LENGTH_LIMIT, words, "let consumers catch up, or raise the limit")
+        problem = "a consumer sets x-cancel-on-ha-failover, for which a quorum queue closes its channel (406)"
+        yield Concern(ConcernKind.ARGUMENTS, problem, "remove that argument from the consumer")
+    counts_properties = new_type == QUORUM and becomes_quorum and translation.counts_properties(version)
+    backlog_bytes = queue["bytes"] + (queue["messages"] * PROPERTIES_BYTES if counts_properties else 0)
+    for key, backlog in (("max-length", queue["messages"]), ("max-length-bytes", backlog_bytes)):
+        if (maximum := limit(arguments, policy, key)) is not None and backlog > maximum:
+            problem = (
+                f"its backlog ({backlog:,}) is above its {key} ({maximum:,}), so not all messages would fit back in"
+            )
+            yield Concern(ConcernKind.LENGTH_LIMIT, problem, "let consumers catch up, or raise the limit")
 
 
 def locked_out(queue: Row, default: str) -> Iterator[Concern]:
-    """For a translation of the queue's own arguments, in a vhost whose default is or becomes `default`."""
+    """Yield a refusal if clients could no longer declare the queue once its own arguments have been translated.
+
+    `default` is the vhost's default queue type after the conversion.
+    """
     if default == QUORUM and queue["arguments"].get("x-overflow") == REJECT_DLX:
-        words = f"a client that declares it with {REJECT_DLX} would get 406, as the vhost's default is quorum"
+        problem = f"a client that declares it with {REJECT_DLX} would get 406, as the vhost's default is quorum"
         fix = f"change the clients, and convert it with --set x-overflow={REJECT}"
-        yield Concern(ConcernKind.REDECLARATION, words, fix)
+        yield Concern(ConcernKind.REDECLARATION, problem, fix)
 
 
 def losses(queue: Row, policy: Row, version: str) -> Iterator[Concern]:
-    """What a classic queue loses as a quorum queue. With any, it is converted only if it is named."""
+    """Yield the features that a classic queue would lose as a quorum queue.
+
+    A queue that would lose any is converted only if the operator names it.
+    """
     yield from translation.lost_features(queue["arguments"], policy, version)
     if queue.get("exclusive_consumer"):
-        words = "it has an exclusive consumer, and a quorum queue lets others consume beside that"
-        yield Concern(ConcernKind.EXCLUSIVE_CONSUMER, words, "x-single-active-consumer does the same job")
+        problem = "it has an exclusive consumer, and a quorum queue lets others consume beside that"
+        yield Concern(ConcernKind.EXCLUSIVE_CONSUMER, problem, "x-single-active-consumer does the same job")
     if queue["name"].startswith("mqtt-subscription-"):
         yield Concern(ConcernKind.RESERVED, "it holds an MQTT session, which the MQTT plugin declares by itself")
 
 
 def caveats(queue: Row, arguments: Row, policy: Row, version: str, default: str) -> Iterator[Concern]:
-    old = queue["arguments"]
+    """Yield what changes for the queue's clients and messages when it gets these arguments.
+
+    `default` is the vhost's default queue type after the conversion.
+    """
+    old_arguments = queue["arguments"]
     if queue["type"] != arguments[TYPE]:
         yield from losses(queue, policy, version)
-        yield from translation.differences(old, policy, version)
+        yield from translation.differences(old_arguments, policy, version)
     is_relaxed = queue["type"] == CLASSIC and arguments[TYPE] == QUORUM and default != QUORUM
-    changed = {key for key in {*old, *arguments} - {TYPE} if old.get(key) != arguments.get(key)}
+    changed_keys = {
+        key for key in {*old_arguments, *arguments} - {TYPE} if old_arguments.get(key) != arguments.get(key)
+    }
     if arguments[TYPE] == QUORUM:
-        changed.difference_update(CLASSIC_ARGUMENTS)
-    if compared := sorted(changed & _ALWAYS_COMPARED if is_relaxed else changed):
-        words = f"a client that declares it with the old {', '.join(compared)} gets 406"
-        yield Concern(ConcernKind.REDECLARATION, words, "change its clients too")
+        changed_keys.difference_update(CLASSIC_ARGUMENTS)
+    if compared_keys := sorted(changed_keys & _ALWAYS_COMPARED if is_relaxed else changed_keys):
+        problem = f"a client that declares it with the old {', '.join(compared_keys)} gets 406"
+        yield Concern(ConcernKind.REDECLARATION, problem, "change its clients too")
     if queue["messages"] and (ttl := limit(arguments, policy, "message-ttl")) is not None:
-        has_exchange = setting(arguments, policy, "dead-letter-exchange") is not None
-        fate = "are dead-lettered" if has_exchange else "are dropped"
+        has_dead_letter_exchange = setting(arguments, policy, "dead-letter-exchange") is not None
+        fate = "are dead-lettered" if has_dead_letter_exchange else "are dropped"
         yield Concern(ConcernKind.TTL, f"the TTL of its waiting messages starts again: they {fate} after {ttl:,} ms")
 
 
 def of_backlog(queue: Row) -> Iterator[Concern]:
-    """What moving does to the messages that it holds, besides the queue's own TTL."""
+    """Yield the caveats about moving the queue's waiting messages. The queue's own TTL is covered by `caveats`."""
     if queue["messages"]:
         yield Concern(ConcernKind.TTL, "a waiting message's own expiration starts again")
-        words = "a waiting message that was delivered before is no longer marked as redelivered"
-        yield Concern(ConcernKind.REDELIVERED, words)
+        consequence = "a waiting message that was delivered before is no longer marked as redelivered"
+        yield Concern(ConcernKind.REDELIVERED, consequence)
 
 
 def deletion(queue: Row) -> Concern | None:
-    """Of a queue that is not converted, when the clients of its vhost are disconnected."""
+    """Return a caveat if this queue, which is not converted, is deleted when its vhost's clients are disconnected."""
     if not (queue.get("exclusive") or queue.get("auto_delete")):
         return None
-    trait, held = "exclusive" if queue.get("exclusive") else "auto-delete", queue.get("messages", "its")
-    messages = f", with {held} message{'' if held == 1 else 's'}" if held else ""
-    words = f"this {trait} queue is deleted when its clients are disconnected{messages}"
-    return Concern(ConcernKind.DELETED, words, queue=queue["name"])
+    trait = "exclusive" if queue.get("exclusive") else "auto-delete"
+    count = queue.get("messages", "its")
+    plural = "" if count == 1 else "s"
+    backlog_text = f", with {count} message{plural}" if count else ""
+    consequence = f"this {trait} queue is deleted when its clients are disconnected{backlog_text}"
+    return Concern(ConcernKind.DELETED, consequence, queue=queue["name"])

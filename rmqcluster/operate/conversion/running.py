@@ -1,4 +1,9 @@
-"""Carries out a `ConversionPlan`, and finishes what an earlier run left."""
+"""Carries out a `ConversionPlan`, and finishes conversions that an earlier run left unfinished.
+
+The *journal*, a global parameter in RabbitMQ, lists the queues whose conversion has begun. While a vhost's queues are
+converted (`converting.py`), a *fence* keeps its clients out. If the command dies, the lease holder *takes over*: it
+runs `finisher.py`, which calls `finish_abandoned`.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -25,23 +30,26 @@ from rmqcluster.operate.conversion.survey import steps_on
 from rmqcluster.operate.operation_progress import operator
 from rmqcluster.operate.session import Session
 
-FINISHER_SECONDS = 900.0
-TAKEOVERS = 3  # if so many have died, the next would too
+FINISHER_SECONDS = 900.0  # how long a command waits for a takeover to end
+TAKEOVERS = 3  # If this many takeovers were cut short, the next would be too.
 _PATIENTLY = Retry(10.0, 0.5, (CommandFailed,))
-FENCE_RENEW_SECONDS = 6.0  # a fence lasts 30 s, and each attempt may meet another member that is away
+# A fence lasts 30 s. It is renewed much more often, because each attempt may reach another member that is away.
+FENCE_RENEW_SECONDS = 6.0
 
 
 @dataclass(frozen=True, slots=True)
 class Converted:
+    """A queue that has been converted."""
+
     vhost: str
     name: str
-    messages: int  # that this run moved into the new queue
+    messages: int  # how many messages this run moved into the new queue
 
 
 @dataclass(frozen=True, slots=True)
 class ConversionResult:
     queues: tuple[Converted, ...] = ()
-    pause_seconds: float = 0.0  # the longest that the clients of one vhost were kept out
+    pause_seconds: float = 0.0  # the longest time for which the clients of one vhost were kept out
 
     def as_json(self) -> dict[str, object]:
         queues = [{"vhost": queue.vhost, "name": queue.name, "messages": queue.messages} for queue in self.queues]
@@ -49,7 +57,10 @@ class ConversionResult:
 
 
 def unfinished(session: Session) -> list[tuple[str, str]]:
-    """Vhost and name of each queue whose conversion was begun and has not ended. Only reads."""
+    """Return the vhost and name of each queue whose conversion has begun but not ended. This changes nothing.
+
+    If only default queue types remain to be set, it returns those vhosts, with a placeholder as the name.
+    """
     rows = rows_as_administrator(session, "/api/global-parameters")
     try:
         journals = [row["value"] for row in rows if row["name"] == JOURNAL]
@@ -60,7 +71,8 @@ def unfinished(session: Session) -> list[tuple[str, str]]:
 
 
 def carry_out(session: Session, plan: ConversionPlan, say: Callable[[str], None]) -> ConversionResult:
-    """Finish what an earlier run left, then the plan, which may be empty. `say` gets a line for each step.
+    """Finish what an earlier run left, and then carry out the plan, which may be empty. `say` gets a line for each
+    step.
 
     Raises Busy or OperationRefused before a queue is touched. After any other error, running it again continues.
     """
@@ -79,8 +91,9 @@ def carry_out(session: Session, plan: ConversionPlan, say: Callable[[str], None]
     results: list[ConversionResult] = []
     try:
         with _running(record, steps):
-            # The plan may name a queue that is half converted, so it has to wait for that.
-            for part in [ConversionPlan(), plan] if not plan.is_empty and unfinished(session) else [plan]:
+            # The plan may name a half-converted queue, so an empty plan first finishes the earlier conversion.
+            parts = [ConversionPlan(), plan] if not plan.is_empty and unfinished(session) else [plan]
+            for part in parts:
                 vhosts = _PATIENTLY.call(partial(steps.start, part))
                 results += _convert(steps, vhosts, part.pause_seconds, say)
     except (KeyboardInterrupt, SystemExit):
@@ -92,7 +105,11 @@ def carry_out(session: Session, plan: ConversionPlan, say: Callable[[str], None]
 
 
 def finish_abandoned(session: Session, say: Callable[[str], None]) -> None:
-    """On a member: finishes what a dead command has started, if anything. Raises Busy if that command lives."""
+    """Finish the conversion that a dead command began, if there is one. This runs on a member.
+
+    Raises Busy if that command is still alive. If the conversion cannot be continued, this lets the clients back in and
+    raises CommandFailed.
+    """
     record = CommandRecord(session.store, OperationKind.CONVERT, session.settings.node, "its command has died")
     view = session.store.snapshot()
     steps = steps_on(session, view, record.id)
@@ -110,14 +127,22 @@ def finish_abandoned(session: Session, say: Callable[[str], None]) -> None:
 
 
 def _series_refusal(view: StoreView) -> str | None:
-    """A conversion that is continued has no plan, and RabbitMQ may have been upgraded since it began."""
-    refusal = unknown_series(said.version for said in view.announcements.values())
+    """Return a refusal if a member runs a RabbitMQ series that is not supported, or None.
+
+    The planner checks this too. But a conversion that is continued has no plan, and RabbitMQ may have been upgraded
+    since it began.
+    """
+    refusal = unknown_series(announcement.version for announcement in view.announcements.values())
     return str(refusal) if refusal else None
 
 
 @contextmanager
 def _running(record: CommandRecord, steps: ConversionSteps) -> Iterator[None]:
-    """The lease holder takes over after a kill or an interruption, but does not repeat what has failed."""
+    """Hold the operation's record in Redis, and keep renewing the fence, while the block runs.
+
+    If the block ends or fails with one of our errors, `steps.stop` tells the lease holder not to take over, so a
+    failure is not repeated. After a kill or an interruption, the lease holder does take over.
+    """
     with record.held(), repeating(FENCE_RENEW_SECONDS, steps.renew):
         try:
             yield
@@ -125,13 +150,14 @@ def _running(record: CommandRecord, steps: ConversionSteps) -> Iterator[None]:
             with suppress(RmqclusterError):
                 steps.stop()
             raise
-        with suppress(RmqclusterError):  # the lease holder would find nothing left
+        with suppress(RmqclusterError):  # If this fails, the lease holder takes over and finds nothing left to do.
             steps.stop()
 
 
 def _convert(
     steps: ConversionSteps, vhosts: Sequence[str], expected_seconds: float, say: Callable[[str], None]
 ) -> list[ConversionResult]:
+    """Convert the queues that the journal lists for these vhosts, one vhost after another."""
     results = []
     for vhost in vhosts:
         conversion = VhostConversion(steps, vhost, say, expected_seconds=expected_seconds)
@@ -142,6 +168,8 @@ def _convert(
 
 
 def _end(record: CommandRecord, results: Sequence[ConversionResult]) -> ConversionResult:
+    """Record that the operation is done, and return the results of all vhosts as one."""
     queues = tuple(queue for result in results for queue in result.queues)
-    record.end("done", f"converted {listed(tuple(f'{queue.vhost} {queue.name}' for queue in queues)) or 'no queue'}")
+    labels = tuple(f"{queue.vhost} {queue.name}" for queue in queues)
+    record.end("done", f"converted {listed(labels) or 'no queue'}")
     return ConversionResult(queues, max((result.pause_seconds for result in results), default=0.0))
