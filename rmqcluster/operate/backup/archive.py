@@ -1,6 +1,7 @@
-"""The backup file: a ZIP archive whose comment, at its very end, has the format and a SHA-256 of all bytes before.
+"""Reads and writes the backup file, which is a ZIP archive.
 
-So a file is judged whole before any of it is parsed, and `unzip` opens it without rmqcluster.
+The archive's comment, at the very end of the file, holds the format number and a SHA-256 of all bytes before the
+checksum. So a file is verified as a whole before any of it is parsed, and `unzip` can still open it without rmqcluster.
 """
 
 import fcntl
@@ -27,20 +28,30 @@ from rmqcluster.errors import Busy, CommandFailed, OperationRefused
 from rmqcluster.operate.backup.contents import Inventory, parse_contents
 
 FORMAT = 1
-MANIFEST, DEFINITIONS, REPLICAS, TASKS = "manifest.json", "definitions.json", "replicas.json", "tasks.sql"
+# The files in the archive.
+MANIFEST = "manifest.json"
+DEFINITIONS = "definitions.json"
+REPLICAS = "replicas.json"
+TASKS = "tasks.sql"
 CHUNK_BYTES = 1024 * 1024
 MANIFEST_BYTES_MAX = 64 * 1024
-# What a small file may expand to: a fixed amount, and so much for each packed byte. `write` packs at most 230 to 1.
-_FREE_BYTES, _BYTES_PER_BYTE = 4 * 1024 * 1024, 300
-_FREE_VALUES, _VALUES_PER_BYTE = 500_000, 10
-_DIGITS = 64
+# These limits guard against ZIP bombs. A JSON file may expand to a fixed number of bytes and values, plus an
+# allowance for each compressed byte. `write` compresses by at most 230 to 1.
+_FREE_BYTES = 4 * 1024 * 1024
+_BYTES_PER_BYTE = 300
+_FREE_VALUES = 500_000
+_VALUES_PER_BYTE = 10
+_DIGITS = 64  # of the checksum, in hexadecimal
 _UNREADABLE = (BadZipFile, KeyError, TypeError, ValueError, EOFError, OverflowError, RuntimeError, zlib.error)
 
 Sink = Callable[[bytes], object]
 
 
 class UnusableBackup(OperationRefused):
-    """`problem` names the file and what is wrong with it, for callers that go on without it."""
+    """A file cannot be used as a backup.
+
+    `problem` names the file and what is wrong with it, for callers that carry on without that file.
+    """
 
     def __init__(self, problem: str) -> None:
         super().__init__(f"refused, nothing was changed: {problem}")
@@ -49,22 +60,24 @@ class UnusableBackup(OperationRefused):
 
 @dataclass(frozen=True, slots=True)
 class Dumped:
-    """The task database just before its dump. `schema` is "" if no scheduler has made its tables."""
+    """Facts about the task database, read just before it was dumped."""
 
     postgres: int  # major version
-    schema: str
-    tasks: int
+    schema: str  # the schema's revision; "" if no scheduler has created its tables
+    tasks: int  # their number
 
 
 @dataclass(frozen=True, slots=True)
 class Manifest:
+    """What a backup says about itself: when it was taken, of which cluster, and by which versions."""
+
     at: datetime
     cluster_id: str
     rmqcluster: str
     rabbitmq: str
-    database: Dumped | None
-    internal_exchanges_included: bool = False  # False also where an earlier release does not say
-    is_exact: bool = False  # as `Inventory.is_exact`
+    database: Dumped | None  # None if the backup has no task database
+    internal_exchanges_included: bool = False  # also False in a backup of an earlier release, which lacks this field
+    is_exact: bool = False  # see `Inventory.is_exact`
 
     def as_json(self) -> dict[str, object]:
         return asdict(self) | {"at": self.at.isoformat(timespec="seconds"), "messages_included": False}
@@ -72,13 +85,14 @@ class Manifest:
 
 @dataclass(frozen=True, slots=True)
 class Archive:
-    """An open file that has passed its checks."""
+    """An open backup file that has passed its checks."""
 
     manifest: Manifest
     contents: Inventory
     _zip: ZipFile
 
     def dump(self) -> Iterator[bytes]:
+        """Yield the SQL dump of the task database in chunks. Raises CommandFailed if it cannot be read."""
         try:
             yield from _unpacked(self._zip, TASKS)
         except (OSError, *_UNREADABLE) as error:
@@ -86,7 +100,11 @@ class Archive:
 
 
 class _PieceReader(io.BufferedReader):
-    """zipfile reads an archive's table of contents at once, whatever its size, and makes an object of each entry."""
+    """A file that refuses any read larger than a chunk.
+
+    zipfile reads an archive's table of contents in one call, whatever its size, and creates an object for each entry. A
+    huge table would exhaust the memory.
+    """
 
     def read(self, size: int | None = -1, /) -> bytes:
         if size is not None and size > CHUNK_BYTES:
@@ -96,54 +114,67 @@ class _PieceReader(io.BufferedReader):
 
 @contextmanager
 def opened(path: Path) -> Iterator[Archive]:
-    """Raises UnusableBackup for a file that is not a whole backup of a format known here."""
+    """Verify the backup at `path`, and keep it open for the block.
+
+    Raises UnusableBackup unless the file is an intact backup in a format that this release knows.
+    """
     with _open(path) as file:
         try:
             if _format(path, file)[1] != _digest(file):
                 raise _refusal(path, "is damaged or was altered: its checksum is wrong. Use another copy")
-            found = _parse(file)
+            backup = _parse(file)
         except (OSError, *_UNREADABLE) as error:
             raise _refusal(path, f"cannot be read as a backup ({printable(str(error), 200)})") from error
-        yield found
+        yield backup
 
 
 def read_back(file: IO[bytes], path: Path) -> None:
-    """Raises CommandFailed unless a restore could read all that `write` has written for `path`."""
+    """Check that a restore could read everything that `write` has written to `file`.
+
+    Raises CommandFailed if not. `path` is the name to show in that error.
+    """
     try:
-        written = _parse(file)
-        for _ in written.dump() if written.manifest.database else ():
-            pass  # to its end, where zipfile compares the CRC
+        backup = _parse(file)
+        for _ in backup.dump() if backup.manifest.database else ():
+            pass  # Read to the end, where zipfile checks the CRC.
     except (CommandFailed, *_UNREADABLE) as error:
         raise CommandFailed(f"{path} was not written, as it could not be restored: {error}") from error
 
 
 def previous(path: Path) -> Manifest | None:
-    """Of the backup that is about to be replaced. Raises OperationRefused if another kind of file is there."""
+    """Return the manifest of the backup that is about to be replaced, or None if the file is missing or empty.
+
+    Raises OperationRefused if something other than a backup is at `path`.
+    """
     if not path.exists():
         return None
     if path.is_dir():
         raise _refusal(path, "is not a regular file. To write dated backups into this directory, add: --keep N")
     with _open(path) as file:
         if not file.read(1):
-            return None  # as mktemp leaves it
+            return None  # An empty file, such as mktemp creates, may be replaced.
         try:
             _format(path, file)
-            with ZipFile(file) as packed:
-                return _manifest(packed)
+            with ZipFile(file) as zip_file:
+                return _manifest(zip_file)
         except (OperationRefused, OSError, *_UNREADABLE) as error:
-            words = "exists and is not a backup that this version reads. Move it away, or choose another name"
-            raise _refusal(path, words) from error
+            problem = "exists and is not a backup that this version reads. Move it away, or choose another name"
+            raise _refusal(path, problem) from error
 
 
 def write(file: IO[bytes], manifest: Manifest, contents: Inventory, dump: Callable[[Sink], None] | None) -> None:
-    """`dump` passes the database on piece by piece. Raises OSError."""
+    """Write a backup, including its checksum, to `file`.
+
+    `dump` is called with a function to which it passes the database's dump, chunk by chunk. It is None for a backup
+    without the task database. Raises OSError.
+    """
     documents = {MANIFEST: manifest.as_json(), DEFINITIONS: contents.definitions, REPLICAS: contents.queue_rows()}
-    with ZipFile(file, "w", ZIP_DEFLATED, compresslevel=1) as packed:
-        packed.comment = b"rmqcluster backup format %d sha256 " % FORMAT + b"0" * _DIGITS
+    with ZipFile(file, "w", ZIP_DEFLATED, compresslevel=1) as zip_file:
+        zip_file.comment = b"rmqcluster backup format %d sha256 " % FORMAT + b"0" * _DIGITS
         for name, document in documents.items():
-            packed.writestr(name, json.dumps(document, indent=1))
+            zip_file.writestr(name, json.dumps(document, indent=1))
         if dump is not None:
-            with packed.open(TASKS, "w", force_zip64=True) as member:
+            with zip_file.open(TASKS, "w", force_zip64=True) as member:
                 dump(member.write)
     digest = _digest(file)
     file.seek(-_DIGITS, os.SEEK_END)
@@ -154,10 +185,13 @@ def write(file: IO[bytes], manifest: Manifest, contents: Inventory, dump: Callab
 def replacing(
     path: Path, destination: Callable[[], Path] | None = None, *, shown: Path | None = None
 ) -> Iterator[IO[bytes]]:
-    """A file of mode 0600 that becomes `path` if the block succeeds. Raises Busy and CommandFailed.
+    """Yield a temporary file of mode 0600, and rename it to `path` if the block succeeds.
 
-    `destination` is asked after the block, and may name another file of that directory instead. Errors name `shown`.
-    The temporary name is fixed: it is the lock between two runs, and the next run uses up what a killed one has left.
+    If `destination` is given, it is called after the block, and may choose another name in the same directory. Errors
+    name `shown`, if that is given, instead of `path`. Raises Busy or CommandFailed.
+
+    The temporary file has a fixed name. So it serves as the lock between two runs, and the next run reuses the file
+    that a killed one has left.
     """
     temporary = path.with_name(f".{path.name}.new")
     try:
@@ -173,15 +207,24 @@ def replacing(
 
 
 def _claim(file: IO[bytes], temporary: Path, path: Path) -> None:
-    found = os.fstat(file.fileno())
+    """Lock the open temporary file for this run.
+
+    Raises Busy if another run has it, and refuses a file that an earlier backup cannot have left.
+    """
+    status = os.fstat(file.fileno())
     try:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        is_mine = os.path.samestat(found, temporary.lstat())  # else the other run has just renamed it
+        # If the name no longer leads to this file, another run has just finished and renamed it.
+        is_locked = os.path.samestat(status, temporary.lstat())
     except (BlockingIOError, FileNotFoundError):
-        is_mine = False
-    if not is_mine:
+        is_locked = False
+    if not is_locked:
         raise Busy(f"another backup is being written to {path}. Wait for its end")
-    if not stat.S_ISREG(found.st_mode) or found.st_nlink > 1 or (found.st_uid != os.geteuid() and found.st_mode & 0o77):
+    if (
+        not stat.S_ISREG(status.st_mode)
+        or status.st_nlink > 1
+        or (status.st_uid != os.geteuid() and status.st_mode & 0o77)
+    ):
         raise _refusal(temporary, "is in the way, and is not of an earlier backup. Remove it")
 
 
@@ -195,71 +238,86 @@ def _open(path: Path) -> IO[bytes]:
 
 
 def _format(path: Path, file: IO[bytes]) -> tuple[int, bytes]:
-    """The format and the checksum that the file claims."""
+    """Return the format number and the checksum that are written at the end of the file."""
     file.seek(max(0, file.seek(0, os.SEEK_END) - 2 * _DIGITS))
-    found = BACKUP_TRAILER.search(file.read())
-    if found is None:
+    trailer = BACKUP_TRAILER.search(file.read())
+    if trailer is None:
         raise _refusal(path, "is truncated, or not a backup of rmqcluster: it does not end with a checksum")
-    if int(found[1]) > FORMAT:
-        raise _refusal(path, f"has format {int(found[1])}, and this version reads up to {FORMAT}. Update rmqcluster")
-    return int(found[1]), found[2]
+    if int(trailer[1]) > FORMAT:
+        raise _refusal(path, f"has format {int(trailer[1])}, and this version reads up to {FORMAT}. Update rmqcluster")
+    return int(trailer[1]), trailer[2]
 
 
 def _digest(file: IO[bytes]) -> bytes:
-    left, digest = file.seek(0, os.SEEK_END) - _DIGITS, hashlib.sha256()
+    """Return the SHA-256, in hexadecimal, of the whole file except the checksum at its end."""
+    bytes_left = file.seek(0, os.SEEK_END) - _DIGITS
+    digest = hashlib.sha256()
     file.seek(0)
-    while chunk := file.read(min(left, CHUNK_BYTES)):
+    while chunk := file.read(min(bytes_left, CHUNK_BYTES)):
         digest.update(chunk)
-        left -= len(chunk)
+        bytes_left -= len(chunk)
     return digest.hexdigest().encode()
 
 
 def _parse(file: IO[bytes]) -> Archive:
-    packed = ZipFile(file)
-    manifest = _manifest(packed)
-    documents = {"definitions": _json(packed, DEFINITIONS, BYTES_MAX), "queues": _json(packed, REPLICAS, BYTES_MAX)}
-    included = {"internal_exchanges_included": manifest.internal_exchanges_included, "is_exact": manifest.is_exact}
-    contents = parse_contents(documents | included)
+    """Read the manifest and the definitions, and check that the database's dump can be opened."""
+    zip_file = ZipFile(file)
+    manifest = _manifest(zip_file)
+    documents = {"definitions": _json(zip_file, DEFINITIONS, BYTES_MAX), "queues": _json(zip_file, REPLICAS, BYTES_MAX)}
+    flags = {"internal_exchanges_included": manifest.internal_exchanges_included, "is_exact": manifest.is_exact}
+    contents = parse_contents(documents | flags)
     if manifest.database:
-        next(_unpacked(packed, TASKS), None)
-    return Archive(manifest, contents, packed)
+        next(_unpacked(zip_file, TASKS), None)
+    return Archive(manifest, contents, zip_file)
 
 
-def _unpacked(packed: ZipFile, name: str) -> Iterator[bytes]:
-    """Never more than a chunk at a time, which zipfile ensures for these two methods only."""
-    if packed.getinfo(name).compress_type not in (ZIP_STORED, ZIP_DEFLATED):
+def _unpacked(zip_file: ZipFile, name: str) -> Iterator[bytes]:
+    """Yield the content of one file in the archive, a chunk at a time.
+
+    Only two compression methods are accepted, because for the others zipfile does not limit how much it decompresses at
+    once.
+    """
+    if zip_file.getinfo(name).compress_type not in (ZIP_STORED, ZIP_DEFLATED):
         raise ValueError(f"{name} is packed by an unknown method")
-    with packed.open(name) as member:
+    with zip_file.open(name) as member:
         while chunk := member.read(CHUNK_BYTES):
             yield chunk
 
 
-def _json(packed: ZipFile, name: str, bytes_max: int) -> Any:
-    entry = packed.getinfo(name)
-    packed_bytes = min(entry.compress_size, packed.start_dir)  # the entry may claim more than the file has
+def _json(zip_file: ZipFile, name: str, bytes_max: int) -> Any:
+    """Parse a JSON file in the archive. Raises ValueError if it expands to too many bytes or values."""
+    entry = zip_file.getinfo(name)
+    packed_bytes = min(entry.compress_size, zip_file.start_dir)  # The entry may claim more bytes than the archive has.
     bytes_max = min(bytes_max, _FREE_BYTES + _BYTES_PER_BYTE * packed_bytes)
     if entry.file_size > bytes_max:
         raise ValueError(f"{name} is too large: it expands to {entry.file_size:,} bytes; the limit is {bytes_max:,}")
     values_max = min(VALUES_MAX, _FREE_VALUES + _VALUES_PER_BYTE * packed_bytes)
-    if sum(map(count_values, _unpacked(packed, name))) > values_max:
+    if sum(map(count_values, _unpacked(zip_file, name))) > values_max:
         raise ValueError(f"{name} is too large: it has more than {values_max:,} values")
-    return parse_json(b"".join(_unpacked(packed, name)))
+    return parse_json(b"".join(_unpacked(zip_file, name)))
 
 
-def _manifest(packed: ZipFile) -> Manifest:
-    found = _json(packed, MANIFEST, MANIFEST_BYTES_MAX)
-    at, database = datetime.fromisoformat(found["at"]), found["database"]
+def _manifest(zip_file: ZipFile) -> Manifest:
+    document = _json(zip_file, MANIFEST, MANIFEST_BYTES_MAX)
+    at = datetime.fromisoformat(document["at"])
+    database = document["database"]
     if at.tzinfo is None:
         raise ValueError("its time has no zone")
-    texts = (printable(str(found[name]), 100) for name in ("cluster_id", "rmqcluster", "rabbitmq"))
+    texts = (printable(str(document[name]), 100) for name in ("cluster_id", "rmqcluster", "rabbitmq"))
     cluster_id, version, rabbitmq = texts
     if database is not None:
         database = Dumped(int(database["postgres"]), printable(str(database["schema"]), 40), int(database["tasks"]))
-    included = found.get("internal_exchanges_included") is True
+    has_internal_exchanges = document.get("internal_exchanges_included") is True
     return Manifest(
-        at.astimezone(UTC), cluster_id, version, rabbitmq, database, included, found.get("is_exact") is True
+        at.astimezone(UTC),
+        cluster_id,
+        version,
+        rabbitmq,
+        database,
+        has_internal_exchanges,
+        document.get("is_exact") is True,
     )
 
 
-def _refusal(path: Path, words: str) -> UnusableBackup:
-    return UnusableBackup(f"{path} {words}")
+def _refusal(path: Path, problem: str) -> UnusableBackup:
+    return UnusableBackup(f"{path} {problem}")

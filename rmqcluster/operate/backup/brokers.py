@@ -1,7 +1,7 @@
-"""What backup and restore ask of the brokers. Arguments and answers are JSON, so they pass into a container.
+"""Handles the requests that backup and restore send to the brokers; `REQUESTS` lists them.
 
-The command line of a release up to 0.10 runs `python3 -m rmqcluster.operate.backup.brokers REQUEST` there, with the
-argument on its standard input.
+Arguments and answers are JSON, because on Swarm this code runs in a member's container. A command of release 0.10 or
+earlier runs `python3 -m rmqcluster.operate.backup.brokers REQUEST` there, with the argument on standard input.
 """
 
 import json
@@ -28,36 +28,49 @@ from rmqcluster.operate.backup.rings import IN_TURN
 from rmqcluster.operate.broker_choice import evaluate_instead, evaluator, first_known, members_cookie
 from rmqcluster.operate.session import Session
 
-GROW_SECONDS, GROW_POLL_SECONDS = 30.0, 1.0  # a queue takes one new replica at a time
-EXACT_ROWS, EXCHANGE_TYPES = "exact rows", "exchange types"  # what "read" adds on request
-_TYPED_AT_ONCE = 100
+GROW_SECONDS = 30.0
+GROW_POLL_SECONDS = 1.0  # A queue accepts only one new replica at a time, so adding one is retried.
+# The extras that a "read" request may ask for. Exact rows keep what JSON loses (see `exact.py`).
+EXACT_ROWS = "exact rows"
+EXCHANGE_TYPES = "exchange types"
+_TYPED_AT_ONCE = 100  # rows with typed arguments in one import
 
 
 @dataclass(frozen=True, slots=True)
 class BackupRequest:
-    """Its result is under the key "answer"."""
+    """A request to the brokers, on behalf of a backup or a restore. The reply has its result under the key "answer"."""
 
     verb: str  # a key of REQUESTS
-    argument: Any = field(default=None, repr=False)  # definitions have password hashes
+    argument: Any = field(default=None, repr=False)  # hidden from the repr, because definitions hold password hashes
 
 
 @dataclass(frozen=True, slots=True)
 class _Broker:
+    """The broker that was chosen to handle a request."""
+
     session: Session
     node: str
     api: AdminApi
 
     def evaluate(self, expression: str) -> Any:
-        """Raises ConfigurationError without the cookie or RabbitMQ's tools, and BrokerUnavailable."""
+        """Evaluate an Erlang expression on this broker, and return its result.
+
+        Raises ConfigurationError if the cookie or RabbitMQ's tools are missing, and BrokerUnavailable if the evaluation
+        fails.
+        """
         evaluate = evaluator(self.session, members_cookie(self.session))
         try:
             return evaluate(self.node, expression, exact.SECONDS)
         except CommandFailed as error:
-            raise BrokerUnavailable(str(error)) from error  # CommandFailed is for what RabbitMQ refuses
+            # Callers would take CommandFailed for a refusal by RabbitMQ.
+            raise BrokerUnavailable(str(error)) from error
 
 
 def answer(session: Session, request: str, argument: Any) -> Any:
-    """By a broker that sees a majority: another may know less than its cluster. Raises BrokerUnavailable."""
+    """Handle a request on the first broker that sees a majority of the members, and return the result.
+
+    A broker in a minority may know less than its cluster. Raises BrokerUnavailable if none is suitable.
+    """
 
     def with_majority(node: str, address: str) -> _Broker:
         api = AdminApi(session.settings, address)
@@ -75,13 +88,14 @@ def answer(session: Session, request: str, argument: Any) -> Any:
 
 
 def _read(broker: _Broker, extras: Collection[str] | None) -> dict[str, object]:
+    """Return the cluster's contents, in the form that `contents.parse_contents` reads."""
     api = broker.api
     definitions = without_helpers(api.definitions())
     contents: dict[str, object] = {
         "definitions": definitions,
         "queues": api.queues(),
         "nodes": api.nodes(),
-        "accounts": [one.name for one in broker.session.settings.accounts],
+        "accounts": [account.name for account in broker.session.settings.accounts],
         "internal_exchanges_included": True,
     }
     if EXCHANGE_TYPES in (extras or ()):
@@ -91,11 +105,13 @@ def _read(broker: _Broker, extras: Collection[str] | None) -> dict[str, object]:
     contents["enabled_plugins"] = api.enabled_plugins()
     try:
         return contents | {"definitions": exact.completed(definitions, broker.evaluate(exact.READ)), "is_exact": True}
-    except (BrokerUnavailable, ConfigurationError, ValueError) as error:  # an administrator's password is enough
+    # A backup must work with an administrator's password alone, so go on without the exact rows.
+    except (BrokerUnavailable, ConfigurationError, ValueError) as error:
         return contents | {"why_inexact": str(error)}
 
 
 def _declare(broker: _Broker, definitions: Mapping[str, list[Row]]) -> None:
+    """Import the definitions section by section. Rows whose order matters are imported first, one at a time."""
     for section, rows in definitions.items():
         for row in (row for row in rows if IN_TURN in row):
             _import(broker, section, [row])
@@ -103,19 +119,21 @@ def _declare(broker: _Broker, definitions: Mapping[str, list[Row]]) -> None:
 
 
 def _import(broker: _Broker, section: str, rows: list[Row]) -> None:
+    """Import the rows of one section: plain ones through the API, and those with typed arguments through Erlang."""
     broker.api.declare({section: [row for row in rows if EXACT not in row]})
-    typed = [row for row in rows if EXACT in row]
-    for start in range(0, len(typed), _TYPED_AT_ONCE):
-        definitions = as_json({section: typed[start : start + _TYPED_AT_ONCE]})
+    typed_rows = [row for row in rows if EXACT in row]
+    for start in range(0, len(typed_rows), _TYPED_AT_ONCE):
+        definitions = as_json({section: typed_rows[start : start + _TYPED_AT_ONCE]})
         if reason := broker.evaluate(json_call(exact.IMPORT, TYPED, definitions)):
             raise CommandFailed(f"RabbitMQ refused the {section}: {printable(str(reason), 300)}")
 
 
 def _grow(broker: _Broker, replicas: list[dict[str, str]]) -> None:
+    """Add those of the replicas that fit on their members' disks, and then raise CommandFailed if any did not fit."""
     allowed, refusal = fitting(replicas, broker.api.message_counts, broker.evaluate, broker.node)
-    for one in allowed:
-        add = partial(broker.api.add_replica, one["vhost"], one["name"], one["node"])
-        Retry(GROW_SECONDS, GROW_POLL_SECONDS, (CommandFailed,)).call(add)
+    for replica in allowed:
+        add_replica = partial(broker.api.add_replica, replica["vhost"], replica["name"], replica["node"])
+        Retry(GROW_SECONDS, GROW_POLL_SECONDS, (CommandFailed,)).call(add_replica)
     if refusal:
         raise CommandFailed(printable(refusal))
 

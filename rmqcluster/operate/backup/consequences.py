@@ -1,4 +1,9 @@
-"""What applications would notice of a restore, beyond the rows that it adds; and what a backup cannot hold. Pure."""
+"""Works out the side effects of a restore that applications would notice, and what a backup cannot hold.
+
+Nothing here contacts a broker. `saved` is the backup's contents, `running` is the cluster's, and `deviations` are the
+rows in which they differ (`differences.py`). Contents are *exact* if they have the AMQP types of arguments and the
+*rings* of consistent-hash exchanges, which decide the queue for each routing key.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -14,7 +19,7 @@ from rmqcluster.operate.backup.contents import Inventory, QueueName, Row, Waitin
 from rmqcluster.operate.backup.differences import WRITTEN, Deviation, Effect
 from rmqcluster.operate.backup.exact import RING
 
-_RETAINING = "rabbitmq_mqtt"
+_RETAINING = "rabbitmq_mqtt"  # the plugin that stores retained messages
 
 
 class ConsequenceKind(StrEnum):
@@ -31,15 +36,17 @@ class ConsequenceKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Consequence:
+    """A side effect of a restore, or a gap in a backup, that the operator is told about."""
+
     kind: ConsequenceKind
     vhost: str
     text: str
-    queues: tuple[str, ...] = ()  # those that it concerns
-    asks: bool = False  # it may harm what runs now, so the operator has to agree
+    queues: tuple[str, ...] = ()  # the queues that are affected
+    asks: bool = False  # it may harm running applications, so the operator is asked first
 
 
 def not_saved(contents: Inventory) -> Iterator[Consequence]:
-    """What a backup with these contents lacks, besides the queues' messages."""
+    """Yield what a backup with these contents lacks, apart from the queues' messages."""
     yield from _held_by_exchanges(contents.rows("exchanges"))
     for plugin in unknown_plugins(contents.enabled_plugins):
         yield Consequence(ConsequenceKind.HELD, "", f"whatever the plugin {plugin} stores is not in the backup")
@@ -59,20 +66,23 @@ def not_saved(contents: Inventory) -> Iterator[Consequence]:
 
 
 def new_limits(running: Inventory, deviations: Sequence[Deviation]) -> list[LowerLimit]:
-    """Of the queues that exist, once the policies are restored."""
+    """Return the limits of existing queues that restoring the policies would lower."""
     return list(lower_limits(_queues(running), running.definitions, _policies(deviations), running.version))
 
 
 def without_losses(
     running: Inventory, deviations: list[Deviation], backlogs: Mapping[QueueName, WaitingMessages]
 ) -> list[Deviation]:
-    """With each policy refused that would drop the messages that wait now. Another may apply in its place."""
+    """Return the deviations, with every policy refused that would make a queue drop its waiting messages.
+
+    The check is repeated, because another policy may apply in place of a refused one.
+    """
     while True:
         reasons: dict[PolicyName, str] = {}
         for limit in new_limits(running, deviations):
             if (backlog := backlogs.get((limit.vhost, limit.queue))) and limit.drops(*backlog):
-                held = f"{limit.queue} has {backlog.messages} messages, and {limit.consequence}"
-                reasons |= dict.fromkeys(limit.policies, f"{held}; empty the queue, then restore again")
+                problem = f"{limit.queue} has {backlog.messages} messages, and {limit.consequence}"
+                reasons |= dict.fromkeys(limit.policies, f"{problem}; empty the queue, then restore again")
         if not reasons:
             return deviations
         deviations = [_refused(deviation, reasons) for deviation in deviations]
@@ -81,6 +91,7 @@ def without_losses(
 def of_restore(
     saved: Inventory, running: Inventory, deviations: Sequence[Deviation], backlogs: Mapping[QueueName, WaitingMessages]
 ) -> list[Consequence]:
+    """Return all side effects of restoring these deviations."""
     return [
         *_of_policies(running, deviations, backlogs),
         *_of_types(saved, running, deviations),
@@ -92,14 +103,17 @@ def of_restore(
 
 
 def _written(deviations: Iterable[Deviation], section: str) -> list[Row]:
+    """Return the rows of this section that the restore adds or overwrites."""
     return [deviation.row for deviation in deviations if deviation.effect in WRITTEN and deviation.section == section]
 
 
 def _policies(deviations: Sequence[Deviation]) -> dict[str, list[Row]]:
+    """Return the policies that the restore writes, and the parameters, among which are the operator policies."""
     return {section: _written(deviations, section) for section in ("policies", "parameters")}
 
 
 def _queues(running: Inventory) -> list[Row]:
+    """Return a row for each existing queue, with both its type and its arguments."""
     arguments = {(row.get("vhost"), row.get("name")): row.get("arguments") for row in running.rows("queues")}
     return [row | {"arguments": arguments.get((row["vhost"], row["name"]))} for row in running.queue_rows()]
 
@@ -107,19 +121,21 @@ def _queues(running: Inventory) -> list[Row]:
 def _of_policies(
     running: Inventory, deviations: Sequence[Deviation], backlogs: Mapping[QueueName, WaitingMessages]
 ) -> Iterator[Consequence]:
-    alike = defaultdict(list)
+    """Yield what the restored policies change for existing queues. Queues with the same change share one entry."""
+    queues_by_change = defaultdict(list)
     for limit in new_limits(running, deviations):
         backlog = backlogs.get((limit.vhost, limit.queue))
         may_have_messages = backlog is None or backlog.messages > 0
-        alike[ConsequenceKind.LOSS, limit.vhost, limit.consequence, may_have_messages].append(limit.queue)
+        queues_by_change[ConsequenceKind.LOSS, limit.vhost, limit.consequence, may_have_messages].append(limit.queue)
     changes = other_changes(_queues(running), running.definitions, _policies(deviations), running.version)
     for vhost, queue, change in changes:
-        alike[ConsequenceKind.POLICY, vhost, change, False].append(queue)
-    for (kind, vhost, text, asks), queues in alike.items():
+        queues_by_change[ConsequenceKind.POLICY, vhost, change, False].append(queue)
+    for (kind, vhost, text, asks), queues in queues_by_change.items():
         yield Consequence(kind, vhost, text, tuple(queues), asks)
 
 
 def _refused(deviation: Deviation, reasons: Mapping[PolicyName, str]) -> Deviation:
+    """Return the deviation as refused if it is a policy that has an entry in `reasons`, and otherwise unchanged."""
     reason = reasons.get((deviation.section, deviation.row.get("vhost", ""), deviation.row.get("name", "")))
     is_policy = deviation.section == "policies" or deviation.row.get("component") == "operator_policy"
     return replace(deviation, effect=Effect.REFUSE, reason=reason) if reason and is_policy else deviation
@@ -130,8 +146,10 @@ def _routing(exchange: Row) -> Routing:
 
 
 def _held_by_exchanges(exchanges: Iterable[Row]) -> Iterator[Consequence]:
+    """Yield a note for each exchange that holds, or may hold, messages or state that no backup has."""
     for row in exchanges:
-        exchange, vhost = f"the {in_words('exchanges', row)} ({row.get('type')})", row.get("vhost", "")
+        exchange = f"the {in_words('exchanges', row)} ({row.get('type')})"
+        vhost = row.get("vhost", "")
         if row.get("type") == DELAYED or _routing(row) is Routing.HISTORY:
             yield Consequence(ConsequenceKind.HELD, vhost, f"the messages that {exchange} holds are not in the backup")
         elif _routing(row) is Routing.UNKNOWN:
@@ -140,9 +158,11 @@ def _held_by_exchanges(exchanges: Iterable[Row]) -> Iterator[Consequence]:
 
 
 def _of_types(saved: Inventory, running: Inventory, deviations: Sequence[Deviation]) -> Iterator[Consequence]:
+    """Yield a note for each restored row whose arguments may not get their original AMQP types."""
     for section in ("exchanges", "queues", "bindings"):
         for row in _written(deviations, section):
-            subject, is_binding = in_words(section, row), section == "bindings"
+            subject = in_words(section, row)
+            is_binding = section == "bindings"
             values = (row.get("arguments") or {}).values()
             if not saved.is_exact and is_ambiguous(row):
                 text = f"the backup lacks the types of the arguments of the {subject}, so a void, a decimal or bytes"
@@ -157,6 +177,7 @@ def _of_types(saved: Inventory, running: Inventory, deviations: Sequence[Deviati
 
 
 def _by_source(bindings: Iterable[Row]) -> Mapping[tuple[object, object], list[Row]]:
+    """Group the bindings by vhost and source exchange."""
     grouped = defaultdict(list)
     for row in bindings:
         grouped[row.get("vhost"), row.get("source")].append(row)
@@ -164,57 +185,83 @@ def _by_source(bindings: Iterable[Row]) -> Mapping[tuple[object, object], list[R
 
 
 def _of_exchanges(saved: Inventory, running: Inventory, bindings: Sequence[Row]) -> Iterator[Consequence]:
-    added, present = _by_source(bindings), _by_source(running.rows("bindings"))
-    exchanges = {(row.get("vhost"), row.get("name")): row for row in running.rows("exchanges")}
+    """Yield how the routing of hashing and recent-history exchanges is affected when these bindings are restored."""
+    added_by_source = _by_source(bindings)
+    present_by_source = _by_source(running.rows("bindings"))
+    running_exchanges = {(row.get("vhost"), row.get("name")): row for row in running.rows("exchanges")}
     is_sorted = all(sorts_destinations(side.version, None) for side in (saved, running))
     for row in saved.rows("exchanges"):
-        name, vhost = (row.get("vhost"), row.get("name")), row.get("vhost", "")
-        new, old, now = added[name], present[name], exchanges.get(name)
-        kind, exchange, asks = _routing(now or row), in_words("exchanges", row), bool(new and old)
-        queues = tuple(sorted({str(binding.get("destination")) for binding in (*new, *old)}))
-        if kind is Routing.RING and len(queues) > 1:
-            ring = (now or {}).get(RING) if old else []
-            if RING in row and ring is not None and rings.after(ring, new) != row[RING]:
+        key = (row.get("vhost"), row.get("name"))
+        vhost = row.get("vhost", "")
+        new_bindings = added_by_source[key]
+        old_bindings = present_by_source[key]
+        running_row = running_exchanges.get(key)
+        exchange_routing = _routing(running_row or row)
+        exchange = in_words("exchanges", row)
+        asks = bool(new_bindings and old_bindings)
+        queues = tuple(sorted({str(binding.get("destination")) for binding in (*new_bindings, *old_bindings)}))
+        if exchange_routing is Routing.RING and len(queues) > 1:
+            ring = (running_row or {}).get(RING) if old_bindings else []
+            if RING in row and ring is not None and rings.after(ring, new_bindings) != row[RING]:
                 text = f"keys of the {exchange} go to other queues than at the backup: its ring differs"
-                text += "; to get the backup's, unbind them all and restore again" if old else ""
+                text += "; to get the backup's, unbind them all and restore again" if old_bindings else ""
                 yield Consequence(ConsequenceKind.RING, vhost, text, queues, asks)
-            elif new and (RING not in row or not running.is_exact):
+            elif new_bindings and (RING not in row or not running.is_exact):
                 text = f"keys of the {exchange} may go to other queues than before: the order of its ring is unknown"
                 yield Consequence(ConsequenceKind.RING, vhost, text, queues, asks)
-        elif kind is Routing.POSITION and new and len(queues) > 1 and (old or not is_sorted):
+        elif (
+            exchange_routing is Routing.POSITION
+            and new_bindings
+            and len(queues) > 1
+            and (old_bindings or not is_sorted)
+        ):
             text = f"keys of the {exchange} may go to other queues than before: it routes by the order of its bindings"
             yield Consequence(ConsequenceKind.ROUTING, vhost, text, queues, asks)
-        elif kind is Routing.HISTORY and new and now:
-            bound = tuple(sorted({str(binding.get("destination")) for binding in new}))
+        elif exchange_routing is Routing.HISTORY and new_bindings and running_row:
+            newly_bound = tuple(sorted({str(binding.get("destination")) for binding in new_bindings}))
             text = f"the {exchange} sends its last messages to each queue that is bound, even if that has had them"
-            yield Consequence(ConsequenceKind.ROUTING, vhost, text, bound)
+            yield Consequence(ConsequenceKind.ROUTING, vhost, text, newly_bound)
 
 
 def _of_vhosts(running: Inventory, deviations: Sequence[Deviation]) -> Iterator[Consequence]:
-    def default(row: Row) -> str:
+    """Yield the declarations that would fail because a vhost's default queue type or max-queues is restored."""
+
+    def default_type(row: Row) -> str:
         return essence("vhosts", row)["default_queue_type"] or "classic"
 
-    kinds: dict[str, dict[str, str]] = defaultdict(dict)
+    queue_types: dict[str, dict[str, str]] = defaultdict(dict)
     for (vhost, name), queue in running.queues.items():
-        kinds[vhost][name] = queue.kind
-    defaults = {row.get("name"): default(row) for row in running.rows("vhosts")}
+        queue_types[vhost][name] = queue.kind
+    defaults = {row.get("name"): default_type(row) for row in running.rows("vhosts")}
     for row in _written(deviations, "vhosts"):
-        vhost, now = row.get("name", ""), defaults.get(row.get("name"))
-        if now != default(row) and (queues := sorted(name for name, kind in kinds[vhost].items() if kind == now)):
-            text = f"the default queue type becomes {default(row)}, so declaring a {now} queue without its type fails"
+        vhost = row.get("name", "")
+        present_default = defaults.get(row.get("name"))
+        if present_default != default_type(row) and (
+            queues := sorted(name for name, kind in queue_types[vhost].items() if kind == present_default)
+        ):
+            text = (
+                f"the default queue type becomes {default_type(row)}, "
+                f"so declaring a {present_default} queue without its type fails"
+            )
             yield Consequence(ConsequenceKind.QUEUE_TYPE, vhost, text, tuple(queues), asks=True)
+    # The restored queues count towards max-queues too, whatever their type.
     for row in _written(deviations, "queues"):
-        kinds[row.get("vhost", "")][row.get("name", "")] = ""
+        queue_types[row.get("vhost", "")][row.get("name", "")] = ""
     for vhost, limit in queue_limits(_written(deviations, "parameters")).items():
-        if len(kinds[vhost]) >= limit:
-            text = f"max-queues of {vhost} becomes {limit}, and it will have {len(kinds[vhost])}: no more can be made"
+        if len(queue_types[vhost]) >= limit:
+            text = (
+                f"max-queues of {vhost} becomes {limit}, "
+                f"and it will have {len(queue_types[vhost])}: no more can be made"
+            )
             yield Consequence(ConsequenceKind.QUEUE_LIMIT, vhost, text)
 
 
 def _of_shovels(running: Inventory, parameters: Iterable[Row]) -> Iterator[Consequence]:
+    """Yield a note for each restored shovel. The operator is asked first if its source queue already exists."""
     for row in parameters:
         if row.get("component") == "shovel" and isinstance(row.get("value"), dict):
-            vhost, queue = row.get("vhost", ""), row["value"].get("src-queue")
+            vhost = row.get("vhost", "")
+            queue = row["value"].get("src-queue")
             queues = (queue,) if isinstance(queue, str) else ()
             text = f"the shovel {row.get('name')} starts at once, and takes the messages from its source"
             yield Consequence(

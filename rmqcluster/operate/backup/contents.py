@@ -1,4 +1,7 @@
-"""What the brokers of a cluster hold, messages aside: as they report it, or as a backup has it. Pure."""
+"""The inventory of what a cluster's brokers hold, apart from messages.
+
+The same record describes a running cluster and the contents of a backup, so that the two can be compared.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -10,15 +13,18 @@ from rmqcluster.broker.definitions.export import omits_internal_exchanges
 from rmqcluster.broker.definitions.rows import SECTIONS as SECTIONS
 from rmqcluster.operate.backup.exact import RING
 
-BACKUP_PARAMETER = "rmqcluster_backup"  # {"at": Unix time, "continues": id of the cluster that was restored here}
-COUNTED = ("users", "vhosts", "policies", "exchanges", "queues", "bindings")
+# The global parameter that records the last backup. "at" is its Unix time, and "continues" is the id of the
+# cluster whose backup was restored here.
+BACKUP_PARAMETER = "rmqcluster_backup"
+COUNTED = ("users", "vhosts", "policies", "exchanges", "queues", "bindings")  # for reports and retention
+# The fields of a row that hold names.
 _NAMING = ("vhost", "name", "user", "exchange", "source", "destination", "destination_type")
 Row = dict[str, Any]
 QueueName = tuple[str, str]  # virtual host, name
 
 
 class WaitingMessages(NamedTuple):
-    """What waits in a queue."""
+    """A queue's ready messages, their size, and its number of consumers."""
 
     messages: int
     size_bytes: int
@@ -27,21 +33,29 @@ class WaitingMessages(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Replicated:
+    """A queue's type, and the members that have its replicas."""
+
     kind: str  # classic, quorum or stream
     members: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Inventory:
-    """`definitions` is RabbitMQ's export. `nodes` and `accounts` are known of a running cluster only."""
+    """The definitions and queues of a running cluster, or of a backup.
+
+    `definitions` is RabbitMQ's export. Only a running cluster has `nodes`, `accounts`, `why_inexact`, `exchange_types`
+    and `enabled_plugins`.
+    """
 
     definitions: Mapping[str, Any]
     queues: Mapping[QueueName, Replicated]
-    nodes: Mapping[str, bool] = field(default_factory=dict)  # does it run?
-    accounts: frozenset[str] = frozenset()  # those that the settings define
-    internal_exchanges_included: bool = False  # earlier releases took the export as it came
-    is_exact: bool = False  # its rows have the types of their arguments, and the rings of consistent-hash exchanges
-    why_inexact: str = ""  # these last three are known of a running cluster only
+    nodes: Mapping[str, bool] = field(default_factory=dict)  # whether each member is running
+    accounts: frozenset[str] = frozenset()  # the accounts that the settings define
+    # Earlier releases saved RabbitMQ's export as it came, which may lack the internal exchanges.
+    internal_exchanges_included: bool = False
+    # The rows also have the AMQP types of their arguments, and the rings of consistent-hash exchanges.
+    is_exact: bool = False
+    why_inexact: str = ""  # why those could not be read
     exchange_types: frozenset[str] | None = None
     enabled_plugins: tuple[str, ...] = ()
 
@@ -49,31 +63,42 @@ class Inventory:
         return list(self.definitions.get(section, ()))
 
     def parameter(self, name: str) -> Mapping[str, Any]:
-        """A global one; empty if there is none, or an administrator has set it to something else than an object."""
+        """Return the value of a global parameter.
+
+        The result is empty if there is no such parameter, or if an administrator has set it to something other than an
+        object.
+        """
         value = next((row.get("value") for row in self.rows("global_parameters") if row.get("name") == name), None)
         return value if isinstance(value, dict) else {}
 
     @property
     def cluster_id(self) -> str:
+        """The id that rmqcluster has given the cluster, or "" before it is provisioned."""
         return str(self.parameter(PARAMETER).get("cluster_id", ""))
 
     @property
     def version(self) -> str:
+        """The version of RabbitMQ that exported the definitions."""
         return str(self.definitions.get("rabbitmq_version", ""))
 
     @property
     def omits_internal_exchanges(self) -> bool:
+        """Whether internal exchanges, if the cluster has any, are missing from the definitions."""
         return not self.internal_exchanges_included and omits_internal_exchanges(self.version)
 
     def queue_rows(self) -> list[Row]:
+        """Return `queues` as JSON rows, in the form that `parse_contents` reads."""
         return [
-            {"vhost": vhost, "name": name, "type": one.kind, "members": list(one.members)}
-            for (vhost, name), one in sorted(self.queues.items())
+            {"vhost": vhost, "name": name, "type": queue.kind, "members": list(queue.members)}
+            for (vhost, name), queue in sorted(self.queues.items())
         ]
 
 
 def parse_contents(found: Any) -> Inventory:
-    """From JSON. Raises KeyError, TypeError or ValueError for another shape."""
+    """Build an inventory from the parsed JSON `found`, which comes from the brokers or from a backup.
+
+    Raises KeyError, TypeError or ValueError if it has an unexpected shape.
+    """
     definitions = found["definitions"]
     if not isinstance(definitions, dict) or not definitions.get("users"):
         raise ValueError("the definitions have no users")
@@ -85,8 +110,9 @@ def parse_contents(found: Any) -> Inventory:
         (str(row["vhost"]), str(row["name"])): Replicated(str(row["type"]), tuple(map(str, row["members"])))
         for row in found["queues"]
     }
-    nodes, accounts = dict(found.get("nodes", {})), frozenset(found.get("accounts", ()))
-    types = found.get("exchange_types")
+    nodes = dict(found.get("nodes", {}))
+    accounts = frozenset(found.get("accounts", ()))
+    exchange_types = found.get("exchange_types")
     return Inventory(
         definitions,
         queues,
@@ -95,22 +121,24 @@ def parse_contents(found: Any) -> Inventory:
         found.get("internal_exchanges_included") is True,
         found.get("is_exact") is True,
         str(found.get("why_inexact", "")),
-        frozenset(types) if types else None,
+        frozenset(exchange_types) if exchange_types else None,
         tuple(found.get("enabled_plugins", ())),
     )
 
 
 def _is_row(section: str, row: object) -> bool:
+    """Tell whether `row` is an object whose fields have the types on which this package relies."""
     if not isinstance(row, dict) or (section == "users" and "name" not in row):
         return False
     if not isinstance(row.get(EXACT, ""), str) or not _is_ring(row.get(RING, [])):
         return False
-    # The name of a global parameter is an Erlang atom, and JSON has its own words for some of those.
+    # A global parameter's name is an Erlang atom, so one such as `true` or `null` is not a string in JSON.
     has_names = section == "global_parameters" or all(isinstance(row.get(key, ""), str) for key in _NAMING)
     return has_names and all(isinstance(row.get(key) or {}, dict) for key in ("arguments", "metadata"))
 
 
 def _is_ring(ring: object) -> bool:
+    """Tell whether this is a valid hash ring: a list of [kind, name, weight]."""
     return isinstance(ring, list) and all(
         isinstance(entry, list) and list(map(type, entry)) == [str, str, int] for entry in ring
     )

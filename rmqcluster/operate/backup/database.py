@@ -1,4 +1,4 @@
-"""The task database through PostgreSQL's own programs: pg_dump, and psql in one transaction."""
+"""Dumps and loads the task database with PostgreSQL's own programs: pg_dump, and psql in a single transaction."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -10,13 +10,17 @@ from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.tasks.storage.compatibility import BEFORE_RESTORE
 from rmqcluster.tasks.storage.schema import ACCEPT, CREATE_SIDE_TABLES, GUARDS, LOCK, TABLES
 
-# Large objects are left out because their part of a dump commits. Roles may differ where it is restored.
+# Large objects are left out (-B), because their part of a dump would commit the transaction. Owners and
+# privileges are left out, because the server on which the dump is restored may have other roles.
 _DUMP = ("--clean", "--if-exists", "--no-owner", "--no-privileges", "--no-tablespaces", "--no-subscriptions", "-B")
 _PSQL = ("--no-psqlrc", "--quiet", "--no-align", "--tuples-only", "-v", "ON_ERROR_STOP=1", "-v", "VERBOSITY=terse")
-_COMPLETE, _COMMITTED = b"-- PostgreSQL database dump complete", b"rmqcluster has committed"
+# The ends of the output of a complete dump, and of a complete load.
+_COMPLETE = b"-- PostgreSQL database dump complete"
+_COMMITTED = b"rmqcluster has committed"
 _TAIL_BYTES = 1024
-_OURS = ", ".join(f"'{name}'" for name in TABLES)
+_OURS = ", ".join(f"'{name}'" for name in TABLES)  # the names of rmqcluster's tables, as SQL literals
 
+# Prints a line "name|value" for each field of `DatabaseFacts` that applies.
 _FACTS = rf"""
 set lock_timeout = '60s';
 select 'postgres', current_setting('server_version_num')::int / 10000;
@@ -34,8 +38,9 @@ select 'known', known::int from task_origin;
 \endif
 """  # noqa: S608 - made of constants
 
-# Not psql's --single-transaction: that commits when its input ends, also when it ends because the sender was killed.
-# The locks are tried again and again, for less than it takes to be chosen as the victim of a deadlock.
+# Begins the transaction, and locks our tables. psql's --single-transaction would be unsafe: it commits when its
+# input ends, even if that is because the sender was killed. The locks are tried repeatedly, each time too briefly
+# for this transaction to be chosen as the victim of a deadlock.
 _BEGIN = f"""
 begin;
 set client_min_messages = error;
@@ -55,6 +60,7 @@ do $$ declare one text; begin
     raise 'the tables have been in use for a minute: is a backup running?';
 end $$;
 """
+# Fails if the database has come into use since the plan found it empty.
 _STILL_EMPTY = """
 do $$ begin
     if to_regclass('task') is not null then
@@ -64,7 +70,8 @@ do $$ begin
     end if;
 end $$;
 """
-# A dump has no rights, and dropping a table ends those on it. So the ones that this server has are carried over.
+# The dump has no privileges, and dropping a table removes those on it. So this server's grants are saved before
+# the load, and granted again after it.
 _SAVE_GRANTS = """
 create temporary table kept_grants on commit drop as
 select c.oid as relation, format('grant %s %s on %I.%I to %s %s', privilege_type, '(' || quote_ident(attname) || ')',
@@ -86,7 +93,8 @@ do $$ declare one text; begin
     end loop;
 end $$;
 """
-# No worker of today has these attempts. The new epoch deposes the leader, which then reads everything again.
+# Puts the tasks that were dispatched or running back to waiting, since no present worker has them. The new epoch
+# deposes the leading scheduler, which then reads everything again.
 _RESUME = f"""
 reset all;
 set client_min_messages = error;
@@ -106,13 +114,17 @@ _COMMIT = f"\ncommit;\nselect '{_COMMITTED.decode()}';\n"
 
 @dataclass(frozen=True, slots=True)
 class DatabaseFacts:
+    """What the task database holds. The numbers other than `postgres` and `known` are counts."""
+
     postgres: int  # major version
-    schema: str = ""  # "" without the tables of tasks
+    schema: str = ""  # the schema's revision; "" if the task tables do not exist
     tasks: int = 0
-    definitions: int = 0  # beside the one that every database begins with
+    definitions: int = 0  # of tasks, not counting the sample that every new database has
     dead_letters: int = 0
-    other_tables: int = 0
-    known: int = 0  # see the table `task_origin`
+    other_tables: int = 0  # tables that are not rmqcluster's
+    # 1 if this is the cluster's first database, or the operator has restored or accepted it (see the table
+    # `task_origin`).
+    known: int = 0
 
     @property
     def is_empty(self) -> bool:
@@ -121,35 +133,47 @@ class DatabaseFacts:
 
 @dataclass(frozen=True, slots=True)
 class TaskDatabase:
-    """`tool` is one of PostgreSQL's programs with arguments, logged in. Every method raises CommandFailed."""
+    """Access to the task database through PostgreSQL's programs. Every method may raise CommandFailed.
+
+    `tool(name, *arguments)` returns such a program, set up to log in to the database.
+    """
 
     tool: Callable[..., Piped]
 
     def facts(self) -> DatabaseFacts:
         lines = self.tool("psql", *_PSQL).output(_FACTS.encode()).decode("utf-8", "replace").splitlines()
-        found = dict(line.partition("|")[::2] for line in lines)
-        schema = found.pop("schema", "")
+        values = dict(line.partition("|")[::2] for line in lines)
+        schema = values.pop("schema", "")
         try:
-            return DatabaseFacts(schema=schema, **{name: int(value) for name, value in found.items()})
+            return DatabaseFacts(schema=schema, **{name: int(value) for name, value in values.items()})
         except (TypeError, ValueError) as error:
             raise CommandFailed(f"psql gave no usable answer about the task database: {error}") from error
 
     def dump(self, sink: Sink) -> None:
-        """One consistent snapshot, while schedulers go on."""
+        """Pass an SQL dump to `sink`, chunk by chunk. It is a consistent snapshot, even while schedulers keep
+        working.
+        """
         if _COMPLETE not in _run(self.tool("pg_dump", *_DUMP, "--lock-wait-timeout=60s"), (), sink):
             raise CommandFailed("the output of pg_dump broke off before its end")
 
     def load(self, dump: Iterable[bytes], *, has_tasks: bool, taken: str, overwrite: bool) -> None:
-        """All of it or nothing. `taken` is the backup's time, formatted by the caller."""
-        before = _BEGIN + ("" if overwrite else _STILL_EMPTY) + _SAVE_GRANTS + (BEFORE_RESTORE if has_tasks else "")
-        after = (_RESUME % taken + GUARDS if has_tasks else "") + _GRANT_AGAIN + _COMMIT
-        script = chain([before.encode()], dump, [after.encode()])
+        """Load a dump into the database in one transaction, so that a failure changes nothing.
+
+        `has_tasks` says whether the dump has the task tables. `taken` is the backup's time as text, for the audit log.
+        Without `overwrite`, the load fails if the database has come into use.
+        """
+        prologue = _BEGIN + ("" if overwrite else _STILL_EMPTY) + _SAVE_GRANTS + (BEFORE_RESTORE if has_tasks else "")
+        epilogue = (_RESUME % taken + GUARDS if has_tasks else "") + _GRANT_AGAIN + _COMMIT
+        script = chain([prologue.encode()], dump, [epilogue.encode()])
         if _COMMITTED not in _run(self.tool("psql", *_PSQL), script, lambda _: None):
             raise CommandFailed("psql ended without confirming its commit")
 
 
 def _run(program: Piped, feed: Iterable[bytes], sink: Sink) -> bytes:
-    """The end of its output. An exit code alone proves little of a program in a container."""
+    """Run the program, and return the end of its output.
+
+    Callers check that end, because the exit code of a program in a container proves little.
+    """
     tail = b""
 
     def pass_on(chunk: bytes) -> None:

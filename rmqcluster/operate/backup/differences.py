@@ -1,6 +1,7 @@
-"""What a restore would change in the brokers: the backup against the running cluster. Pure.
+"""Compares a backup (`saved`) with the cluster (`running`), to find what a restore would change in the brokers.
 
-Nothing is ever deleted, and what identifies the running cluster stays its own.
+A restore never deletes anything, and the running cluster keeps whatever identifies it. A `target` tells what this
+cluster's RabbitMQ version and plugins support. Nothing here contacts a broker.
 """
 
 import math
@@ -24,18 +25,21 @@ from rmqcluster.operate.backup import rings
 from rmqcluster.operate.backup.contents import Inventory, Row
 from rmqcluster.operate.backup.references import Reference, all_defined, defined, is_built_in, needed
 
+# The global parameters that describe one particular cluster, and are never restored.
 _OF_THE_CLUSTER = ("cluster_name", "cluster_tags", "internal_cluster_id", "imported_definition_hash")
-_IMMUTABLE = ("queues", "exchanges")
-_FEATURE = {"parameters": "component", "exchanges": "type"}
+_IMMUTABLE = ("queues", "exchanges")  # an import cannot change an existing one
+_FEATURE = {"parameters": "component", "exchanges": "type"}  # by section: the field whose value may need a plugin
 
 
 class Effect(StrEnum):
+    """What a restore does with a row of the backup."""
+
     ADD = "add"
     OVERWRITE = "overwrite"
-    KEEP = "keep"  # configured by the running cluster's settings
+    KEEP = "keep"  # the running cluster's settings define it, and they win
     CONFLICT = "conflict"  # it exists with other properties, which only deleting it could change
-    SKIP = "skip"  # it needs something that neither the cluster has nor the backup can give
-    REFUSE = "refuse"  # RabbitMQ does not import it, or it would do harm
+    SKIP = "skip"  # it needs something that neither the cluster nor the backup has
+    REFUSE = "refuse"  # RabbitMQ would not import it, or it would do harm
 
 
 WRITTEN = (Effect.ADD, Effect.OVERWRITE)
@@ -43,17 +47,17 @@ WRITTEN = (Effect.ADD, Effect.OVERWRITE)
 
 @dataclass(frozen=True, slots=True)
 class Deviation:
-    """One row of the backup that the cluster does not have as it is."""
+    """A row of the backup that the cluster lacks, or has in another form."""
 
     effect: Effect
     section: str
     row: Row = field(repr=False)  # it may hold a password hash, or a URI with a password
-    reason: str = ""  # why it is skipped or refused; of a row that is written, why it has lost some keys
-    plugin: str | None = None  # whose absence is the reason
+    reason: str = ""  # why it is skipped or refused; for a row that is written, why some keys were dropped
+    plugin: str | None = None  # the missing plugin, if that is the reason
 
     @property
     def is_refused(self) -> bool:
-        """As a whole, or in part."""
+        """Whether the row is refused, either entirely or in some of its keys."""
         return bool(self.reason) and self.effect is not Effect.SKIP
 
     @property
@@ -63,6 +67,8 @@ class Deviation:
 
 @dataclass(frozen=True, slots=True)
 class NewReplica:
+    """A replica that a queue of the type `kind` should get on `node`."""
+
     vhost: str
     name: str
     kind: str
@@ -70,47 +76,65 @@ class NewReplica:
 
 
 def deviations(saved: Inventory, running: Inventory, plugins: Collection[str] | None = None) -> list[Deviation]:
-    """In the order in which they can be imported. `plugins` are those that run, if that is known."""
-    target, present = Target(running.version, plugins), all_defined(running)
+    """Return the rows of the backup that the cluster lacks or has in another form, in an order fit for import.
+
+    `plugins` are the cluster's running plugins, or None if they are unknown.
+    """
+    target = Target(running.version, plugins)
+    present = all_defined(running)
     refused: set[Reference | None] = set()
     saved = replace(saved, definitions=without_conversion(without_helpers(saved.definitions)))
     planned, limits = _raising_first(list(_differing(saved, running, target)), running)
-    queues = Counter(vhost for vhost, _ in running.queues)
-    found = []
-    for differing in planned:
-        deviation = _given(differing, present, refused, target) if differing.effect in WRITTEN else differing
-        if deviation.effect is Effect.ADD and (reason := _impossible(deviation, running, queues, limits)):
+    queue_counts = Counter(vhost for vhost, _ in running.queues)
+    result = []
+    for candidate in planned:
+        deviation = (
+            _with_references_checked(candidate, present, refused, target) if candidate.effect in WRITTEN else candidate
+        )
+        if deviation.effect is Effect.ADD and (reason := _impossible(deviation, running, queue_counts, limits)):
             deviation = replace(deviation, effect=Effect.REFUSE, reason=reason)
         if (deviation.effect, deviation.section) == (Effect.ADD, "queues"):
-            queues[deviation.row.get("vhost", "")] += 1
+            queue_counts[deviation.row.get("vhost", "")] += 1
         if deviation.effect in (Effect.ADD, Effect.REFUSE):
+            # Later rows may refer to this one.
             (present if deviation.effect is Effect.ADD else refused).add(defined(deviation.section, deviation.row))
-        found.append(deviation)
-    return found
+        result.append(deviation)
+    return result
 
 
 def _raising_first(planned: list[Deviation], running: Inventory) -> tuple[list[Deviation], dict[str, float]]:
-    """Parameters come last, but for those that make room for queues. Also returns the limits that queues then meet."""
+    """Move the parameters that raise a vhost's max-queues to the front, so that they make room for the queues.
+
+    Other parameters stay after the queues. Returns the new order, and each vhost's limit at the time when the queues
+    are imported.
+    """
     limits = queue_limits(running.rows("parameters"))
-    first, others = list[Deviation](), list[Deviation]()
+    raising = list[Deviation]()
+    others = list[Deviation]()
     for deviation in planned:
-        restored = queue_limits([deviation.row] if deviation.effect is Effect.OVERWRITE else [])
-        raised = {vhost: limit for vhost, limit in restored.items() if limit > limits.get(vhost, math.inf)}
-        limits |= raised
-        (first if raised else others).append(deviation)
-    return [*first, *others], limits
+        restored_limits = queue_limits([deviation.row] if deviation.effect is Effect.OVERWRITE else [])
+        raised_limits = {
+            vhost: limit for vhost, limit in restored_limits.items() if limit > limits.get(vhost, math.inf)
+        }
+        limits |= raised_limits
+        (raising if raised_limits else others).append(deviation)
+    return [*raising, *others], limits
 
 
-def _impossible(added: Deviation, running: Inventory, queues: Mapping[str, int], limits: Mapping[str, float]) -> str:
-    """Why this cluster cannot take the row as it is; "" if it can."""
-    row, vhost, types = added.row, added.row.get("vhost", ""), running.exchange_types
-    if added.section == "queues" and queues[vhost] >= limits.get(vhost, math.inf):
+def _impossible(
+    deviation: Deviation, running: Inventory, queue_counts: Mapping[str, int], limits: Mapping[str, float]
+) -> str:
+    """Return the reason why this cluster cannot add the row as it is, or "" if it can."""
+    row = deviation.row
+    vhost = deviation.row.get("vhost", "")
+    exchange_types = running.exchange_types
+    if deviation.section == "queues" and queue_counts[vhost] >= limits.get(vhost, math.inf):
         return f"the vhost's max-queues is {limits[vhost]}; raise it, then restore again"
-    if added.section == "exchanges" and types is not None:
-        routes_like = [(row.get("arguments") or {}).get("x-delayed-type")] if row.get("type") == DELAYED else []
-        for kind in (row.get("type"), *routes_like):
-            if str(kind) not in types:
-                return f"this cluster has no exchange type {kind}; enable its plugin on all members"
+    if deviation.section == "exchanges" and exchange_types is not None:
+        delayed_types = [(row.get("arguments") or {}).get("x-delayed-type")] if row.get("type") == DELAYED else []
+        for exchange_type in (row.get("type"), *delayed_types):
+            if str(exchange_type) not in exchange_types:
+                return f"this cluster has no exchange type {exchange_type}; enable its plugin on all members"
     if EXACT in row and is_ambiguous(row) and not running.is_exact:
         why = running.why_inexact or "the members run an earlier rmqcluster"
         return f"its arguments have types that only RabbitMQ's own tools can write: {why}"
@@ -118,49 +142,59 @@ def _impossible(added: Deviation, running: Inventory, queues: Mapping[str, int],
 
 
 def needs_refused(lacking: Reference) -> str:
+    """Return the reason for refusing a row that refers to `lacking`, which has itself been refused."""
     return f"the {lacking} is refused"
 
 
 def _differing(saved: Inventory, running: Inventory, target: Target) -> Iterator[Deviation]:
-    configured = running.accounts | {MONITOR_USER}
-    configured |= {row["name"] for row in running.rows("users") if TAG in tags(row)}
+    """Yield a deviation for each row that differs, judged without regard to the rows that it refers to."""
+    configured_accounts = running.accounts | {MONITOR_USER}
+    configured_accounts |= {row["name"] for row in running.rows("users") if TAG in tags(row)}
     made = running.parameter(PARAMETER).get("made")
-    provisioned = {one[1] for one in made if isinstance(one, list) and one[1:]} if isinstance(made, list) else set()
+    # Provisioning lists what it has made as [kind, vhost, name]. Any policymaker could have changed that list.
+    entries = made if isinstance(made, list) else []
+    provisioned_vhosts = {entry[1] for entry in entries if isinstance(entry, list) and entry[1:]}
 
     def key(section: str, row: Row) -> tuple[str, str | None]:
-        """Bindings whose arguments differ only in their types are different bindings."""
+        """Return the row's identity. Bindings whose arguments differ only in their types are different bindings."""
         has_types = section == "bindings" and saved.is_exact and running.is_exact
         return identity(section, row), row.get(EXACT) if has_types else None
 
     for section in SECTIONS:
-        there = {key(section, row): row for row in running.rows(section)}
+        running_rows = {key(section, row): row for row in running.rows(section)}
         for row in _restorable(saved, section):
-            now, refusal = there.get(key(section, row)), foreseen(section, row, target)
-            rest = refusal.rest if refusal and refusal.rest else row
-            as_good = (_essence(section, form, saved) for form in (row, rest))
-            if now is not None and _essence(section, now, running) in as_good:
+            running_row = running_rows.get(key(section, row))
+            refusal = foreseen(section, row, target)
+            importable_row = refusal.rest if refusal and refusal.rest else row
+            acceptable_forms = (_essence(section, form, saved) for form in (row, importable_row))
+            if running_row is not None and _essence(section, running_row, running) in acceptable_forms:
                 continue
-            if _is_configured(section, row, configured):
-                is_free = now is None and section != "users"
-                is_free = is_free and (section == "topic_permissions" or row.get("vhost") not in provisioned)
-                effect = Effect.ADD if is_free else Effect.KEEP
-            elif now is None:
+            if _is_configured(section, row, configured_accounts):
+                # A configured account may still get a permission that it lacks, where provisioning sets none.
+                may_add = running_row is None and section != "users"
+                may_add = may_add and (section == "topic_permissions" or row.get("vhost") not in provisioned_vhosts)
+                effect = Effect.ADD if may_add else Effect.KEEP
+            elif running_row is None:
                 effect = Effect.ADD
             else:
                 effect = Effect.CONFLICT if section in _IMMUTABLE else Effect.OVERWRITE
             if refusal and effect in WRITTEN:
                 effect = effect if refusal.rest else Effect.REFUSE
-                yield Deviation(effect, section, rest, refusal.reason, refusal.plugin)
+                yield Deviation(effect, section, importable_row, refusal.reason, refusal.plugin)
             else:
                 yield Deviation(effect, section, row)
 
 
-def _given(
+def _with_references_checked(
     deviation: Deviation, present: set[Reference | None], refused: set[Reference | None], target: Target
 ) -> Deviation:
-    """What becomes of a row that is to be written, given what exists when its turn comes."""
-    section, row = deviation.section, deviation.row
-    if (own := defined(section, row)) and own.is_reserved:
+    """Return the deviation as skipped or refused if its row cannot be written when its turn comes.
+
+    `present` is what will exist by then, and `refused` is what has been refused before.
+    """
+    section = deviation.section
+    row = deviation.row
+    if (own_reference := defined(section, row)) and own_reference.is_reserved:
         return replace(deviation, effect=Effect.SKIP, reason="only RabbitMQ can give a name that begins with amq.")
     lacking = next((reference for reference in needed(section, row) if reference not in present), None)
     if lacking is not None and lacking in refused:
@@ -170,13 +204,15 @@ def _given(
     if section == "topic_permissions" and target.is_at_least("4.3.2"):
         exchange = Reference("exchange", row.get("vhost", ""), row.get("exchange", ""))
         if exchange not in present and not is_built_in(exchange):
-            # Not skipped without consent: a user who has no topic permission may use every routing key.
+            # This is refused rather than skipped, so that the operator has to agree: a user without a topic
+            # permission may use every routing key.
             reason = f"RabbitMQ {target.version} wants the {exchange} first; until then the user may use any topic"
             return replace(deviation, effect=Effect.REFUSE, reason=reason)
     return deviation
 
 
 def _absent(lacking: Reference) -> str:
+    """Return the reason for skipping a row that refers to something which will not exist."""
     if not lacking.is_reserved:
         return f"neither the backup nor the cluster has the {lacking}; create it, then restore again"
     if lacking.kind == "queue":
@@ -185,37 +221,48 @@ def _absent(lacking: Reference) -> str:
 
 
 def missing_replicas(saved: Inventory, running: Inventory) -> list[NewReplica]:
-    """For queues that exist and have fewer than they had, as far as there are members."""
-    load = Counter(node for one in running.queues.values() for node in one.members)
-    found = []
-    for name, before in sorted(saved.queues.items()):
-        now = running.queues.get(name)
-        if now is None or now.kind != before.kind or not now.members:
+    """Return the replicas to add to existing queues that have fewer than they had at the time of the backup.
+
+    Each goes to the member with the fewest replicas, as long as there are members that have none of that queue.
+    """
+    replica_counts = Counter(node for queue in running.queues.values() for node in queue.members)
+    replicas = []
+    for name, saved_queue in sorted(saved.queues.items()):
+        running_queue = running.queues.get(name)
+        if running_queue is None or running_queue.kind != saved_queue.kind or not running_queue.members:
             continue
-        free = sorted(running.nodes.keys() - set(now.members), key=lambda node: (load[node], node))
-        for node in free[: max(0, len(before.members) - len(now.members))]:
-            load[node] += 1
-            found.append(NewReplica(*name, now.kind, node))
-    return found
+        candidates = sorted(
+            running.nodes.keys() - set(running_queue.members), key=lambda node: (replica_counts[node], node)
+        )
+        for node in candidates[: max(0, len(saved_queue.members) - len(running_queue.members))]:
+            replica_counts[node] += 1
+            replicas.append(NewReplica(*name, running_queue.kind, node))
+    return replicas
 
 
 def _is_configured(section: str, row: Row, accounts: frozenset[str]) -> bool:
+    """Tell whether the row is rmqcluster's own operator policy, one of these accounts, or a permission of one."""
     if section == "parameters":
         return (row.get("component"), row.get("name")) == ("operator_policy", PARAMETER)
     return row.get("name" if section == "users" else "user") in accounts
 
 
 def _restorable(saved: Inventory, section: str) -> Iterator[Row]:
-    """Without what belongs to that cluster or its version, and without queues that would not outlive a restart."""
-    lasting = {(row.get("vhost"), row.get("name")) for row in saved.rows("queues") if row.get("durable")}
+    """Yield the backup's rows of this section that may be restored, in the form in which they are imported.
+
+    This leaves out what is specific to the saved cluster or its RabbitMQ version, and transient queues with their
+    bindings.
+    """
+    durable_queues = {(row.get("vhost"), row.get("name")) for row in saved.rows("queues") if row.get("durable")}
     for row in rings.in_order(saved) if section == "bindings" else saved.rows(section):
         name = str(row.get("name"))
-        if section == "users":  # unless the settings define it, it is the operator's from now on
+        if section == "users":
+            # Drop our tag: unless the settings define this account, the operator manages it from now on.
             yield {**row, "tags": sorted(tags(row) - {TAG})}
         elif section == "queues":
             yield from [_typed(row, saved)] if row.get("durable") else []
         elif section == "bindings" and row.get("destination_type") == "queue":
-            yield from [row] if (row.get("vhost"), row.get("destination")) in lasting else []
+            yield from [row] if (row.get("vhost"), row.get("destination")) in durable_queues else []
         elif section == "exchanges":
             yield from [] if name.startswith("amq.") else [row]
         elif section == "global_parameters":
@@ -224,24 +271,32 @@ def _restorable(saved: Inventory, section: str) -> Iterator[Row]:
             yield row
 
 
-def _typed(row: Row, of: Inventory) -> Row:
-    """A queue without `x-queue-type` would get the type that is the default now, not the one that it had."""
-    known = of.queues.get((row.get("vhost", ""), row.get("name", "")))
-    return {**row, "arguments": {"x-queue-type": known.kind, **(row.get("arguments") or {})}} if known else row
+def _typed(row: Row, inventory: Inventory) -> Row:
+    """Return a queue's row with `x-queue-type` set to the type that the queue has in the inventory.
+
+    Without that argument, an import would give the queue the present default type instead.
+    """
+    queue = inventory.queues.get((row.get("vhost", ""), row.get("name", "")))
+    return {**row, "arguments": {"x-queue-type": queue.kind, **(row.get("arguments") or {})}} if queue else row
 
 
-def _essence(section: str, row: Row, of: Inventory) -> dict[str, Any]:
-    return essence(section, _typed(row, of) if section == "queues" else row)
+def _essence(section: str, row: Row, inventory: Inventory) -> dict[str, Any]:
+    """Return the fields by which two rows are compared. For a queue, they include its type."""
+    return essence(section, _typed(row, inventory) if section == "queues" else row)
 
 
 @dataclass(frozen=True, slots=True)
 class RowRefusal:
+    """The reason why RabbitMQ would refuse a row, and what can be imported instead."""
+
     reason: str
-    rest: Row | None = None  # a policy that mirrors may also dead-letter, so it loses only the refused keys
-    plugin: str | None = None  # whose absence is the cause
+    # The row without the refused keys, if anything is left: a policy that mirrors may also dead-letter.
+    rest: Row | None = None
+    plugin: str | None = None  # the missing plugin, if that is the cause
 
 
 def foreseen(section: str, row: Row, target: Target) -> RowRefusal | None:
+    """Return the refusal that importing this row into `target` would meet, or None if none is foreseen."""
     if section in _FEATURE and (plugin := target.lacks(row.get(_FEATURE[section]))):
         return RowRefusal(_needs(row[_FEATURE[section]], plugin), plugin=plugin)
     if section == "queues" and (keys := target.refused_arguments(row.get("arguments") or {})):
@@ -255,15 +310,16 @@ def foreseen(section: str, row: Row, target: Target) -> RowRefusal | None:
 
 
 def _of_policy(policy: Row, target: Target) -> RowRefusal | None:
+    """Return the refusal for a policy that has keys which the target does not support, or None."""
     definition = policy.get("definition")
     if not isinstance(definition, dict) or not (keys := target.refused_keys(definition)):
         return None
     plugins = {key: plugin for key in keys if (plugin := target.lacks(key))}
     reasons = [_needs(key, plugin) for key, plugin in plugins.items()]
-    if of_version := [key for key in keys if key not in plugins]:
-        reasons.append(_refuses(target, of_version))
-    kept = _without(definition, keys)
-    rest = {**policy, "definition": kept} if kept else None
+    if unsupported_keys := [key for key in keys if key not in plugins]:
+        reasons.append(_refuses(target, unsupported_keys))
+    kept_definition = _without(definition, keys)
+    rest = {**policy, "definition": kept_definition} if kept_definition else None
     return RowRefusal("; ".join(reasons), rest, next(iter(plugins.values()), None))
 
 
@@ -275,5 +331,5 @@ def _refuses(target: Target, keys: list[str]) -> str:
     return f"RabbitMQ {target.version} refuses {', '.join(sorted(keys))}"
 
 
-def _without(given: Mapping[str, Any], keys: list[str]) -> Row:
-    return {key: value for key, value in given.items() if key not in keys}
+def _without(mapping: Mapping[str, Any], keys: list[str]) -> Row:
+    return {key: value for key, value in mapping.items() if key not in keys}

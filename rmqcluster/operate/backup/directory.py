@@ -1,4 +1,7 @@
-"""A directory of dated backups. It has no index: the files are its whole state, so they may be copied or moved."""
+"""Manages a directory of dated backups, called *generations*: lists them, prunes them, and picks one to restore.
+
+The directory has no index. Its files are its whole state, so they may be copied or moved.
+"""
 
 import os
 import re
@@ -20,6 +23,8 @@ _NAME = re.compile(rf"{STEM}-[0-9]{{8}}T[0-9]{{6}}Z-(?P<number>[0-9]+)(?P<incomp
 
 @dataclass(frozen=True, slots=True)
 class UnreadableGeneration:
+    """A file that is named like a generation, but fails its checks."""
+
     path: Path
     number: int
     problem: str
@@ -27,7 +32,7 @@ class UnreadableGeneration:
 
 @dataclass(frozen=True, slots=True)
 class BackupDirectory:
-    """Both lists begin with their newest."""
+    """The backups that were found in a directory. Both lists have the newest first."""
 
     path: Path
     generations: list[BackupGeneration]
@@ -35,15 +40,18 @@ class BackupDirectory:
     next_number: int
 
     def next_path(self, at: datetime, *, is_complete: bool) -> Path:
+        """Return the path for a new backup that is taken at this time."""
         return self.path / f"{STEM}-{at:%Y%m%dT%H%M%SZ}-{self.next_number}{'' if is_complete else '.incomplete'}.zip"
 
 
 @dataclass(frozen=True, slots=True)
 class Pruned:
+    """The result of pruning a directory after the backup `new` was added."""
+
     new: BackupGeneration
     plan: RetentionPlan
     unreadable: list[UnreadableGeneration]
-    undeleted: dict[Path, str]  # with the reason
+    undeleted: dict[Path, str]  # the expired files that could not be deleted, each with the reason
 
     @property
     def deleted(self) -> list[Path]:
@@ -51,7 +59,10 @@ class Pruned:
 
 
 def create(path: Path) -> None:
-    """Never creates its parent, which may be missing because a disk is not mounted."""
+    """Create the directory if it is missing.
+
+    Its parent is never created, since that may be missing only because a disk is not mounted.
+    """
     try:
         if not path.is_dir():
             path.mkdir(0o700, exist_ok=True)
@@ -66,35 +77,41 @@ def create(path: Path) -> None:
 
 
 def read(path: Path) -> BackupDirectory:
-    """Checks every generation, so that a damaged one never counts as one of those that are kept."""
+    """List the generations in the directory, ignoring symbolic links.
+
+    Every file is verified, so that a damaged one never counts among the backups that are kept.
+    """
     try:
         matches = [match for file in path.iterdir() if (match := _NAME.fullmatch(file.name))]
         links = {match[0] for match in matches if (path / match[0]).is_symlink()}
     except OSError as error:
         raise _refusal(f"{path} cannot be read: {error.strerror}") from error
     names = sorted(((int(match["number"]), match[0], not match["incomplete"]) for match in matches), reverse=True)
-    generations, unreadable = [], []
+    generations = []
+    unreadable = []
     for number, name, is_complete in names:
         file = path / name
         try:
             if name not in links:
                 generations.append(_generation(file, number, is_complete=is_complete))
         except UnusableBackup as error:
-            if os.path.lexists(file):  # otherwise the previous run has just deleted it
+            if os.path.lexists(file):  # A file that has vanished was just deleted by the previous run.
                 unreadable.append(UnreadableGeneration(file, number, error.problem))
     return BackupDirectory(path, generations, unreadable, max((number for number, _, _ in names), default=0) + 1)
 
 
 def prune(before: BackupDirectory, written: Path, keep: int, *, is_complete: bool) -> Pruned:
-    """Reads `written` as a restore would, and then deletes what has expired.
+    """Verify the new backup `written` as a restore would, and then delete the generations that have expired.
 
-    It needs no lock: it deletes only files that were there `before`, and only in favour of later ones.
+    `before` is the directory as it was without the new backup. This needs no lock, because it deletes only files that
+    were there before, and only in favour of later ones.
     """
     try:
         new = _generation(written, before.next_number, is_complete=is_complete)
     except UnusableBackup as error:
         raise CommandFailed(f"the new backup is unusable, so no earlier one was deleted: {error.problem}") from error
-    plan, undeleted = retention.decide(new, before.generations, keep), {}
+    plan = retention.decide(new, before.generations, keep)
+    undeleted = {}
     for generation in reversed(plan.expired):
         try:
             generation.path.unlink(missing_ok=True)
@@ -104,19 +121,26 @@ def prune(before: BackupDirectory, written: Path, keep: int, *, is_complete: boo
 
 
 def newest(backups: BackupDirectory, running_id: Callable[[], str], *, of_definitions: bool, of_tasks: bool) -> Path:
-    """The generation to restore. Raises OperationRefused, with the candidates, if only the operator can choose."""
-    last, *earlier = _of_one_cluster(backups, running_id)
-    if backups.unreadable and backups.unreadable[0].number >= last.number:
-        raise _undecided(f"{backups.unreadable[0].problem}. The newest readable backup is {last.path}")
+    """Return the path of the generation to restore.
+
+    `running_id` returns the running cluster's id, and is called only if the directory has backups of several clusters.
+    `of_definitions` and `of_tasks` say which parts will be restored.
+
+    Raises OperationRefused, naming the candidates, if only the operator can choose.
+    """
+    latest, *earlier = _of_one_cluster(backups, running_id)
+    if backups.unreadable and backups.unreadable[0].number >= latest.number:
+        raise _undecided(f"{backups.unreadable[0].problem}. The newest readable backup is {latest.path}")
     for generation in earlier:
-        if lost := retention.losses(generation, last, of_definitions=of_definitions, of_tasks=of_tasks):
-            raise _undecided(f"the newest backup, {last.path}, has less than {generation.path} ({', '.join(lost)})")
-        if generation.at > last.at:  # a clock was set back, or two directories were merged
-            raise _undecided(f"{last.path} has the highest number, but {generation.path} has a later date")
-    return last.path
+        if lost := retention.losses(generation, latest, of_definitions=of_definitions, of_tasks=of_tasks):
+            raise _undecided(f"the newest backup, {latest.path}, has less than {generation.path} ({', '.join(lost)})")
+        if generation.at > latest.at:  # A clock was set back, or two directories were merged.
+            raise _undecided(f"{latest.path} has the highest number, but {generation.path} has a later date")
+    return latest.path
 
 
 def _of_one_cluster(backups: BackupDirectory, running_id: Callable[[], str]) -> list[BackupGeneration]:
+    """Return the generations of the only cluster in the directory or, if there are several, of the running one."""
     by_cluster: dict[str, list[BackupGeneration]] = {}
     for generation in backups.generations:
         by_cluster.setdefault(generation.cluster_id, []).append(generation)
@@ -126,20 +150,23 @@ def _of_one_cluster(backups: BackupDirectory, running_id: Callable[[], str]) -> 
         raise _undecided(f"{backups.path} has no backups named {STEM}-DATE-NUMBER.zip")
     if len(by_cluster) == 1:
         return backups.generations
-    if own := by_cluster.get(running_id()):
-        return own
+    if own_generations := by_cluster.get(running_id()):
+        return own_generations
     names = ", ".join(str(generations[0].path) for generations in by_cluster.values())
     raise _undecided(f"{backups.path} has backups of several clusters. Their newest are {names}")
 
 
 def _generation(file: Path, number: int, *, is_complete: bool) -> BackupGeneration:
+    """Verify the file, and return its summary. Raises UnusableBackup."""
     with archive.opened(file) as saved:
-        manifest, counts = saved.manifest, retention.count_rows(saved.contents)
+        manifest = saved.manifest
+        counts = retention.count_rows(saved.contents)
     tasks = manifest.database.tasks if manifest.database else None
     return BackupGeneration(file, number, manifest.at, manifest.cluster_id, is_complete, counts, tasks)
 
 
 def _undecided(reason: str) -> OperationRefused:
+    """Return the refusal that asks the operator to choose the file."""
     return _refusal(f"{reason}. Name the file to restore")
 
 

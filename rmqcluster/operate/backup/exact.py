@@ -1,4 +1,9 @@
-"""What the management API cannot tell or do, and a broker's Erlang can: the expressions, and their answers. Pure."""
+"""The Erlang expressions for what a backup or restore cannot do through the management API.
+
+The API's JSON loses the AMQP types of arguments, and the order of a consistent-hash exchange's ring. `READ` reads both,
+and rows that have them are called *exact*. `IMPORT` imports such rows, and `BACKLOGS` counts queues' messages without
+the delay of statistics. Nothing here contacts a broker.
+"""
 
 from collections.abc import Mapping
 from typing import Any
@@ -7,8 +12,9 @@ from rmqcluster.broker.argument_types import EXACT
 from rmqcluster.broker.definitions.reading import identity
 from rmqcluster.broker.erlang import function, inlined
 
-SECONDS = 120.0
-RING = "hash_ring"  # a field of a consistent-hash exchange's row: [kind, name, weight] of each destination, in order
+SECONDS = 120.0  # the deadline for each expression
+# This field of a consistent-hash exchange's row lists [kind, name, weight] for each destination, in order.
+RING = "hash_ring"
 
 READ = inlined(function("backup/exact_rows"), EXACT, RING) + "."
 
@@ -17,16 +23,20 @@ BACKLOGS = function("backup/backlogs")
 
 
 def completed(export: Mapping[str, Any], answer: Any) -> dict[str, Any]:
-    """The export with the answer to `READ`. Raises ValueError if that is another cluster's."""
+    """Return RabbitMQ's export, completed with the types and rings in the answer to `READ`.
+
+    Raises ValueError if the answer comes from another cluster than the export.
+    """
     cluster_id, queues, exchanges, bindings = answer
     if {"name": "internal_cluster_id", "value": cluster_id} not in export["global_parameters"]:
         raise ValueError("the node name and the management port belong to different clusters")
-    whole = dict(export)
+    result = dict(export)
     for section, rows in (("queues", queues), ("exchanges", exchanges)):
-        fields = {identity(section, row): row for row in rows}
-        whole[section] = [row | fields.get(identity(section, row), {}) for row in export.get(section, ())]
-    exported = {identity("bindings", row) for row in export.get("bindings", ())}
-    exact = [row for row in bindings if identity("bindings", row) in exported]
-    replaced = {identity("bindings", row) for row in exact}
-    whole["bindings"] = [row for row in export.get("bindings", ()) if identity("bindings", row) not in replaced] + exact
-    return whole
+        exact_fields = {identity(section, row): row for row in rows}
+        result[section] = [row | exact_fields.get(identity(section, row), {}) for row in export.get(section, ())]
+    exported_ids = {identity("bindings", row) for row in export.get("bindings", ())}
+    exact_bindings = [row for row in bindings if identity("bindings", row) in exported_ids]
+    replaced_ids = {identity("bindings", row) for row in exact_bindings}
+    other_bindings = [row for row in export.get("bindings", ()) if identity("bindings", row) not in replaced_ids]
+    result["bindings"] = other_bindings + exact_bindings
+    return result

@@ -1,4 +1,4 @@
-"""Backs up and restores with the cookie, where a setting closes the management API to HTTP requests."""
+"""Lets backup and restore work through the Erlang cookie when a setting closes the management API to HTTP requests."""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
@@ -16,7 +16,10 @@ _ADD_REPLICA = function("backup/add_replica")
 
 
 class InsideAdminApi(AdminApi):
-    """Does what `AdminApi` does through `evaluate`, which takes an expression and raises BrokerUnavailable."""
+    """An `AdminApi` that evaluates Erlang inside the broker instead of sending HTTP requests.
+
+    `evaluate` takes an expression and returns its result. It raises BrokerUnavailable if that fails.
+    """
 
     def __init__(self, settings: Settings, address: str, evaluate: Callable[[str], Any]) -> None:
         super().__init__(settings, address)
@@ -32,6 +35,7 @@ class InsideAdminApi(AdminApi):
     def _import(self, definitions: Mapping[str, Sequence[Mapping[str, Any]]], what: str) -> None:
         self._change(json_call(exact.IMPORT, TYPED, as_json(definitions)), what)
 
-    def _change(self, expression: str, what: str) -> None:
+    def _change(self, expression: str, subject: str) -> None:
+        """Evaluate an expression that returns "" on success, and raise CommandFailed with its reason otherwise."""
         if reason := self._evaluate(expression):
-            raise CommandFailed(f"RabbitMQ refused {what}: {printable(str(reason), 300)}")
+            raise CommandFailed(f"RabbitMQ refused {subject}: {printable(str(reason), 300)}")

@@ -1,4 +1,7 @@
-"""What a row of definitions refers to: a binding to its two ends, a permission to its user, most to a vhost. Pure."""
+"""Finds what a row of definitions refers to, so that backup and restore can tell whether that exists.
+
+A binding refers to its two ends, a permission to its user, and most rows to a vhost.
+"""
 
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -10,8 +13,10 @@ _KINDS = {"users": "user", "vhosts": "vhost", "exchanges": "exchange", "queues":
 
 
 class Reference(NamedTuple):
+    """A user, vhost, exchange or queue, as other rows name it."""
+
     kind: str
-    vhost: str  # "" of a user or a vhost
+    vhost: str  # "" for a user or a vhost
     name: str
 
     def __str__(self) -> str:
@@ -19,21 +24,22 @@ class Reference(NamedTuple):
 
     @property
     def is_reserved(self) -> bool:
-        """Only RabbitMQ itself creates such names; an import passes over them."""
+        """Whether only RabbitMQ itself can create this exchange or queue. An import skips such names."""
         return self.kind in ("exchange", "queue") and self.name.startswith("amq.")
 
 
 def defined(section: str, row: Row) -> Reference | None:
-    """How other rows refer to this one."""
+    """Return the reference by which other rows name this one, or None if no row can refer to it."""
     return Reference(_KINDS[section], row.get("vhost", ""), row.get("name", "")) if section in _KINDS else None
 
 
 def all_defined(contents: Inventory) -> set[Reference | None]:
+    """Return the references to all users, vhosts, exchanges and queues in the inventory."""
     return {defined(section, row) for section in _KINDS for row in contents.rows(section)}
 
 
 def needed(section: str, row: Row) -> Iterator[Reference]:
-    """What has to exist before the row is imported, but for the exchanges that every vhost has."""
+    """Yield what has to exist before the row can be imported, except for the exchanges that every vhost has."""
     if "vhost" in row:
         yield Reference("vhost", "", row["vhost"])
     if "user" in row:
@@ -45,10 +51,20 @@ def needed(section: str, row: Row) -> Iterator[Reference]:
 
 
 def is_built_in(reference: Reference) -> bool:
+    """Tell whether this is one of the exchanges that every vhost has."""
     return reference.kind == "exchange" and reference.name in ("", *BUILT_IN)
 
 
 def dangling(contents: Inventory) -> set[Reference]:
-    """What rows refer to and no row defines. Queues do not count: an export rightly lacks the exclusive ones."""
-    wanted = {reference for section in SECTIONS for row in contents.rows(section) for reference in needed(section, row)}
-    return {one for one in wanted - all_defined(contents) if one.kind != "queue" and not one.is_reserved}
+    """Return what the inventory's rows refer to although no row defines it.
+
+    Reserved names do not count. Nor do queues, because an export rightly lacks the exclusive ones.
+    """
+    referenced = {
+        reference for section in SECTIONS for row in contents.rows(section) for reference in needed(section, row)
+    }
+    return {
+        reference
+        for reference in referenced - all_defined(contents)
+        if reference.kind != "queue" and not reference.is_reserved
+    }

@@ -1,4 +1,4 @@
-"""Which of the replicas that a restore would add fit on their members' disks."""
+"""Decides which of the replicas that a restore would add fit on their members' disks."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
@@ -8,17 +8,18 @@ from rmqcluster.broker.replicas import disks, inspection
 from rmqcluster.cluster.core.placement import no_room
 from rmqcluster.cluster.core.queues.room import DiskRoom
 
-COUNT_SECONDS = 10.0  # a new queue reports its messages within five
-Replica = Mapping[str, str]  # vhost, name, node
+COUNT_SECONDS = 10.0  # how long to wait for message counts; a new queue reports its count within 5 s
+Replica = Mapping[str, str]  # with the keys "vhost", "name" and "node"
 Counts = Mapping[tuple[str, str], int]  # messages by virtual host and name
 
 
 def fitting(
     replicas: Sequence[Replica], count: Callable[[], Counts], evaluate: Callable[[str], object], node: str
 ) -> tuple[list[Replica], str]:
-    """Those that may be added, and why the others may not; "" if all may. `evaluate` asks the broker of `node`.
+    """Return the replicas that may be added, and the reason why the others may not ("" if there is none).
 
-    An empty queue takes no room, so a restore into a new cluster measures nothing and needs no cookie.
+    `count` returns the number of messages in each queue, and `evaluate` evaluates Erlang on the broker of `node`. An
+    empty queue needs no room, so a restore into a new cluster measures no disk and needs no cookie.
     """
     counts: dict[tuple[str, str], int] = {}
 
@@ -31,7 +32,8 @@ def fitting(
     if len(allowed) == len(replicas):
         return allowed, ""
     report = inspection.parse(evaluate(inspection.EXPRESSION), node)
-    room, withheld = DiskRoom(replace(report, disks=disks.parse(evaluate(disks.EXPRESSION), node))), []
+    room = DiskRoom(replace(report, disks=disks.parse(evaluate(disks.EXPRESSION), node)))
+    withheld = []
     queues = {(queue.vhost, queue.name): queue for queue in report.queues}
     for replica in replicas:
         if counts.get(_queue(replica)) == 0 or (queue := queues.get(_queue(replica))) is None:

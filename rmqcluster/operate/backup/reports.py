@@ -1,4 +1,7 @@
-"""A backup and the plan of a restore, as text and as JSON. Only names are shown, never a value. Pure."""
+"""Formats the result of a backup and the plan of a restore, as text and as JSON.
+
+Definitions are shown only by name, never with their values, which may be secret.
+"""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -18,7 +21,7 @@ from rmqcluster.operate.backup.retention import BackupGeneration, losses
 from rmqcluster.operate.backup.taking import Taken
 
 NO_MESSAGES = "Queued messages are NOT in a backup."
-NAMED_MAX = 6
+NAMED_MAX = 6  # the most names, or notes of one kind, that the text lists
 _WHY = {
     Effect.KEEP: "as this cluster is configured",
     Effect.CONFLICT: "they exist with other properties, and stay; delete them to get those of the backup",
@@ -26,31 +29,37 @@ _WHY = {
 
 
 def taken_json(file: Path, taken: Taken) -> dict[str, object]:
-    about = {"file": str(taken.set_aside or file), "bytes": taken.size_bytes, **taken.manifest.as_json()}
-    about |= {"not_saved": [asdict(consequence) for consequence in not_saved(taken.contents)]}
-    about |= _pruned_json(taken.pruned) if taken.pruned else {}
-    return about | {"definitions": _counts(taken), "lacking": [str(reference) for reference in taken.lacking]}
+    """Return the JSON report of the backup that was written for `file`."""
+    report = {"file": str(taken.set_aside or file), "bytes": taken.size_bytes, **taken.manifest.as_json()}
+    report |= {"not_saved": [asdict(consequence) for consequence in not_saved(taken.contents)]}
+    report |= _pruned_json(taken.pruned) if taken.pruned else {}
+    return report | {"definitions": _counts(taken), "lacking": [str(reference) for reference in taken.lacking]}
 
 
 def incomplete_text(file: Path, taken: Taken) -> str:
-    """Of a backup that is not complete."""
+    """Return the message that says what an incomplete backup lacks."""
     names = ", ".join(printable(str(reference), 80) for reference in taken.lacking[:NAMED_MAX])
     place = f" to {taken.set_aside} ({file} is unchanged)" if taken.set_aside else ""
-    words = f"the backup is written{place}, but lacks {names or 'internal exchanges, if there are any'}"
+    summary = f"the backup is written{place}, but lacks {names or 'internal exchanges, if there are any'}"
     if taken.contents.omits_internal_exchanges:
-        return f"{words}: the stack runs an earlier rmqcluster. Type:  {BUILD_UP}"
-    return f"{words}, which RabbitMQ refers to and does not list. A restore skips the definitions that need them"
+        return f"{summary}: the stack runs an earlier rmqcluster. Type:  {BUILD_UP}"
+    return f"{summary}, which RabbitMQ refers to and does not list. A restore skips the definitions that need them"
 
 
 def inexact_text(taken: Taken) -> str:
-    """For the error output, which cron passes on; "" if a restore would route as before."""
+    """Return a warning if restoring this backup may change where messages are routed, and otherwise "".
+
+    It is meant for standard error, which cron passes on.
+    """
     notes = [note for note in not_saved(taken.contents) if note.kind is not ConsequenceKind.HELD]
     more = f" (and {len(notes) - 1} more like it)" if len(notes) > 1 else ""
     return f"a restore may change where messages go: {printable(notes[0].text, 600)}{more}" if notes else ""
 
 
 def taken_text(file: Path, taken: Taken) -> str:
-    dumped, file = taken.manifest.database, taken.set_aside or file
+    """Return the report, for the terminal, of the backup that was written for `file`."""
+    dumped = taken.manifest.database
+    file = taken.set_aside or file
     counts = ", ".join(f"{section} {count}" for section, count in _counts(taken).items())
     return "\n".join(
         [
@@ -65,7 +74,7 @@ def taken_text(file: Path, taken: Taken) -> str:
 
 
 def pruned_warnings(pruned: Pruned) -> Iterator[str]:
-    """For the error output, which cron passes on."""
+    """Yield the warnings about pruning a backup directory. They are meant for standard error, which cron passes on."""
     if protected := pruned.plan.protected:
         lost = ", ".join(losses(protected[0], pruned.new))
         yield (
@@ -101,11 +110,12 @@ def _names(generations: Iterable[BackupGeneration]) -> str:
 
 
 def plan_json(backup: Archive, plan: RestorePlan) -> dict[str, object]:
+    """Return the plan of a restore as JSON."""
     return {
         "backup": backup.manifest.as_json(),
-        "definitions": [deviation_json(one) for one in plan.deviations],
-        "refused": [deviation_json(one) for one in plan.refused],
-        "replicas": [asdict(one) for one in plan.replicas],
+        "definitions": [deviation_json(deviation) for deviation in plan.deviations],
+        "refused": [deviation_json(deviation) for deviation in plan.refused],
+        "replicas": [asdict(replica) for replica in plan.replicas],
         "database": plan.found and {"empty": plan.found.is_empty, "tasks": plan.found.tasks},
         "overwrites": plan.overwrites,
         "consequences": [asdict(consequence) for consequence in plan.consequences],
@@ -113,30 +123,35 @@ def plan_json(backup: Archive, plan: RestorePlan) -> dict[str, object]:
 
 
 def deviation_json(deviation: Deviation) -> dict[str, str]:
-    about = {"effect": deviation.effect, "section": deviation.section, "name": deviation.label}
-    return about | ({"reason": deviation.reason} if deviation.reason else {})
+    entry = {"effect": deviation.effect, "section": deviation.section, "name": deviation.label}
+    return entry | ({"reason": deviation.reason} if deviation.reason else {})
 
 
 def refused_text(deviation: Deviation) -> str:
+    """Return the line that reports a definition which was not restored."""
     return f"not restored: {deviation.section} {printable(deviation.label, 160)}: {printable(deviation.reason, 500)}"
 
 
 def plan_text(backup: Archive, plan: RestorePlan) -> str:
+    """Return the plan of a restore as text for the terminal."""
     manifest = backup.manifest
     lines = [f"Backup of {manifest.at.astimezone(UTC):%Y-%m-%d %H:%M:%SZ}, RabbitMQ {manifest.rabbitmq}"]
     if plan.only != TASKS:
         lines += [*_of_brokers(plan), *_notes(plan.consequences)]
     if plan.found is not None and manifest.database is not None:
-        saved, now = f"the backup's (tasks: {manifest.database.tasks})", plan.found
-        if now.is_empty:
-            lines.append(f"  fill       the empty task database with {saved}")
+        saved_text = f"the backup's (tasks: {manifest.database.tasks})"
+        database = plan.found
+        if database.is_empty:
+            lines.append(f"  fill       the empty task database with {saved_text}")
         else:
-            held = f"tasks: {now.tasks}, definitions: {now.definitions}, other tables: {now.other_tables}"
-            lines.append(f"  overwrite  the task database ({held}) with {saved}. CANNOT BE UNDONE")
+            counts = (
+                f"tasks: {database.tasks}, definitions: {database.definitions}, other tables: {database.other_tables}"
+            )
+            lines.append(f"  overwrite  the task database ({counts}) with {saved_text}. CANNOT BE UNDONE")
         lines.append("Tasks that had not ended at the time of the backup run again, even with retries = 0.")
     if plan.is_blocked:
-        but = ", only the tasks are" if plan.found is not None else ""
-        lines.append(f"Some definitions are refused. Without --skip-refused none is restored{but}.")
+        exception = ", only the tasks are" if plan.found is not None else ""
+        lines.append(f"Some definitions are refused. Without --skip-refused none is restored{exception}.")
     if plan.only != TASKS and backup.contents.omits_internal_exchanges:
         lines.append(
             "An earlier rmqcluster wrote this file, and left out the internal exchanges, if there were any. Declare "
@@ -151,28 +166,33 @@ def plan_text(backup: Archive, plan: RestorePlan) -> str:
 
 
 def left_text(replica: NewReplica) -> str:
-    words = with_names("rabbitmq-streams add_replica", vhost=replica.vhost)
-    command = f"{words} {'-- ' * replica.name.startswith('-')}{shell_word(replica.name)} {replica.node}"
+    """Return the advice for a stream's replica that the restore has left for the operator to add."""
+    program = with_names("rabbitmq-streams add_replica", vhost=replica.vhost)
+    command = f"{program} {'-- ' * replica.name.startswith('-')}{shell_word(replica.name)} {replica.node}"
     return printable(f"a stream has fewer replicas than it had. On a member, type: {command}")
 
 
 def _of_brokers(plan: RestorePlan) -> Iterator[str]:
+    """Yield the plan's lines about definitions and replicas. Rows of one effect, section and reason share a line."""
     labels: dict[tuple[Effect, str, str], list[str]] = {}
-    for one in plan.deviations:
-        labels.setdefault((one.effect, one.section, one.reason), []).append(one.label)
+    for deviation in plan.deviations:
+        labels.setdefault((deviation.effect, deviation.section, deviation.reason), []).append(deviation.label)
     for effect in Effect:
         for (_, section, reason), names in (group for group in labels.items() if group[0][0] is effect):
-            why = f"in part: {reason}" if reason and effect in WRITTEN else reason or _WHY.get(effect)
-            about = section.replace("_", " ") + (f" ({printable(why, 300)})" if why else "")
-            yield f"  {effect:<9}  {about}: {_listed(names)}"
+            is_partial = reason and effect in WRITTEN
+            why = f"in part: {reason}" if is_partial else reason or _WHY.get(effect)
+            heading = section.replace("_", " ") + (f" ({printable(why, 300)})" if why else "")
+            yield f"  {effect:<9}  {heading}: {_listed(names)}"
     if plan.replicas:
-        yield f"  add        replicas: {_listed([f'{one.vhost} {one.name}' for one in plan.replicas])}"
-    if not plan.replicas and not plan.refused and not any(one.effect in WRITTEN for one in plan.deviations):
+        yield f"  add        replicas: {_listed([f'{replica.vhost} {replica.name}' for replica in plan.replicas])}"
+    if not plan.replicas and not plan.refused and not any(deviation.effect in WRITTEN for deviation in plan.deviations):
         yield "  no definition has to be restored"
 
 
 def _notes(consequences: Iterable[Consequence]) -> Iterator[str]:
-    """The first few of each kind, and all that need consent."""
+    """Yield a line for each consequence that needs the operator's consent, and for the first few others of each
+    kind.
+    """
     counts: Counter[str] = Counter()
     for note in consequences:
         counts[note.kind] += not note.asks
@@ -184,6 +204,7 @@ def _notes(consequences: Iterable[Consequence]) -> Iterator[str]:
 
 
 def _listed(labels: list[str]) -> str:
+    """Join the first few labels, and say how many more there are."""
     more = f" and {len(labels) - NAMED_MAX} more (all: --plan --json)" if len(labels) > NAMED_MAX else ""
     return ", ".join(printable(label, 80) for label in labels[:NAMED_MAX]) + more
 

@@ -1,6 +1,7 @@
-"""Restores a backup: plan, then the definitions, the database, and the replicas.
+"""Plans and carries out a restore: first the definitions, then the task database, then the queues' replicas.
 
-What is left to do follows from comparing again, so a restore that was killed is simply run again.
+No progress is stored. What is left to do follows from comparing backup and cluster again, so a restore that was killed
+is simply run again. Throughout, `only` is the value of `--only`: DEFINITIONS, TASKS, or None for both.
 """
 
 import re
@@ -28,21 +29,28 @@ from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.operate.backup.taking import conversion_obstacle, record
 from rmqcluster.tasks.storage.schema import revisions
 
-DEFINITIONS, TASKS = "definitions", "tasks"
-SETTLE_SECONDS, POLL_SECONDS = 60.0, 1.0
+DEFINITIONS = "definitions"
+TASKS = "tasks"
+SETTLE_SECONDS = 60.0  # how long imported rows may take to appear
+POLL_SECONDS = 1.0
 AGAIN = "What was restored stays; to continue, run the same command again"
 WITHOUT_TASKS = " with --only definitions, as the tasks are restored"
 SKIP = "To go on without what is refused, add: --skip-refused"
-_ADDRESS = re.compile(r"://\S*")  # RabbitMQ quotes the URI of a shovel that it refuses, password included
+# Addresses are removed from errors, because RabbitMQ quotes a refused shovel's URI with its password.
+_ADDRESS = re.compile(r"://\S*")
 
 
 @dataclass(frozen=True, slots=True)
 class RestorePlan:
-    """`database` and `found` are None if the task database is not restored."""
+    """What a restore will do.
+
+    `found` describes the task database as it is now. It is None, as is `database`, if the task database is not
+    restored.
+    """
 
     only: str | None
     deviations: list[Deviation]
-    replicas: list[NewReplica]  # of queues that exist already
+    replicas: list[NewReplica]  # for queues that already exist
     database: TaskDatabase | None
     found: DatabaseFacts | None
     skip_refused: bool = False
@@ -50,15 +58,18 @@ class RestorePlan:
 
     @property
     def refused(self) -> list[Deviation]:
-        return [one for one in self.deviations if one.is_refused]
+        return [deviation for deviation in self.deviations if deviation.is_refused]
 
     @property
     def skipped(self) -> list[Deviation]:
-        return [one for one in self.deviations if one.effect is Effect.SKIP]
+        return [deviation for deviation in self.deviations if deviation.effect is Effect.SKIP]
 
     @property
     def is_blocked(self) -> bool:
-        """Only the operator can tell whether the definitions are of use without those that are refused."""
+        """Whether no definition may be restored, because some are refused and the operator has not accepted that.
+
+        Only the operator can tell whether the other definitions are of any use without the refused ones.
+        """
         return bool(self.refused) and not self.skip_refused
 
     @property
@@ -67,28 +78,38 @@ class RestorePlan:
 
     @property
     def overwrites(self) -> bool:
+        """Whether the restore replaces existing definitions, or a task database that is not empty."""
         has_data = self.found is not None and not self.found.is_empty
-        return has_data or (self.changes_brokers and any(one.effect is Effect.OVERWRITE for one in self.deviations))
+        return has_data or (
+            self.changes_brokers and any(deviation.effect is Effect.OVERWRITE for deviation in self.deviations)
+        )
 
     @property
     def may_harm(self) -> bool:
+        """Whether the restore has a side effect that may harm running applications."""
         return self.changes_brokers and any(consequence.asks for consequence in self.consequences)
 
 
 @dataclass(slots=True)
 class Restored:
-    has_tasks: bool = False
-    refused: list[Deviation] = field(default_factory=list)  # beyond those of the plan
-    replicas: list[NewReplica] = field(default_factory=list)  # that only RabbitMQ's own tools can add
+    """What a restore has done so far, and what it could not do."""
+
+    has_tasks: bool = False  # the task database has been loaded
+    refused: list[Deviation] = field(default_factory=list)  # by RabbitMQ, in addition to those in the plan
+    replicas: list[NewReplica] = field(default_factory=list)  # not added, since only RabbitMQ's own tools can
 
     @property
     def again(self) -> str:
-        """A second load of the database would drop new tasks, and run the unfinished ones once more."""
+        """The advice on how to continue this restore.
+
+        Once the database is loaded, the advice leaves it out: loading it again would drop new tasks, and run the
+        unfinished ones once more.
+        """
         return AGAIN + (WITHOUT_TASKS if self.has_tasks else "")
 
 
 def newest_in(site: BackupSite, path: Path, only: str | None) -> Path:
-    """The generation of that directory to restore. Raises OperationRefused if the choice is not clear."""
+    """Return the backup to restore from the directory `path`. Raises OperationRefused if the choice is not clear."""
     return directory.newest(
         directory.read(path),
         lambda: site.contents().cluster_id,
@@ -98,79 +119,98 @@ def newest_in(site: BackupSite, path: Path, only: str | None) -> Path:
 
 
 def plan(site: BackupSite, file: Path, backup: Archive, only: str | None, *, skip_refused: bool = False) -> RestorePlan:
-    """Changes nothing. Raises for all that can be known to fail, except for refused definitions."""
-    found: list[Deviation] = []
+    """Plan the restore of `backup`, which was read from `file`. This changes nothing.
+
+    Raises an error for any failure that can be foreseen, except for refused definitions, which the plan lists.
+    """
+    differing: list[Deviation] = []
     replicas: list[NewReplica] = []
-    follows: list[Consequence] = []
+    side_effects: list[Consequence] = []
     dumped = backup.manifest.database
     if only == TASKS and dumped is None:
         raise _refusal(f"{file} has no task database")
     if only != TASKS:
         running = site.contents(EXACT_ROWS, EXCHANGE_TYPES)
-        found, follows = _of_brokers(site, backup.contents, running)
+        differing, side_effects = _of_brokers(site, backup.contents, running)
         replicas = missing_replicas(backup.contents, running)
-        _check_members(running, {one.section for one in found if one.effect in WRITTEN}, grows=bool(replicas))
+        _check_members(
+            running, {deviation.section for deviation in differing if deviation.effect in WRITTEN}, grows=bool(replicas)
+        )
     if only == DEFINITIONS or dumped is None:
-        return RestorePlan(only, found, replicas, None, None, skip_refused, follows)
+        return RestorePlan(only, differing, replicas, None, None, skip_refused, side_effects)
     database = site.database()
     if isinstance(database, str):
-        besides = next((f" (some are refused: {printable(one.reason)})" for one in found if one.is_refused), "")
+        refusal_note = next(
+            (f" (some are refused: {printable(deviation.reason)})" for deviation in differing if deviation.is_refused),
+            "",
+        )
         raise _refusal(
-            f"{file} has a task database, but {database}. For the brokers alone, add: --only definitions{besides}"
+            f"{file} has a task database, but {database}. For the brokers alone, add: --only definitions{refusal_note}"
         )
     facts = database.facts()
     _check_database(file, dumped, facts)
-    return RestorePlan(only, found, replicas, database, facts, skip_refused, follows)
+    return RestorePlan(only, differing, replicas, database, facts, skip_refused, side_effects)
 
 
 def _of_brokers(site: BackupSite, saved: Inventory, running: Inventory) -> tuple[list[Deviation], list[Consequence]]:
-    if running.parameter(JOURNAL):  # a queue may be absent for a moment, and only the conversion may declare it
+    """Return the definitions that differ from the backup, and the side effects of restoring them."""
+    # During a conversion a queue may be absent for a moment, and only the conversion may declare it.
+    if running.parameter(JOURNAL):
         raise _refusal(conversion_obstacle())
     planned = deviations(saved, running, site.ask("plugins", None))
-    vhosts = {limit.vhost for limit in consequences.new_limits(running, planned)}
-    queues = [(vhost, name) for vhost, name in running.queues if vhost in vhosts]
+    limited_vhosts = {limit.vhost for limit in consequences.new_limits(running, planned)}
+    queues = [(vhost, name) for vhost, name in running.queues if vhost in limited_vhosts]
     backlogs = site.backlogs(queues) if queues and running.is_exact else {}
     planned = consequences.without_losses(running, planned, backlogs)
-    follows = consequences.of_restore(saved, running, planned, backlogs)
-    if not running.is_exact:  # the management API has to do
+    side_effects = consequences.of_restore(saved, running, planned, backlogs)
+    if not running.is_exact:  # Only the management API can be used, so the rows lose their typed arguments.
         planned = [
             replace(deviation, row={name: value for name, value in deviation.row.items() if name != EXACT})
             for deviation in planned
         ]
-    return planned, follows
+    return planned, side_effects
 
 
 def carry_out(site: BackupSite, backup: Archive, agreed: RestorePlan, say: Callable[[str], None]) -> Restored:
-    """Whatever RabbitMQ refuses, the tasks are restored. `unfinished` judges the result."""
-    done, manifest = Restored(), backup.manifest
+    """Carry out the plan that the operator has agreed to, and return what was done.
+
+    The tasks are restored even if RabbitMQ refuses definitions. `unfinished` tells whether the result is a failure.
+    """
+    restored = Restored()
+    manifest = backup.manifest
     try:
         if agreed.changes_brokers:
-            done.refused = _restore_definitions(site, backup.contents, agreed, say)
+            restored.refused = _restore_definitions(site, backup.contents, agreed, say)
         if agreed.database and agreed.found and manifest.database:
             say("restoring the task database")
-            taken = f"{manifest.at.astimezone(UTC):%Y-%m-%d %H:%M:%SZ}"
-            has_tasks, overwrite = bool(manifest.database.schema), not agreed.found.is_empty
-            agreed.database.load(backup.dump(), has_tasks=has_tasks, taken=taken, overwrite=overwrite)
-            done.has_tasks = True
-        if agreed.only is None and done.has_tasks:
+            taken_at = f"{manifest.at.astimezone(UTC):%Y-%m-%d %H:%M:%SZ}"
+            has_tasks = bool(manifest.database.schema)
+            overwrite = not agreed.found.is_empty
+            agreed.database.load(backup.dump(), has_tasks=has_tasks, taken=taken_at, overwrite=overwrite)
+            restored.has_tasks = True
+        if agreed.only is None and restored.has_tasks:
+            # Note whose tasks these are, so that a later run with `--only definitions` can complete this restore.
             record(site, {**site.contents().parameter(BACKUP_PARAMETER), "tasks_of": int(manifest.at.timestamp())})
         if agreed.changes_brokers:
-            done.replicas = _add_replicas(site, backup.contents, say)
-            if unfinished(agreed, done) is None:
+            restored.replicas = _add_replicas(site, backup.contents, say)
+            if unfinished(agreed, restored) is None:
                 _continue_backups(site, backup, agreed.only)
     except (BrokerUnavailable, CommandFailed) as error:
-        raise type(error)(f"{error}. {done.again}") from error
-    return done
+        raise type(error)(f"{error}. {restored.again}") from error
+    return restored
 
 
 def unfinished(agreed: RestorePlan, done: Restored) -> RmqclusterError | None:
-    """The error that a restore ends with if definitions were refused, and the operator has not accepted that."""
+    """Return the error with which the restore ends if definitions were refused without the operator's consent.
+
+    Otherwise return None.
+    """
     if agreed.is_blocked:
-        kind = ConfigurationError if any(one.plugin for one in agreed.refused) else OperationRefused
-        count = f"this cluster refuses {len(agreed.refused)} of the definitions"
+        error_type = ConfigurationError if any(deviation.plugin for deviation in agreed.refused) else OperationRefused
+        summary = f"this cluster refuses {len(agreed.refused)} of the definitions"
         if done.has_tasks:
-            return kind(f"no definition was restored: {count}. {done.again}. {SKIP}")
-        return kind(f"refused, nothing was changed: {count}. {SKIP}")
+            return error_type(f"no definition was restored: {summary}. {done.again}. {SKIP}")
+        return error_type(f"refused, nothing was changed: {summary}. {SKIP}")
     if done.refused and not agreed.skip_refused:
         return CommandFailed(f"RabbitMQ refused {len(done.refused)} of the definitions. {done.again}. {SKIP}")
     return None
@@ -179,60 +219,77 @@ def unfinished(agreed: RestorePlan, done: Restored) -> RmqclusterError | None:
 def _restore_definitions(
     site: BackupSite, saved: Inventory, agreed: RestorePlan, say: Callable[[str], None]
 ) -> list[Deviation]:
-    """Returns those that RabbitMQ has refused."""
-    rows = [one for one in agreed.deviations if one.effect in WRITTEN]
-    if not rows:
+    """Import the planned rows, wait until they exist, and return those that RabbitMQ has refused or ignored."""
+    to_write = [deviation for deviation in agreed.deviations if deviation.effect in WRITTEN]
+    if not to_write:
         return []
     say("restoring the definitions")
-    refused = import_rows(rows, partial(site.ask, "declare"))
-    awaited = {_key(one) for one in rows} - {_key(one) for one in refused}
+    refused = import_rows(to_write, partial(site.ask, "declare"))
+    awaited_keys = {_key(deviation) for deviation in to_write} - {_key(deviation) for deviation in refused}
 
     def absent() -> list[Deviation]:
         running = site.contents()
-        missing = (one for one in deviations(saved, running) if one.effect is Effect.ADD and _key(one) in awaited)
-        return [one for one in missing if not _may_be_unseen(one, running)]
+        missing = (
+            deviation
+            for deviation in deviations(saved, running)
+            if deviation.effect is Effect.ADD and _key(deviation) in awaited_keys
+        )
+        return [deviation for deviation in missing if not _may_be_unseen(deviation, running)]
 
-    # RabbitMQ may go on with an import after its answer, and passes over some rows in silence.
+    # RabbitMQ may continue an import after it has answered, and it silently skips some rows.
     reason = "RabbitMQ took the import, but has not created it; see its log"
-    left = Retry(SETTLE_SECONDS, POLL_SECONDS).until_gone(absent)
-    return [*refused, *(replace(one, effect=Effect.REFUSE, reason=reason) for one in left)]
+    never_created = Retry(SETTLE_SECONDS, POLL_SECONDS).until_gone(absent)
+    return [*refused, *(replace(deviation, effect=Effect.REFUSE, reason=reason) for deviation in never_created)]
 
 
 def _key(deviation: Deviation) -> tuple[str, str]:
     return deviation.section, identity(deviation.section, deviation.row)
 
 
-def _may_be_unseen(one: Deviation, running: Inventory) -> bool:
-    """A queue may have expired and a shovel finished; containers of an earlier release may hide an exchange."""
-    if one.section in ("bindings", "parameters") or (one.row.get("internal") and running.omits_internal_exchanges):
+def _may_be_unseen(deviation: Deviation, running: Inventory) -> bool:
+    """Tell whether this row may be missing from the cluster's definitions although its import has succeeded.
+
+    A queue may have expired, and a shovel may have finished. Containers of an earlier release may not list an internal
+    exchange.
+    """
+    if deviation.section in ("bindings", "parameters") or (
+        deviation.row.get("internal") and running.omits_internal_exchanges
+    ):
         return True
-    return bool(one.row.get("auto_delete")) or "x-expires" in (one.row.get("arguments") or {})
+    return bool(deviation.row.get("auto_delete")) or "x-expires" in (deviation.row.get("arguments") or {})
 
 
 def _add_replicas(site: BackupSite, saved: Inventory, say: Callable[[str], None]) -> list[NewReplica]:
-    wanted = missing_replicas(saved, site.contents())
-    if of_quorum := [asdict(one) for one in wanted if one.kind == "quorum"]:
-        say(f"adding {len(of_quorum)} replicas")
-        site.ask("grow", of_quorum)
-    return [one for one in wanted if one.kind != "quorum"]
+    """Add the missing replicas of quorum queues. Return those of other queues, which the operator has to add."""
+    missing = missing_replicas(saved, site.contents())
+    if quorum_replicas := [asdict(replica) for replica in missing if replica.kind == "quorum"]:
+        say(f"adding {len(quorum_replicas)} replicas")
+        site.ask("grow", quorum_replicas)
+    return [replica for replica in missing if replica.kind != "quorum"]
 
 
 def _continue_backups(site: BackupSite, backup: Archive, only: str | None) -> None:
-    """Once all of that file is restored, this cluster may replace it, and its newest backup is at least that one."""
-    manifest, noted = backup.manifest, site.contents().parameter(BACKUP_PARAMETER)
-    if only is None or manifest.database is None or noted.get("tasks_of") == int(manifest.at.timestamp()):
-        last = noted.get("at")
-        at = max(int(manifest.at.timestamp()), last if isinstance(last, int) else 0)
+    """Record that this cluster continues the backup's cluster, once the whole backup has been restored.
+
+    Its own backups may then replace that file, and that file counts as its last backup unless it has a newer one.
+    """
+    manifest = backup.manifest
+    backup_record = site.contents().parameter(BACKUP_PARAMETER)
+    if only is None or manifest.database is None or backup_record.get("tasks_of") == int(manifest.at.timestamp()):
+        last_backup_at = backup_record.get("at")
+        at = max(int(manifest.at.timestamp()), last_backup_at if isinstance(last_backup_at, int) else 0)
         record(site, {"at": at, "continues": manifest.cluster_id})
 
 
 def _check_members(running: Inventory, sections: set[str], *, grows: bool) -> None:
-    down = sorted(node for node, runs in running.nodes.items() if not runs)
-    if down and (grows or "queues" in sections or "vhosts" in sections):
-        raise _refusal(f"queues get their replicas only while all members run. Start {', '.join(down)}")
+    """Refuse the restore if it would create vhosts, queues or replicas while a member is down."""
+    down_members = sorted(node for node, is_running in running.nodes.items() if not is_running)
+    if down_members and (grows or "queues" in sections or "vhosts" in sections):
+        raise _refusal(f"queues get their replicas only while all members run. Start {', '.join(down_members)}")
 
 
 def _check_database(file: Path, dumped: Dumped, facts: DatabaseFacts) -> None:
+    """Refuse a dump that comes from a newer rmqcluster or a newer PostgreSQL."""
     if dumped.schema and dumped.schema not in revisions():
         raise _refusal(f"the tasks in {file} have schema {dumped.schema}, of a newer rmqcluster. Update this one")
     if dumped.postgres > facts.postgres:
@@ -242,15 +299,18 @@ def _check_database(file: Path, dumped: Dumped, facts: DatabaseFacts) -> None:
         )
 
 
-def _refusal(words: str) -> OperationRefused:
-    return OperationRefused(f"refused, nothing was changed: {words}")
+def _refusal(reason: str) -> OperationRefused:
+    return OperationRefused(f"refused, nothing was changed: {reason}")
 
 
 def import_rows(rows: Sequence[Deviation], declare: Callable[[dict[str, list[Row]]], object]) -> list[Deviation]:
-    """Returns those that were refused, each with its reason. Passes on every error of `declare` but CommandFailed.
+    """Import the rows with `declare`, and return those that were refused, each with its reason.
 
-    `declare` raises CommandFailed only for HTTP 400; any other failure says nothing about a row.
-    RabbitMQ ends an import at the first row that it refuses, so a refused part is tried again in halves.
+    RabbitMQ stops an import at the first row that it refuses, so a refused batch is tried again in halves. A row that
+    refers to a refused one is refused too.
+
+    `declare` raises CommandFailed only if RabbitMQ has refused a row (HTTP 400). Any other error says nothing about the
+    rows, and is passed on.
     """
     refused: list[Deviation] = []
     absent: set[Reference | None] = set()
@@ -260,28 +320,31 @@ def import_rows(rows: Sequence[Deviation], declare: Callable[[dict[str, list[Row
         if deviation.effect is Effect.ADD:
             absent.add(defined(deviation.section, deviation.row))
 
-    def attempt(part: Sequence[Deviation]) -> None:
-        possible = []
-        for deviation in part:
-            if lacking := next((x for x in needed(deviation.section, deviation.row) if x in absent), None):
+    def attempt(batch: Sequence[Deviation]) -> None:
+        importable = []
+        for deviation in batch:
+            if lacking := next(
+                (reference for reference in needed(deviation.section, deviation.row) if reference in absent), None
+            ):
                 refuse(deviation, differences.needs_refused(lacking))
             else:
-                possible.append(deviation)
+                importable.append(deviation)
         try:
-            if possible:
-                declare(_document(possible))
+            if importable:
+                declare(_document(importable))
         except CommandFailed as error:
-            if len(possible) == 1:
-                refuse(possible[0], _ADDRESS.sub("://…", str(error)))
+            if len(importable) == 1:
+                refuse(importable[0], _ADDRESS.sub("://…", str(error)))
             else:
-                attempt(possible[: len(possible) // 2])
-                attempt(possible[len(possible) // 2 :])
+                attempt(importable[: len(importable) // 2])
+                attempt(importable[len(importable) // 2 :])
 
     attempt(rows)
     return refused
 
 
 def _document(rows: Sequence[Deviation]) -> dict[str, list[Row]]:
+    """Group the rows by section, as in a definitions file."""
     document: dict[str, list[Row]] = {}
     for deviation in rows:
         document.setdefault(deviation.section, []).append(deviation.row)

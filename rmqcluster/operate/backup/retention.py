@@ -1,7 +1,8 @@
-"""Decides which generations of a backup may be deleted. Pure.
+"""Decides which of the dated backups (*generations*) in a directory may be deleted. It touches no file.
 
-One is deleted when N later ones of the same cluster can each take its place. So the backups of an emptied cluster
-replace each other, and never those from before the loss.
+A generation is deleted once `keep` later ones of the same cluster can each take its place, which means that they have
+not lost much of what it has. So the backups of a cluster that was emptied replace each other, but never those from
+before the loss.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -18,35 +19,40 @@ from rmqcluster.tasks.storage.schema import LANDMARK
 
 
 class RowCount(NamedTuple):
+    """The number of rows in one section of a backup."""
+
     total: int
-    unprovisioned: int  # counted apart: an emptied cluster gets the others back, and they may be the majority
+    # The rows that do not come from provisioning. They are counted separately because an emptied cluster gets the
+    # provisioned rows back, and those may be the majority.
+    unprovisioned: int
 
 
 @dataclass(frozen=True, slots=True)
 class BackupGeneration:
-    """A dated file that has passed its checks."""
+    """The summary of a dated backup file that has passed its checks."""
 
     path: Path
-    number: int  # gives the order, as a clock may be set back
+    number: int  # gives the order of the backups; `at` cannot, since a clock may be set back
     at: datetime
     cluster_id: str  # "" if unknown
     is_complete: bool
     counts: Mapping[str, RowCount]  # by section
-    tasks: int | None  # None without a task database
+    tasks: int | None  # their number; None without a task database
 
 
 @dataclass(frozen=True, slots=True)
 class RetentionPlan:
-    """Each list begins with its newest."""
+    """The earlier generations that are deleted, or kept for a special reason. Each list has the newest first."""
 
-    expired: list[BackupGeneration] = field(default_factory=list)
+    expired: list[BackupGeneration] = field(default_factory=list)  # to be deleted
     protected: list[BackupGeneration] = field(default_factory=list)  # the new backup cannot take their place
     foreign: list[BackupGeneration] = field(default_factory=list)  # not known to be of this cluster
 
 
 def decide(new: BackupGeneration, earlier: Sequence[BackupGeneration], keep: int) -> RetentionPlan:
-    """`earlier` begins with its newest."""
-    plan, kept = RetentionPlan(), [new]
+    """Decide which `earlier` generations expire now that `new` exists. `earlier` must have the newest first."""
+    plan = RetentionPlan()
+    kept = [new]
     for generation in earlier:
         successors = (later for later in kept if not losses(generation, later))
         if not new.cluster_id or generation.cluster_id != new.cluster_id:
@@ -64,27 +70,33 @@ def decide(new: BackupGeneration, earlier: Sequence[BackupGeneration], keep: int
 def losses(
     earlier: BackupGeneration, later: BackupGeneration, *, of_definitions: bool = True, of_tasks: bool = True
 ) -> list[str]:
-    """Why `later` cannot take the place of `earlier`; empty if it can."""
+    """Return the reasons why `later` cannot take the place of `earlier`. The list is empty if it can.
+
+    `of_definitions` and `of_tasks` say which parts of the backups are compared.
+    """
     reasons = list(_lost_definitions(earlier, later)) if of_definitions else []
     if of_tasks and earlier.tasks is not None and later.tasks is None:
         reasons.append("no task database")
-    if of_tasks and earlier.tasks and later.tasks == 0:  # any smaller fall is normal, as old tasks expire
+    # Only a drop to zero counts. Any smaller drop is normal, because old tasks expire.
+    if of_tasks and earlier.tasks and later.tasks == 0:
         reasons.append(f"tasks: 0 instead of {earlier.tasks}")
     return reasons
 
 
 def _lost_definitions(earlier: BackupGeneration, later: BackupGeneration) -> Iterator[str]:
+    """Yield a reason if `later` has become incomplete, and one for each section that has lost most of its rows."""
     if earlier.is_complete and not later.is_complete:
         yield "incomplete definitions"
     for section, before in earlier.counts.items():
         after = later.counts[section]
         has_lost_most = after.total < before.total / 2 or after.unprovisioned < before.unprovisioned / 2
-        if has_lost_most and after.total < before.total:  # otherwise rows have only moved into definitions.json
+        # If the total has not dropped, rows have only moved into definitions.json.
+        if has_lost_most and after.total < before.total:
             yield f"{section}: {after.total} instead of {before.total}"
 
 
 def count_rows(contents: Inventory) -> dict[str, RowCount]:
-    """Leaves out what comes and goes with clients."""
+    """Count the rows of each section, leaving out the queues, exchanges and bindings that come and go with clients."""
     provisioned = wanted_rows.history(contents.parameter(PARAMETER)).ever
     temporary = {
         (kind, row.get("vhost"), row.get("name"))

@@ -1,4 +1,4 @@
-"""The cluster and the database that a backup is taken of, or restored into."""
+"""Gives access to the *site* of a backup or restore: a cluster's brokers and its task database."""
 
 import os
 import shutil
@@ -21,32 +21,47 @@ from rmqcluster.operate.session import Session
 if TYPE_CHECKING:
     from rmqcluster.deploy.swarm.deploy.inside import Inside
 
-_KEPT = ("PATH", "HOME", "LANG", "LD_LIBRARY_PATH")  # for PostgreSQL's programs, beside their own variables
+# PostgreSQL's programs get these environment variables, besides those that begin with PG.
+_KEPT = ("PATH", "HOME", "LANG", "LD_LIBRARY_PATH")
 
 
 @dataclass(frozen=True, slots=True)
 class BackupSite:
-    """`ask` takes a request of `brokers.REQUESTS` and its argument. `database` gives a reason if there is none."""
+    """The brokers and the task database that are backed up, or restored into.
+
+    `ask` sends one of `brokers.REQUESTS` with its argument, and returns the result. `database` returns the task
+    database or, if there is none, the reason as text.
+    """
 
     ask: Callable[[str, Any], Any]
     database: Callable[[], TaskDatabase | str]
 
     def contents(self, *extras: str) -> Inventory:
-        """`extras`: `brokers.EXACT_ROWS` or `brokers.EXCHANGE_TYPES`. Containers of an earlier release ignore them."""
+        """Read the inventory of the running cluster.
+
+        `extras` may be `brokers.EXACT_ROWS` and `brokers.EXCHANGE_TYPES`. Containers of an earlier release ignore them.
+        """
         try:
             return parse_contents(self.ask("read", extras))
         except (KeyError, TypeError, ValueError) as error:
             raise BrokerUnavailable(f"the brokers reported their definitions in an unknown form: {error}") from error
 
     def backlogs(self, queues: Collection[QueueName]) -> dict[QueueName, WaitingMessages]:
-        """Of those that answer. Only for a cluster whose contents are exact."""
+        """Return the waiting messages of each of these queues that answers.
+
+        This works only where `contents` can read exact rows, since both need to evaluate Erlang in a broker.
+        """
         return {
             (vhost, name): WaitingMessages(*counts) for vhost, name, *counts in self.ask("backlogs", sorted(queues))
         }
 
 
 def stack_database(inside: "Inside") -> TaskDatabase | str:
-    """Its programs run in the stack's container, which has the password, the network and the right pg_dump."""
+    """Return the task database of a stack, or the reason why it has none.
+
+    The programs run in the stack's PostgreSQL container, which has the password, the network and the right version of
+    pg_dump.
+    """
     from rmqcluster.deploy.swarm.deploy import report
     from rmqcluster.deploy.swarm.deploy.inside import POSTGRES, postgres_tool
 
@@ -63,7 +78,10 @@ def stack_database(inside: "Inside") -> TaskDatabase | str:
 
 
 def local_database(session: Session) -> TaskDatabase | str:
-    """Of plain hosts, or the demo."""
+    """Return the task database of the demo or of plain hosts, or the reason why there is none.
+
+    The programs run on this machine, and have to be on its PATH.
+    """
     if session.demo and "postgres" not in state.load(default_directory()).tasks:
         return f"this demo has no tasks; they come with:  {DemoCommand('up --tasks')}"
     if not session.demo:
@@ -77,9 +95,9 @@ def local_database(session: Session) -> TaskDatabase | str:
     environment |= {"PGPASSWORD": password} if password else {}
 
     def tool(name: str, *arguments: str) -> Piped:
-        found = shutil.which(name)
-        if found is None:
+        program_path = shutil.which(name)
+        if program_path is None:
             raise ConfigurationError(f"the program {name} is not on PATH. Install it (Debian: postgresql-client)")
-        return Piped(name, [found, "--no-password", "--dbname", address, *arguments], environment)
+        return Piped(name, [program_path, "--no-password", "--dbname", address, *arguments], environment)
 
     return TaskDatabase(tool)

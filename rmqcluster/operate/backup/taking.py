@@ -1,4 +1,9 @@
-"""Takes a backup. An earlier one is replaced only by a whole one, and never by that of a blank cluster."""
+"""Takes a backup, either to a single file or as a dated *generation* in a directory.
+
+An earlier backup is replaced only by a complete one, and never by the backup of a cluster that has started over. A
+backup is *incomplete* if its definitions refer to something that they do not define, or may lack the internal
+exchanges.
+"""
 
 import os
 from collections.abc import Collection
@@ -24,19 +29,21 @@ from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.tasks.storage.schema import LANDMARK
 
 WITHOUT = "For the brokers alone, add: --only definitions"
-_DumpSource = tuple[TaskDatabase, Dumped] | str  # what to dump, or why there is nothing
+_DumpSource = tuple[TaskDatabase, Dumped] | str  # the database to dump, or the reason why there is none
 
 
 @dataclass(frozen=True, slots=True)
 class Taken:
-    set_aside: Path | None  # where it is, if it is incomplete and its own name was taken
+    """The result of taking a backup."""
+
+    set_aside: Path | None  # the other name that it got, if it is incomplete and the chosen file already existed
     manifest: Manifest
     contents: Inventory
     size_bytes: int
-    no_database: str  # why the backup has none
-    unrecorded: str  # why the cluster does not know of this backup
-    lacking: list[Reference]  # what its definitions refer to, and do not define
-    pruned: Pruned | None = None  # if it is a generation in a directory
+    no_database: str  # why the backup has no task database; "" if it has one
+    unrecorded: str  # why recording this backup in the cluster has failed; "" unless it has
+    lacking: list[Reference]  # what its definitions refer to but do not define
+    pruned: Pruned | None = None  # set if it is a generation in a directory
 
     @property
     def is_complete(self) -> bool:
@@ -44,60 +51,73 @@ class Taken:
 
 
 def take(site: BackupSite, file: Path, *, with_tasks: bool) -> Taken:
-    path = file.resolve()  # a link stays a link
-    before = archive.previous(path)
+    """Write a backup to `file`, and record its time in the cluster.
+
+    An incomplete backup never replaces an existing file: it gets another name, and is not recorded. Raises
+    OperationRefused if `file` is the backup of another cluster.
+    """
+    path = file.resolve()  # Write to the target of a symbolic link, so that the link stays.
+    previous = archive.previous(path)
     set_aside: Path | None = None
     with archive.replacing(path, lambda: set_aside or path) as stream:
         at = datetime.now(UTC)
         contents, lacking = _read_brokers(site)
-        if before and not _continues(contents, {before.cluster_id}):
+        if previous and not _continues(contents, {previous.cluster_id}):
             raise _refusal(
                 f"{file} is the backup of another cluster, or of this one before it was founded again. Restore it, "
                 "move it away, or choose another name"
             )
-        source = _database(site, contents, with_tasks=with_tasks, had_tasks=bool(before and before.database))
+        source = _database(site, contents, with_tasks=with_tasks, had_tasks=bool(previous and previous.database))
         taken = _write(stream, at, contents, lacking, source)
         archive.read_back(stream, file)
         if not taken.is_complete and path.exists():
             names = (path.with_name(f"{path.stem}.incomplete-{number}{path.suffix}") for number in count(1))
             set_aside = next(name for name in names if not os.path.lexists(name))
-    # If it is set aside, `file` goes on ageing, and the alert has to show that.
+    # A backup that is set aside is not recorded, because `file` keeps ageing and the alert has to show that.
     return replace(taken, set_aside=set_aside) if set_aside else _recorded(site, taken)
 
 
 def take_generation(site: BackupSite, path: Path, keep: int, *, with_tasks: bool) -> Taken:
-    """Adds a dated file to the directory `path`, and then deletes those that have expired."""
+    """Add a dated backup to the directory `path`, and then delete the earlier ones that have expired."""
     directory.create(path)
     file: Path
     with archive.replacing(path / directory.STEM, lambda: file, shown=path) as stream:
-        before = directory.read(path)
+        backups = directory.read(path)
         at = datetime.now(UTC)
         contents, lacking = _read_brokers(site)
-        if not _continues(contents, {generation.cluster_id for generation in before.generations}):
+        if not _continues(contents, {generation.cluster_id for generation in backups.generations}):
             raise _refusal(
                 f"{path} has the backups of another cluster, or of this one before it was founded again. Restore "
                 "from it, or give this cluster a directory of its own"
             )
-        last = next((earlier for earlier in before.generations if _continues(contents, {earlier.cluster_id})), None)
-        source = _database(site, contents, with_tasks=with_tasks, had_tasks=bool(last and last.tasks is not None))
+        previous = next(
+            (earlier for earlier in backups.generations if _continues(contents, {earlier.cluster_id})), None
+        )
+        source = _database(
+            site, contents, with_tasks=with_tasks, had_tasks=bool(previous and previous.tasks is not None)
+        )
         taken = _write(stream, at, contents, lacking, source)
-        file = before.next_path(at, is_complete=taken.is_complete)
+        file = backups.next_path(at, is_complete=taken.is_complete)
         archive.read_back(stream, file)
-    taken = replace(taken, pruned=directory.prune(before, file, keep, is_complete=taken.is_complete))
-    return _recorded(site, taken) if taken.is_complete or last is None else taken
+    taken = replace(taken, pruned=directory.prune(backups, file, keep, is_complete=taken.is_complete))
+    return _recorded(site, taken) if taken.is_complete or previous is None else taken
 
 
 def _write(
     stream: IO[bytes], at: datetime, contents: Inventory, lacking: list[Reference], source: _DumpSource
 ) -> Taken:
+    """Write the backup to `stream`, and return its description."""
     database, dumped = (None, None) if isinstance(source, str) else source
-    included = not contents.omits_internal_exchanges
-    manifest = Manifest(at, contents.cluster_id, __version__, contents.version, dumped, included, contents.is_exact)
+    has_internal_exchanges = not contents.omits_internal_exchanges
+    manifest = Manifest(
+        at, contents.cluster_id, __version__, contents.version, dumped, has_internal_exchanges, contents.is_exact
+    )
     archive.write(stream, manifest, contents, database.dump if database else None)
     return Taken(None, manifest, contents, stream.tell(), source if isinstance(source, str) else "", "", lacking)
 
 
 def _recorded(site: BackupSite, taken: Taken) -> Taken:
+    """Record the backup's time in the cluster. If that fails, return `taken` with the reason instead of raising."""
     try:
         record(site, {**taken.contents.parameter(BACKUP_PARAMETER), "at": int(taken.manifest.at.timestamp())})
     except RmqclusterError as error:
@@ -106,7 +126,11 @@ def _recorded(site: BackupSite, taken: Taken) -> Taken:
 
 
 def _read_brokers(site: BackupSite) -> tuple[Inventory, list[Reference]]:
-    """An export is no snapshot. What only one of two lacks was being created or deleted, and is no fault."""
+    """Return the cluster's inventory, and what its definitions refer to but do not define.
+
+    An export is not a snapshot. So if something is lacking, the cluster is read again: what only one of two readings
+    lacks was just being created or deleted.
+    """
     contents = _outside_conversion(site)
     if lacking := dangling(contents):
         contents = _outside_conversion(site)
@@ -115,47 +139,59 @@ def _read_brokers(site: BackupSite) -> tuple[Inventory, list[Reference]]:
 
 
 def _outside_conversion(site: BackupSite) -> Inventory:
+    """Read the cluster's inventory. Raises OperationRefused while queues are being converted."""
     contents = site.contents(EXACT_ROWS)
-    if contents.parameter(JOURNAL):  # a queue may be absent, and helper queues are not the user's
+    # During a conversion a queue may be absent, and its helper queues do not belong in a backup.
+    if contents.parameter(JOURNAL):
         raise _refusal(conversion_obstacle())
     return replace(contents, definitions=without_conversion(contents.definitions))
 
 
 def conversion_obstacle() -> str:
+    """Return the reason for refusing a backup or a restore while queues are being converted."""
     return f"queues are being converted. Wait for the end, or if it was interrupted finish it: {CONVERT}"
 
 
 def record(site: BackupSite, value: dict[str, object]) -> None:
-    """In the brokers, where it outlives Redis."""
+    """Store the record of the last backup as a global parameter in the brokers, where it survives a loss of Redis."""
     site.ask("declare", {"global_parameters": [{"name": BACKUP_PARAMETER, "value": value}]})
 
 
 def _continues(contents: Inventory, cluster_ids: Collection[str]) -> bool:
-    """May this cluster follow the backups of those? After a disaster, cron may come sooner than the operator."""
-    own = (contents.cluster_id, contents.parameter(BACKUP_PARAMETER).get("continues"))
-    return not any(cluster_ids) or any(cluster_id in own for cluster_id in cluster_ids if cluster_id)
+    """Tell whether this cluster's backup may succeed the backups of the clusters with these ids.
+
+    It may if it is one of them, if it was restored from one, or if no id is known. After a disaster, cron may run
+    before the operator restores, and must not replace the good backup with that of an empty cluster.
+    """
+    own_ids = (contents.cluster_id, contents.parameter(BACKUP_PARAMETER).get("continues"))
+    return not any(cluster_ids) or any(cluster_id in own_ids for cluster_id in cluster_ids if cluster_id)
 
 
 def _database(site: BackupSite, contents: Inventory, *, with_tasks: bool, had_tasks: bool) -> _DumpSource:
-    """Refuses to go on without a database where there used to be one."""
+    """Return the task database to dump and its facts, or the reason why there is none.
+
+    `had_tasks` says that the previous backup has one. Raises OperationRefused if the cluster used to have a task
+    database, and that is now missing or has started empty.
+    """
     if not with_tasks:
         return "left out by --only definitions"
-    is_remembered = any(row.get("name") == LANDMARK for row in contents.rows("exchanges"))
-    found = site.database()
-    if isinstance(found, TaskDatabase):
-        facts = found.facts()
-        if is_remembered and not facts.known:
+    # This exchange exists once the cluster has had a task database.
+    has_landmark = any(row.get("name") == LANDMARK for row in contents.rows("exchanges"))
+    database = site.database()
+    if isinstance(database, TaskDatabase):
+        facts = database.facts()
+        if has_landmark and not facts.known:
             raise _refusal(
                 "PostgreSQL has started empty, and this cluster had a task database. Restore it (restore FILE --only "
                 f"tasks), or keep it empty (task accept-empty). {WITHOUT}"
             )
         if facts.schema or not facts.is_empty:
-            return found, Dumped(facts.postgres, facts.schema, facts.tasks)
-        found = "PostgreSQL has no tables"
-    if is_remembered or had_tasks:
-        raise _refusal(f"this cluster has had a task database, but {found}. {WITHOUT}")
-    return found
+            return database, Dumped(facts.postgres, facts.schema, facts.tasks)
+        database = "PostgreSQL has no tables"
+    if has_landmark or had_tasks:
+        raise _refusal(f"this cluster has had a task database, but {database}. {WITHOUT}")
+    return database
 
 
-def _refusal(words: str) -> OperationRefused:
-    return OperationRefused(f"refused, no backup was written: {words}")
+def _refusal(reason: str) -> OperationRefused:
+    return OperationRefused(f"refused, no backup was written: {reason}")
