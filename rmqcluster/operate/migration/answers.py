@@ -1,4 +1,7 @@
-"""What the rows of the source's management API must look like for a plan to rest on them. Pure."""
+"""Validates the answers from the management API of a migration's source, before a plan relies on them.
+
+The source may run any release of RabbitMQ, or may not be RabbitMQ at all. Only the fields listed here are checked.
+"""
 
 import json
 from collections.abc import Iterable, Mapping
@@ -6,13 +9,21 @@ from typing import Any
 
 from rmqcluster.broker.definitions.conversion import Row
 
-# A field is required unless its name ends in "?"; such a one may also have a value of `_UNKNOWN`.
-# A shape is a type, several, the shape of an object, or a list with the shape of its items.
+# A shape describes a JSON value. It is a type, a tuple of types, a mapping from an object's fields to their
+# shapes, or a list that holds the shape of its items. A field is required unless its name ends in "?". Such an
+# optional field may also have one of the values in `_UNKNOWN`.
 Shape = type | tuple[type, ...] | Mapping[str, Any] | list[Any]
+
+# The policy keys that a plan reads, and their types. With the prefix "x-", they are also arguments of queues.
 _NUMBERS = ("expires", "message-ttl", "max-length", "max-length-bytes", "delivery-limit", "max-priority")
 _KEYS = {**dict.fromkeys(_NUMBERS, int), **dict.fromkeys(("overflow", "queue-type", "dead-letter-exchange"), str)}
-_POLICY = {"pattern": str, "apply-to?": str, "priority?": int, "definition": {f"{k}?": v for k, v in _KEYS.items()}}
-_UNKNOWN: tuple[object, ...] = (None, "", [], "unknown", "undefined")
+_POLICY = {
+    "pattern": str,
+    "apply-to?": str,
+    "priority?": int,
+    "definition": {f"{key}?": kind for key, kind in _KEYS.items()},
+}
+_UNKNOWN: tuple[object, ...] = (None, "", [], "unknown", "undefined")  # how the API says that it has no value
 _NAMED = {"vhost": str, "name": str}
 _PUBLISHED = {"message_stats?": {"publish?": int}}
 _COUNTS = ("consumers?", "messages_ready?", "messages_unacknowledged?", "message_bytes?")
@@ -28,7 +39,8 @@ _SHAPES: Mapping[str, Mapping[str, Any]] = {
     "vhosts": {"name": str, **_ABOUT_VHOST, "metadata?": _ABOUT_VHOST},
     "permissions": dict.fromkeys(("user", "vhost", "configure", "write", "read"), str),
     "topic_permissions": dict.fromkeys(("user", "vhost", "exchange", "write", "read"), str),
-    "global_parameters": {"name": (str, bool, type(None))},  # an atom, and JSON has its own words for some
+    # The name is an Erlang atom, so one such as `true` or `null` is not a string in JSON.
+    "global_parameters": {"name": (str, bool, type(None))},
     "policies": {**_NAMED, **_POLICY},
     "parameters": {**_NAMED, "component": str},
     "operator_policy": {"value": _POLICY},
@@ -53,38 +65,49 @@ _SHAPES: Mapping[str, Mapping[str, Any]] = {
 
 
 def checked(section: str, listing: Iterable[Row]) -> list[Row]:
-    """The rows without the optional fields that are unknown. Raises ValueError, with the place of what is wrong."""
+    """Check the rows against the shape for `section`, and return them without optional fields that have no value.
+
+    Raises ValueError, whose text is the path of the offending field.
+    """
     rows = [_fitted(row, _SHAPES[section], section) for row in listing]
-    json.dumps(rows, ensure_ascii=False).encode()  # half a surrogate pair is no text
+    json.dumps(rows, ensure_ascii=False).encode()  # This raises for an unpaired surrogate, which is not valid text.
     if section == "bindings" and any(row["destination_type"] not in ("queue", "exchange") for row in rows):
         raise ValueError("bindings.destination_type")
     if section == "parameters":
-        known = ("operator_policy", "vhost-limits")
-        return [_fitted(row, _SHAPES[row["component"]], section) if row["component"] in known else row for row in rows]
+        checked_components = ("operator_policy", "vhost-limits")
+        return [
+            _fitted(row, _SHAPES[row["component"]], section) if row["component"] in checked_components else row
+            for row in rows
+        ]
     return rows
 
 
-def _fitted(value: Any, shape: Shape, place: str) -> Any:
+def _fitted(value: Any, shape: Shape, path: str) -> Any:
+    """Check a value against its shape, and return it without empty optional fields. `path` is for the error."""
     if isinstance(shape, Mapping):
-        return _fitted_object({} if value == [] else value, shape, place)
+        # RabbitMQ may write an empty object as an empty list.
+        return _fitted_object({} if value == [] else value, shape, path)
     if isinstance(shape, list):
-        return [_fitted(item, shape[0], place) for item in _fitted(value, list, place)]
+        return [_fitted(item, shape[0], path) for item in _fitted(value, list, path)]
     if not isinstance(value, shape):
-        raise ValueError(place)
+        raise ValueError(path)
     return value
 
 
-def _fitted_object(value: Any, shape: Mapping[str, Shape], place: str) -> dict[str, Any]:
+def _fitted_object(value: Any, shape: Mapping[str, Shape], path: str) -> dict[str, Any]:
+    """Check a JSON object's fields, as `_fitted` does. Fields that the shape does not name are kept."""
     if not isinstance(value, dict):
-        raise ValueError(place)
+        raise ValueError(path)
     fitted = dict(value)
-    for field, inner in shape.items():
+    for field, field_shape in shape.items():
         name = field.removesuffix("?")
-        is_text = isinstance(value.get(name), str) and inner in (str, (str, list))
-        if name != field and not is_text and value.get(name) in _UNKNOWN:
+        is_text = isinstance(value.get(name), str) and field_shape in (str, (str, list))
+        is_optional = name != field
+        # Where text is expected, "" or "unknown" is a real value.
+        if is_optional and not is_text and value.get(name) in _UNKNOWN:
             fitted.pop(name, None)
         elif name in value:
-            fitted[name] = _fitted(value[name], inner, f"{place}.{name}")
+            fitted[name] = _fitted(value[name], field_shape, f"{path}.{name}")
         else:
-            raise ValueError(f"{place}.{name}")
+            raise ValueError(f"{path}.{name}")
     return fitted

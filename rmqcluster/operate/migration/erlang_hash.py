@@ -1,20 +1,36 @@
-"""`erlang:phash2(Term, 1 bsl 32)` for the terms of an AMQP table. Erlang keeps it the same in every release. Pure.
+"""Computes Erlang's `erlang:phash2(Term, 1 bsl 32)` for the terms that occur in an AMQP table.
 
-A str is an ASCII atom, and bytes are a binary. Lists hold no integers: Erlang hashes those as strings.
+RabbitMQ puts this hash of a binding's arguments into its `properties_key`, and `binding_types.py` uses it to check
+guessed types. Erlang keeps the function the same in every release.
+
+A str stands for an ASCII atom, and bytes stand for a binary. Lists must hold no integers, because Erlang would hash
+those as strings.
 """
 
 import struct
 
 Term = str | bytes | int | float | tuple["Term", ...] | list["Term"]
-_MASK, _GOLDEN_RATIO = 0xFFFFFFFF, 0x9E3779B9
+_MASK = 0xFFFFFFFF
+_GOLDEN_RATIO = 0x9E3779B9
 # Each kind of term is mixed in with its own multiple of the golden ratio.
-_SMALL, _NIL, _ATOM, _TUPLE, _NEGATIVE, _POSITIVE, _FLOAT, _BINARY = 1, 2, 3, 9, 10, 11, 12, 13
-_SMALL_MAX, _NIL_TAG = 2**27, 2
+_SMALL = 1
+_NIL = 2
+_ATOM = 3
+_TUPLE = 9
+_NEGATIVE = 10
+_POSITIVE = 11
+_FLOAT = 12
+_BINARY = 13
+_SMALL_MAX = 2**27  # integers beyond this are hashed as big numbers
+_NIL_TAG = 2
 _BLOCK = struct.Struct("<III")
 
 
 def phash2(term: Term, state: int = 0) -> int:
-    """Of a list that begins with a tuple, or of any term within one."""
+    """Return the hash of `term`, which is a list that begins with a tuple.
+
+    For the terms inside that list, the function calls itself with the hash so far as `state`.
+    """
     if isinstance(term, list | tuple):
         state = _added(state, _TUPLE, len(term)) if isinstance(term, tuple) else state
         for element in term:
@@ -28,16 +44,19 @@ def phash2(term: Term, state: int = 0) -> int:
     if isinstance(term, float):
         return _added(state, _FLOAT, *struct.unpack(">II", struct.pack(">d", term or 0.0)))
     if -_SMALL_MAX <= term < _SMALL_MAX:
-        return _added(_added(state, _SMALL, -term) if term < 0 else state, _SMALL, term)
+        if term < 0:  # Erlang mixes a negative number in twice.
+            state = _added(state, _SMALL, -term)
+        return _added(state, _SMALL, term)
     return _added(state, _NEGATIVE if term < 0 else _POSITIVE, abs(term), abs(term) >> 32)
 
 
 def _added(state: int, kind: int, first: int, second: int = 0) -> int:
+    """Return the hash `state` with one or two 32-bit words of this kind of term mixed in."""
     return _mixed(kind * _GOLDEN_RATIO + first, kind * _GOLDEN_RATIO + second, state)[2]
 
 
 def _atom_hash(name: str) -> int:
-    """P. J. Weinberger's."""
+    """Return the hash of an atom's name, by P. J. Weinberger's algorithm."""
     state = 0
     for byte in name.encode():
         state = (state << 4) + byte
@@ -47,19 +66,24 @@ def _atom_hash(name: str) -> int:
 
 
 def _block_hash(data: bytes, seed: int) -> int:
-    """Bob Jenkins's lookup2."""
-    a, b, c = _GOLDEN_RATIO, _GOLDEN_RATIO, seed
-    whole = len(data) - len(data) % _BLOCK.size
-    for x, y, z in _BLOCK.iter_unpack(data[:whole]):
+    """Return the hash of a binary, by Bob Jenkins's algorithm lookup2. The one-letter names are his."""
+    a = _GOLDEN_RATIO
+    b = _GOLDEN_RATIO
+    c = seed
+    full_blocks_end = len(data) - len(data) % _BLOCK.size
+    for x, y, z in _BLOCK.iter_unpack(data[:full_blocks_end]):
         a, b, c = _mixed(a + x, b + y, c + z)
-    x, y, z = _BLOCK.unpack(data[whole:].ljust(_BLOCK.size, b"\0"))
+    x, y, z = _BLOCK.unpack(data[full_blocks_end:].ljust(_BLOCK.size, b"\0"))
     return _mixed(a + x, b + y, c + (z << 8) + len(data))[2]
 
 
 def _mixed(a: int, b: int, c: int) -> tuple[int, int, int]:
-    a, b, c = a & _MASK, b & _MASK, c & _MASK
-    for first, second, third in ((13, 8, 13), (12, 16, 5), (3, 10, 15)):
-        a = (a - b - c ^ c >> first) & _MASK
-        b = (b - c - a ^ a << second) & _MASK
-        c = (c - a - b ^ b >> third) & _MASK
+    """Return the three 32-bit words after the mixing step of lookup2."""
+    a = a & _MASK
+    b = b & _MASK
+    c = c & _MASK
+    for shift_a, shift_b, shift_c in ((13, 8, 13), (12, 16, 5), (3, 10, 15)):
+        a = (a - b - c ^ c >> shift_a) & _MASK
+        b = (b - c - a ^ a << shift_b) & _MASK
+        c = (c - a - b ^ b >> shift_c) & _MASK
     return a, b, c

@@ -1,6 +1,10 @@
-"""The process that forwards a migration's messages. The lease holder's supervisor starts it, by this module's name.
+"""The program that moves a migration's messages from the source (the old broker) into this cluster.
 
-It has a thread and its own connections for each vhost, follows the journal, and ends when that names no vhost.
+The lease holder's supervisor starts it by this module's name. It keeps reading the migration's journal (`journal.py`),
+and runs a *link* for each vhost that is listed there: a thread with its own connections. It writes a report beside the
+journal, and exits when the journal names no vhost.
+
+The class `Journal` that is imported here is the supervisor's log, and has nothing to do with that journal.
 """
 
 import math
@@ -33,13 +37,20 @@ from rmqcluster.operate.vhost_access import vhost_access
 from rmqcluster.supervisor.agent.journal import Journal
 from rmqcluster.supervisor.agent.keeper import JOURNAL_KEYS
 
-FOLLOW_SECONDS, REPORT_SECONDS, RECONNECT_SECONDS, END_SECONDS = 1.0, 10.0, 2.0, 5.0
-TROUBLES_MAX = 20
-UNAVAILABLE = 503
+FOLLOW_SECONDS = 1.0  # between readings of the journal
+REPORT_SECONDS = 10.0  # an unchanged report is written again after this long
+RECONNECT_SECONDS = 2.0
+END_SECONDS = 5.0  # how long the links get to stop
+TROUBLES_MAX = 20  # in one report
+UNAVAILABLE = 503  # the HTTP status of a health check that fails
 
 
 class VhostLink(threading.Thread):
-    """Of one vhost. It connects again for as long as it is not stopped."""
+    """The thread that forwards one vhost's messages. It reconnects after every failure, until `stopping` is set.
+
+    It counts the messages of each queue in `forwarded`. `held` has the messages that this cluster has refused, which
+    stay unacknowledged at the source.
+    """
 
     def __init__(
         self,
@@ -51,9 +62,13 @@ class VhostLink(threading.Thread):
         held: HeldMessages,
     ) -> None:
         super().__init__(name=f"link {vhost}", daemon=True)
-        self._session, self._log, self._vhost, self._forwarded = session, log, vhost, forwarded
+        self._session = session
+        self._log = log
+        self._vhost = vhost
+        self._forwarded = forwarded
         self._held = held
-        self.migration, self.stopping = migration, threading.Event()
+        self.migration = migration
+        self.stopping = threading.Event()
         self.is_connected = False
         self.troubles: list[str] = []
 
@@ -70,7 +85,10 @@ class VhostLink(threading.Thread):
                 self.stopping.wait(RECONNECT_SECONDS)
 
     def _forward(self) -> None:
-        """Not during an alarm: each attempt would publish a message once more."""
+        """Connect to both brokers, and forward messages until the link is stopped or fails.
+
+        It does not begin during an alarm in this cluster, because each attempt would then publish one more duplicate.
+        """
         vhost = self._vhost
         if administrator(self._session).get("/api/health/checks/alarms", UNAVAILABLE).get("status") != "ok":
             raise BrokerUnavailable("an alarm stops all publishers here")
@@ -84,39 +102,50 @@ class VhostLink(threading.Thread):
         ):
             while not self.stopping.wait(forwarder.step(self.migration.vhosts[vhost])):
                 self.is_connected = True
-                self.troubles = [printable(f"{vhost} {name}: {words}") for name, words in forwarder.troubles.items()]
+                self.troubles = [
+                    printable(f"{vhost} {name}: {trouble}") for name, trouble in forwarder.troubles.items()
+                ]
 
 
 class Links:
+    """Keeps one link running for each vhost in the journal, and writes the forwarder's report."""
+
     def __init__(self, session: Session, log: Journal, signer: Signer) -> None:
-        self._session, self._log, self._signer = session, log, signer
+        self._session = session
+        self._log = log
+        self._signer = signer
         self._links: dict[str, VhostLink] = {}
         self._forwarded: dict[str, Counter[str]] = {}
         self._returns: dict[str, dict[str, int]] = {}
-        self._report, self._reported_at = ForwarderReport(), -math.inf
-        self._lock = threading.Lock()  # of the report, which links save too
+        self._report = ForwarderReport()
+        self._reported_at = -math.inf
+        self._lock = threading.Lock()  # guards the report, which the links' threads save too
 
     def follow(self, is_stopping: bool) -> bool:
-        """False when there is nothing left to do. Raises BrokerUnavailable; the links go on as they are then."""
+        """Read the journal, start and stop links to match it, and update the report.
+
+        Returns False when the forwarder has nothing left to do. Raises BrokerUnavailable, and the links then go on
+        unchanged.
+        """
         admin = administrator(self._session)
-        migration, last = journal.read(admin, self._signer)
+        migration, stored_report = journal.read(admin, self._signer)
         if migration is None or self._report.user not in ("", migration.user):
             return False
-        if not self._report.user:
-            self._forwarded = {vhost: Counter(counts) for vhost, counts in last.forwarded.items()}
-            self._returns = {vhost: dict(counts) for vhost, counts in last.returns.items()}
+        if not self._report.user:  # On the first call, continue with the counts of the previous forwarder.
+            self._forwarded = {vhost: Counter(counts) for vhost, counts in stored_report.forwarded.items()}
+            self._returns = {vhost: dict(counts) for vhost, counts in stored_report.returns.items()}
             self._report = ForwarderReport(migration.user)
         is_signed = migration.trust is not JournalTrust.UNSIGNED
-        wanted = migration.vhosts if is_signed and not is_stopping else {}
+        wanted_vhosts = migration.vhosts if is_signed and not is_stopping else {}
         if (is_stopping or not migration.vhosts) and not self._links:
             return False
         self._links = {vhost: link for vhost, link in self._links.items() if link.is_alive()}
         for vhost, link in self._links.items():
-            if vhost in wanted:
+            if vhost in wanted_vhosts:
                 link.migration = migration
             else:
                 link.stopping.set()
-        for vhost in wanted.keys() - self._links.keys():
+        for vhost in wanted_vhosts.keys() - self._links.keys():
             counts = self._forwarded.setdefault(vhost, Counter())
             held = HeldMessages(CONNECTION_NAME, self._returns.setdefault(vhost, {}), self._save_returns)
             self._links[vhost] = VhostLink(self._session, self._log, vhost, migration, counts, held)
@@ -127,10 +156,12 @@ class Links:
                 self._log.say(f"migration: {trouble}", kind="trouble")
             if report != self._report or time.monotonic() > self._reported_at + REPORT_SECONDS:
                 journal.write_report(admin, report)
-                self._report, self._reported_at = report, time.monotonic()
+                self._report = report
+                self._reported_at = time.monotonic()
         return True
 
     def _save_returns(self) -> None:
+        """Write the report at once if the counts of requeued messages have changed, so that they survive a kill."""
         with self._lock:
             report = replace(self._report, returns=self._current_returns())
             if report != self._report:
@@ -141,6 +172,7 @@ class Links:
         return {vhost: dict(counts) for vhost, counts in dict(self._returns).items()}
 
     def _current(self, user: str, *, is_signed: bool) -> ForwarderReport:
+        """Return a report of the links' present state."""
         connected = sorted(vhost for vhost, link in self._links.items() if link.is_connected)
         troubles = sorted(trouble for link in self._links.values() for trouble in link.troubles)
         if not is_signed:
@@ -149,7 +181,7 @@ class Links:
         return ForwarderReport(user, connected, forwarded, troubles[:TROUBLES_MAX], self._current_returns())
 
     def stop(self) -> None:
-        """Each link ends its batch, so that nothing is duplicated."""
+        """Stop all links, and give each time to finish its batch, so that no message is duplicated."""
         ends_at = time.monotonic() + END_SECONDS
         for link in self._links.values():
             link.stopping.set()
@@ -158,21 +190,26 @@ class Links:
 
 
 def read_secrets() -> Signer:
-    """From the supervisor: the administrator's account into the environment, and the keys of the journal."""
+    """Read the secrets that the supervisor sends on standard input, and return the signer for the journal.
+
+    All but the journal's keys, such as the administrator's account, are put into the environment.
+    """
     prctl.hide_memory()
-    given = parse_json(sys.stdin.read())
-    signer = Signer(tuple(map(Secret, given.pop(JOURNAL_KEYS, "").split())))
-    os.environ.update(given)
+    secrets = parse_json(sys.stdin.read())
+    signer = Signer(tuple(map(Secret, secrets.pop(JOURNAL_KEYS, "").split())))
+    os.environ.update(secrets)
     return signer
 
 
 def main() -> None:
     signals = {signal.SIGTERM, signal.SIGINT}
     signal.pthread_sigmask(signal.SIG_BLOCK, signals)
-    signer, session = read_secrets(), Session()
+    signer = read_secrets()
+    session = Session()
     log = Journal(session.settings.node, os.environ.get("RMQCLUSTER_LOG", ""))
     log.start()
-    links, last_trouble = Links(session, log, signer), ""
+    links = Links(session, log, signer)
+    last_trouble = ""
     while True:
         try:
             if not links.follow(is_stopping=False):

@@ -1,6 +1,8 @@
-"""The process that lets the forwarder go on with the unsigned journal of an earlier release.
+"""The program that lets the forwarder continue a migration that an earlier release began.
 
-A supervisor starts it by this module's name after its update, until it has once exited with 0.
+Such a release left the migration's journal unsigned, and the forwarder follows only a signed one. So this program signs
+it as *inherited* (see `journal.JournalTrust`). After its update, a supervisor starts the program by this module's name,
+until it has once exited with 0.
 """
 
 import sys
@@ -16,7 +18,7 @@ from rmqcluster.operate.session import Session
 
 
 def inherit(session: Session, signer: Signer) -> None:
-    """Raises BrokerUnavailable."""
+    """Sign the journal as inherited, if there is one and it is unsigned. Raises BrokerUnavailable."""
     admin = administrator(session)
     migration, _ = journal.read(admin, signer)
     if migration is not None and migration.trust is JournalTrust.UNSIGNED:

@@ -1,7 +1,12 @@
-"""A migration in this cluster's global parameters, where it outlives the command, the members and Redis.
+"""Stores a migration's state in two global parameters of this cluster, where it outlives commands, members and
+Redis.
 
-Commands write the journal, and the forwarder its report. Neither has the password of the source's administrator.
-Any policymaker may write both, so the journal is signed, and the report never says where to connect.
+Commands write the *journal*, which names the source (the old broker) and the queues to forward. The *forwarder*, the
+process that moves the messages, writes its *report*. Neither parameter holds the password of the source's
+administrator.
+
+Any account with the `policymaker` tag may write both. So the journal is signed, and the report never says where to
+connect.
 """
 
 import re
@@ -28,16 +33,23 @@ _SIGNED_FIELDS = ("format", "url", "amqp", "ca", "user", "password", "vhosts", "
 
 
 class JournalTrust(StrEnum):
-    SIGNED = "signed"  # by a command that was told the source
-    INHERITED = "inherited"  # an earlier release was following it: the forwarder goes on, but no password is sent
-    UNSIGNED = "unsigned"
+    """How far a journal can be trusted, according to its signature."""
+
+    SIGNED = "signed"  # signed by a command to which the operator has named the source
+    # An earlier release was already following it. The forwarder goes on, but no command sends a password there.
+    INHERITED = "inherited"
+    UNSIGNED = "unsigned"  # any policymaker may have written it
 
 
 @dataclass(frozen=True, slots=True)
 class Migration:
-    """`user` is the forwarder's account at the source. `vhosts` has the queues that are forwarded.
+    """The content of the journal.
 
-    `copied` has a digest of each account, permission and policy as it was copied: it shows where one changes later.
+    `url` is the source's management API, `amqp` has its listeners, and `ca` the PEM certificates that verify it. `user`
+    and `password` are the forwarder's own account there. `vhosts` has the forwarded queues, by vhost and name.
+
+    `copied` has a digest of each account, permission and policy as it was copied. That shows later on which side such a
+    row has changed.
     """
 
     url: str
@@ -50,46 +62,58 @@ class Migration:
     trust: JournalTrust = JournalTrust.SIGNED
 
     def servers(self, vhost: str) -> Servers:
+        """Return the source's listeners, with the forwarder's login for this vhost."""
         return addresses.servers(self.amqp, self.ca, self.user, self.password, vhost)
 
 
 @dataclass(frozen=True, slots=True)
 class ForwarderReport:
-    """A forwarder that is killed has not reported its last seconds, so the counts may be too low."""
+    """What the forwarder last reported.
 
-    user: str = ""  # identifies the migration
-    links: Sequence[str] = ()  # the vhosts that it is connected for
-    forwarded: Mapping[str, Mapping[str, int]] = field(default_factory=dict)  # by vhost and queue
+    The counts may be too low, because a forwarder that was killed has not reported its last seconds.
+    """
+
+    user: str = ""  # the forwarder's account, which identifies the migration
+    links: Sequence[str] = ()  # the vhosts for which it is connected
+    forwarded: Mapping[str, Mapping[str, int]] = field(default_factory=dict)  # messages, by vhost and queue
     troubles: Sequence[str] = ()
-    returns: Mapping[str, Mapping[str, int]] = field(default_factory=dict)  # as in `HeldMessages`, by vhost
+    # By vhost and queue: how often a message that this cluster refuses has been requeued (see `HeldMessages`).
+    returns: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
 
 
 def read(admin: ManagementClient, signer: Signer) -> tuple[Migration | None, ForwarderReport]:
-    """Raises BrokerUnavailable."""
+    """Return the migration that is under way, or None, and the forwarder's report.
+
+    Raises BrokerUnavailable if the parameters cannot be read, or if the journal has an unknown form.
+    """
     values = {str(row.get("name")): row.get("value") for row in admin.rows("/api/global-parameters")}
     if (journal := values.get(MIGRATION)) is None:
         return None, ForwarderReport()
     try:
         migration = _migration(journal, signer)
     except (AttributeError, KeyError, TypeError, ValueError, WrongArgument) as error:
-        words = f"the global parameter {MIGRATION} is not the journal of a migration that this rmqcluster knows"
+        problem = f"the global parameter {MIGRATION} is not the journal of a migration that this rmqcluster knows"
         fix = f"Use the release that wrote it, or remove it:  rabbitmqctl clear_global_parameter {MIGRATION}"
-        raise BrokerUnavailable(f"{words}. {fix}") from error
+        raise BrokerUnavailable(f"{problem}. {fix}") from error
     try:
         return migration, _report(values.get(MIGRATION_REPORT) or {}, migration.user)
     except (AttributeError, KeyError, OverflowError, TypeError, ValueError):
-        return migration, ForwarderReport()  # the forwarder writes it anew
+        return migration, ForwarderReport()  # The forwarder will write a new report.
 
 
 def write(admin: ManagementClient, migration: Migration, signer: Signer) -> None:
-    """Names are values, never keys: RabbitMQ turns objects into lists of pairs, and empty ones into empty lists."""
+    """Store the journal, signed unless the migration's `trust` is UNSIGNED.
+
+    Names are stored as values, never as keys, because RabbitMQ turns objects into lists of pairs, and empty objects
+    into empty lists.
+    """
     vhosts = [_vhost_row(vhost, routes) for vhost, routes in migration.vhosts.items()]
     journal = {key: getattr(migration, key) for key in ("url", "amqp", "ca", "user", "password")}
     journal |= {"format": FORMAT, "vhosts": vhosts, "copied": list(migration.copied.items())}
     if migration.trust is not JournalTrust.UNSIGNED:
         journal[SIGNATURE] = signer.sign(_signed(journal, migration.trust))
-    about = {"source": addresses.api_address(migration.url).endpoint, "names": list(migration.vhosts)}
-    _put(admin, MIGRATION, journal | about)
+    summary = {"source": addresses.api_address(migration.url).endpoint, "names": list(migration.vhosts)}
+    _put(admin, MIGRATION, journal | summary)
 
 
 def write_report(admin: ManagementClient, report: ForwarderReport) -> None:
@@ -102,6 +126,7 @@ def write_report(admin: ManagementClient, report: ForwarderReport) -> None:
 
 
 def remove(admin: ManagementClient) -> None:
+    """Delete the report and the journal, if they exist."""
     for name in (MIGRATION_REPORT, MIGRATION):
         try:
             admin.send("DELETE", api_path("global-parameters", name))
@@ -111,27 +136,43 @@ def remove(admin: ManagementClient) -> None:
 
 
 def _migration(journal: Mapping[str, Any], signer: Signer) -> Migration:
+    """Parse a stored journal, and judge its signature."""
     if journal["format"] != FORMAT:
         raise ValueError(f"it has the format {journal['format']}")
-    if not _ACCOUNT.fullmatch(journal["user"]):  # commands give that account a password, and delete it
+    # Commands set this account's password and delete it, so it must not be anybody else's.
+    if not _ACCOUNT.fullmatch(journal["user"]):
         raise ValueError("it names another's account")
     vhosts = {str(row["name"]): _routes(row) for row in journal["vhosts"]}
-    fitting = (trust for trust in JournalTrust if signer.has_signed(_signed(journal, trust), journal.get(SIGNATURE)))
+    matching_trusts = (
+        trust for trust in JournalTrust if signer.has_signed(_signed(journal, trust), journal.get(SIGNATURE))
+    )
     url = str(addresses.api_address(journal["url"]))
     listeners = [str(addresses.amqp_address(listener)) for listener in journal["amqp"]]
     ca, user, password = (str(journal[key]) for key in ("ca", "user", "password"))
     return Migration(
-        url, listeners, ca, user, password, vhosts, dict(journal["copied"]), next(fitting, JournalTrust.UNSIGNED)
+        url,
+        listeners,
+        ca,
+        user,
+        password,
+        vhosts,
+        dict(journal["copied"]),
+        next(matching_trusts, JournalTrust.UNSIGNED),
     )
 
 
 def _vhost_row(vhost: str, routes: Mapping[str, ForwardedQueue]) -> dict[str, Any]:
-    """Earlier releases read a queue's row by position, and fail on a longer one."""
+    """Return the journal's row for one vhost.
+
+    The delivery limits are in a list of their own, because earlier releases read a queue's row by position, and would
+    fail on a longer one.
+    """
     queues = [[name, route.max_length, route.is_bounded, route.feeds] for name, route in routes.items()]
     return {"name": vhost, "queues": queues, "deliveries": [route.deliveries for route in routes.values()]}
 
 
 def _routes(row: Mapping[str, Any]) -> dict[str, ForwardedQueue]:
+    """Parse the forwarded queues in a row from `_vhost_row`. Earlier releases wrote no delivery limits."""
     limits = row.get("deliveries", [ForwardedQueue().deliveries] * len(row["queues"]))
     return {
         str(name): ForwardedQueue(max_length, is_bounded, feeds, deliveries)
@@ -140,14 +181,17 @@ def _routes(row: Mapping[str, Any]) -> dict[str, ForwardedQueue]:
 
 
 def _signed(journal: Mapping[str, Any], trust: JournalTrust) -> list[object]:
+    """Return the values that the journal's signature covers."""
     return [trust, *(journal[key] for key in _SIGNED_FIELDS)]
 
 
 def _report(report: Mapping[str, Any], user: str) -> ForwarderReport:
+    """Parse a stored report. The result is empty if the report belongs to a migration with another account."""
     if report.get("user") != user:
         return ForwarderReport()
     troubles = [printable(trouble) for trouble in report["troubles"]]
-    links, returns = [*map(str, report["links"])], _counts(report.get("returns", ()))
+    links = [*map(str, report["links"])]
+    returns = _counts(report.get("returns", ()))
     return ForwarderReport(user, links, _counts(report["forwarded"]), troubles, returns)
 
 
@@ -156,6 +200,6 @@ def _counts(vhosts: Sequence[Mapping[str, Any]]) -> dict[str, dict[str, int]]:
 
 
 def _put(admin: ManagementClient, name: str, value: Mapping[str, Any]) -> None:
-    """The time only lets `status` show a forwarder that is silent."""
+    """Set a global parameter, with the present time added so that `status` can show a silent forwarder."""
     stamped = {**value, "at": int(datetime.now(UTC).timestamp())}
     admin.send("PUT", api_path("global-parameters", name), {"name": name, "value": stamped})

@@ -1,4 +1,9 @@
-"""Decides a migration from the facts of the source and of this cluster. What is here already is never changed. Pure."""
+"""Decides what a migration copies, from the facts of the *source* (the old broker) and the *target* (this cluster).
+
+"Here" is this cluster, and "there" is the source. A row that already exists here is left as it is, unless it is an
+unchanged copy of a row that has since changed at the source. Queues and policies are planned in `queues.py`. Nothing
+here contacts a broker.
+"""
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -32,11 +37,12 @@ from rmqcluster.operate.migration.source import (
 )
 from rmqcluster.operate.transfer.binding import TABLE
 
-# In the order of their import. A queue meets its policies at once.
+# The sections in the order of their import. Policies come before queues, so that they apply from the start.
 SECTIONS = (
     *("users", "vhosts", "permissions", "policies", "parameters"),
     *("exchanges", "topic_permissions", "queues", "bindings"),
 )
+# Global parameters that describe the source itself, and plugins that no client needs. Neither is worth a note.
 _OWN_PARAMETERS = ("cluster_name", "cluster_tags", "internal_cluster_id", "imported_definition_hash_value")
 _NO_CLIENT_NEEDS = ("rabbitmq_management", "rabbitmq_web_dispatch", "rabbitmq_prometheus", "rabbitmq_peer_discovery")
 
@@ -44,45 +50,66 @@ _NO_CLIENT_NEEDS = ("rabbitmq_management", "rabbitmq_web_dispatch", "rabbitmq_pr
 def decide(
     name: str, source: SourceFacts, target: TargetFacts, selected: Collection[str], begun: Migration | None = None
 ) -> MigrationPlan:
-    """Of the `selected` vhosts, or all. What a migration that has `begun` copied may have changed since, on both sides.
+    """Return the plan for migrating the `selected` vhosts, or all if none is selected, from the source called
+    `name`.
+
+    `begun` is the migration that is under way, if any. What it has copied may since have changed on either side.
 
     Raises OperationRefused if the source is this cluster, and WrongArgument for a vhost that it does not have.
     """
     if _cluster_id(source.definitions) == _cluster_id(target.definitions) is not None:
         raise OperationRefused(f"{name} is this cluster itself; --from names the broker that you leave", code="same")
-    known = {row["name"]: row for row in source.definitions["vhosts"]}
-    if unknown := sorted(set(selected) - known.keys()):
-        raise WrongArgument(printable(f"the source has no vhost {unknown[0]}; it has {listed(tuple(known), 20)}"))
-    under_way, copied = (begun.vhosts, begun.copied) if begun else ({}, {})
-    planner = _Planner(source, target, sorted(set(selected) or known), under_way, copied)
-    vhosts = {vhost: planner.vhost(known[vhost]) for vhost in planner.names}
-    there, here, types = source.by_vhost(vhosts), sections_by_vhost(target.definitions), BindingTypes()
-    parts = [
-        VhostQueues(vhost, row["default_queue_type"], there[vhost], replace(target, definitions=here[vhost]), types)
+    source_vhosts = {row["name"]: row for row in source.definitions["vhosts"]}
+    if unknown := sorted(set(selected) - source_vhosts.keys()):
+        raise WrongArgument(
+            printable(f"the source has no vhost {unknown[0]}; it has {listed(tuple(source_vhosts), 20)}")
+        )
+    under_way = begun.vhosts if begun else {}
+    copied = begun.copied if begun else {}
+    planner = _Planner(source, target, sorted(set(selected) or source_vhosts), under_way, copied)
+    vhosts = {vhost: planner.vhost(source_vhosts[vhost]) for vhost in planner.names}
+    there = source.by_vhost(vhosts)
+    here = sections_by_vhost(target.definitions)
+    binding_types = BindingTypes()
+    queue_plans = [
+        VhostQueues(
+            vhost, row["default_queue_type"], there[vhost], replace(target, definitions=here[vhost]), binding_types
+        )
         for vhost, row in vhosts.items()
     ]
-    definitions = planner.definitions(list(vhosts.values()), parts, is_all=not selected)
-    additions, queues = planner.additions(definitions), tuple(queue for part in parts for queue in part.queues)
+    definitions = planner.definitions(list(vhosts.values()), queue_plans, is_all=not selected)
+    additions = planner.additions(definitions)
+    queues = tuple(queue for queue_plan in queue_plans for queue in queue_plan.queues)
     added = sections_by_vhost(additions)
-    clashes = [(clash, clash.vhost in under_way) for part in parts for clash in part.clashes]
-    sizes = [member.disk_bytes for member in target.cluster.members if member.disk_bytes is not None]
+    clashes = [(clash, clash.vhost in under_way) for queue_plan in queue_plans for clash in queue_plan.clashes]
+    free_bytes = [member.disk_bytes for member in target.cluster.members if member.disk_bytes is not None]
     return MigrationPlan(
         *(name, source.version, tuple(vhosts), definitions, additions, queues),
-        translated=tuple(concern for part in parts for concern in part.translated),
-        stays_classic=tuple(concern for part in parts for concern in part.stays_classic),
-        left_out=(*planner.left_out, *(concern for part in parts for concern in part.left_out)),
-        caveats=(*planner.caveats, *(concern for part in parts for concern in part.caveats), *planner.notes(queues)),
+        translated=tuple(concern for queue_plan in queue_plans for concern in queue_plan.translated),
+        stays_classic=tuple(concern for queue_plan in queue_plans for concern in queue_plan.stays_classic),
+        left_out=(*planner.left_out, *(concern for queue_plan in queue_plans for concern in queue_plan.left_out)),
+        caveats=(
+            *planner.caveats,
+            *(concern for queue_plan in queue_plans for concern in queue_plan.caveats),
+            *planner.notes(queues),
+        ),
         refusals=(
             *planner.refusals,
-            *(clash for clash, is_known in clashes if not is_known),
+            *(clash for clash, is_under_way in clashes if not is_under_way),
             *(refusal for vhost in vhosts for refusal in _exceeded(vhost, there[vhost], here[vhost], added[vhost])),
             *planner.unfit(additions, queues),
         ),
-        free_bytes=min(sizes, default=None),
+        free_bytes=min(free_bytes, default=None),
     )
 
 
 class _Planner:
+    """Plans all but the queues and policies, and collects the concerns that it meets.
+
+    `names` are the vhosts to migrate, and `under_way` those that are being forwarded already. `copied` has the digests
+    of the rows as they were last copied.
+    """
+
     def __init__(
         self,
         source: SourceFacts,
@@ -91,42 +118,55 @@ class _Planner:
         under_way: Collection[str],
         copied: Mapping[str, str],
     ) -> None:
-        self._source, self._target, self.names, self._under_way = source, target, names, under_way
+        self._source = source
+        self._target = target
+        self.names = names
+        self._under_way = under_way
         self._here = {
             rows.key(section, row): row for section in SECTIONS for row in target.definitions.get(section, ())
         }
         self._typed_here = {
             (rows.key("bindings", row), arguments_hash(row)) for row in target.definitions.get("bindings", ())
         }
-        self._copied, self._selected = copied, set(names)
-        self._pinned: list[Row] = []
+        self._copied = copied
+        self._selected = set(names)
+        self._pinned: list[Row] = []  # existing vhosts in which the default queue type has to be stored
         self.left_out: list[Concern] = []
         self.caveats: list[Concern] = []
         self.refusals: list[Concern] = []
 
-    def vhost(self, given: Row) -> Row:
-        """Before RabbitMQ 4.0, clients can declare a quorum queue without a type only where "classic" is stored."""
-        here, cluster = self._here.get(rows.key("vhosts", given)), self._target.cluster
-        about = {**((here or given).get("metadata") or {}), **(here or given)}
-        stored = (
-            about.get("default_queue_type") if about.get("default_queue_type") in (CLASSIC, QUORUM, "stream") else None
-        )
-        default = stored or (cluster.default if here else CLASSIC)
+    def vhost(self, source_row: Row) -> Row:
+        """Return the row that this vhost of the source has here, always with an explicit default queue type.
+
+        Before RabbitMQ 4.0, clients can declare a quorum queue without naming a type only if the vhost stores a
+        default, even if that is "classic".
+        """
+        existing_row = self._here.get(rows.key("vhosts", source_row))
+        cluster = self._target.cluster
+        fields = {**((existing_row or source_row).get("metadata") or {}), **(existing_row or source_row)}
+        named_type = fields.get("default_queue_type")
+        stored_type = named_type if named_type in (CLASSIC, QUORUM, "stream") else None
+        default = stored_type or (cluster.default if existing_row else CLASSIC)
         metadata = {
-            "description": about.get("description") or "",
-            "tags": sorted(rows.tags(about)),
+            "description": fields.get("description") or "",
+            "tags": sorted(rows.tags(fields)),
             "default_queue_type": default,
         }
-        row = {"name": given["name"], **metadata, "metadata": metadata}
-        if here and not stored and is_older(cluster.version, "4.0"):
+        row = {"name": source_row["name"], **metadata, "metadata": metadata}
+        if existing_row and not stored_type and is_older(cluster.version, "4.0"):
             self._pinned.append(row)
         return row
 
     def definitions(self, vhosts: Sequence[Row], parts: Sequence[VhostQueues], *, is_all: bool) -> Sections:
+        """Return all definitions of the migrated vhosts, translated for this cluster.
+
+        `parts` have each vhost's queues and policies. With `is_all`, even accounts without a permission in these vhosts
+        are included.
+        """
         users = list(self._users(is_all))
         accounts = {row["name"] for row in users}
         sections = {
-            name: [row for row in self._given(name) if row["user"] in accounts]
+            name: [row for row in self._source_rows(name) if row["user"] in accounts]
             for name in SECTIONS
             if "permissions" in name
         }
@@ -139,152 +179,193 @@ class _Planner:
         return {name: sections[name] for name in SECTIONS}
 
     def additions(self, definitions: Sections) -> Sections:
-        new = {name: [row for row in definitions[name] if self._is_due(name, row)] for name in SECTIONS}
-        accounts = {row["name"] for row in (*new["users"], *self._target.definitions["users"])}
+        """Return the rows of `definitions` that have to be imported.
+
+        This also notes the new queues to which one of this cluster's own policies may apply.
+        """
+        due_rows = {name: [row for row in definitions[name] if self._is_due(name, row)] for name in SECTIONS}
+        accounts = {row["name"] for row in (*due_rows["users"], *self._target.definitions["users"])}
         for name in ("permissions", "topic_permissions"):
-            new[name] = [row for row in new[name] if row["user"] in accounts]
-        copied = {rows.key("policies", row) for row in definitions["policies"]}
-        by_vhost = sections_by_vhost({"queues": new["queues"]})
+            due_rows[name] = [row for row in due_rows[name] if row["user"] in accounts]
+        copied_policies = {rows.key("policies", row) for row in definitions["policies"]}
+        by_vhost = sections_by_vhost({"queues": due_rows["queues"]})
         for policy in self._target.definitions["policies"]:
-            rule, queues = policy_rule(policy), by_vhost[policy["vhost"]]["queues"]
-            fitting = (row["name"] for row in queues if rule.fits(row["arguments"][TYPE], self._target.cluster.version))
-            matched = tuple(name for name in fitting if rule.matches(name) is not False)
-            if matched and rows.key("policies", policy) not in copied:
-                words = f"this cluster's policy {policy['name']} may apply to it"
-                self.caveats += [Concern(ConcernKind.POLICY, words, "", policy["vhost"], name) for name in matched]
-        return new | {"vhosts": new["vhosts"] + self._pinned}
+            rule = policy_rule(policy)
+            queues = by_vhost[policy["vhost"]]["queues"]
+            of_fitting_type = (
+                row["name"] for row in queues if rule.fits(row["arguments"][TYPE], self._target.cluster.version)
+            )
+            matched_names = tuple(name for name in of_fitting_type if rule.matches(name) is not False)
+            if matched_names and rows.key("policies", policy) not in copied_policies:
+                note = f"this cluster's policy {policy['name']} may apply to it"
+                self.caveats += [Concern(ConcernKind.POLICY, note, "", policy["vhost"], name) for name in matched_names]
+        return due_rows | {"vhosts": due_rows["vhosts"] + self._pinned}
 
     def _is_due(self, section: str, row: Row) -> bool:
-        """What was changed or deleted here since its copy stays so."""
-        key, wanted = rows.key(section, row), digest_of(section, row)
-        here, copied = self._here.get(key), self._copied.get(key)
-        if TABLE in row:
+        """Tell whether this row has to be imported, and record a clash if it differs from the one that is here.
+
+        A row that was changed or deleted here since it was copied is left that way.
+        """
+        key = rows.key(section, row)
+        source_digest = digest_of(section, row)
+        existing_row = self._here.get(key)
+        copied_digest = self._copied.get(key)
+        if TABLE in row:  # a binding whose arguments' types matter
             return (key, arguments_hash(row)) not in self._typed_here
-        if here is None:
-            return copied != wanted or ("vhost" in row and row["vhost"] not in self._under_way)
-        if copied == wanted:
+        if existing_row is None:
+            return copied_digest != source_digest or ("vhost" in row and row["vhost"] not in self._under_way)
+        if copied_digest == source_digest:
             return False
-        if section not in (*EDITABLE, "exchanges") or digest_of(section, here) == wanted:
+        if section not in (*EDITABLE, "exchanges") or digest_of(section, existing_row) == source_digest:
             return False
-        if digest_of(section, here) == copied:
+        if digest_of(section, existing_row) == copied_digest:  # Only the source has changed it.
             return True
-        words = f"{rows.in_words(section, row)} is here already, and differs"
+        problem = f"{rows.in_words(section, row)} is here already, and differs"
         if section == "exchanges" and row["vhost"] not in self._under_way:
-            self.refusals.append(Concern(ConcernKind.CLASH, words, "delete it here, or leave its vhost out"))
+            self.refusals.append(Concern(ConcernKind.CLASH, problem, "delete it here, or leave its vhost out"))
         else:
-            self.caveats.append(Concern(ConcernKind.CLASH, words, "it stays as it is here"))
+            self.caveats.append(Concern(ConcernKind.CLASH, problem, "it stays as it is here"))
         return False
 
-    def _given(self, section: str) -> list[Row]:
+    def _source_rows(self, section: str) -> list[Row]:
+        """Return the source's rows of this section that belong to the migrated vhosts."""
         return [row for row in self._source.definitions[section] if row.get("vhost") in self._selected]
 
     def _users(self, is_all: bool) -> Iterator[Row]:
-        admitted = {row["user"] for row in self._given("permissions")}
-        connected = Counter(row.get("user") for row in self._source.activity.connections)
+        """Yield the accounts to copy, and note those that are left out."""
+        with_permission = {row["user"] for row in self._source_rows("permissions")}
+        connection_counts = Counter(row.get("user") for row in self._source.activity.connections)
         for user in self._source.definitions["users"]:
-            name, here = user["name"], self._here.get(rows.key("users", user))
-            if name.startswith(MIGRATION_ACCOUNT) or not (is_all or name in admitted):
+            name = user["name"]
+            existing_row = self._here.get(rows.key("users", user))
+            if name.startswith(MIGRATION_ACCOUNT) or not (is_all or name in with_permission):
                 continue
             is_copied = rows.key("users", user) in self._copied
-            if name == "guest" or (here and not is_copied and here.get("password_hash") != user.get("password_hash")):
-                why = "has another account of that name" if here else "never has that account"
-                words = f"the account {name} and its permissions: this cluster {why}"
-                words += f", and {connected[name]} connections to the source use it" if connected[name] else ""
+            if name == "guest" or (
+                existing_row and not is_copied and existing_row.get("password_hash") != user.get("password_hash")
+            ):
+                why = "has another account of that name" if existing_row else "never has that account"
+                problem = f"the account {name} and its permissions: this cluster {why}"
+                problem += (
+                    f", and {connection_counts[name]} connections to the source use it"
+                    if connection_counts[name]
+                    else ""
+                )
                 fix = "give its clients an account of their own at the source, and run this again"
-                self.left_out.append(Concern(ConcernKind.CLASH, words, fix))
+                self.left_out.append(Concern(ConcernKind.CLASH, problem, fix))
                 continue
             yield {**user, "tags": sorted(rows.tags(user) - {TAG})}
 
     def _exchanges(self) -> Iterator[Row]:
-        for row in self._given("exchanges"):
+        """Yield the exchanges to copy, and record a refusal for each whose type this cluster lacks."""
+        for row in self._source_rows("exchanges"):
             if row["name"].startswith("amq.") or "x-internal-purpose" in row["arguments"]:
                 continue
             if row["type"] not in self._target.exchange_types:
                 plugin = lacking_plugin(row["type"], ()) or "its plugin"
-                words = f"the exchange {row['name']} has the type {row['type']}, which this cluster does not have"
+                problem = f"the exchange {row['name']} has the type {row['type']}, which this cluster does not have"
                 self.refusals.append(
-                    Concern(ConcernKind.PLUGIN, words, f"add {plugin} to enabled_plugins", row["vhost"])
+                    Concern(ConcernKind.PLUGIN, problem, f"add {plugin} to enabled_plugins", row["vhost"])
                 )
             yield row
 
     def _limits(self) -> Iterator[Row]:
-        for row in self._given("parameters"):
+        """Yield the vhosts' limits, and note the other parameters that are not copied, such as shovels."""
+        for row in self._source_rows("parameters"):
             if row["component"] == limits.LIMITS:
                 yield row
             elif row["component"] != OPERATOR_POLICY:
-                words = f"the {row['component']} {row['name']} goes on running at the source"
+                note = f"the {row['component']} {row['name']} goes on running at the source"
                 fix = "to move it, delete it there and then declare it here"
-                self.left_out.append(Concern(ConcernKind.LINK, words, fix, row["vhost"]))
+                self.left_out.append(Concern(ConcernKind.LINK, note, fix, row["vhost"]))
         names = (str(row["name"]) for row in self._source.definitions["global_parameters"])
-        if others := tuple(name for name in names if name not in _OWN_PARAMETERS and not name.startswith(PARAMETER)):
-            self.left_out.append(Concern(ConcernKind.PLUGIN, f"the global parameters {listed(others, 20)}"))
+        if uncopied_names := tuple(
+            name for name in names if name not in _OWN_PARAMETERS and not name.startswith(PARAMETER)
+        ):
+            self.left_out.append(Concern(ConcernKind.PLUGIN, f"the global parameters {listed(uncopied_names, 20)}"))
 
     def _bindings(self, sections: Sections, parts: Sequence[VhostQueues]) -> Iterator[Row]:
+        """Yield the bindings whose ends will both exist here, and note those whose source exchange will not."""
         exchanges = {
             (row["vhost"], row["name"]) for row in (*sections["exchanges"], *self._target.definitions["exchanges"])
         }
         exchanges |= {(vhost, name) for vhost in self.names for name in BUILT_IN}
-        ends = {"exchange": exchanges, "queue": {(row["vhost"], row["name"]) for row in sections["queues"]}}
+        destinations = {"exchange": exchanges, "queue": {(row["vhost"], row["name"]) for row in sections["queues"]}}
         for row in (row for part in parts for row in part.bindings):
-            if (row["vhost"], row["destination"]) not in ends[row["destination_type"]]:
+            if (row["vhost"], row["destination"]) not in destinations[row["destination_type"]]:
                 continue
             if (row["vhost"], row["source"]) in exchanges:
                 yield row
             else:
-                words = f"the {rows.in_words('bindings', row)}: only RabbitMQ or a plugin makes that exchange"
+                problem = f"the {rows.in_words('bindings', row)}: only RabbitMQ or a plugin makes that exchange"
                 queue = row["destination"] if row["destination_type"] == "queue" else ""
-                self.left_out.append(Concern(ConcernKind.PLUGIN, words, vhost=row["vhost"], queue=queue))
+                self.left_out.append(Concern(ConcernKind.PLUGIN, problem, vhost=row["vhost"], queue=queue))
 
     def notes(self, queues: Sequence[MigratedQueue]) -> Iterator[Concern]:
-        theirs, ours = self._source.plugins, self._target.plugins
-        if theirs is None or ours is None:
+        """Yield the general caveats: about plugins, the forwarder's rights, and clients that could not be checked."""
+        source_plugins = self._source.plugins
+        target_plugins = self._target.plugins
+        if source_plugins is None or target_plugins is None:
             yield Concern(ConcernKind.PLUGIN, "the plugins were not compared: statistics are off, or not there yet")
-        elif missing := tuple(name for name in theirs if name not in ours and not name.startswith(_NO_CLIENT_NEEDS)):
-            words = f"plugins that only the source has: {listed(missing, 20)}"
-            yield Concern(ConcernKind.PLUGIN, words, "add those that you need to enabled_plugins")
-        if unknown := tuple(exchange_types.unknown_plugins(theirs or ())):
-            words = f"whatever these plugins store at the source is unknown, and is not moved: {listed(unknown, 20)}"
-            yield Concern(ConcernKind.PLUGIN, words)
+        elif missing := tuple(
+            name for name in source_plugins if name not in target_plugins and not name.startswith(_NO_CLIENT_NEEDS)
+        ):
+            note = f"plugins that only the source has: {listed(missing, 20)}"
+            yield Concern(ConcernKind.PLUGIN, note, "add those that you need to enabled_plugins")
+        if unknown := tuple(exchange_types.unknown_plugins(source_plugins or ())):
+            note = f"whatever these plugins store at the source is unknown, and is not moved: {listed(unknown, 20)}"
+            yield Concern(ConcernKind.PLUGIN, note)
         yield from self._wider_rights(queues)
         if any(queue.old_type != queue.arguments[TYPE] for queue in queues):
-            is_visible = self._source.activity.consumers is not None and is_older(self._source.version, "4.0")
-            who = "clients that are not connected now" if is_visible else "clients"
-            yield Concern(ConcernKind.GLOBAL_QOS, f"{who} were not checked for global QoS and exclusive consumers")
+            shows_consumers = self._source.activity.consumers is not None and is_older(self._source.version, "4.0")
+            unchecked = "clients that are not connected now" if shows_consumers else "clients"
+            yield Concern(
+                ConcernKind.GLOBAL_QOS, f"{unchecked} were not checked for global QoS and exclusive consumers"
+            )
 
     def _wider_rights(self, queues: Sequence[MigratedQueue]) -> Iterator[Concern]:
+        """Yield a caveat for each vhost in which the source's version makes the forwarder need `configure` rights."""
         version = self._source.version
         forwarded: dict[str, list[str]] = defaultdict(list)
         for queue in queues if needs_configure(version) else ():
             forwarded[queue.vhost] += [queue.name] if queue.route else []
         for vhost, names in forwarded.items():
-            which = (
+            scope = (
                 "everything" if forwarder_rights(version, names)["configure"] == ANY_NAME else "the forwarded queues"
             )
-            words = f"the forwarder's account may configure {which} there: RabbitMQ {version} asks that for counting"
-            yield Concern(ConcernKind.VERSION, words, vhost=vhost)
+            note = f"the forwarder's account may configure {scope} there: RabbitMQ {version} asks that for counting"
+            yield Concern(ConcernKind.VERSION, note, vhost=vhost)
 
     def unfit(self, additions: Sections, queues: Sequence[MigratedQueue]) -> Iterator[Concern]:
-        """Forwarding alone goes on while a member is away. A new queue would get too few replicas."""
+        """Yield the reasons why this cluster cannot take the migration now.
+
+        The members' health matters only if queues or backlogs are added, since a new queue would get too few replicas
+        while a member is away. Forwarding alone may go on.
+        """
         cluster = self._target.cluster
         if cluster.is_too_old:
-            words = f"RabbitMQ {cluster.version} would refuse the declarations of a quorum queue's clients"
-            yield Concern(ConcernKind.VERSION, words, f"upgrade this cluster to RabbitMQ {OLDEST} first")
+            problem = f"RabbitMQ {cluster.version} would refuse the declarations of a quorum queue's clients"
+            yield Concern(ConcernKind.VERSION, problem, f"upgrade this cluster to RabbitMQ {OLDEST} first")
             return
         yield from limits.pattern_refusals(additions, cluster.version)
         yield from limits.cluster_refusals(cluster, len(additions["queues"]))
-        new = (queue for queue in queues if queue.route and queue.vhost not in self._under_way)
-        needed = sum((queue.bytes or 0) + (queue.messages or 0) * PROPERTIES_BYTES for queue in new)
-        if additions["queues"] or needed:
-            yield from conversion_planner.cluster_refusals(cluster, needed, "move fewer vhosts at once")
+        newly_forwarded = (queue for queue in queues if queue.route and queue.vhost not in self._under_way)
+        needed_bytes = sum((queue.bytes or 0) + (queue.messages or 0) * PROPERTIES_BYTES for queue in newly_forwarded)
+        if additions["queues"] or needed_bytes:
+            yield from conversion_planner.cluster_refusals(cluster, needed_bytes, "move fewer vhosts at once")
 
 
 def _exceeded(vhost: str, source: SourceFacts, here: Sections, added: Sections) -> Iterator[Concern]:
-    """A vhost that gets no new queue here may stay above its limit."""
+    """Yield a refusal for each of the vhost's limits that the migration would exceed.
+
+    A vhost that gets no new queue here may stay above its limit on queues.
+    """
     queues = {row["name"] for row in (*here["queues"], *added["queues"])} if added["queues"] else set()
     parameters = source.definitions["parameters"], [*added["parameters"], *here["parameters"]]
     return limits.refusals(vhost, *parameters, [name for _, name in source.activity.queues], queues)
 
 
 def _cluster_id(definitions: Mapping[str, Sequence[Row]]) -> object:
+    """Return the id that rmqcluster has stored in these definitions, or None for another kind of broker."""
     record = next((row.get("value") for row in definitions["global_parameters"] if row["name"] == PARAMETER), None)
     return record.get("cluster_id") if isinstance(record, dict) else None

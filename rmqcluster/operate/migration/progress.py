@@ -1,4 +1,8 @@
-"""What remains at the source, and what keeps a migration from being finished. Pure."""
+"""Works out what remains at a migration's source (the old broker), and what keeps the migration from being finished.
+
+The *forwarder* is the process that moves the source's messages here. A queue's *route* says how its messages are
+forwarded. Nothing here contacts a broker.
+"""
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -15,21 +19,21 @@ from rmqcluster.operate.migration.source import Activity, QueueName
 from rmqcluster.operate.transfer.forwarding import LOCK_QUEUE, Backlog, ForwardedQueue
 
 _CLIENTS_SHOWN = 50
-_SHOVEL = "Shovel "  # how RabbitMQ names both connections of one
+_SHOVEL = "Shovel "  # RabbitMQ gives both connections of a shovel the same name, which begins with this
 
 
 @dataclass(frozen=True, slots=True)
 class Remainder:
-    """Of one queue at the source; None where that is unknown."""
+    """What is left in one queue at the source. A count is None if it is unknown."""
 
     vhost: str
     name: str
     ready: int | None
     unacknowledged: int | None
     consumers: int | None
-    forwarded: int = 0
-    published: int | None = None  # ever
-    waits_for: str = ""
+    forwarded: int = 0  # messages moved here so far
+    published: int | None = None  # messages ever published to it
+    waits_for: str = ""  # why its ready messages are not being forwarded now
 
     @property
     def label(self) -> str:
@@ -38,6 +42,8 @@ class Remainder:
 
 @dataclass(frozen=True, slots=True)
 class SourceClient:
+    """A client that is still connected to the source."""
+
     vhost: str
     user: str
     connection: str
@@ -46,12 +52,14 @@ class SourceClient:
 
 @dataclass(frozen=True, slots=True)
 class MigrationProgress:
-    queues: tuple[Remainder, ...]
-    uncopied: tuple[Remainder, ...]  # declared at the source since the last copy
-    not_moved: tuple[str, ...]  # streams, and short-lived queues that hold messages
+    """The state of the source's migrated vhosts at one moment."""
+
+    queues: tuple[Remainder, ...]  # those that are forwarded
+    uncopied: tuple[Remainder, ...]  # queues declared at the source since the last copy
+    not_moved: tuple[str, ...]  # a line for each stream, and for each temporary queue that holds messages
     clients: tuple[SourceClient, ...]
-    troubles: tuple[str, ...]
-    delayed: tuple[str, ...] = ()  # the exchanges that are seen to hold messages back
+    troubles: tuple[str, ...]  # from the forwarder's report
+    delayed: tuple[str, ...] = ()  # a line for each exchange that is known to hold delayed messages
 
     def as_json(self) -> dict[str, Any]:
         return asdict(self)
@@ -82,13 +90,18 @@ def progress(
     report: ForwarderReport,
     version: str,
 ) -> MigrationProgress:
-    """Statistics are seconds old, so what the queues themselves have said when they were `asked` comes first.
+    """Combine the source's statistics and the forwarder's report into the migration's progress.
 
-    `version` is this cluster's.
+    `routes` are the forwarded queues, by vhost and name. `asked` has the counts that the queues gave when asked
+    directly. These take precedence, because the statistics in `activity` are seconds old. `version` is that of this
+    cluster's RabbitMQ.
     """
-    queues, uncopied, not_moved = [], [], []
+    queues = []
+    uncopied = []
+    not_moved = []
     consumed = {key for key, backlog in asked.items() if backlog.consumers}
-    consumed |= {  # or may be: the queue has not answered
+    # A queue that has not answered may have consumers too, unless its statistics say that it has none.
+    consumed |= {
         (vhost, name)
         for (vhost, name), row in activity.queues.items()
         if name in routes.get(vhost, ()) and (vhost, name) not in asked and row.get("consumers") != 0
@@ -97,20 +110,23 @@ def progress(
     for (vhost, name), row in sorted(activity.queues.items()):
         if vhost not in routes or name == LOCK_QUEUE:
             continue
-        live, route = asked.get((vhost, name)), routes[vhost].get(name)
-        ready, consumers = (live.ready, live.consumers) if live else (row.get("messages_ready"), row.get("consumers"))
-        if row["type"] == QUORUM and ready == 0:  # also its answer when it has no leader
+        direct = asked.get((vhost, name))
+        route = routes[vhost].get(name)
+        ready = direct.ready if direct else row.get("messages_ready")
+        consumers = direct.consumers if direct else row.get("consumers")
+        if row["type"] == QUORUM and ready == 0:  # A quorum queue also answers 0 when it has no leader.
             ready = row.get("messages_ready")
         counts = ready, row.get("messages_unacknowledged"), consumers, report.forwarded.get(vhost, {}).get(name, 0)
         published = (row.get("message_stats") or {}).get("publish")
         if route is not None:
-            feeds = (
+            dead_letters_consumed = (
                 [vhost in consumed_vhosts]
                 if route.feeds is None
-                else [(vhost, other) in consumed for other in route.feeds]
+                else [(vhost, fed_name) in consumed for fed_name in route.feeds]
             )
-            is_held = name in report.returns.get(vhost, ())  # and counted as a consumer
-            waits_for = _waits_for(route, consumers, any(feeds)) if ready and not is_held else ""
+            # The forwarder may be holding a message that was refused here, and then counts as a consumer itself.
+            is_held = name in report.returns.get(vhost, ())
+            waits_for = _waits_for(route, consumers, any(dead_letters_consumed)) if ready and not is_held else ""
             queues.append(Remainder(vhost, name, *counts, published, waits_for))
         elif row["type"] not in (CLASSIC, QUORUM):
             not_moved.append(f"{vhost} {name}: the contents of this {row['type']}")
@@ -128,6 +144,10 @@ def progress(
 
 
 def _waits_for(route: ForwardedQueue, consumers: int | None, is_feeding: bool) -> str:
+    """Return the reason why a queue's ready messages wait at the source, or "" if nothing holds them back.
+
+    `is_feeding` says that a queue which gets its dead letters has, or may have, consumers at the source.
+    """
     if route.deliveries == 0:
         return "not forwarded, since its delivery limit is 0: consume them there"
     if consumers:
@@ -138,46 +158,62 @@ def _waits_for(route: ForwardedQueue, consumers: int | None, is_feeding: bool) -
 
 
 def _clients(activity: Activity, vhosts: Collection[str]) -> Iterator[SourceClient]:
-    """Only one that is seen to consume, and never to publish, is no publisher.
+    """Yield the clients of these vhosts other than the forwarder, each with whether it may publish.
 
-    Streams are not forwarded, and a shovel that reads from these vhosts adds nothing to them.
+    A client counts as a publisher unless it is known to consume and never to have published. There are two exceptions:
+    stream clients, since streams are not forwarded, and shovels that read from these vhosts, which add nothing to them.
     """
     channels: dict[object, list[Row]] = defaultdict(list)
     for channel in activity.channels or ():
         channels[(channel.get("connection_details") or {}).get("name")].append(channel)
-    rows = [row for row in activity.connections if row.get("vhost") in vhosts]
-    consuming = {name for name, own in channels.items() if any(channel.get("consumer_count") for channel in own)}
-    relays = {_given_name(row) for row in rows if row.get("name") in consuming and _given_name(row).startswith(_SHOVEL)}
-    for row in rows:
-        user, name, given_name = str(row.get("user", "")), str(row.get("name")), _given_name(row)
+    connections = [row for row in activity.connections if row.get("vhost") in vhosts]
+    consuming_names = {
+        name
+        for name, own_channels in channels.items()
+        if any(channel.get("consumer_count") for channel in own_channels)
+    }
+    reading_shovels = {
+        _given_name(row)
+        for row in connections
+        if row.get("name") in consuming_names and _given_name(row).startswith(_SHOVEL)
+    }
+    for row in connections:
+        user = str(row.get("user", ""))
+        name = str(row.get("name"))
+        given_name = _given_name(row)
         has_published = any((channel.get("message_stats") or {}).get("publish") for channel in channels[name])
-        is_consumer = activity.counts_publishes and not has_published and name in consuming
-        is_harmless = is_consumer or given_name in relays or row.get("protocol") == "stream"
+        is_consumer = activity.counts_publishes and not has_published and name in consuming_names
+        is_harmless = is_consumer or given_name in reading_shovels or row.get("protocol") == "stream"
         if not user.startswith(MIGRATION_ACCOUNT):
             yield SourceClient(row["vhost"], user, f"{name} ({given_name})" if given_name else name, not is_harmless)
 
 
 def _given_name(connection: Row) -> str:
+    """Return the name that the client has given its connection, or ""."""
     return str((connection.get("client_properties") or {}).get("connection_name", ""))
 
 
 def blockers(now: MigrationProgress, before: MigrationProgress | None = None) -> Sequence[str]:
-    """With `before`, also the queues that have got messages since: their publishers may connect only briefly."""
-    earlier = {(queue.vhost, queue.name): queue for queue in (before.queues if before else ())}
+    """Return the reasons why the migration cannot be finished yet.
+
+    With an earlier reading `before`, a queue that has received messages since then is a reason too. That catches
+    publishers that connect only briefly.
+    """
+    earlier_queues = {(queue.vhost, queue.name): queue for queue in (before.queues if before else ())}
     reasons = []
     for queue in (*now.queues, *now.uncopied):
-        then = earlier.get((queue.vhost, queue.name), queue)
+        earlier = earlier_queues.get((queue.vhost, queue.name), queue)
         if queue.ready is None or queue.unacknowledged is None:
             reasons.append(f"{queue.label}: the source does not say how many messages it has")
         elif queue.ready or queue.unacknowledged:
             counts = f"{queue.ready:,} ready and {queue.unacknowledged:,} unacknowledged messages"
             reasons.append("; ".join(filter(None, (f"{queue.label}: {counts}", queue.waits_for))))
-        elif (queue.forwarded, queue.published) != (then.forwarded, then.published):
+        elif (queue.forwarded, queue.published) != (earlier.forwarded, earlier.published):
             reasons.append(f"{queue.label}: it is still being published to")
     return [*reasons, *now.delayed, *(_in_words(client) for client in now.clients if client.may_publish)]
 
 
 def _in_words(client: SourceClient) -> str:
     role = "publishes, or may" if client.may_publish else "brings no new messages"
-    account = "" if client.user == "none" else f"{client.user} at "  # a plugin's connection has none
+    account = "" if client.user == "none" else f"{client.user} at "  # "none" stands for a plugin's connection
     return printable(f"{client.vhost}: {account}{client.connection} {role}")

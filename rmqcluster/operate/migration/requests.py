@@ -1,7 +1,8 @@
-"""What `migrate` asks of the source and of this cluster. Each request may be killed at any point, and repeated.
+"""Dispatches the requests of the `migrate` command to their handlers.
 
-It runs where the members are, which on Swarm is not where the terminal is: requests and answers are JSON.
-The command line of a release up to 0.10 runs this module by its name.
+The handlers need the members' network. On Swarm they therefore run in a container, away from the terminal, so requests
+and answers are JSON. Each request may be killed at any point, and repeated. A command of release 0.10 or earlier runs
+this module by its name.
 """
 
 from typing import Any
@@ -18,14 +19,18 @@ _VERBS = {"source": name_source, "plan": plan, "start": start, "show": show, "fi
 
 
 def answer(session: Session, request: MigrationRequest, say: Say) -> dict[str, Any]:
-    """With its "text"."""
+    """Handle the request, and return its answer, whose "text" is for the terminal. `say` gets a line for each step."""
     return _VERBS[request.verb](MigrationRun(session, request, say))
 
 
-def _for_earlier_release(fields: dict[str, Any], distant: Operator) -> dict[str, Any]:
+def _for_earlier_release(fields: dict[str, Any], operator: Operator) -> dict[str, Any]:
+    """Handle a request from a command of release 0.10 or earlier, which expects each line as a write and a progress
+    call.
+    """
+
     def say(line: str) -> None:
-        distant.write(line.encode())
-        distant.progress(0)
+        operator.write(line.encode())
+        operator.progress(0)
 
     return answer(Session(), MigrationRequest(**fields), say)
 

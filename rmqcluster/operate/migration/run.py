@@ -1,4 +1,8 @@
-"""One request of `migrate`, and what all of its verbs read: the journal, the source, and the forwarder's report."""
+"""A request of the `migrate` command, and the context that its handlers (`starting.py`, `ending.py`) share.
+
+That context gives access to the *source* (the old broker), to the *journal* that describes the migration under way, and
+to the report of the *forwarder*, the process that moves the messages. See `journal.py` for the last two.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
@@ -39,25 +43,30 @@ POLL_SECONDS = 0.25
 
 @dataclass(frozen=True, slots=True)
 class MigrationRequest:
-    """What is not given is that of the migration under way."""
+    """One request of `migrate`. A field that is not given is taken from the migration under way."""
 
     verb: str  # source, plan, start, show, finish or abort
-    password: str | None = field(default=None, repr=False)
-    url: str | None = None
-    amqp: Sequence[str] = ()
-    ca: str | None = None
+    password: str | None = field(default=None, repr=False)  # of the source's administrator
+    url: str | None = None  # of the source's management API
+    amqp: Sequence[str] = ()  # the URLs of its listeners
+    ca: str | None = None  # the PEM certificates that verify it
     vhosts: Sequence[str] = ()
     digest: str | None = None  # of the plan that the operator has agreed to
 
 
 class MigrationRun:
-    """`begun` is the migration that was under way when the request arrived, or that it has started.
+    """The context in which one request is handled.
 
-    A password goes only to an address that the operator has given, now or when the journal was signed.
+    `begun` is the migration that was under way when the request arrived, or the one that the request has started.
+
+    The administrator's password is sent only to an address that the operator has given, either now or when the journal
+    was signed. `knows_source` says whether there is such an address.
     """
 
     def __init__(self, session: Session, request: MigrationRequest, say: Say) -> None:
-        self.session, self.request, self.say = session, request, say
+        self.session = session
+        self.request = request
+        self.say = say
         self.begun = self._stored = journal.read(self.admin, self.signer)[0]
         if self.begun is None and (request.url is None or request.verb in ("show", "finish", "abort")):
             raise WrongArgument(f"no migration is under way. Begin one:  {MIGRATE} --from URL --plan")
@@ -66,7 +75,10 @@ class MigrationRun:
         self.address = addresses.api_address(request.url or self.migration.url)
         signed = self.begun if self.begun and self.begun.trust is JournalTrust.SIGNED else None
         self.knows_source = bool(request.url or signed)
-        self.ca = request.ca if request.ca is not None else signed.ca if signed else ""
+        if request.ca is not None:
+            self.ca = request.ca
+        else:
+            self.ca = signed.ca if signed else ""
 
     @property
     def signer(self) -> Signer:
@@ -74,16 +86,21 @@ class MigrationRun:
 
     @property
     def admin(self) -> ManagementClient:
+        """A new client for this cluster's management API, at the first member that answers."""
         return administrator(self.session)
 
     @property
     def migration(self) -> Migration:
+        """`begun`, for callers that know that a migration is under way."""
         assert self.begun is not None
         return self.begun
 
     @cached_property
     def vhosts(self) -> tuple[str, ...]:
-        """Those of the migration that the request is about."""
+        """The vhosts under migration that the request names, or all of them if it names none.
+
+        Raises WrongArgument if it names another one while some are being migrated.
+        """
         if unknown := sorted(set(self.request.vhosts) - self.migration.vhosts.keys()):
             if self.migration.vhosts:
                 raise WrongArgument(
@@ -94,8 +111,14 @@ class MigrationRun:
 
     @cached_property
     def source(self) -> SourceBroker:
+        """The source, logged in to. If the journal is not signed, this also checks it against the source.
+
+        Raises OperationRefused if the source's address cannot be trusted, or if a migration from another broker is
+        under way.
+        """
         self.check_source_is_known()
-        source, begun = SourceBroker(self.address, Secret(self.request.password or ""), self.ca), self.begun
+        source = SourceBroker(self.address, Secret(self.request.password or ""), self.ca)
+        begun = self.begun
         is_elsewhere = begun is not None and addresses.api_address(begun.url).endpoint != self.address.endpoint
         if begun is not None and is_elsewhere and not source.has_account(begun.user):
             raise OperationRefused(f"a migration from {begun.url} is under way. End it first, with --finish or --abort")
@@ -104,61 +127,81 @@ class MigrationRun:
         return source
 
     def check_source_is_known(self) -> None:
+        """Raise OperationRefused if the source's address comes only from a journal that no command has signed."""
         if not self.knows_source:
-            words = f"the journal of the migration from {self.address.endpoint} has no signature of its command"
+            problem = f"the journal of the migration from {self.address.endpoint} has no signature of its command"
             why = "an earlier release began it, or a policymaker has written it"
             fix = f"Name the source with --from URL, and its CA with --ca; or end it:  {MIGRATE} --abort"
-            raise OperationRefused(f"{words}: {why}. No password was sent. {fix}", code="unsigned")
+            raise OperationRefused(f"{problem}: {why}. No password was sent. {fix}", code="unsigned")
 
     def _confirmed(self, begun: Migration, source: SourceBroker) -> Migration:
-        """What the source that the operator has named bears out of a journal that anybody may have written."""
+        """Return a trusted version of an unsigned journal, with only what the operator and the source confirm.
+
+        Anybody may have written such a journal. So its account must have permissions at the source that the operator
+        has named, and its listeners are kept only if they are on that host.
+        """
         if not begun.vhosts.keys() <= source.rights_of(begun.user).keys():
-            words = f"the journal of the migration names an account that {self.address.endpoint} has not admitted"
-            raise OperationRefused(f"{words}. End that migration, and begin again:  {MIGRATE} --abort", code="unsigned")
-        on_its_host = [url for url in begun.amqp if addresses.amqp_address(url).host == self.address.host]
-        listeners = self.request.amqp or on_its_host or [str(addresses.listener(self.address, source.overview))]
+            problem = f"the journal of the migration names an account that {self.address.endpoint} has not admitted"
+            raise OperationRefused(
+                f"{problem}. End that migration, and begin again:  {MIGRATE} --abort", code="unsigned"
+            )
+        listeners_on_host = [url for url in begun.amqp if addresses.amqp_address(url).host == self.address.host]
+        listeners = self.request.amqp or listeners_on_host or [str(addresses.listener(self.address, source.overview))]
         confirmed = replace(begun, url=str(self.address), amqp=listeners, ca=self.ca, trust=JournalTrust.SIGNED)
         return confirmed if begun.vhosts else Migration(confirmed.url, listeners, self.ca, begun.user)
 
     def is_stored(self, migration: Migration | None) -> bool:
+        """Tell whether this migration equals the journal as this run last read or wrote it, apart from `copied`."""
         return essence(migration) == essence(self._stored)
 
     def store(self, migration: Migration) -> None:
+        """Write this migration to the journal."""
         journal.write(self.admin, migration, self.signer)
         self._stored = migration
 
     def decided(self, selected: Sequence[str], *, keeps_to_its_own: bool) -> MigrationPlan:
-        admin, facts = self.admin, self.source.facts()
+        """Read the source and this cluster, and return the plan for the `selected` vhosts.
+
+        If none is selected, all vhosts of the source are planned or, with `keeps_to_its_own`, only those that are being
+        migrated already.
+        """
+        admin = self.admin
+        source_facts = self.source.facts()
         api = AdminApi(self.session.settings, admin.address)
-        types = admin.get("/api/overview?disable_stats=true&columns=exchange_types")["exchange_types"]
+        exchange_types = admin.get("/api/overview?disable_stats=true&columns=exchange_types")["exchange_types"]
         definitions = api.definitions()
-        listing = partial(replace(admin, bytes_max=BYTES_MAX, seconds=REPLY_SECONDS).rows, "/api/bindings")
-        definitions["bindings"] = with_keys(definitions["bindings"], listing)
-        here = definitions, [row["name"] for row in types], api.plugins()
-        present = {row["name"] for row in facts.definitions["vhosts"]}
-        if keeps_to_its_own and not selected and not present <= (under_way := self.migration.vhosts.keys()):
-            selected = sorted(present & under_way or under_way)
-        target = TargetFacts(read_facts(self.session, []), *here)
-        return planner.decide(self.address.endpoint, facts, target, selected, self.begun)
+        list_bindings = partial(replace(admin, bytes_max=BYTES_MAX, seconds=REPLY_SECONDS).rows, "/api/bindings")
+        definitions["bindings"] = with_keys(definitions["bindings"], list_bindings)
+        target_fields = definitions, [row["name"] for row in exchange_types], api.plugins()
+        source_vhosts = {row["name"] for row in source_facts.definitions["vhosts"]}
+        if keeps_to_its_own and not selected and not source_vhosts <= (under_way := self.migration.vhosts.keys()):
+            selected = sorted(source_vhosts & under_way or under_way)
+        target = TargetFacts(read_facts(self.session, []), *target_fields)
+        return planner.decide(self.address.endpoint, source_facts, target, selected, self.begun)
 
     def report(self) -> ForwarderReport:
+        """Read the forwarder's latest report."""
         return journal.read(self.admin, self.signer)[1]
 
     def has_started(self, vhosts: Sequence[str]) -> bool:
+        """Tell whether the forwarder has connected for all these vhosts, or has reported trouble."""
         report = self.report()
         return bool(report.troubles) or set(vhosts) <= set(report.links)
 
     def progress(self) -> MigrationProgress:
-        activity, admin = self.source.activity(), self.admin
+        """Read what remains at the source for the request's vhosts."""
+        activity = self.source.activity()
+        admin = self.admin
         routes = {vhost: self.migration.vhosts[vhost] for vhost in self.vhosts}
         version = admin.get("/api/overview?disable_stats=true&columns=rabbitmq_version")["rabbitmq_version"]
-        asked: dict[QueueName, Backlog] = {}
+        backlogs: dict[QueueName, Backlog] = {}
         for vhost in routes:
-            with suppress(BrokerUnavailable):  # the statistics remain
-                asked |= self._asked(vhost, [name for name in routes[vhost] if (vhost, name) in activity.queues])
-        return progress(routes, activity, asked, self.report(), version)
+            with suppress(BrokerUnavailable):  # If the queues cannot be asked, the statistics have to do.
+                backlogs |= self._asked(vhost, [name for name in routes[vhost] if (vhost, name) in activity.queues])
+        return progress(routes, activity, backlogs, self.report(), version)
 
     def _asked(self, vhost: str, names: Sequence[str]) -> Mapping[QueueName, Backlog]:
+        """Ask these queues of the source for their counts over AMQP, and skip those that do not answer."""
         backlogs = {}
         with closing(RawLink(self.migration.servers(vhost), CONNECTION_NAME)) as link:
             counts = Counts(link)
@@ -169,6 +212,12 @@ class MigrationRun:
 
     @contextmanager
     def recorded(self, done: str) -> Iterator[None]:
+        """Run the block as an operation of the cluster, which locks out all others. `done` is its text in the
+        history.
+
+        Raises Busy or OperationRefused if the operation may not begin, or if another command has changed the journal
+        meanwhile.
+        """
         store = self.session.store
         refuse(guards.by_command(store.snapshot(), OperationKind.MIGRATE))
         record = CommandRecord(store, OperationKind.MIGRATE, operator(), self.address.endpoint)
@@ -180,8 +229,10 @@ class MigrationRun:
 
 
 def essence(migration: Migration | None) -> object:
+    """Return the migration in a form for comparisons, which ignores the digests of the copied rows."""
     return migration and replace(migration, amqp=list(migration.amqp), copied={})
 
 
 def result(outcome: str, now: MigrationProgress, last_line: str) -> dict[str, Any]:
+    """Return a request's answer: its outcome, and the progress `now` both as data and as text."""
     return {"outcome": outcome, "text": "\n".join([*now.lines(), printable(last_line)]), **now.as_json()}

@@ -1,4 +1,8 @@
-"""Plans a migration, copies its definitions, starts forwarding, and shows what remains."""
+"""Handles the requests that plan a migration, start it, and show its progress.
+
+Starting creates an account at the *source* (the old broker), copies the definitions, and writes the *journal*. That
+makes the lease holder run the *forwarder*, which moves the messages.
+"""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -24,24 +28,30 @@ from rmqcluster.operate.transfer.forwarding import CONNECTION_NAME, FAILED_SECON
 from rmqcluster.operate.transfer.link import RawLink
 from rmqcluster.operate.vhost_access import vhost_access
 
-START_SECONDS = 45.0
+START_SECONDS = 45.0  # how long to wait for the forwarder to connect
 
 
 def name_source(run: MigrationRun) -> dict[str, Any]:
-    """Where the password would go."""
+    """Return the source's address, so that the operator sees where the password would be sent."""
     run.check_source_is_known()
     return {"source": str(run.address), "text": ""}
 
 
 def plan(run: MigrationRun) -> dict[str, Any]:
+    """Return the plan as data, as text and as a definitions file. "is_due" says whether `start` has anything to do."""
     planned, wanted = _prepare(run)
     is_due = any(planned.additions.values()) or not run.is_stored(wanted)
-    is_due = is_due or not run.source.has_admitted(wanted.user, planned.routes)  # its upgrade may need other rights
-    about = {"digest": planned.digest, "is_due": is_due, "file": planned.as_file()}
-    return {"plan": planned.as_json(), "text": "\n".join(planned.lines()), **about}
+    # If the source has been upgraded, the forwarder may need other permissions.
+    is_due = is_due or not run.source.has_admitted(wanted.user, planned.routes)
+    details = {"digest": planned.digest, "is_due": is_due, "file": planned.as_file()}
+    return {"plan": planned.as_json(), "text": "\n".join(planned.lines()), **details}
 
 
 def start(run: MigrationRun) -> dict[str, Any]:
+    """Copy the definitions, start forwarding, and return the progress.
+
+    Raises OperationRefused if the plan has a refusal, or is no longer the one that the operator has agreed to.
+    """
     planned, wanted = _prepare(run)
     refuse(str(planned.refusals[0]) if planned.refusals else None)
     if run.request.digest not in (None, planned.digest):
@@ -54,7 +64,8 @@ def start(run: MigrationRun) -> dict[str, Any]:
     run.say("waiting for the forwarder")
     patience = Retry(START_SECONDS, POLL_SECONDS, (BrokerUnavailable,))
     has_started = partial(run.has_started, planned.vhosts)
-    # It may have missed a queue that is here now, or been waiting for a signature.
+    # The forwarder's report may still show old trouble: a queue that was missing until now, or an unsigned
+    # journal. Give it time to try again.
     if patience.until(has_started):
         Retry(FAILED_SECONDS + 3, POLL_SECONDS).until_gone(lambda: run.report().troubles)
         patience.until(has_started)
@@ -62,16 +73,21 @@ def start(run: MigrationRun) -> dict[str, Any]:
 
 
 def show(run: MigrationRun) -> dict[str, Any]:
-    now = run.progress()
+    """Return the progress of the migration, and whether the forwarder is working."""
+    progress = run.progress()
     has_started = run.has_started(run.vhosts)
-    state = f"Forwarding goes on. When the clients have moved:  {MIGRATE} --finish"
-    state = state if has_started else f"The forwarder has not connected yet. See: {STATUS}"
-    return result("forwarding" if has_started and not now.troubles else "link_down", now, state)
+    last_line = f"Forwarding goes on. When the clients have moved:  {MIGRATE} --finish"
+    last_line = last_line if has_started else f"The forwarder has not connected yet. See: {STATUS}"
+    return result("forwarding" if has_started and not progress.troubles else "link_down", progress, last_line)
 
 
 def _prepare(run: MigrationRun) -> tuple[MigrationPlan, Migration]:
-    """Without --from and --vhost, a migration under way keeps to its vhosts."""
-    source, begun = run.source, run.begun
+    """Return the plan, and the journal as it should be once the plan is carried out.
+
+    Without `--from` and `--vhost`, a migration under way is limited to the vhosts that it already has.
+    """
+    source = run.source
+    begun = run.begun
     under_way = dict(begun.vhosts) if begun else {}
     planned = run.decided(run.request.vhosts, keeps_to_its_own=run.request.url is None)
     listeners = [addresses.amqp_address(url) for url in run.request.amqp or (begun.amqp if begun else ())]
@@ -79,14 +95,19 @@ def _prepare(run: MigrationRun) -> tuple[MigrationPlan, Migration]:
     if run.request.amqp or not under_way:
         for listener in listeners:
             source.check_listener(listener)
-    before = begun or Migration("", (), "")
-    wanted = replace(before, url=str(run.address), amqp=list(map(str, listeners)), ca=run.ca)
-    return planned, replace(wanted, vhosts=under_way | planned.routes, copied={**before.copied, **planned.copied})
+    previous = begun or Migration("", (), "")
+    wanted = replace(previous, url=str(run.address), amqp=list(map(str, listeners)), ca=run.ca)
+    return planned, replace(wanted, vhosts=under_way | planned.routes, copied={**previous.copied, **planned.copied})
 
 
 def _admit(run: MigrationRun, wanted: Migration, vhosts: Sequence[str]) -> None:
-    """The journal names the account before it exists. Its login proves that the listener is the source's."""
-    admin, is_first = run.admin, not (run.begun and run.begun.vhosts)
+    """Create the forwarder's account at the source, and check that it can log in to these vhosts over AMQP.
+
+    The journal names the account before it exists, so that an abort can always remove it. The login proves that the
+    listener belongs to the same broker as the API.
+    """
+    admin = run.admin
+    is_first = not (run.begun and run.begun.vhosts)
     if is_first:
         run.store(replace(wanted, vhosts={}, copied={}))
     run.say(f"adding the account {wanted.user} to the source")
@@ -96,7 +117,7 @@ def _admit(run: MigrationRun, wanted: Migration, vhosts: Sequence[str]) -> None:
             RawLink(wanted.servers(vhost), CONNECTION_NAME).close()
     except BrokerUnavailable as error:
         if is_first:
-            with suppress(RmqclusterError):  # the journal stays for --abort
+            with suppress(RmqclusterError):  # If this fails, the journal stays, so that --abort can clean up.
                 run.source.dismiss(wanted.user)
                 journal.remove(admin)
         fix = "Check that --amqp names the source, and that it accepts accounts of its internal database"
@@ -104,16 +125,24 @@ def _admit(run: MigrationRun, wanted: Migration, vhosts: Sequence[str]) -> None:
 
 
 def _copy(run: MigrationRun, planned: MigrationPlan) -> None:
+    """Import the plan's additions into this cluster, and check that the queues exist.
+
+    Bindings whose types or order an import would lose are created over AMQP.
+    """
     api = AdminApi(run.session.settings, run.admin.address)
     for section, rows in planned.additions.items():
         if rows:
             run.say(f"copying {section.replace('_', ' ')}: {len(rows):,}")
             api.declare({section: [row for row in rows if TABLE not in row]})
-    present = {(row["vhost"], row["name"]) for row in api.queues()}
-    if absent := [row for row in planned.additions["queues"] if (row["vhost"], row["name"]) not in present]:
-        words = f"RabbitMQ has not declared the {in_words('queues', absent[0])}; its log says why. Run this again"
-        raise BrokerUnavailable(words)
-    typed = [row for row in planned.additions["bindings"] if TABLE in row]
-    for vhost, sections in sections_by_vhost({"bindings": typed}).items():
+    present_queues = {(row["vhost"], row["name"]) for row in api.queues()}
+    if missing_queues := [
+        row for row in planned.additions["queues"] if (row["vhost"], row["name"]) not in present_queues
+    ]:
+        problem = (
+            f"RabbitMQ has not declared the {in_words('queues', missing_queues[0])}; its log says why. Run this again"
+        )
+        raise BrokerUnavailable(problem)
+    typed_bindings = [row for row in planned.additions["bindings"] if TABLE in row]
+    for vhost, sections in sections_by_vhost({"bindings": typed_bindings}).items():
         with vhost_access(run.session, vhost) as access:
             bind(access.servers, sections["bindings"])
