@@ -1,5 +1,6 @@
-%% Imports definitions, and returns "" or why they are refused. Typed comes from definitions/typed.erl.
+%% Imports parsed definitions. Returns "" on success, and otherwise RabbitMQ's reason as text.
+%% Typed, which comes from definitions/typed.erl, restores the AMQP types of arguments.
 fun(Typed, Definitions) ->
-    Said = (catch rabbit_definitions:import_parsed(Typed(Definitions))),
-    case Said of ok -> <<>>; _ -> unicode:characters_to_binary(io_lib:format("~0tP", [Said, 20])) end
+    Result = (catch rabbit_definitions:import_parsed(Typed(Definitions))),
+    case Result of ok -> <<>>; _ -> unicode:characters_to_binary(io_lib:format("~0tP", [Result, 20])) end
 end.

@@ -1,5 +1,7 @@
-%% What the plan of a conversion needs to know about the virtual hosts in Only, or about all if that is null.
-%% The other arguments name global parameters. It changes nothing.
+%% Collects the facts that planning a conversion needs. It changes nothing; operate/conversion/facts.py parses them.
+%% Only lists the vhosts to describe, or is null for all. MarkName and AllowUnknownDisk are the names of two global
+%% parameters: the one that marks queues as classic on purpose, and the one that accepts unmeasured disks.
+%% A fact that cannot be read is null.
 fun(Only, MarkName, AllowUnknownDisk) ->
     Try = fun(Ask) -> try Ask() catch _:_ -> null end end,
     Call = fun(Node, M, F, A) -> erpc:call(Node, M, F, A, 5000) end,
@@ -9,23 +11,25 @@ fun(Only, MarkName, AllowUnknownDisk) ->
     Channels = Try(fun() ->
         sets:from_list(lists:append([Call(N, rabbit_channel, list_local, []) || N <- Running])) end),
 
+    %% Tells whether this consumer's process is a channel with global QoS.
     IsGlobal = fun(Pid) -> sets:is_element(Pid, Channels) andalso
         try Call(node(Pid), rabbit_channel, info, [Pid, [global_prefetch_count]]) of [{_, Count}] -> Count > 0
-        catch exit:{exception, {Gone, _}} when Gone =:= noproc; Gone =:= normal -> false end end,
+        catch exit:{exception, {Reason, _}} when Reason =:= noproc; Reason =:= normal -> false end end,
 
+    %% Asks a queue for its backlog and, if it is classic, about its consumers.
     Live = fun(rabbit_classic_queue, Pid) ->
             {ok, Info} = gen_server2:call(Pid, {info, [messages, message_bytes, exclusive_consumer_tag]}, 5000),
             Consumers = gen_server2:call(Pid, consumers, 5000),
             #{messages => Get(messages, Info), bytes => Get(message_bytes, Info),
               exclusive_consumer => is_binary(Get(exclusive_consumer_tag, Info)),
               cancels_on_failover => lists:any(
-                  fun(C) -> lists:keymember(<<"x-cancel-on-ha-failover">>, 1, element(7, C)) end, Consumers),
-              global_qos => lists:any(IsGlobal, lists:usort([element(1, C) || C <- Consumers]))};
+                  fun(Consumer) -> lists:keymember(<<"x-cancel-on-ha-failover">>, 1, element(7, Consumer)) end,
+                  Consumers),
+              global_qos => lists:any(IsGlobal, lists:usort([element(1, Consumer) || Consumer <- Consumers]))};
         (rabbit_quorum_queue, Leader) ->
-            {ok, #{machine := #{num_messages := Count, enqueue_message_bytes := Ready, checkout_message_bytes := Out}},
-                _}
-                = ra:member_overview(Leader, 5000),
-            #{messages => Count, bytes => Ready + Out} end,
+            {ok, #{machine := #{num_messages := Count, enqueue_message_bytes := Ready,
+                checkout_message_bytes := Unacked}}, _} = ra:member_overview(Leader, 5000),
+            #{messages => Count, bytes => Ready + Unacked} end,
 
     Types = #{rabbit_classic_queue => classic, rabbit_quorum_queue => quorum, rabbit_stream_queue => stream},
     Type = fun(Q) -> maps:get(amqqueue:get_type(Q), Types, amqqueue:get_type(Q)) end,
@@ -34,10 +38,12 @@ fun(Only, MarkName, AllowUnknownDisk) ->
     Plugins = Try(fun() -> lists:usort(lists:flatmap(EnabledOn, Running)) end),
     Queues = maps:from_list([{amqqueue:get_name(Q), Q}
         || Q <- rabbit_db_queue:get_all_durable() ++ rabbit_amqqueue:list()]),
+    %% Returns the name that the queue would have in Raft. Queues of different vhosts may get the same one.
     RaName = fun(Q) -> case amqqueue:get_vhost(Q) of <<"/">> -> [<<"%2F_">>, Name(Q)]; V -> [V, "_", Name(Q)] end end,
     ByRaName = maps:groups_from_list(fun(Q) -> iolist_to_binary(RaName(Q)) end,
         [Q || Q <- maps:values(Queues), lists:member(Type(Q), [classic, quorum]), iolist_size(RaName(Q)) =< 255]),
 
+    %% Returns a queue's row. It has arguments and counts only if the queue answers and JSON can hold the arguments.
     Queue = fun(Q) ->
         Row = #{name => Name(Q), durable => amqqueue:is_durable(Q), auto_delete => amqqueue:is_auto_delete(Q),
             exclusive => amqqueue:get_exclusive_owner(Q) =/= none, type => Type(Q),
@@ -48,8 +54,9 @@ fun(Only, MarkName, AllowUnknownDisk) ->
                 || Other <- maps:get(iolist_to_binary(RaName(Q)), ByRaName, []), Other =/= Q]},
         case Try(fun() -> Arguments = rabbit_misc:amqp_table(amqqueue:get_arguments(Q)), rabbit_json:encode(Arguments),
                 (Live(amqqueue:get_type(Q), amqqueue:get_pid(Q)))#{arguments => Arguments} end) of
-            null -> Row; Known -> maps:merge(Row, Known) end end,
+            null -> Row; LiveFacts -> maps:merge(Row, LiveFacts) end end,
 
+    %% Returns a policy's row, with those of the queues' names that its pattern matches.
     Policy = fun(P, Names) -> {ok, Pattern} = re:compile(Get(pattern, P)),
         (maps:with([name, pattern, 'apply-to', priority], maps:from_list(P)))#{
             definition => rabbit_data_coercion:to_map(Get(definition, P)),
@@ -57,6 +64,7 @@ fun(Only, MarkName, AllowUnknownDisk) ->
 
     Exchanges = maps:from_list([{element(2, X), X} || X <- rabbit_exchange:list()]),
 
+    %% Returns a name as it is if it is valid UTF-8, and otherwise in base64.
     Text = fun(Bytes) when is_binary(Bytes) ->
             case unicode:characters_to_binary(Bytes) of Bytes -> Bytes; _ -> base64:encode(Bytes) end;
         (_) -> null end,
@@ -65,11 +73,13 @@ fun(Only, MarkName, AllowUnknownDisk) ->
         arguments => rabbit_misc:amqp_table([Field || {<<"x-delayed-type">>, longstr, _} = Field <- element(7, X)]),
         alternate => Text(rabbit_policy:get_arg(<<"alternate-exchange">>, <<"alternate-exchange">>, X))} end,
 
-    Binding = fun({binding, Source, Key, {resource, _, Kind, To}, _} = B) ->
+    Binding = fun({binding, Source, Key, {resource, _, Kind, To}, _} = Record) ->
         #{source => Text(element(4, Source)), destination => Text(To), destination_type => Kind,
             key => base64:encode(Key),
-          is_valid => Try(fun() -> rabbit_exchange:validate_binding(maps:get(Source, Exchanges), B) =:= ok end)} end,
+            is_valid => Try(fun() ->
+                rabbit_exchange:validate_binding(maps:get(Source, Exchanges), Record) =:= ok end)} end,
 
+    %% Groups the rows once, and returns a fun that looks up those of one vhost.
     ByVHost = fun(VHostOf, Rows) ->
         Groups = maps:groups_from_list(VHostOf, Rows), fun(V) -> maps:get(V, Groups, []) end end,
     [PoliciesOf, OperatorPoliciesOf, ParametersOf] = [ByVHost(fun(P) -> Get(vhost, P) end, [P || P <- Rows, is_list(P)])
@@ -92,13 +102,14 @@ fun(Only, MarkName, AllowUnknownDisk) ->
           links => [[Get(component, P), Get(name, P)] || P <- ParametersOf(V),
               lists:member(Get(component, P), [<<"shovel">>, <<"federation-upstream">>])]} end,
 
+    %% Returns the row of the member N: its version, its room before the alarms, and its settings.
     Member = fun(N) -> Ask = fun(M, F, A) -> Try(fun() -> true = lists:member(N, Running), Call(N, M, F, A) end) end,
         Disk = fun(F) -> Ask(rabbit_disk_monitor, F, []) end,
         Setting = fun(Key) -> Ask(application, get_env, [rabbit, Key, null]) end,
         #{name => N, version => Try(fun() -> list_to_binary(Ask(rabbit_misc, version, [])) end),
           disk => Try(fun() -> Disk(get_disk_free) - Disk(get_disk_free_limit) end),
           memory => Try(fun() ->
-              {Used, Most} = Ask(vm_memory_monitor, get_memory_use, [bytes]), [Most - Used, Most] end),
+              {Used, AlarmAt} = Ask(vm_memory_monitor, get_memory_use, [bytes]), [AlarmAt - Used, AlarmAt] end),
           drained => rabbit_maintenance:is_being_drained_local_read(N),
               queue_limit => Limit(Setting(cluster_queue_limit)),
           strict => Setting(quorum_relaxed_checks_on_redeclaration) =:= false} end,

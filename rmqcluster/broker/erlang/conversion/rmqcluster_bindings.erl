@@ -1,10 +1,11 @@
-%% Gives one queue the bindings of another, so that exchanges route to it as they did to that one. It can be repeated
-%% after a death at any point.
+%% Gives one queue the bindings of another, so that exchanges route to it exactly as they did to the other.
+%% A conversion uses this between a queue and its helper queue. It is safe to repeat after a crash at any point.
 -module(rmqcluster_bindings).
 -export([hand_over/2]).
 -import(rmqcluster_tools, [user/0]).
 
-%% For bindings that all lead to one queue. That queue stays bound, but loses its place in every hash ring.
+%% Copies these bindings, which all lead to one queue, to the queue To.
+%% The first queue stays bound, but To takes its place in the ring of every consistent-hash exchange.
 hand_over(Bindings, To) ->
     Typed = [{routing_type(Exchange), Exchange, Binding}
         || {binding, Source, _, _, _} = Binding <- Bindings, {ok, Exchange} <- [rabbit_exchange:lookup(Source)]],
@@ -13,7 +14,8 @@ hand_over(Bindings, To) ->
     [take_place(Source, From, To) || {Source, From} <- lists:usort(Rings)],
     ok.
 
-%% A delayed exchange passes its bindings on to the type that it routes like. Without its plugin, a type does nothing.
+%% Returns the type by which the exchange routes, or false if that type's plugin is not enabled.
+%% A delayed-message exchange passes its bindings on to the type in its argument `x-delayed-type`.
 routing_type(Exchange) ->
     Type = case {element(3, Exchange), rabbit_misc:table_lookup(element(7, Exchange), <<"x-delayed-type">>)} of
         {'x-delayed-message', {_, Inner}} when is_binary(Inner) -> Inner;
@@ -22,11 +24,13 @@ routing_type(Exchange) ->
     Enabled = [atom_to_binary(Name) || {Name, _} <- rabbit_registry:lookup_all(exchange)],
     lists:member(Type, Enabled) andalso Type.
 
-%% If these two heard of a new binding, one would append the queue to its ring, and the other send it old messages.
+%% Creates a binding.
+%% Two types of exchange must not be notified of it: a consistent-hash exchange would append the queue to its ring, and
+%% a recent-history exchange would send it old messages. For those, the binding is first stored directly.
 bind(Type, Exchange, Binding) when Type =:= <<"x-consistent-hash">>; Type =:= <<"x-recent-history">> ->
     rabbit_binding:exists(Binding) =:= false andalso begin
         store(rabbit_khepri:is_enabled(), Binding),
-        %% Federation has to hear of it. A fanout exchange itself does nothing.
+        %% Federation still has to be notified. So run the callbacks as for a fanout exchange, whose own does nothing.
         AsFanout = setelement(3, Exchange, fanout),
         rabbit_exchange:callback(AsFanout, add_binding, rabbit_exchange:serial(AsFanout), [Exchange, Binding])
     end,
@@ -34,7 +38,8 @@ bind(Type, Exchange, Binding) when Type =:= <<"x-consistent-hash">>; Type =:= <<
 bind(_, _, Binding) ->
     ok = rabbit_binding:add(Binding, user()).
 
-%% Inside another transaction, RabbitMQ returns the call of the exchange instead of making it.
+%% Stores a binding without notifying its exchange. The first argument says whether the broker uses Khepri.
+%% With Mnesia, RabbitMQ returns the notification instead of making it if it runs inside another transaction.
 store(false, Binding) ->
     rabbit_mnesia:execute_mnesia_transaction(fun() -> rabbit_db_binding:create(Binding, fun(_, _) -> ok end) end);
 store(true, {binding, _, _, Queue, _} = Binding) ->
@@ -49,8 +54,9 @@ store(true, {binding, _, _, Queue, _} = Binding) ->
     end,
     ok = rabbit_khepri:put(Path, sets:add_element(Binding, Present), Options).
 
-%% A key belongs to a position in the ring. A member that boots meanwhile appends whichever of the two queues is bound
-%% and not in the ring, so the earlier one has the true place.
+%% Puts To in the place of From in the exchange's hash ring, so that it gets the same routing keys.
+%% A member that boots meanwhile appends whichever of the two queues is bound but not in the ring. So if both are in it,
+%% the earlier one has the true place.
 take_place(Exchange, From, To) ->
     Rename = fun({chx_hash_ring, Name, Buckets, _}, _, _) ->
         Ring = [Destination || {_, Destination} <- lists:sort(maps:to_list(Buckets))],

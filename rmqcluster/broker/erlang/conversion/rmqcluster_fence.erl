@@ -1,6 +1,11 @@
-%% The fence: a gate on each member. Clients may connect, but their channels open only when it is gone. A limit of
-%% connections would answer them with 530, which libraries take for final. Nothing of it is stored.
-%% `rmqcluster_logins` makes the clients of protocols without channels wait.
+%% Keeps clients out of a vhost while its queues are converted, and suspends the queues that dead-letter into them.
+%%
+%% This fence consists of one process on each member, the gate. The gate closes the vhost's connections. Clients may
+%% connect again, but their channels open only when the gate has ended. A connection limit would not do: it answers with
+%% 530, which client libraries take as final. The fence is only in memory.
+%%
+%% `rmqcluster_logins` holds back the clients of protocols without channels, and `rmqcluster_shovels` stops local
+%% shovels. For the terms wave, helper and feeder, see `rmqcluster_conversion`.
 -module(rmqcluster_fence).
 -behaviour(rabbit_channel_interceptor).
 -export([raise_gate/1, lift/0, fenced/0, gates_of/1, gate/1, feeders/1, hold_feeders/2, hold/1, parked/2]).
@@ -8,6 +13,8 @@
 -import(rmqcluster_queues, [entries/1, helper/1, repair/1, lookup/1, exists/1, setting/2]).
 -import(rmqcluster_tools, [install/1, everywhere/2, exclusively/1, has_majority/0, await/3, aside/1, now_ms/0]).
 
+%% Starts or renews this member's gate, and waits until the vhost's clients are disconnected.
+%% A member has only one gate, so that of another vhost is ended first.
 raise_gate(#{vhost := VHost} = Fence) ->
     [lift() || {_, #{vhost := Other}} <- gates(), Other =/= VHost],
     gates() =:= [] andalso proc_lib:spawn(rmqcluster_fence, gate, [Fence]),
@@ -15,14 +22,22 @@ raise_gate(#{vhost := VHost} = Fence) ->
     await(fun() -> Marks() =:= [true, false] end, "clients of ~ts stay connected", [node()]),
     rmqcluster_gate ! {renew, Fence}.
 
+%% Ends this member's gate, and waits until it is gone.
 lift() ->
     [exit(Gate, shutdown) || {Gate, _} <- gates()],
     await(fun() -> gates() =:= [] end, "the fence on ~ts does not end", [node()]).
 
+%% Returns the vhost that this member's gate keeps clients out of, as a list of one or none.
 fenced() -> [VHost || {_, #{vhost := VHost}} <- gates()].
+
+%% Returns this member's gate if it is for this vhost, as a list of one or none.
 gates_of(VHost) -> [Gate || {Gate, #{vhost := Fenced}} <- gates(), Fenced =:= VHost].
+
+%% Returns {Pid, Fence} of this member's gate, as a list of one or none.
 gates() -> try [{Gate, Fence} || {_, Gate, Fence} <- ets:lookup(rmqcluster_gate, fence)] catch error:badarg -> [] end.
 
+%% Runs the gate process. It exits at once if this member already has a gate.
+%% Its ETS table holds the fence, and the flags `closing`, `closed` and `stopping_shovels`.
 gate(#{vhost := VHost} = Fence) ->
     group_leader(whereis(init), self()),
     (catch register(rmqcluster_gate, self())) =:= true orelse exit(normal),
@@ -36,8 +51,12 @@ gate(#{vhost := VHost} = Fence) ->
     spawn_link(rmqcluster_shovels, keep_stopped, [VHost]),
     guard(Fence, #{}, now_ms() + lease_ms()).
 
+%% How long a gate lasts without being renewed.
 lease_ms() -> 30000.
 
+%% Runs the gate's loop. Holders maps each suspended queue's process to the process that keeps it suspended.
+%% After the time Until, the gate resumes those queues. It then ends, unless a queue is missing or has messages in its
+%% helper. If a member goes down, the gate repairs any swap that this may have interrupted.
 guard(#{vhost := VHost, wave := Wave} = Fence, Holders, Until) ->
     Gate = self(),
     receive
@@ -61,7 +80,7 @@ guard(#{vhost := VHost, wave := Wave} = Fence, Holders, Until) ->
         abandoned ->
             now_ms() > Until andalso exit(shutdown),
             guard(Fence, Holders, Until);
-        {nodeup, Node} ->  % some seconds before it opens its ports
+        {nodeup, Node} ->  % This arrives some seconds before that member opens its ports.
             spawn_link(fun() -> catch pass_on(Fence, Node) end),
             guard(Fence, Holders, Until);
         {nodedown, _} ->
@@ -70,15 +89,18 @@ guard(#{vhost := VHost, wave := Wave} = Fence, Holders, Until) ->
             guard(Fence, Holders, Until)
     end.
 
+%% Raises the same fence on a member that has just appeared.
 pass_on(Fence, Node) ->
     install(Node),
     proc_lib:spawn(Node, rmqcluster_fence, gate, [Fence]).
 
-%% Closes all connections once, and again and again those without channels, whose login may have passed the hooks.
+%% Installs the hooks that hold clients back, and closes the vhost's connections.
+%% The first sweep closes all but those of the stream protocol. Later ones close those of protocols without channels,
+%% whose login may have got past the hooks.
 sweep(#{vhost := VHost}) ->
     case rabbit_registry:lookup_module(channel_interceptor, rmqcluster) of
         {ok, _} -> ok;
-        _ ->  % a module that the registry rejects would crash it, and the broker with it
+        _ ->  % Check first: a module that the registry rejects would crash it, and the broker with it.
             true = lists:member({added_to_rabbit_registry, 2}, rabbit_channel_interceptor:module_info(exports)),
             ok = rabbit_registry:register(channel_interceptor, <<"rmqcluster">>, rmqcluster_fence)
     end,
@@ -94,6 +116,7 @@ sweep(#{vhost := VHost}) ->
         ets:insert(rmqcluster_gate, {closed})
     end).
 
+%% Classifies a connection: `direct` (inside the broker), `amqp` (0-9-1), `stream`, or `other`.
 kind(Infos) ->
     case {proplists:get_value(type, Infos), proplists:get_value(protocol, Infos)} of
         {direct, _} -> direct;
@@ -102,7 +125,7 @@ kind(Infos) ->
         _ -> other
     end.
 
-%% Returns when its channels have ended.
+%% Closes a connection, and returns when its channels have ended.
 disconnect(Pid, Infos) ->
     Why = "queues of this virtual host are being converted; connect again",
     Monitor = monitor(process, Pid),
@@ -114,7 +137,9 @@ disconnect(Pid, Infos) ->
     end,
     kind(Infos) =:= amqp orelse receive {'DOWN', Monitor, _, _, _} -> ok after 5000 -> ok end.
 
-%% A STOMP reader crashes if it hears of its channel's end before its connection's. Told first, it closes both itself.
+%% Closes a direct connection, such as that of a shovel or a STOMP client.
+%% A STOMP reader crashes if it learns of its channel's end before its connection's. So it is told first, and then
+%% closes both itself.
 close_direct(Connection, Why) ->
     case [Reader || {links, Links} <- [process_info(Connection, links)], Reader <- Links, is_pid(Reader),
         node(Reader) =:= node(), element(1, proc_lib:translate_initial_call(Reader)) =:= rabbit_stomp_reader] of
@@ -127,12 +152,14 @@ close_direct(Connection, Why) ->
             amqp_direct_connection:server_close(Connection, 320, Why)
     end.
 
-%% A queue with `x-expires` must not count the time in which nobody can use it. A change of policy restarts that clock.
+%% Restarts the `x-expires` clock of the vhost's queues on this member, by announcing a change of policy.
+%% The time in which nobody can use a queue must not count towards its expiry.
 postpone_expiry(VHost) ->
     [rabbit_queue_type:policy_changed(Q)
         || Q <- rabbit_amqqueue:list(VHost), amqqueue:qnode(Q) =:= node(), setting(<<"expires">>, Q) =/= []].
 
-%% The gate is a channel interceptor. It stays registered until the broker restarts, and does nothing without a fence.
+%% The callbacks of the channel interceptor, which makes `channel.open` wait for the gate.
+%% The interceptor stays registered until the broker restarts, and does nothing while there is no gate.
 
 description() -> [{description, <<"Keeps channels from opening while rmqcluster converts queues">>}].
 applies_to() -> ['channel.open'].
@@ -143,7 +170,9 @@ intercept(Method, Content, {VHost, Pids}) ->
         Infos <- [lists:append([Row || Pid <- Pids, {_, Row} <- ets:lookup(connection_created, Pid)])]],
     {Method, Content}.
 
-%% Shovels and federation links try again by themselves, and deleting a queue waits for its link.
+%% Blocks the channel's process until the gate ends, or until the channel is told to terminate.
+%% A direct connection waits only 3 s, and then gets an error. Shovels and federation links try again by themselves, and
+%% deleting a queue would wait for its link.
 wait_at(Gate, Infos) ->
     Monitor = monitor(process, Gate),
     receive
@@ -156,9 +185,10 @@ wait_at(Gate, Infos) ->
 
 %% Dead letters
 
-%% The queues whose dead letters may reach one of these.
+%% Returns the names of the queues whose dead letters may reach one of the Targets.
 feeders([{resource, VHost, _, _} | _] = Targets) -> feeders(Targets, routes(VHost)).
 
+%% Returns the vhost's exchanges, and {Name, Exchange, RoutingKeys} for each queue that dead-letters.
 routes(VHost) ->
     {rabbit_exchange:list(VHost), [{amqqueue:get_name(Q), Exchange, setting(<<"dead-letter-routing-key">>, Q)}
         || Q <- rabbit_amqqueue:list(VHost), Exchange <- setting(<<"dead-letter-exchange">>, Q)]}.
@@ -172,41 +202,45 @@ feeders([{resource, VHost, _, _} | _] = Targets, {AllExchanges, Senders}) ->
     end,
     [Name || {Name, Exchange, Key} <- Senders, Feeds(Exchange, Key)].
 
-upstream([], Seen, _) -> Seen;
-upstream([{resource, _, Kind, Name} = Next | Rest], Seen, Exchanges) ->
+%% Returns the exchanges that can route to these queues or exchanges, also indirectly or through alternate exchanges.
+upstream([], Visited, _) -> Visited;
+upstream([{resource, _, Kind, Name} = Next | Rest], Visited, Exchanges) ->
     Alternate = fun(X) -> rabbit_policy:get_arg(<<"alternate-exchange">>, <<"alternate-exchange">>, X) end,
     Sources = [element(2, Binding) || Binding <- rabbit_binding:list_for_destination(Next)]
         ++ [element(2, X) || Kind =:= exchange, X <- Exchanges, Alternate(X) =:= Name],
-    New = lists:usort(Sources) -- Seen,
-    upstream(New ++ Rest, New ++ Seen, Exchanges).
+    New = lists:usort(Sources) -- Visited,
+    upstream(New ++ Rest, New ++ Visited, Exchanges).
 
-%% What is sent to a queue that is held waits in memory, and dies with its member. So one that gets dead letters itself
-%% is held only for the swap, unless a TTL keeps it sending.
+%% Suspends the queues that dead-letter into the wave's queues or their helpers, on all members.
+%% Messages that are sent to a suspended queue wait in memory, and are lost if its member dies. So a feeder that
+%% receives dead letters itself is suspended only for the swap, unless it has a TTL and so keeps sending.
 hold_feeders([#{<<"vhost">> := VHost} | _] = Wave, Phase) ->
-    Own = [Name(Entry) || Entry <- Wave, Name <- [fun rmqcluster_queues:queue/1, fun rmqcluster_queues:helper/1]],
+    Targets = [Name(Entry) || Entry <- Wave, Name <- [fun rmqcluster_queues:queue/1, fun rmqcluster_queues:helper/1]],
     Routes = routes(VHost),
-    everywhere(hold, [[amqqueue:get_pid(Q) || Name <- feeders(Own, Routes) -- Own, Q <- lookup(Name),
+    everywhere(hold, [[amqqueue:get_pid(Q) || Name <- feeders(Targets, Routes) -- Targets, Q <- lookup(Name),
         Phase =:= swapping orelse setting(<<"message-ttl">>, Q) =/= [] orelse feeders([Name], Routes) =:= []]]).
 
-%% Stops this member's processes of those queues, and lets all others go on.
+%% Suspends this member's processes of these queues, and resumes all others.
 hold(Queues) ->
     rabbit:is_running() orelse throw({failed, "~ts is starting or stopping", [node()]}),
     Local = [Pid || Pid <- [case Queue of {Name, _} -> whereis(Name); _ -> Queue end || Queue <- Queues],
         is_pid(Pid), node(Pid) =:= node()],
     rmqcluster_gate ! {hold, Local},
-    Still = [undefined, {current_function, {rmqcluster_fence, parked, 2}}],
-    IsStill = fun(Pid) -> lists:member(process_info(Pid, current_function), Still) end,
-    await(fun() -> lists:all(IsStill, Local) end, "a queue on ~ts that dead-letters does not answer", [node()]),
-    %% What they have sent to other members passes through these processes.
+    ParkedOrDead = [undefined, {current_function, {rmqcluster_fence, parked, 2}}],
+    IsParked = fun(Pid) -> lists:member(process_info(Pid, current_function), ParkedOrDead) end,
+    await(fun() -> lists:all(IsParked, Local) end, "a queue on ~ts that dead-letters does not answer", [node()]),
+    %% Wait until what they have already sent to other members has passed through RabbitMQ's delegate processes.
     [catch gen_server2:call({Delegate, Node}, {invoke, {erlang, is_pid, []}, #{Node => []}}, 5000)
         || Local =/= [], Delegate <- registered(), lists:prefix("delegate_", atom_to_list(Delegate)),
         Delegate =/= delegate_sup, not lists:prefix("delegate_management", atom_to_list(Delegate)), Node <- nodes()].
 
+%% Suspends the queue's process Pid for as long as the calling process lives.
 park(Pid) ->
     Holder = self(),
     catch sys:replace_state(Pid, fun(State) -> parked(Holder, State) end, infinity).
 
-%% Runs in the queue's process, between two of its messages. Unlike `sys:suspend`, it ends with the holder.
+%% Blocks until Holder has ended. This runs in the suspended process, between two of its messages.
+%% Unlike with `sys:suspend`, that process cannot stay suspended after its holder has died.
 parked(Holder, State) ->
     Monitor = monitor(process, Holder),
     receive {'DOWN', Monitor, _, _, _} -> State end.

@@ -1,12 +1,14 @@
-%% What a holder of the cookie has asked for, in a file on each member. Any policymaker can write the journal, or put an
-%% old one back, so steps act only on those of its goals that are here too. While the file exists, the lease holder
-%% finishes the conversion if its command dies.
+%% Keeps the mandate: a file on each member with the goals of the conversion that a holder of the cookie has started.
+%% The goals are the queues to convert and the vhosts whose default queue type changes. The conversion's journal lists
+%% them too, but any policymaker can write that global parameter, or put an old one back. So the steps act only on goals
+%% that are in both. While the file exists, the lease holder finishes the conversion if its command dies.
 -module(rmqcluster_mandate).
 -export([grant/1, take_over/0, withdraw/0, obey/0, agreed/2, read/0, read_here/0, write_here/1]).
 
+%% Writes the journal's goals as the new mandate.
 grant(Journal) -> write((maps:with([<<"queues">>, <<"defaults">>], Journal))#{takeovers => 0}).
 
-%% Returns the number of takeovers so far, with this one.
+%% Counts a takeover by a member, and returns the number of takeovers including this one.
 take_over() ->
     #{takeovers := Earlier} = Mandate = read(),
     write(Mandate#{takeovers := Earlier + 1}),
@@ -14,24 +16,26 @@ take_over() ->
 
 withdraw() -> write(none).
 
-%% From now on, `agreed/2` in this process leaves out all other goals.
+%% Loads the mandate for the calling process, so that `agreed/2` leaves out all other goals from now on.
 obey() -> put(rmqcluster_mandate, read()).
 
+%% Returns the journal's goals of this kind that are also in the mandate, or all if `obey/0` was not called.
 agreed(Kind, Journal) ->
     Goals = maps:get(Kind, Journal),
     case get(rmqcluster_mandate) of
         undefined -> Goals;
         none -> [];
         #{Kind := Granted} ->
-            Known = sets:from_list(Granted, [{version, 2}]),
-            [Goal || Goal <- Goals, sets:is_element(Goal, Known)]
+            GrantedSet = sets:from_list(Granted, [{version, 2}]),
+            [Goal || Goal <- Goals, sets:is_element(Goal, GrantedSet)]
     end.
 
-%% The newest, since a member may have been away.
+%% Returns the mandate, or `none`. It takes the newest of all members' copies, since a member may have missed a write.
 read() ->
     Answers = erpc:multicall([node() | nodes()], rmqcluster_mandate, read_here, [], 5000),
     element(2, lists:max([{0, none} | [Copy || {ok, {_, _} = Copy} <- Answers]])).
 
+%% Writes the mandate with a timestamp, here and on every other member that answers. `none` deletes it.
 write(Mandate) ->
     Stamped = {os:system_time(microsecond), Mandate},
     ok = write_here(Stamped),
@@ -46,7 +50,8 @@ read_here() ->
 write_here({_, none}) ->
     case file:delete(path()) of {error, enoent} -> ok; Outcome -> Outcome end;
 write_here(Stamped) ->
-    rabbit:is_running() andalso begin  % a member that boots takes a directory with a file in it for a used one
+    %% Not during a boot: RabbitMQ would take a blank data directory with this file in it for a used one.
+    rabbit:is_running() andalso begin
         ok = file:write_file(path() ++ ".new", term_to_binary(Stamped), [sync]),
         file:rename(path() ++ ".new", path())
     end.

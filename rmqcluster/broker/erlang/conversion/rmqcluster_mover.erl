@@ -1,6 +1,15 @@
-%% Moves messages between two queues of this cluster in the form in which the broker stores them. So they keep what no
-%% client could publish again: the name of their exchange, their deaths, their protocol, and headers of any size.
-%% A message leaves its source only after the target has confirmed it.
+%% Moves messages between two queues of this cluster, for conversions and for `messages move`.
+%% Messages move in the form in which the broker stores them. So they keep what no client could publish again: the name
+%% of their exchange, their dead-letter history, their protocol, and headers of any size. A message leaves its source
+%% only after the target has confirmed it.
+%%
+%% One call moves messages for a few seconds, which is called a slice. Most functions pass on a map, Mover, with:
+%% - from, to, form: the two queues, and the form in which messages are written (see move/4)
+%% - queues: this process's state as a client of both queues (rabbit_queue_type)
+%% - arrived: the messages taken from the source and not yet sent, the newest first
+%% - sent, confirmed: the messages that await the target's confirm, and those that await our acknowledgement
+%% - number, batch: the number of the last message sent, and the size of the next batch from a quorum queue
+%% - messages, bytes, left, stop: the result so far
 -module(rmqcluster_mover).
 -export([run/1, move/4, slice/4, require_room/0]).
 -import(rmqcluster_queues, [lookup/1, counts/1]).
@@ -11,40 +20,44 @@ answer_ms() -> 20000.
 batch_messages() -> 1000.
 batch_bytes() -> 8 * 1024 * 1024.
 
-%% For `messages move`.
+%% Moves one slice for the command `messages move`.
 run(#{<<"vhost">> := VHost, <<"source">> := Source, <<"target">> := Target, <<"limit">> := Limit}) ->
     catch_up(),
     move(rabbit_misc:r(VHost, queue, Source), rabbit_misc:r(VHost, queue, Target), Limit, as_published).
 
-%% Moves for a few seconds, and at most `Limit` (null: all that wait now). `left` is the limit with which to go on, and
-%% `stop` says why that would be in vain. `Form` is `inert` for a helper queue, else `as_published`.
+%% Moves one slice of at most Limit messages. If Limit is null, it is the number that are ready now.
+%% In the result, `left` is the limit for the next slice, and `stop` is null or the reason why going on is pointless.
+%% Form is `inert` if the target is a conversion's helper queue, and otherwise `as_published`.
 move(Source, Target, Limit, Form) ->
     case {lookup(Source), lookup(Target)} of
         {[From], [To]} ->
             Node = amqqueue:qnode(From),
             rmqcluster_tools:install(Node),
-            %% A process of its own, at whose end the source takes back what was not acknowledged.
+            %% The slice gets a process of its own. When that ends, the source requeues what was not acknowledged.
             erpc:call(Node, rmqcluster_mover, slice, [From, To, Limit, Form], slice_ms() + 4 * answer_ms());
         {[], _} -> #{messages => 0, bytes => 0, left => 0, stop => stop(missing, "~ts is gone", Source)};
         {_, []} -> #{messages => 0, bytes => 0, left => 0, stop => stop(missing, "~ts is gone", Target)}
     end.
 
-%% The lock keeps the order when a command begins while the last slice of a killed one still runs.
+%% Runs one slice, on the source queue's member.
+%% The lock preserves the messages' order if a command begins while the last slice of a killed one is still running.
 slice(From, To, Limit, Form) ->
     Name = amqqueue:get_name(From),
     Mover = #{from => From, to => To, form => Form, queues => rabbit_queue_type:init(), arrived => [], sent => #{},
         confirmed => [], number => 0, batch => 1, messages => 0, bytes => 0, left => 0, stop => null},
     Batches = fun() ->
         try ready(From) of
-            Ready -> batches(Mover#{left := min(Limit, Ready)}, now_ms() + slice_ms())  % any number is below null
+            %% In Erlang's order of terms, every number is less than null.
+            Ready -> batches(Mover#{left := min(Limit, Ready)}, now_ms() + slice_ms())
         catch throw:{stop, Stop} -> Mover#{stop := Stop} end
     end,
-    Ended = case global:trans({{rmqcluster_mover, Name}, self()}, Batches, [node()], 6) of
+    Final = case global:trans({{rmqcluster_mover, Name}, self()}, Batches, [node()], 6) of
         aborted -> Mover#{stop := stop(locked, "another command is moving the messages of ~ts", Name)};
         Result -> Result
     end,
-    maps:with([messages, bytes, left, stop], Ended).
+    maps:with([messages, bytes, left, stop], Final).
 
+%% Moves one batch after another, until nothing is left, something stops it, or the time Until has passed.
 batches(#{left := Left, stop := Stop} = Mover, _) when Left =:= 0; Stop =/= null -> Mover;
 batches(Mover, Until) ->
     Next = try
@@ -53,8 +66,9 @@ batches(Mover, Until) ->
     catch throw:{stop, Stop} -> Mover#{stop := Stop} end,
     case now_ms() > Until of true -> Next; false -> batches(Next, Until) end.
 
-%% Reading. No message is fetched that is not wanted: each return counts towards a delivery limit.
+%% Reading. No more is fetched than will be moved, because each requeue counts towards a delivery limit.
 
+%% Fetches the next batch from the source into `arrived`.
 take(#{from := From, left := Left, batch := Batch, number := Number} = Mover) ->
     Tagged = Mover#{tag => <<"rmqcluster-", (integer_to_binary(Number))/binary>>},
     case amqqueue:get_type(From) of
@@ -62,7 +76,8 @@ take(#{from := From, left := Left, batch := Batch, number := Number} = Mover) ->
         rabbit_quorum_queue -> subscribe(Tagged, min(Left, Batch))
     end.
 
-%% Unlike the end of a subscription, this deletes no auto-delete queue.
+%% Fetches messages from a classic queue one by one, up to a number of messages and of bytes.
+%% A subscription would not do, because ending it deletes an auto-delete queue.
 dequeue(Mover, Messages, Bytes) when Messages =:= 0; Bytes =< 0 -> Mover;
 dequeue(#{from := From, tag := Tag, queues := Queues, arrived := Arrived} = Mover, Messages, Bytes) ->
     case rabbit_queue_type:dequeue(From, false, none, Tag, Queues) of
@@ -72,30 +87,33 @@ dequeue(#{from := From, tag := Tag, queues := Queues, arrived := Arrived} = Move
         _ -> give_up(missing, "~ts does not answer", From)
     end.
 
-%% A quorum queue writes each single fetch to its log, so it is asked for a whole batch.
+%% Fetches a batch from a quorum queue, with a subscription that is cancelled at once.
+%% Single fetches would be slow, because a quorum queue writes each of them to its log.
 subscribe(#{from := From, tag := Tag, queues := Queues} = Mover, Wanted) ->
     Spec = #{no_ack => false, channel_pid => self(), limiter_pid => none, limiter_active => false, consumer_tag => Tag,
         mode => {simple_prefetch, Wanted}, prefetch_count => Wanted, exclusive_consume => false, args => [],
         ok_msg => undefined, acting_user => user()},
     Subscribed = Mover#{queues := answered(rabbit_queue_type:consume(From, Spec, Queues), From)},
-    #{queues := Served} = Filled = await_deliveries(Subscribed, Wanted, now_ms() + answer_ms() div 2),
+    #{queues := FilledState} = Filled = await_deliveries(Subscribed, Wanted, now_ms() + answer_ms() div 2),
     Cancelled = case erlang:function_exported(rabbit_queue_type, cancel, 3) of
-        true -> rabbit_queue_type:cancel(From, #{consumer_tag => Tag, user => user()}, Served);
-        false -> rabbit_queue_type:cancel(From, Tag, undefined, user(), Served)
+        true -> rabbit_queue_type:cancel(From, #{consumer_tag => Tag, user => user()}, FilledState);
+        false -> rabbit_queue_type:cancel(From, Tag, undefined, user(), FilledState)
     end,
     handle_waiting_events(Filled#{queues := answered(Cancelled, From)}).
 
+%% Returns the new client state from a successful call to the queue Q, and otherwise stops the slice.
 answered({ok, Queues}, _) -> Queues;
 answered(_, Q) -> give_up(missing, "~ts does not answer", Q).
 
-%% Fewer come if they have expired, or gone to other consumers.
+%% Waits until Wanted messages have arrived. Fewer may come, if some have expired or gone to other consumers.
 await_deliveries(#{arrived := Arrived} = Mover, Wanted, _) when length(Arrived) >= Wanted -> Mover;
 await_deliveries(#{from := From, arrived := Arrived} = Mover, Wanted, Until) ->
     case handle_event(Mover, 1000) of
         #{} = Next -> await_deliveries(Next, Wanted, Until);
         timeout ->
             case {ready(From), now_ms() > Until} of
-                {0, _} -> handle_waiting_events(Mover);  % what is read only after the cancel goes back to the queue
+                %% Take what has arrived now: a message that is read only after the cancel goes back to the queue.
+                {0, _} -> handle_waiting_events(Mover);
                 {_, false} -> await_deliveries(Mover, Wanted, Until);
                 {_, true} when Arrived =/= [] -> Mover;
                 _ -> give_up(locked, "~ts gives its messages to another consumer; stop that one first", From)
@@ -104,13 +122,14 @@ await_deliveries(#{from := From, arrived := Arrived} = Mover, Wanted, Until) ->
 
 %% Writing
 
+%% Sends the messages that have arrived to the target, in order, and sizes the next batch by the largest of them.
 send(#{arrived := []} = Mover) -> Mover#{left := 0};
 send(#{arrived := Arrived} = Mover) ->
     Largest = lists:max([1 | [body_bytes(Message) || {_, _, _, _, Message} <- Arrived]]),
     Batch = max(1, min(batch_messages(), batch_bytes() div Largest)),
     lists:foldr(fun send/2, Mover#{arrived := [], batch := Batch}, Arrived).
 
-%% What follows a refused message stays behind it.
+%% Sends one message. After a failure the rest are not sent, so that none overtakes the failed one.
 send(_, #{stop := Stop} = Mover) when Stop =/= null -> Mover;
 send({_, _, Id, IsRedelivered, Stored}, #{from := From, to := To, form := Form, number := Last} = Mover) ->
     #{queues := Queues, sent := Sent} = Mover,
@@ -121,13 +140,14 @@ send({_, _, Id, IsRedelivered, Stored}, #{from := From, to := To, form := Form, 
         {ok, Next, Actions} ->
             Pending = Sent#{Number => {Id, body_bytes(Stored)}},
             apply_actions(Actions, Mover#{queues := Next, number := Number, sent := Pending});
-        {'EXIT', _} ->  % as a stream does for a header with a decimal
+        {'EXIT', _} ->  % For example, a stream cannot store a header that is a decimal.
             Mover#{stop := stop(refused, "~ts cannot store the next message", amqqueue:get_name(To))};
         _ -> Mover#{stop := stop(missing, "~ts does not answer", amqqueue:get_name(To))}
     end.
 
+%% Waits until the target has confirmed or rejected every message that was sent.
 await_confirms(#{sent := Sent, to := To} = Mover, _) when map_size(Sent) =:= 0 ->
-    %% A classic queue that is deleted also confirms what was on its way to it.
+    %% A classic queue that is being deleted also confirms what was on its way, so check that it still exists.
     amqqueue:get_type(To) =:= rabbit_classic_queue andalso ready(To),
     Mover;
 await_confirms(#{to := To} = Mover, Until) ->
@@ -136,6 +156,7 @@ await_confirms(#{to := To} = Mover, Until) ->
         Next -> await_confirms(Next, Until)
     end.
 
+%% Acknowledges the confirmed messages at the source, and counts them as moved.
 acknowledge(#{confirmed := []} = Mover) -> Mover;
 acknowledge(#{from := From, tag := Tag, queues := Queues, confirmed := Confirmed} = Mover) ->
     #{messages := Messages, bytes := Bytes, left := Left} = Mover,
@@ -146,7 +167,9 @@ acknowledge(#{from := From, tag := Tag, queues := Queues, confirmed := Confirmed
 
 %% Messages
 
-%% In a helper queue no message expires, and none overtakes another.
+%% Returns the message in the form for its target.
+%% An `inert` message has its TTL and priority put aside in an annotation, so that in a helper queue none expires or
+%% overtakes another. `as_published` puts them back.
 in_form(inert, Message) ->
     {Aside, Inert} = take_annotations([ttl, p], in_form(as_published, Message)),
     case Aside of [] -> Inert; _ -> mc:set_annotation(rmqcluster, Aside, Inert) end;
@@ -155,10 +178,12 @@ in_form(as_published, Message) ->
     Restore = fun({Key, Value}, Restored) -> mc:set_annotation(Key, Value, Restored) end,
     lists:foldl(Restore, Bare, proplists:get_value(rmqcluster, Wrapped, [])).
 
+%% Removes the delivery counts that a quorum queue has added to a redelivered message.
 without_counts(Message) ->
     element(2, take_annotations([<<"x-delivery-count">>, <<"x-acquired-count">>, delivery_count], Message)).
 
-%% One that is `undefined` stays: as a TTL, it hides the expiration of a dead letter.
+%% Removes these annotations, and returns them as pairs together with the rest of the message.
+%% An annotation whose value is `undefined` stays: as a TTL, that value hides the expiration of a dead letter.
 take_annotations(Keys, Message) ->
     lists:foldl(fun(Key, {Taken, Rest}) ->
         case mc:take_annotation(Key, Rest) of
@@ -169,11 +194,12 @@ take_annotations(Keys, Message) ->
 
 body_bytes(Message) -> element(2, mc:size(Message)).
 
-%% What the queues say
+%% Events from the queues
 
 handle_waiting_events(Mover) ->
     case handle_event(Mover, 0) of timeout -> Mover; Next -> handle_waiting_events(Next) end.
 
+%% Handles the next event from either queue, and returns the new Mover, or `timeout` if none comes in time.
 handle_event(#{queues := Queues} = Mover, Milliseconds) ->
     receive
         {'$gen_cast', {queue_event, Name, Event}} ->
@@ -196,7 +222,7 @@ apply_action({rejected, Name, Numbers}, #{sent := Sent} = Mover) ->
     Mover#{sent := maps:without(Numbers, Sent), stop := stop(full, "~ts is full, or has no majority", Name)};
 apply_action(_, Mover) -> Mover.
 
-%% A busy queue may miss the short deadline of one question.
+%% Returns the number of the queue's ready messages. It tries three times, since a busy queue may miss one deadline.
 ready(Q) -> ready(Q, 3).
 
 ready(Q, Tries) ->
@@ -206,26 +232,29 @@ ready(Q, Tries) ->
         _ -> give_up(missing, "~ts does not answer", Q)
     end.
 
-%% Room. No alarm holds this process back, as it would a publisher, so it stops before there is one.
+%% Memory and disk. An alarm does not block this process as it would a publisher, so it stops short of causing one.
+%% The margins are in the module rmqcluster_room, which `broker_code.py` generates.
 
-%% For a conversion, before it disconnects a client.
+%% Refuses a conversion if a member has too little room. It is called before any client is disconnected.
 require_room() ->
     try await_room(now_ms() + answer_ms())
-    catch throw:{stop, #{words := Words}} -> throw({refused, "no message could be moved: ~ts", [Words]}) end.
+    catch throw:{stop, #{words := Reason}} -> throw({refused, "no message could be moved: ~ts", [Reason]}) end.
 
+%% Waits until every member is far enough from its alarms, and stops the slice if that takes beyond Until.
 %% Nothing moves while a member's room is unknown, but one late answer only delays the next batch.
 await_room(Until) ->
     case [{Node, Obstacle} || Node <- [node() | nodes()], Obstacle <- obstacles(Node)] of
         [] -> ok;
         [{Node, Obstacle} | _] = Obstacles ->
             now_ms() > Until andalso throw({stop, room_stop(Node, Obstacle)}),
-            %% Quorum queues keep in memory what they have written to the shared log, until its file is full.
+            %% Quorum queues keep in memory what is in the shared write-ahead log, until its file is rolled over.
             [rabbit_quorum_queue:wal_force_roll_over(Member) || {Member, memory} <- Obstacles],
             timer:sleep(1000),
             await_room(Until)
     end.
 
-%% A member that is down, or whose broker is stopped, takes no messages.
+%% Returns the reasons why this member cannot take more messages: memory, disk, unknown_disk or silent.
+%% A member that is down, or whose broker is stopped, has none, because it gets no messages anyway.
 obstacles(Node) ->
     try
         case ask(Node, erlang, whereis, [rabbit_sup]) of
@@ -237,7 +266,7 @@ obstacles(Node) ->
         _:_ -> [silent]
     end.
 
-%% The limit is a word where there is no memory alarm.
+%% Returns [memory] if the member is close to its memory alarm. If that alarm is disabled, the limit is an atom.
 memory_obstacles(Node) ->
     {Used, Limit} = ask(Node, vm_memory_monitor, get_memory_use, [bytes]),
     [memory || is_number(Limit), Limit - Used < min(rmqcluster_room:margin_bytes(), Limit * rmqcluster_room:reserve())].
@@ -257,8 +286,10 @@ room_stop(Node, unknown_disk) ->
 room_stop(Node, Resource) ->
     stop_with(alarm, "~ts is at or close to its ~ts alarm; make room", [Node, Resource]).
 
+%% Ends the slice with a reason that names the queue Q.
 give_up(Code, Format, Q) -> throw({stop, stop(Code, Format, amqqueue:get_name(Q))}).
 
+%% Returns the value of `stop`: a code, and a message that names this queue.
 stop(Code, Format, {resource, _, _, Name}) -> stop_with(Code, Format, [Name]).
 
 stop_with(Code, Format, Values) ->

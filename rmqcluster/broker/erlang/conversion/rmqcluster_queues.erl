@@ -1,5 +1,7 @@
-%% The queues of a conversion. The journal, a global parameter, lists what is wanted. How far a queue has come is never
-%% stored: it shows in the queue and its helper. So every step can be repeated.
+%% Reads a conversion's journal, and inspects and replaces the queues that it lists.
+%% The journal is a global parameter. It has an entry for each queue, with its vhost, its name, its new arguments and
+%% the name of its helper: the queue that holds its messages while it is replaced. Progress is never stored, but read
+%% from the state of the queue and its helper, so every step can be repeated.
 -module(rmqcluster_queues).
 -export([journal/0, save/1, entries/1, wave/1, queue/1, helper/1, arguments/1, replace/1, repair/1, retire_helper/1]).
 -export([is_away/1, lookup/1, exists/1, is_old/1, setting/2, declare/2, state/1, settled_count/1, counts/1]).
@@ -10,32 +12,41 @@
 journal() ->
     case rabbit_runtime_parameters:value_global(rmqcluster_conversion) of
         not_found -> #{<<"queues">> => [], <<"defaults">> => []};
-        Journal -> rabbit_data_coercion:to_map(Journal)  % an import makes a list of it
+        Journal -> rabbit_data_coercion:to_map(Journal)  % An import turns the map into a list of pairs.
     end.
 
+%% Stores the journal and checks that it reads back the same, or deletes it if it is empty.
 save(#{<<"queues">> := [], <<"defaults">> := []}) ->
     _ = rabbit_runtime_parameters:clear_global(rmqcluster_conversion, user());
 save(Journal) ->
     ok = rabbit_runtime_parameters:set_global(rmqcluster_conversion, Journal, user()),
     Journal = journal().
 
+%% Returns the vhost's entries in the journal, as far as the mandate (rmqcluster_mandate) covers them.
 entries(VHost) ->
-    [Entry || #{<<"vhost">> := In} = Entry <- rmqcluster_mandate:agreed(<<"queues">>, journal()), In =:= VHost].
+    [Entry || #{<<"vhost">> := EntryVHost} = Entry <- rmqcluster_mandate:agreed(<<"queues">>, journal()),
+        EntryVHost =:= VHost].
+
+%% Returns the entries of the named queues, which are converted together.
 wave(#{<<"vhost">> := VHost, <<"names">> := Names}) ->
     [Entry || #{<<"name">> := Name} = Entry <- entries(VHost), lists:member(Name, Names)].
+
+%% These three return an entry's queue and its helper as resource names, and its new arguments as an AMQP table.
 queue(#{<<"vhost">> := VHost, <<"name">> := Name}) -> rabbit_misc:r(VHost, queue, Name).
 helper(#{<<"vhost">> := VHost, <<"helper">> := Name}) -> rabbit_misc:r(VHost, queue, Name).
 arguments(Entry) -> rmqcluster_arguments:table(Entry).
 
 %% The swap
 
-%% Meanwhile the helper has the bindings. So they outlive a crash, their auto-delete exchanges stay, and what an
-%% exchange routes while the queue is absent is kept.
+%% Deletes the old queue if it is empty, and declares the new one.
+%% Meanwhile the helper has the queue's bindings. So they survive a crash, their auto-delete exchanges stay, and
+%% messages that an exchange routes while the queue is absent are kept.
 replace(Entry) ->
     [Old] = lookup(queue(Entry)),
     try
         copy_bindings(queue(Entry), helper(Entry)),
-        IsClassic = amqqueue:get_type(Old) =:= rabbit_classic_queue,  % only those check for themselves
+        %% Only classic queues support a delete that checks whether they are unused and empty.
+        IsClassic = amqqueue:get_type(Old) =:= rabbit_classic_queue,
         case settled_count(queue(Entry)) =:= 0 andalso rabbit_amqqueue:delete(Old, IsClassic, IsClassic, user()) of
             {ok, _} -> await(fun() -> not is_old(Entry) end, "~ts is not deleted", [rabbit_misc:rs(queue(Entry))]);
             _ -> kept
@@ -44,25 +55,28 @@ replace(Entry) ->
         repair(Entry)
     end.
 
-%% The second half of a swap, or the undoing of its first. If the member that swaps dies, the others run this.
+%% Declares the queue if it is missing, and moves the bindings from the helper back to it.
+%% That completes a swap, or undoes its first half. If the member that swaps dies, the other members run this.
 repair(Entry) ->
     catch_up(),
     exists(queue(Entry)) orelse declare(queue(Entry), arguments(Entry)),
     [ok = rabbit_binding:remove(Binding, user()) || Binding <- copy_bindings(helper(Entry), queue(Entry))],
     [start_replicas(Q) || Q <- lookup(queue(Entry)) ++ lookup(helper(Entry))].
 
-%% The mover's own bindings stay where they are.
+%% Copies the users' bindings from one queue to another, and returns the originals.
 copy_bindings(From, To) ->
     Bindings = [Binding || {binding, {resource, _, _, Source}, _, _, _} = Binding
         <- rabbit_binding:list_for_destination(From), is_users(Source)],
     rmqcluster_bindings:hand_over(Bindings, To),
     Bindings.
 
+%% Tells whether bindings from this exchange are the users', rather than the default exchange's or our mover's.
 is_users(<<>>) -> false;
 is_users(<<"rmqcluster.mover.", _/binary>>) -> false;
 is_users(_) -> true.
 
-%% A member that dies while it declares or deletes a quorum queue leaves a record without processes, or processes that
+%% Starts a quorum queue's missing replicas, and triggers an election if all of them are followers.
+%% A member that dies while it declares or deletes the queue leaves either a record without processes, or processes that
 %% wait for their first election.
 start_replicas(Q) ->
     Call = fun(Node, Module, Function, Arguments) -> erpc:call(Node, Module, Function, Arguments, 20000) end,
@@ -75,26 +89,32 @@ start_replicas(Q) ->
     end,
     Servers =/= [] andalso lists:all(IsFollower, Servers) andalso (catch ra:trigger_election(hd(Servers), 2000)).
 
+%% Deletes the entry's helper if it is empty, and tells whether it did.
 retire_helper(Entry) ->
     [Helper] = lookup(helper(Entry)),
     (catch settled_count(helper(Entry))) =:= 0
         andalso element(1, rabbit_amqqueue:delete(Helper, false, false, user())) =:= ok.
 
-%% The one reason for which a fence outlives its command. A broker that cannot tell keeps it.
+%% Tells whether the entry has a helper that holds messages, or that stands in for a missing queue.
+%% Only then does a fence outlive its command. This raises if the broker cannot tell, which also keeps the fence up.
 is_away(Entry) ->
     true = rabbit:is_running(),
     lists:any(fun(Helper) -> not exists(queue(Entry)) orelse element(1, counts(Helper)) > 0 end, lookup(helper(Entry))).
 
 %% Queues
 
+%% Returns the queue's record, as a list of one or none.
+%% Mnesia hides a queue whose member is down, so the durable queues are searched too.
 lookup(Name) -> [Q || {ok, Q} <- [rabbit_amqqueue:lookup(Name)]] ++ [Q || not rabbit_amqqueue:exists(Name),
-    {ok, Q} <- [rabbit_amqqueue:lookup_durable_queue(Name)]].  % Mnesia hides a queue whose member is down
+    {ok, Q} <- [rabbit_amqqueue:lookup_durable_queue(Name)]].
 exists(Name) -> lookup(Name) =/= [].
 
+%% Tells whether the entry's queue exists with other arguments than the wanted ones, and so has yet to be replaced.
 is_old(Entry) ->
     Values = fun(Table) -> lists:sort([{Key, Value} || {Key, _, Value} <- Table]) end,
     lists:any(fun(Q) -> Values(amqqueue:get_arguments(Q)) =/= Values(arguments(Entry)) end, lookup(queue(Entry))).
 
+%% Returns the nodes that have a replica of the queue; none for a classic queue.
 replicas(Q) ->
     case amqqueue:get_type_state(Q) of
         #{nodes := Nodes} when is_map(Nodes) -> maps:keys(Nodes);
@@ -102,9 +122,11 @@ replicas(Q) ->
         _ -> []
     end.
 
+%% Returns the queue's value for a policy key, as a list of one or none. Its argument wins over a policy.
 setting(Key, Q) ->
     [rabbit_queue_type_util:args_policy_lookup(Key, fun(_, Own) -> Own end, Q)] -- [undefined].
 
+%% Declares a durable queue. Throws `refused` if RabbitMQ rejects the arguments, and `failed` for anything else.
 declare(Name, Arguments) ->
     case catch rabbit_amqqueue:declare(Name, true, false, Arguments, none, user()) of
         {Outcome, _} when Outcome =:= new; Outcome =:= existing -> ok;
@@ -113,10 +135,12 @@ declare(Name, Arguments) ->
         Failure -> throw({failed, "~ts was not declared: ~0tP", [rabbit_misc:rs(Name), Failure, 20]})
     end.
 
+%% Returns [Name, IsOld, Messages, MessagesInHelper] for an entry.
 state(#{<<"name">> := Name} = Entry) ->
     [Name, is_old(Entry), settled_count(queue(Entry)), settled_count(helper(Entry))].
 
-%% Its messages, once none is with a consumer: those would return later, and out of order.
+%% Waits until the queue has neither consumers nor unacknowledged messages, and returns its number of messages.
+%% Unacknowledged messages would be requeued later, and out of order.
 settled_count(Name) ->
     Settled = fun() ->
         case catch counts(hd(lookup(Name))) of {Count, Count, 0} when is_integer(Count) -> Count; _ -> false end
@@ -128,7 +152,8 @@ settled_count(Name) ->
         throw(Failure)
     end.
 
-%% All messages, the ready ones, and consumers. RabbitMQ's own count of a quorum queue is 0 if no leader answers.
+%% Returns {Messages, Ready, Consumers} of a queue.
+%% A quorum queue's leader is asked directly, because RabbitMQ's own count is 0 if no leader answers.
 counts(Q) ->
     case amqqueue:get_pid(Q) of
         {_, _} = Server ->

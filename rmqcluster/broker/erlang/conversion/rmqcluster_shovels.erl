@@ -1,26 +1,29 @@
-%% Shovels of this member. With the protocol `local` they have neither connection nor channel, so the gate stops them.
+%% Finds and describes this member's shovels, and stops the local ones during a conversion.
+%% A shovel with the protocol `local` has neither a connection nor a channel, so the fence (rmqcluster_fence) cannot
+%% keep it out like other clients. Here, a worker is {Supervisor, Pid} of a shovel's process.
 -module(rmqcluster_shovels).
 -export([keep_stopped/1, describe/0]).
 -import(rmqcluster_tools, [find/2, in_parallel/2]).
 
-%% For a process that is linked to the gate.
+%% Keeps stopping the local shovels that use this vhost, for ever. It runs in a process that is linked to the gate.
 keep_stopped(VHost) -> keep_stopped(VHost, []).
 
-keep_stopped(VHost, Seen) ->
-    Next = try stop_new(VHost, Seen) catch _:_ -> Seen end,  % an exit would take the gate with it
+keep_stopped(VHost, Checked) ->
+    Next = try stop_new(VHost, Checked) catch _:_ -> Checked end,  % A crash would end the gate too.
     ets:delete(rmqcluster_gate, stopping_shovels),
     timer:sleep(100),
     keep_stopped(VHost, Next).
 
-%% Returns the workers that need no second look.
-stop_new(VHost, Seen) ->
+%% Stops the vhost's local shovels among the workers not checked yet. Returns the workers that need no further check.
+stop_new(VHost, Checked) ->
     Workers = workers(),
-    New = [{Worker, Config} || {Worker, #{} = Config} <- configs(Workers -- Seen)],
-    Stopping = [stop(Worker) || {Worker, Config} <- New, lists:member(VHost, local_vhosts(Config))],
-    [receive {'DOWN', Monitor, _, _, _} -> ok after 5000 -> ok end || Monitor <- Stopping],
-    [Worker || {Worker, _} <- New] ++ (Seen -- (Seen -- Workers)).
+    New = [{Worker, Config} || {Worker, #{} = Config} <- configs(Workers -- Checked)],
+    Monitors = [stop(Worker) || {Worker, Config} <- New, lists:member(VHost, local_vhosts(Config))],
+    [receive {'DOWN', Monitor, _, _, _} -> ok after 5000 -> ok end || Monitor <- Monitors],
+    [Worker || {Worker, _} <- New] ++ (Checked -- (Checked -- Workers)).
 
-%% Its supervisor is held still, and so restarts it when the gate ends, however that happens.
+%% Ends a shovel's worker, and returns a monitor of it.
+%% Its supervisor is suspended meanwhile, and so restarts the worker when the gate ends, however that happens.
 stop({Supervisor, Worker}) ->
     spawn_link(fun() ->
         Holder = self(),
@@ -32,16 +35,19 @@ stop({Supervisor, Worker}) ->
     end),
     monitor(process, Worker).
 
-%% Each with a vhost that it is known to use: a network address does not show which cluster it is.
+%% Returns {VHost, Facts} for each shovel and each vhost that it is known to use.
+%% Only local and direct ends count, because a network address does not show which cluster it leads to.
 describe() ->
     [{VHost, #{name => name(Name), is_local => lists:member(VHost, local_vhosts(Config)),
         restarts => restarts(Supervisor, Name), counts => maps:get(delete_after, Source, never) =/= never}}
         || {{Supervisor, _}, #{name := Name, source := Source} = Config} <- configs(workers()),
         VHost <- lists:usort(local_vhosts(Config) ++ [Used || {_, amqp_params_direct, Used} <- ends(Config)])].
 
+%% Returns the name to show for a dynamic or a static shovel.
 name({VHost, Name}) -> <<Name/binary, " of ", VHost/binary>>;
 name(Static) -> atom_to_binary(Static).
 
+%% Tells whether the supervisor restarts this shovel when it ends, or returns null if that is unknown.
 restarts(Supervisor, Name) ->
     case catch gen_server:call(Supervisor, {get_childspec, Name}, 5000) of
         {ok, #{restart := Restart}} -> Restart =/= temporary;
@@ -50,25 +56,29 @@ restarts(Supervisor, Name) ->
 
 local_vhosts(Config) -> [VHost || {rabbit_local_shovel, _, VHost} <- ends(Config)].
 
+%% Returns {Module, KindOfConnection, VHost} for each URI of the shovel's source and destination.
 ends(Config) ->
     [{Module, element(1, Parameters), element(4, Parameters)}
         || #{module := Module, uris := Uris} <- maps:values(Config), Uri <- Uris,
         {ok, Parameters} <- [catch amqp_uri:parse(plain(Uri))]].
 
-plain({_, _} = Obfuscated) -> rabbit_data_coercion:to_list(credentials_obfuscation:decrypt(Obfuscated));  % from 4.3
+%% Returns a URI as plain text. From RabbitMQ 4.3 on, a worker keeps it obfuscated.
+plain({_, _} = Obfuscated) -> rabbit_data_coercion:to_list(credentials_obfuscation:decrypt(Obfuscated));
 plain(Uri) -> Uri.
 
-%% One that is still connecting does not answer.
+%% Returns {Worker, Config} for each worker. Config is not a map for one that does not answer, as while it connects.
 configs(Workers) ->
     Ask = fun({_, Worker}) ->
         [State | _] = find(state, sys:get_state(Worker, 1000)),
-        (rabbit_shovel_worker:get_internal_config(State))#{name => element(2, State)}  % with its vhost
+        (rabbit_shovel_worker:get_internal_config(State))#{name => element(2, State)}  % This name includes the vhost.
     end,
     lists:zip(Workers, in_parallel(fun(Worker) -> catch Ask(Worker) end, Workers)).
 
-%% Each with its supervisor. By their links, since a supervisor that is held still answers no question.
+%% Returns all shovel workers on this member.
+%% They are found through process links, because a suspended supervisor cannot be asked for its children.
 workers() -> lists:append([below(Top) || Top <- [whereis(rabbit_shovel_sup)], is_pid(Top)]).
 
+%% Returns the workers in the supervision tree below Parent.
 below(Parent) ->
     Children = [Pid || {links, Links} <- [process_info(Parent, links)], Pid <- Links, is_pid(Pid), node(Pid) =:= node(),
         parent(Pid) =:= Parent],

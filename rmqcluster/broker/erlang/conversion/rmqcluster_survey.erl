@@ -1,22 +1,27 @@
-%% What a fence around a vhost would destroy, or fail to stop. It changes nothing.
+%% Finds out what disconnecting a vhost's clients for a conversion (the fence) would destroy or fail to stop.
+%% It looks for unacknowledged messages that would expire, consumers that cannot be disconnected, and shovels. It
+%% changes nothing. operate/conversion/survey.py turns the result into caveats and refusals.
 -module(rmqcluster_survey).
 -export([survey/1, strangers/1, of_classic/1, of_quorum/1, is_stoppable/1]).
 -import(rmqcluster_tools, [find/2, in_parallel/2, now_ms/0]).
 -import(rmqcluster_queues, [setting/2]).
 
-%% `names` are the queues to convert by vhost, and `pause_ms` is how long that may take. A vhost whose fence is up
-%% already has nothing left to lose.
+%% Returns a map from each vhost to its shovels and the findings about its queues.
+%% `names` has the queues to convert by vhost, and `pause_ms` is how long clients may be kept out. A vhost that is
+%% already fenced is left out, because it has nothing more to lose.
 survey(#{<<"names">> := Names, <<"pause_ms">> := PauseMs}) ->
     Everywhere = fun(Module, Function) ->
         lists:append(in_parallel(fun(Node) -> erpc:call(Node, Module, Function, [], 30000) end, [node() | nodes()]))
     end,
-    Open = maps:without(Everywhere(rmqcluster_fence, fenced), Names),
+    Unfenced = maps:without(Everywhere(rmqcluster_fence, fenced), Names),
     Shovels = maps:groups_from_list(fun({VHost, _}) -> VHost end, fun({_, Shovel}) -> Shovel end,
         Everywhere(rmqcluster_shovels, describe)),
     maps:from_list(in_parallel(fun({VHost, Converted}) ->
         {VHost, #{shovels => maps:get(VHost, Shovels, []), queues => queues(VHost, Converted, PauseMs)}}
-    end, maps:to_list(Open))).
+    end, maps:to_list(Unfenced))).
 
+%% Returns the findings about each classic or quorum queue of the vhost that outlives its clients.
+%% Their fields are those of `QueueSurvey` in broker/node/conversion_steps.py.
 queues(VHost, Names, PauseMs) ->
     Queues = [Q || Q <- rabbit_amqqueue:list(VHost), amqqueue:get_exclusive_owner(Q) =:= none,
         not amqqueue:is_auto_delete(Q),
@@ -30,12 +35,13 @@ queues(VHost, Names, PauseMs) ->
             #{name => name(Q), doomed => maps:get(name(Q), Doomed, 0),
               expires_ms => lists:min([null | setting(<<"message-ttl">>, Q) ++ Ready ++ [Ms || {_, Ms} <- Held]]),
               is_delay => Users =:= [] andalso setting(<<"dead-letter-exchange">>, Q) =/= [],
-              strangers => [Words || sets:is_element(name(Q), Converted), Words <- strangers_among(Users)]};
+              strangers => [Stranger || sets:is_element(name(Q), Converted), Stranger <- strangers_among(Users)]};
         unknown -> #{name => name(Q), answers => false}
     end || {Q, Sample} <- Samples].
 
-%% A message that is taken from its consumer keeps its old expiry. It is doomed if that has passed, or if it comes
-%% during the pause and the consumer holds on to the message. Returns their number by queue.
+%% Returns, by queue, the number of unacknowledged messages that would expire if their consumer were disconnected.
+%% A requeued message keeps its old expiry. It counts if that has passed, or if it falls within the pause and the
+%% consumer keeps holding the message. Consumers get until the time Until to acknowledge such messages.
 doomed(Watched, Until) ->
     Look = fun({Q, Suspects}) ->
         case sample(Q) of
@@ -51,19 +57,21 @@ doomed(Watched, Until) ->
         false -> timer:sleep(100), doomed([{Q, Kept} || {Q, Kept, _} <- Looks], Until)
     end.
 
+%% Returns the sorted ids of the held messages that expire within this many milliseconds.
 due(Held, WithinMs) -> lists:usort([Id || {Id, LeftMs} <- Held, LeftMs =< WithinMs]).
 name(Q) -> element(4, amqqueue:get_name(Q)).
 
 %% Consumers
 
-%% The consumers of this queue that the fence cannot stop, in words.
+%% Returns a description of each consumer of this queue that the fence cannot stop.
 strangers(Q) -> case sample(Q) of #{users := Users} -> strangers_among(Users); unknown -> [] end.
 
 strangers_among(Users) ->
     [iolist_to_binary(io_lib:format("~0p on ~ts", [Module, node(Pid)]))
         || Pid <- Users, {no, Module} <- [catch erpc:call(node(Pid), rmqcluster_survey, is_stoppable, [Pid], 5000)]].
 
-%% An MQTT connection consumes by itself. A call from another node, such as a slice of our mover, ends by itself.
+%% Returns true if the fence stops this consuming process or it ends by itself, and otherwise {no, ModuleOrPid}.
+%% An MQTT connection consumes in its own process. A call from another node, such as our mover's, ends by itself.
 is_stoppable(Pid) ->
     {Module, _, _} = proc_lib:translate_initial_call(Pid),
     lists:member(Module, [rabbit_channel, rabbit_amqp_session, rabbit_shovel_worker])
@@ -73,9 +81,12 @@ is_stoppable(Pid) ->
 
 %% Queues
 
-%% `held`: the unacknowledged messages that expire, with their milliseconds left. `ready`: those milliseconds, of the
-%% next ready messages. `users`: the processes that consume or hold messages. No function of RabbitMQ tells the expiry
-%% of a message, so this reads the queue's state, and checks it against the queue's own count.
+%% Returns a map with these keys for the queue, or `unknown` if it cannot be read:
+%% - held: {Id, MillisecondsLeft} for each unacknowledged message that has an expiry
+%% - ready: the milliseconds left to each of the next ready messages that has one
+%% - users: the processes that consume or hold messages
+%% No function of RabbitMQ tells a message's expiry. So this reads the queue's internal state, and checks the result
+%% against the queue's own count.
 sample(Q) ->
     try
         case amqqueue:get_pid(Q) of
@@ -87,13 +98,14 @@ sample(Q) ->
         end
     catch _:_ -> unknown end.
 
-%% In the queue's own process, so that its messages are not copied. After an exception, `sys` keeps the state as it is.
+%% Samples a classic queue inside its own process, so that its messages are not copied.
+%% The result is thrown, because `sys` leaves the state unchanged after an exception.
 of_classic(Pid) ->
     try sys:replace_state(Pid, fun(State) -> throw({sample, read_classic(State)}) end, 5000)
     catch error:{callback_failed, _, {throw, {sample, Sample}}} -> Sample end.
 
 read_classic(State) ->
-    Backings = [_ | _] = find(vqstate, State),  % one for each priority
+    Backings = [_ | _] = find(vqstate, State),  % There is one for each priority.
     Fields = lists:append([tuple_to_list(Backing) || Backing <- Backings]),
     {Maps, Others} = lists:partition(fun is_map/1, Fields),
     Held = [Status || Map <- Maps, Status <- maps:values(Map), is_tuple(Status), element(1, Status) =:= msg_status],
@@ -104,10 +116,10 @@ read_classic(State) ->
     #{held => Expiring(Held), ready => [Ms || {_, Ms} <- Expiring(find(msg_status, Others))],
       users => [User || {{ch, User}, Record} <- get(), is_user(Record)]}.
 
-%% By its number of consumers, and the tags of its unacknowledged messages.
+%% Tells whether this record of a channel has consumers or unacknowledged messages.
 is_user(Record) -> element(5, Record) > 0 orelse not lqueue:is_empty(element(4, Record)).
 
-%% In the queue's own process too, which an exception would crash.
+%% Samples a quorum queue. This also runs inside the queue's process, which an exception would crash.
 of_quorum(State) -> catch read_quorum(State).
 
 read_quorum(State) ->

@@ -1,9 +1,9 @@
-%% Processes, members and deadlines, for the other modules of a conversion.
+%% Utilities for the other modules of a conversion: calls on all members, locks, parallel work and waiting.
 -module(rmqcluster_tools).
 -export([install/1, everywhere/2, exclusively/1, has_majority/0, in_parallel/2, await/3, aside/1, now_ms/0, user/0]).
 -export([catch_up/0, find/2]).
 
-%% Loads these modules there.
+%% Loads the conversion's modules on Node, unless it has the same ones already.
 install(Node) ->
     {Sources, Modules} = Code = persistent_term:get(rmqcluster_code),
     Call = fun(Module, Function, Arguments) -> erpc:call(Node, Module, Function, Arguments, 10000) end,
@@ -14,33 +14,38 @@ install(Node) ->
     end,
     IsThere() orelse global:trans({rmqcluster_code, self()}, fun() -> IsThere() orelse Load() end, [Node]).
 
+%% Calls a function of rmqcluster_fence on every connected member, and returns the results.
 everywhere(Function, Arguments) ->
     in_parallel(fun(Node) -> erpc:call(Node, rmqcluster_fence, Function, Arguments, 20000) end, [node() | nodes()]).
 
-%% Reads from Khepri are local, and may miss what another member has just written.
+%% Waits until this member's copy of Khepri is up to date. With Mnesia it does nothing.
+%% Reads from Khepri are local, and could otherwise miss what another member has just written.
 catch_up() ->
     rabbit_khepri:is_enabled()
         andalso catch_up(rabbit_khepri:get_store_id(), erlang:function_exported(khepri, fence, 2)).
 
 catch_up(Store, true) ->
     ok = khepri:fence(Store, 10000);
-catch_up(Store, false) ->  % RabbitMQ 3.13
+catch_up(Store, false) ->  % RabbitMQ 3.13 has no khepri:fence/2.
     Query = {erlang, is_tuple, []},
     {ok, _, Leader} = ra:consistent_query({Store, node()}, Query, 10000),
     Applied = fun(Server) -> {ok, {{Index, _}, _}, _} = ra:local_query(Server, Query, 10000), Index end,
     Goal = Applied(Leader),
     await(fun() -> Applied({Store, node()}) >= Goal end, "the metadata of ~ts lags behind", [node()]).
 
-%% The outermost records of this name in a process's state. Their places differ between releases.
+%% Returns the outermost records of this name in a process's state. Their positions differ between releases.
 find(Name, Record) when element(1, Record) =:= Name -> [Record];
 find(Name, Tuple) when is_tuple(Tuple) -> find(Name, tuple_to_list(Tuple));
 find(Name, [Head | Tail]) -> find(Name, Head) ++ find(Name, Tail);
 find(_, _) -> [].
 
+%% Runs Fun under the cluster-wide lock for replacing and repairing queues.
 exclusively(Fun) -> global:trans({rmqcluster_swap, self()}, Fun).
+
+%% Tells whether this member is connected to a majority of the members.
 has_majority() -> 2 * (1 + length(nodes())) > length(rabbit_nodes:list_members()).
 
-%% Twenty at a time. The first failure is raised when they have all ended.
+%% Maps Fun over Items, twenty at a time. If some of these fail, the first failure is raised once all have ended.
 in_parallel(Fun, Items) when length(Items) > 20 ->
     {First, Rest} = lists:split(20, Items),
     Results = in_parallel(Fun, First),
@@ -52,6 +57,8 @@ in_parallel(Fun, Items) ->
     [case Outcome of {ok, Result} -> Result; {raised, Class, Reason} -> erlang:raise(Class, Reason, []) end
         || Outcome <- Outcomes].
 
+%% Polls Fun until it returns something other than false, and returns that.
+%% After 10 s it throws `failed`, with the message that Format and Values describe.
 await(Fun, Format, Values) -> await(Fun, Format, Values, now_ms() + 10000).
 await(Fun, Format, Values, Until) ->
     case Fun() of
@@ -62,6 +69,9 @@ await(Fun, Format, Values, Until) ->
         Result -> Result
     end.
 
+%% Runs Fun in a new, unlinked process, and ignores its failure.
 aside(Fun) -> spawn(fun() -> catch Fun() end).
 now_ms() -> erlang:monotonic_time(millisecond).
+
+%% Returns the name under which RabbitMQ logs our changes.
 user() -> <<"rmqcluster">>.

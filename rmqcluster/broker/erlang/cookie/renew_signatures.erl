@@ -1,4 +1,6 @@
-%% Replaces the signatures of global parameters that still have the old one.
+%% Replaces the signatures of global parameters after a change of the cookie.
+%% Renewals has [Name, Old, New] for each parameter, and Field is the key of the signature in its value. A parameter is
+%% changed only if it still has the old signature.
 fun(Field, Renewals) ->
     Pairs = fun(Map) when is_map(Map) -> maps:to_list(Map); (List) when is_list(List) -> List; (_) -> [] end,
     [rabbit_runtime_parameters:set_global(Name,

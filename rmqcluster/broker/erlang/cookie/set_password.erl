@@ -1,4 +1,4 @@
-%% Gives an account this password, unless it has it or does not exist.
+%% Sets an account's password, unless the account already has that password or does not exist.
 fun(User, Password) ->
     ok = case {rabbit_auth_backend_internal:lookup_user(User),
                rabbit_auth_backend_internal:user_login_authentication(User, [{password, Password}])} of

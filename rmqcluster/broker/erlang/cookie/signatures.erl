@@ -1,5 +1,5 @@
-%% Lists the global parameters that have a signature in Field, as [Name, Signature].
-%% A value is a list of pairs or a map, depending on what has written it.
+%% Returns [Name, Signature] for each global parameter whose value has a signature under the key Field.
+%% A value is either a list of pairs or a map, depending on how it was written.
 fun(Field) ->
     Pairs = fun(Map) when is_map(Map) -> maps:to_list(Map); (List) when is_list(List) -> List; (_) -> [] end,
     [[rabbit_data_coercion:to_binary(proplists:get_value(name, Row)), Signature]

@@ -1,12 +1,13 @@
-%% Writes a file that is complete or absent after a power cut, and never readable by others.
+%% Writes a file atomically, so that a power cut cannot leave it half written. Only its owner can ever read it.
 fun(Path, Content) ->
-    New = Path ++ ".new",
-    _ = file:delete(New),
-    ok = file:write_file(New, <<>>),
-    ok = file:change_mode(New, 8#600),
-    ok = file:write_file(New, Content, [sync]),
-    ok = file:change_mode(New, 8#400),
-    ok = file:rename(New, Path),
+    Temporary = Path ++ ".new",
+    _ = file:delete(Temporary),
+    %% Create it empty, and restrict its mode before it gets the secret.
+    ok = file:write_file(Temporary, <<>>),
+    ok = file:change_mode(Temporary, 8#600),
+    ok = file:write_file(Temporary, Content, [sync]),
+    ok = file:change_mode(Temporary, 8#400),
+    ok = file:rename(Temporary, Path),
     {ok, Directory} = file:open(filename:dirname(Path), [read, raw, directory]),
     _ = file:sync(Directory),
     file:close(Directory)

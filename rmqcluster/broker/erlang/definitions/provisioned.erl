@@ -1,6 +1,8 @@
-%% The stamp of the last provisioning, and which of the things that it made exist.
+%% Returns [Stamp, Existing]: the stamp of the last provisioning, and those of the items it created that still exist.
+%% An item is [Kind, VHost, Name], for an account, a permission or a queue. An account counts only while it has our tag,
+%% because an operator may have created another of the same name.
 fun() ->
-    Known = case rabbit_runtime_parameters:value_global(rmqcluster) of Record when is_list(Record) ->
+    Fields = case rabbit_runtime_parameters:value_global(rmqcluster) of Record when is_list(Record) ->
         Record; _ -> [] end,
     Exists = fun
         ([<<"account">>, _, Name]) -> {ok, User} = rabbit_auth_backend_internal:lookup_user(Name),
@@ -8,7 +10,7 @@ fun() ->
         ([<<"permission">>, VHost, Name]) ->
             [] =/= rabbit_auth_backend_internal:list_user_vhost_permissions(Name, VHost);
         ([<<"queue">>, VHost, Name]) -> rabbit_amqqueue:exists(rabbit_misc:r(VHost, queue, Name)) end,
-    [proplists:get_value(<<"stamp">>, Known, <<>>),
-        [One || One <- case proplists:get_value(<<"made">>, Known) of L when is_list(L) -> L; _ -> [] end,
-            true =:= (catch Exists(One))]]
+    [proplists:get_value(<<"stamp">>, Fields, <<>>),
+        [Item || Item <- case proplists:get_value(<<"made">>, Fields) of Made when is_list(Made) -> Made; _ -> [] end,
+            true =:= (catch Exists(Item))]]
 end.
