@@ -1,6 +1,7 @@
-"""Tasks: submitted into PostgreSQL, offered to workers through RabbitMQ, and recorded line by line.
+"""The public API for tasks: define them with `@task`, and submit them with `Tasks` or `AsyncTasks`.
 
-Every name here can be imported where the extra `tasks` is not installed, as on a worker.
+A task is stored in PostgreSQL, offered to a worker through RabbitMQ, and each change of its state is recorded in its
+history. Every name here can be imported even where the extra `tasks` is not installed, as on a worker.
 """
 
 from importlib import import_module
@@ -32,10 +33,11 @@ __all__ = [
     "secret",
     "task",
 ]
-_CLIENTS = {"Tasks": "client", "AsyncTasks": "async_client"}
-_NEEDED = ("psycopg", "psycopg_pool", "cronsim")
-# Where the other names are. The protocol goes by its released path, which `inspect` looks up for its exceptions.
-_HOMES = ("..errors", "..protocol.control", "..protocol.functions", ".errors", ".outcomes")
+_CLIENTS = {"Tasks": "client", "AsyncTasks": "async_client"}  # the module of each client class
+_CLIENT_PACKAGES = ("psycopg", "psycopg_pool", "cronsim")  # the packages of the extra `tasks` that a client needs
+# The modules that define the other public names. The protocol modules are imported by the paths that they had in
+# earlier releases, because their exceptions carry those paths as `__module__`, where `inspect` looks them up.
+_DEFINING_MODULES = ("..errors", "..protocol.control", "..protocol.functions", ".errors", ".outcomes")
 
 if TYPE_CHECKING:
     from rmqcluster.errors import ConfigurationError, OperationRefused, WrongArgument
@@ -58,15 +60,15 @@ if TYPE_CHECKING:
 else:
 
     def __getattr__(name: str) -> object:
-        """Imports on demand, so that a worker's processes load only what they use."""
+        """Import a public name when it is first used, so that a worker's processes load only what they need."""
         if name in _CLIENTS:
             return _client(name)
         if name in ("errors", "model", "outcomes"):
             return import_module(f".{name}", __name__)
         if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        for home in _HOMES:
-            members = vars(import_module(home, __name__))
+        for module in _DEFINING_MODULES:
+            members = vars(import_module(module, __name__))
             globals().update({public: members[public] for public in __all__ if public in members})
         return globals()[name]
 
@@ -74,15 +76,18 @@ else:
         return sorted({*globals(), *__all__})
 
     def _client(name: str) -> type:
-        """Returns a client's class. Without its packages, one that says what to install when it is called."""
+        """Return the class `Tasks` or `AsyncTasks`.
+
+        If a package that it needs is missing, return a placeholder class whose constructor says what to install.
+        """
         try:
-            for needed in _NEEDED:
-                import_module(needed)
+            for package in _CLIENT_PACKAGES:
+                import_module(package)
         except ModuleNotFoundError as missing:
-            words = f"{name} needs the module {missing.name}, which is not here: install rmqcluster[tasks]"
+            message = f"{name} needs the module {missing.name}, which is not here: install rmqcluster[tasks]"
 
             def refuse(*_: object, **__: object) -> None:
-                raise ConfigurationError(words)
+                raise ConfigurationError(message)
 
             return type(name, (), {"__init__": refuse})
         return getattr(import_module(f"{__name__}.{_CLIENTS[name]}"), name)

@@ -1,4 +1,7 @@
-"""Submits tasks and waits for them, for applications with asyncio."""
+"""`AsyncTasks`, the client that submits tasks and waits for them in applications that use asyncio.
+
+It runs the same generators of SQL statements as `Tasks` (see `storage.steps`), through a pool for each event loop.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
@@ -19,27 +22,35 @@ R = TypeVar("R")
 
 
 class AsyncTasks:
-    """`Tasks` for asyncio, with the same arguments, results and errors; managing definitions is left to `Tasks`.
+    """The asyncio counterpart of `Tasks`, with the same arguments, results and errors.
 
-    Every call is safe to cancel. That ends only the call: tasks go on, and a submission that was already sent may
+    It submits, awaits, inspects and cancels tasks; use `Tasks` to manage definitions.
+
+    Every call is safe to cancel. That ends only the call: the tasks go on, and a submission that was already sent may
     still take effect, so give it a key if you will repeat it.
     """
 
     def __init__(self, database: str | None = None, by: str | None = None, *, connections: int = CONNECTIONS) -> None:
-        """Reads no settings and opens nothing; `async with` or the first call does."""
-        self._where, self._by, self._size = database, by or "", checked_size(connections)
+        """Create a client with the arguments of `Tasks`.
+
+        The settings are read and a connection is opened only by `async with` or the first call.
+        """
+        self._database = database
+        self._by = by or ""
+        self._size = checked_size(connections)
         self._pools: dict[asyncio.AbstractEventLoop, LoopPool] = {}
 
     async def _pool(self) -> LoopPool:
-        if self._where is None:
-            self._where = await asyncio.to_thread(configured_database)
+        """Return the running event loop's pool. A loop's first call creates it, and drops the pools of closed loops."""
+        if self._database is None:
+            self._database = await asyncio.to_thread(configured_database)
         if not self._by:
             self._by = await asyncio.to_thread(calls.this_user)
         loop = asyncio.get_running_loop()
         if loop not in self._pools:
-            for ended in [one for one in list(self._pools) if one.is_closed()]:
-                self._pools.pop(ended, None)
-            self._pools[loop] = LoopPool(self._where, self._size)
+            for closed_loop in [other_loop for other_loop in list(self._pools) if other_loop.is_closed()]:
+                self._pools.pop(closed_loop, None)
+            self._pools[loop] = LoopPool(self._database, self._size)
         return self._pools[loop]
 
     @overload
@@ -63,7 +74,10 @@ class AsyncTasks:
     ) -> str: ...
     @calls.signed_as_submit  # type: ignore[misc]
     async def submit(self, /, *args: Any, **kwargs: Any) -> str:
-        """As `Tasks.submit`, but `on_commit` is refused; `connection` is a psycopg `AsyncConnection`."""
+        """Submit a task as `Tasks.submit` does, and return its id.
+
+        `connection` takes a psycopg `AsyncConnection`. `on_commit=True` raises ConfigurationError.
+        """
         pool = await self._pool()
         call = calls.refuse_on_commit(calls.call_of_submit(self._by, args, kwargs))
         return await pool.run(submit_one(call.submission, *call.payloads), call.connection)
@@ -89,6 +103,7 @@ class AsyncTasks:
         connection: AsyncConnection | None = None,
         on_commit: bool = False,
     ) -> list[Any]:
+        """Submit one task for each item as `Tasks.map` does, and return their ids in order."""
         pool = await self._pool()
         options = {"priority": priority, "not_before": not_before, "deadline": deadline, "connection": connection}
         call = calls.call_of_map(self._by, function, iterables, {**options, "on_commit": on_commit})
@@ -100,6 +115,7 @@ class AsyncTasks:
     @overload
     async def result(self, task: str, timeout: float | None) -> Any: ...
     async def result(self, task: str, timeout: float | None) -> Any:
+        """Wait for the task to end, and return its result. See `Tasks.result`."""
         return (await self.gather([task], timeout))[0]
 
     @overload
@@ -117,13 +133,14 @@ class AsyncTasks:
     async def gather(
         self, tasks: Iterable[str], timeout: float | None, *, return_exceptions: bool = False
     ) -> list[Any]:
+        """Wait for all these tasks, and return their results in the same order. See `Tasks.gather`."""
         pool = await self._pool()
         return await pool.run(waiting.gather(pool.board, tasks, timeout, return_exceptions))
 
     async def as_completed(
         self, tasks: Iterable[str], timeout: float | None, *, return_exceptions: bool = False
     ) -> AsyncIterator[tuple[str, Any]]:
-        """For `async for`."""
+        """Yield each task's id and result as soon as that task has ended. Use it with `async for`."""
         pool = await self._pool()
         with pool.board.wait(timeout) as wait:
             await pool.run(wait.begin(tasks))
@@ -132,35 +149,45 @@ class AsyncTasks:
                     yield row.id.hex, result_of(row, return_exceptions)
 
     async def wait(self, task: str, timeout: float | None) -> TaskOutcome:
+        """Wait until the task has ended, and return its outcome. See `Tasks.wait`."""
         pool = await self._pool()
         return await pool.run(waiting.outcome(pool.board, task, timeout))
 
     async def outcome(self, task: str) -> TaskOutcome:
+        """Return the task's current state, and its output or error if it has ended. This does not wait."""
         return await (await self._pool()).run(records.outcome(task))
 
     async def cancel(self, task: str) -> None:
+        """Ask the scheduler to cancel the task. Raises OperationRefused if it has already ended."""
         pool = await self._pool()
-        # In a thread, as a commit holds the task's lock while it talks to the database.
+        # The task may be waiting for a Django commit. Cancel it in a thread, because the commit holds the task's
+        # lock while it talks to the database.
         if transactions.is_known(task) and await asyncio.to_thread(transactions.cancel_if_waiting, task, self._by):
             return
         await pool.run(records.cancel(task, self._by))
 
     async def retry(self, task: str) -> str:
+        """Submit a copy of a task that did not succeed, and return the new id. See `Tasks.retry`."""
         return await (await self._pool()).run(records.retry(task, self._by))
 
     async def now(self) -> datetime:
+        """Return the current time by PostgreSQL's clock, which alone decides when a task is due."""
         return await (await self._pool()).run(records.now())
 
     async def definition(self, name: str) -> Definition:
+        """Return the stored definition with this name. Raises WrongArgument if there is none."""
         return await (await self._pool()).run(catalog.definition(name))
 
     async def rows(self, query: str, values: Sequence[Any] | dict[str, Any] = ()) -> list[dict[str, Any]]:
+        """Run an SQL query on the task database, and return each row as a dict by column name."""
         return await (await self._pool()).run(records.rows(query, values))
 
     async def look(self, task: str) -> dict[str, Any]:
+        """Return the task's row as a dict, with its attempts and its history."""
         return await (await self._pool()).run(records.look(task))
 
     async def explain(self, task: str) -> str:
+        """Return a sentence that says what the task is waiting for, or why it has ended."""
         return await (await self._pool()).run(explanation.explain(task))
 
     async def close(self) -> None:

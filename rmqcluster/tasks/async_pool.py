@@ -1,4 +1,8 @@
-"""Carries out the client's steps on an event loop."""
+"""The connection pool of `AsyncTasks`, which executes the client's steps on an event loop.
+
+A *step* is an SQL statement, a list of them or a pause, yielded by the client's logic (see `storage.steps`).
+`thread_pool` does the same for threads, and `pooling` has what the two share.
+"""
 
 import asyncio
 import time
@@ -20,53 +24,62 @@ AsyncConnection = psycopg.AsyncConnection[Any]
 
 
 class LoopPool:
-    """The connections of one event loop.
+    """The PostgreSQL connections of one event loop, and the listener that hears which tasks have ended.
 
-    A statement that has its turn runs to its end in a task of its own. So a cancelled caller returns at once, and
-    neither the pool nor a connection is ever interrupted.
+    A caller first waits for a *turn*, of which there is one for each connection. Its statements then run to their end
+    in an asyncio task of their own. So a cancelled caller returns at once, and neither the pool nor a connection is
+    ever interrupted.
     """
 
     def __init__(self, where: str, size: int) -> None:
-        self._where, self._state, self.board = where, pooling.PoolState(size), Board(asyncio.Event)
+        self._database = where
+        self._state = pooling.PoolState(size)
+        self.board = Board(asyncio.Event)
         self._pool: AsyncConnectionPool[AsyncConnection] = AsyncConnectionPool(**self._state.arguments(self._connect))
-        self._spare: list[AsyncConnection] = []
+        self._spare: list[AsyncConnection] = []  # opened by `check`, and not yet handed to the pool
         self._turns = asyncio.Semaphore(size)
         self._running: set[asyncio.Task[Any]] = set()
         self._listener: asyncio.Task[None] | None = None
 
     async def check(self) -> None:
-        """Connect now, and keep the connection for the first call."""
+        """Connect now, so that a failure is raised at once, and keep the connection for the first call."""
         self._spare.append(await self._connect())
 
     async def run(self, steps: Steps[T], connection: AsyncConnection | None = None) -> T:
+        """Execute the steps and return their result. Statements use the caller's `connection` if one is given."""
         return await drive_async(steps, partial(self._perform, connection))
 
     async def close(self) -> None:
+        """Stop the listener, give running statements a moment to end, and close all connections."""
         self._state.is_closed = True
         self.board.set_listening(False)
         if self._listener is not None:
             self._listener.cancel()
         while self._spare:
             await self._spare.pop().close()
-        if busy := self._running | {one for one in (self._listener,) if one is not None}:
-            await asyncio.wait(busy, timeout=pooling.CLOSE_SECONDS)
+        if unfinished := self._running | {listener for listener in (self._listener,) if listener is not None}:
+            await asyncio.wait(unfinished, timeout=pooling.CLOSE_SECONDS)
         await self._pool.close(pooling.CLOSE_SECONDS)
 
-    async def _perform(self, callers: AsyncConnection | None, step: Any) -> list[Any] | None:
+    async def _perform(self, callers_connection: AsyncConnection | None, step: Any) -> list[Any] | None:
+        """Carry out one step. Return the rows of its last statement, or None after a pause."""
         if isinstance(step, Interval):
             await self._pause(step)
             return None
-        if callers is not None:
-            return await _execute(callers, listed(step), pooling.callers_bracket(callers, psycopg.AsyncConnection))
+        if callers_connection is not None:
+            return await _execute(
+                callers_connection, listed(step), pooling.callers_bracket(callers_connection, psycopg.AsyncConnection)
+            )
         began_at = time.monotonic()
         await self._turns.acquire()
         task = asyncio.create_task(self._use_turn(listed(step), began_at))
         self._running.add(task)
         task.add_done_callback(self._end_turn)
-        await asyncio.wait([task])  # unlike awaiting the task, this does not pass a cancellation on
+        await asyncio.wait([task])  # Unlike awaiting the task, this does not cancel it when the caller is cancelled.
         return task.result()
 
     async def _pause(self, step: Interval) -> None:
+        """Sleep for the interval, or until its event is set. The first wait for an event starts the listener."""
         if step.event is None:
             await asyncio.sleep(step.seconds)
             return
@@ -77,22 +90,24 @@ class LoopPool:
                 await step.event.wait()
 
     async def _use_turn(self, statements: list[Statement], began_at: float) -> list[Any]:
+        """Execute the statements on a pooled connection, and cut that connection if they take too long."""
         connection = await self._take(began_at)
-        overdue = asyncio.get_running_loop().call_later(pooling.BUSY_SECONDS, pooling.cut, connection)
+        cut_timer = asyncio.get_running_loop().call_later(pooling.BUSY_SECONDS, pooling.cut, connection)
         try:
             bracket = self._state.bracket(connection, statements)
             return await _execute(connection, statements, bracket, may_prepare=bracket is None)
         finally:
-            overdue.cancel()
+            cut_timer.cancel()
             await self._pool.putconn(connection)
 
     def _end_turn(self, task: "asyncio.Task[Any]") -> None:
         self._running.remove(task)
         self._turns.release()
         if not task.cancelled():
-            task.exception()  # its caller may be gone, and asyncio would log it
+            task.exception()  # Retrieve the exception, or asyncio would log it if the caller has been cancelled.
 
     async def _take(self, began_at: float) -> AsyncConnection:
+        """Wait for a live connection from the pool, and discard those that the server has closed."""
         while True:
             seconds = self._state.slice_seconds(began_at)
             with suppress(PoolTimeout, PoolClosed):
@@ -104,6 +119,7 @@ class LoopPool:
                 await self._pool.putconn(connection)
 
     async def _connect(self) -> AsyncConnection:
+        """Provide a new connection for the pool, and record whether that worked for the callers who wait."""
         if self._spare:
             return self._spare.pop()
         try:
@@ -115,17 +131,21 @@ class LoopPool:
         return connection
 
     async def _open(self, name: str) -> tuple[AsyncConnection, bool]:
-        async with AsyncExitStack() as failed:
-            connection = await drive_async(login(self._where, name), _dial)
-            failed.push_async_callback(connection.close)
+        """Open a connection. Return it, and whether it is direct rather than through a pooler such as PgBouncer."""
+        async with AsyncExitStack() as on_failure:
+            connection = await drive_async(login(self._database, name), _dial)
+            on_failure.push_async_callback(connection.close)
             is_direct = bool(await _execute(connection, [pooling.set_if_direct(connection)]))
             if not is_direct:
                 connection.prepare_threshold = None
-            failed.pop_all()
+            on_failure.pop_all()
         return connection, is_direct
 
     async def _listen(self) -> None:
-        """Until `close`. While it has no connection, those who wait poll."""
+        """Listen for notifications of ended tasks, and reconnect as needed, until the pool is closed.
+
+        While the listener has no direct connection, the waits poll instead.
+        """
         while not self._state.is_closed:
             with suppress(DatabaseUnavailable), translated():
                 connection, is_direct = await self._open(pooling.LISTENER_NAME)
@@ -137,6 +157,7 @@ class LoopPool:
             await asyncio.sleep(pooling.RELISTEN_SECONDS)
 
     async def _relay(self, connection: AsyncConnection) -> None:
+        """Pass each notification on to the waits for that task, for as long as the connection lasts."""
         await _execute(connection, [pooling.LISTEN])
         self.board.set_listening(True)
         try:
@@ -158,6 +179,7 @@ async def _execute(
     *,
     may_prepare: bool = False,
 ) -> list[Any]:
+    """Execute the statements, inside the transaction or savepoint `bracket` if any, and return the last one's rows."""
     return await drive_async(bracketed(statements, bracket), partial(_rows, connection, may_prepare))
 
 

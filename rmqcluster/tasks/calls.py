@@ -1,4 +1,8 @@
-"""The arguments of `submit` and `map`: which are the function's, and which are options of the task."""
+"""Parses the arguments of `submit` and `map`: which belong to the task's function, and which are options of the
+task.
+
+The real clients and their test doubles all use it, so they accept and refuse the same calls.
+"""
 
 import getpass
 import inspect
@@ -18,13 +22,16 @@ from rmqcluster.tasks.protocol.functions import ForeignTask, TaskFunction, WithO
 from rmqcluster.tasks.storage.submission import ANY_FUNCTION, Submission
 
 F = TypeVar("F", bound=Callable[..., Any])
-# Programs that are older than the later options may pass arguments of those names, so there the function comes first.
-FIRST_OPTIONS, LATER_OPTIONS = ("key", "priority", "not_before", "deadline", "connection"), ("unique_key", "on_commit")
-OPTIONS, KEYS = (*FIRST_OPTIONS, *LATER_OPTIONS), ("key", "unique_key")
+# The later options were added after programs could already have arguments with those names. So where such a name
+# is ambiguous, it goes to the function.
+FIRST_OPTIONS = ("key", "priority", "not_before", "deadline", "connection")
+LATER_OPTIONS = ("unique_key", "on_commit")
+OPTIONS = (*FIRST_OPTIONS, *LATER_OPTIONS)
+KEYS = ("key", "unique_key")
 
 
 class Call(NamedTuple):
-    """A checked call of `submit` or `map`. `function` is None if a definition was named."""
+    """A checked call of `submit` or `map`. `function` is None if the caller gave the name of a definition."""
 
     submission: Submission
     payloads: Iterable[bytes]
@@ -34,7 +41,7 @@ class Call(NamedTuple):
 
 
 class _Callee(NamedTuple):
-    """A function, with what `partial` and `with_options` have fixed."""
+    """A task function, with the arguments that `partial` has fixed and the options that `with_options` has given."""
 
     function: TaskFunction[..., Any]
     args: tuple[Any, ...]
@@ -43,15 +50,18 @@ class _Callee(NamedTuple):
 
 
 def call_of_submit(by: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Call:
+    """Parse the arguments of `submit` into a `Call` with one payload. `by` names the submitter in the history."""
     if args and isinstance(args[0], ForeignTask):
         raise TypeError("this is a task of Django's framework: call its enqueue() instead of submit()")
     if args and callable(args[0]):
         callee = _unwrapped(args[0])
         positional = (*callee.args, *args[1:])
-        keywords = _options_among(kwargs, callee, len(positional)) if callee.options is None else {}
-        named = callee.kwargs | {name: value for name, value in kwargs.items() if name not in keywords}
-        call = _of_function(callee.function, by, callee.options or keywords, len(positional))
-        return call._replace(payloads=[payload_of(callee.function, positional, named)])
+        option_keywords = _options_among(kwargs, callee, len(positional)) if callee.options is None else {}
+        function_keywords = callee.kwargs | {
+            name: value for name, value in kwargs.items() if name not in option_keywords
+        }
+        call = _call_of_function(callee.function, by, callee.options or option_keywords, len(positional))
+        return call._replace(payloads=[payload_of(callee.function, positional, function_keywords)])
     try:
         name, payload = _name_and_payload(*args, **{key: value for key, value in kwargs.items() if key not in OPTIONS})
     except TypeError:
@@ -61,6 +71,10 @@ def call_of_submit(by: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> C
 
 
 def call_of_map(by: str, target: Any, iterables: Sequence[Iterable[Any]], given: Mapping[str, Any]) -> Call:
+    """Parse the arguments of `map` into a `Call`, whose payloads are encoded only as they are read.
+
+    `target` is a task function or the name of a definition. `given` has all options, with None for those not set.
+    """
     options = {name: value for name, value in given.items() if value is not None}
     if options.get("on_commit") is False:
         del options["on_commit"]
@@ -69,7 +83,8 @@ def call_of_map(by: str, target: Any, iterables: Sequence[Iterable[Any]], given:
     if not callable(target):
         return _call(target, by, options)._replace(payloads=map(_as_bytes, iterables[0]))
     callee = _unwrapped(target)
-    function, positional = callee.function, len(callee.args) + len(iterables)
+    function = callee.function
+    positional = len(callee.args) + len(iterables)
     _check_unambiguous(options, callee, positional)
     options = {**(callee.options or {}), **options}
     if any(options.get(name) is not None for name in KEYS):
@@ -77,18 +92,21 @@ def call_of_map(by: str, target: Any, iterables: Sequence[Iterable[Any]], given:
     if len(lengths := {len(iterable) for iterable in iterables if isinstance(iterable, Sized)}) > 1:
         _warn(f"map() stops after {min(lengths)} of {max(lengths)} items; give iterables of the same length")
     payloads = (payload_of(function, (*callee.args, *row), callee.kwargs) for row in zip(*iterables, strict=False))
-    return _of_function(function, by, options, positional)._replace(payloads=payloads)
+    return _call_of_function(function, by, options, positional)._replace(payloads=payloads)
 
 
 def refuse_on_commit(call: Call) -> Call:
-    """For the clients of asyncio. Raises ConfigurationError."""
+    """Return the call unchanged, or raise ConfigurationError if it uses `on_commit`, which asyncio clients lack."""
     if call.on_commit:
         raise ConfigurationError("on_commit= needs Tasks, not AsyncTasks: Django has no transactions in async code")
     return call
 
 
 def signed_as_submit(method: F) -> F:
-    """`submit` cannot declare `name` and `payload`, as a function may have such parameters. This shows them."""
+    """Give a `submit` method a signature that shows `name`, `payload` and the options to `inspect`.
+
+    The method cannot declare them itself, because a task's function may have parameters with the same names.
+    """
 
     def shown(self, name, payload=b"", *args, key=None, priority=None, not_before=None, deadline=None,  # type: ignore[no-untyped-def]
               connection=None, unique_key=None, on_commit=False, **kwargs): ...  # fmt: skip
@@ -98,7 +116,10 @@ def signed_as_submit(method: F) -> F:
 
 
 def this_user() -> str:
-    """Who is named in the history. A container's or a slot's user may have no name."""
+    """Return `user@host`, the default name for this process in the history.
+
+    The user of a container or of a worker's slot may have no name, and is then given by its id.
+    """
     try:
         user = getpass.getuser()
     except (KeyError, OSError):
@@ -107,7 +128,11 @@ def this_user() -> str:
 
 
 def _warn_of_times(options: Mapping[str, Any]) -> None:
-    """PostgreSQL reads naive times in its own zone, which callers of `utcnow()` rely on."""
+    """Warn of a `not_before` or `deadline` that probably does not mean what the caller intended.
+
+    A naive time is only warned of, not converted: PostgreSQL reads it in its own zone, which callers of `utcnow()` rely
+    on.
+    """
     for name in ("not_before", "deadline"):
         value = options.get(name)
         if isinstance(value, datetime) and value.utcoffset() is None and _differs_from_utc(value):
@@ -115,27 +140,33 @@ def _warn_of_times(options: Mapping[str, Any]) -> None:
                 f"{name}= has no time zone, so it is read in PostgreSQL's (normally UTC), not in this machine's; "
                 "give one, as in datetime.now(UTC) + timedelta(hours=1)"
             )
-    with suppress(KeyError, TypeError):  # only the server's clock could compare a time with an offset
+    # Skip the check if either is missing, or if one is a timedelta and the other a time: comparing those would
+    # need the server's clock.
+    with suppress(KeyError, TypeError):
         if options["deadline"] < options["not_before"]:
             _warn("deadline= is earlier than not_before=, so the task will expire without running; give a later one")
 
 
 def _warn(text: str) -> None:
-    """At the application's line."""
-    frame, level = inspect.currentframe(), 1
+    """Issue a RuntimeWarning that points at the application's line, the first one outside rmqcluster."""
+    frame = inspect.currentframe()
+    level = 1
     while frame is not None and frame.f_globals.get("__name__", "").startswith("rmqcluster."):
-        frame, level = frame.f_back, level + 1
+        frame = frame.f_back
+        level += 1
     warnings.warn(text, RuntimeWarning, stacklevel=level)
 
 
 def _differs_from_utc(naive: datetime) -> bool:
+    """Tell whether this machine's time zone is offset from UTC at that time."""
     try:
         return bool(naive.astimezone().utcoffset())
-    except (OverflowError, ValueError, OSError):  # datetime.min and datetime.max
+    except (OverflowError, ValueError, OSError):  # times like datetime.min and datetime.max cannot be converted
         return bool(time.localtime().tm_gmtoff)
 
 
 def _name_and_payload(name: str, payload: Any = b"") -> tuple[str, Any]:
+    """Bind the arguments of `submit(name, payload)`, so that Python raises TypeError for any others."""
     return name, payload
 
 
@@ -146,6 +177,7 @@ def _as_bytes(payload: Any) -> bytes:
 
 
 def _unwrapped(target: Any) -> _Callee:
+    """Find the task function inside any `partial` and `with_options`. Raises TypeError if there is none."""
     if isinstance(target, partial):
         inner = _unwrapped(target.func)
         return inner._replace(args=(*inner.args, *target.args), kwargs=inner.kwargs | target.keywords)
@@ -157,13 +189,17 @@ def _unwrapped(target: Any) -> _Callee:
 
 
 def _options_among(keywords: Mapping[str, Any], callee: _Callee, positional: int) -> dict[str, Any]:
-    """Of the keywords of `submit`. A later option is an argument wherever the function could be called with it."""
+    """Return those keywords of `submit` that are options of the task rather than arguments of its function.
+
+    One of `LATER_OPTIONS` counts as an argument wherever the function could be called with it. `positional` is the
+    number of arguments that were given by position.
+    """
     options = {name: value for name, value in keywords.items() if name in OPTIONS}
     for name in sorted(options.keys() & LATER_OPTIONS):
-        named, takes_any = _parameters(callee.function)
-        if name in named[positional:] or name in callee.kwargs:
+        parameter_names, takes_any_keyword = _parameters(callee.function)
+        if name in parameter_names[positional:] or name in callee.kwargs:
             del options[name]
-        elif takes_any and name not in named:
+        elif takes_any_keyword and name not in parameter_names:
             _warn(f"{_ambiguity(callee.function, name)}. It is taken as the argument")
             del options[name]
     _check_unambiguous(options, callee, positional)
@@ -171,48 +207,61 @@ def _options_among(keywords: Mapping[str, Any], callee: _Callee, positional: int
 
 
 def _check_unambiguous(options: Mapping[str, Any], callee: _Callee, positional: int) -> None:
-    """Raises TypeError, or warns, where an option could as well be an argument that was not given yet."""
+    """Check that no option could also be meant as an argument that the function has not been given yet.
+
+    Raises TypeError if the function has a parameter of that name, and warns if it only takes `**kwargs`.
+    """
     if not options:
         return
-    named, takes_any = _parameters(callee.function)
-    for name in sorted(options.keys() - {*named[:positional], *callee.kwargs}):
-        if name in named:
+    parameter_names, takes_any_keyword = _parameters(callee.function)
+    for name in sorted(options.keys() - {*parameter_names[:positional], *callee.kwargs}):
+        if name in parameter_names:
             raise TypeError(_ambiguity(callee.function, name))
-        if takes_any:
+        if takes_any_keyword:
             _warn(f"{_ambiguity(callee.function, name)}. It is taken as the option")
 
 
 def _parameters(function: TaskFunction[..., Any]) -> tuple[list[str], bool]:
-    """Their names, and whether it also takes any other keyword."""
+    """Return the names of the function's parameters, and whether it also takes `**kwargs`."""
     parameters = inspect.signature(function.function).parameters.values()
-    named = [parameter.name for parameter in parameters if parameter.kind is not parameter.VAR_KEYWORD]
-    return named, len(named) < len(parameters)
+    names = [parameter.name for parameter in parameters if parameter.kind is not parameter.VAR_KEYWORD]
+    return names, len(names) < len(parameters)
 
 
 def _ambiguity(function: TaskFunction[..., Any], name: str) -> str:
-    shown = function.function.__name__
+    """Return the message for a keyword that is both a parameter of the function and an option."""
+    function_name = function.function.__name__
     return (
-        f"{name}= is both a parameter of {shown}() and an option of the task. Write "
-        f"{shown}.with_options({name}=…) for the option, or functools.partial({shown}, {name}=…) for the argument"
+        f"{name}= is both a parameter of {function_name}() and an option of the task. Write "
+        f"{function_name}.with_options({name}=…) for the option, "
+        f"or functools.partial({function_name}, {name}=…) for the argument"
     )
 
 
-def _of_function(function: TaskFunction[..., Any], by: str, options: Mapping[str, Any], positional: int) -> Call:
-    module, reference = function.reference.partition(":")[0], function.reference
+def _call_of_function(function: TaskFunction[..., Any], by: str, options: Mapping[str, Any], positional: int) -> Call:
+    """Build the `Call` for a task function, still without payloads.
+
+    The submission names the function, so that it is refused if the stored definition runs another one. Workers know a
+    script's function under another module name, so for a script any function is accepted.
+    """
+    module = function.reference.partition(":")[0]
+    reference = function.reference
     if module in SCRIPTS:
-        module, reference = importable_name(module), ANY_FUNCTION
+        module = importable_name(module)
+        reference = ANY_FUNCTION
     expected = {"function": reference, "module": module, "may_have_moved": function.has_fixed_name}
     return _call(function.name, by, options, positional=positional, **expected)._replace(function=function)
 
 
-def _call(name: str, by: str, options: Mapping[str, Any], **of_function: Any) -> Call:
-    """Without payloads yet."""
+def _call(name: str, by: str, options: Mapping[str, Any], **function_fields: Any) -> Call:
+    """Check the options, and build the `Call` for the definition `name`, still without payloads."""
     if not isinstance(name, str):
         raise TypeError(f"give a function under @task or a definition's name first, not {type(name).__name__}")
     if unknown := sorted(options.keys() - set(OPTIONS)):
         raise TypeError(f"a submission has no option {unknown[0]!r}; there are {', '.join(OPTIONS)}")
-    stored = dict(options)
-    connection, on_commit = stored.pop("connection", None), stored.pop("on_commit", False)
+    submission_options = dict(options)
+    connection = submission_options.pop("connection", None)
+    on_commit = submission_options.pop("on_commit", False)
     if not isinstance(on_commit, bool):
         raise ConfigurationError(f"on_commit= takes True or False, not {type(on_commit).__name__}")
     if on_commit and connection is not None:
@@ -222,6 +271,6 @@ def _call(name: str, by: str, options: Mapping[str, Any], **of_function: Any) ->
             "on_commit= returns the task's id at once, but with a key that is known only at the submission; "
             "write transaction.on_commit(lambda: tasks.submit(…))"
         )
-    submission = Submission(name, by, **stored, **of_function)
+    submission = Submission(name, by, **submission_options, **function_fields)
     _warn_of_times(options)
     return Call(submission, (), None, connection, on_commit)

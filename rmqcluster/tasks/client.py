@@ -1,4 +1,8 @@
-"""Submits tasks and looks at them, for applications with threads and for the command line."""
+"""`Tasks`, the client that submits, awaits and manages tasks, for applications with threads and for the commands.
+
+Most methods only hand a generator of SQL statements (see `storage.steps`) to the connection pool, which executes them.
+`AsyncTasks` uses the same generators.
+"""
 
 import os
 import weakref
@@ -38,20 +42,28 @@ _REQUEUE = """
 
 
 class Tasks:
-    """The client for tasks. Make one and share it: it is safe across threads, and after a fork.
+    """The client that submits tasks, waits for them and manages their definitions.
 
-    Every method raises DatabaseUnavailable when PostgreSQL does not answer; nothing was submitted then, or it is found
-    again under its key. A `timeout` is in seconds, or None for no limit.
+    Create one and share it: it is safe to use from several threads, and after a fork. A `task` argument is a task's id
+    or an unambiguous beginning of one. A `timeout` is in seconds, or None for no limit.
+
+    Every method raises DatabaseUnavailable if PostgreSQL does not answer. A submission may or may not have been stored
+    then. Give it a `key`, so that repeating it finds the same task.
     """
 
     def __init__(self, database: str | None = None, by: str | None = None, *, connections: int = CONNECTIONS) -> None:
-        """`by`: who is named in the history; the user and the host where it is not given.
+        """Connect to the task database.
 
-        It opens up to `connections` as they are needed, and one more that all waits share.
+        `database` is a PostgreSQL URL or connection string; by default it comes from `RMQCLUSTER_DATABASE_URL` or the
+        `POSTGRES_` settings. `by` is the name that the history records for this client's actions; the default is
+        `user@host`. The client opens up to `connections` connections as it needs them, and one more that all waits
+        share.
         """
-        self._where = database if database is not None else configured_database()
-        self._by, self._size = by or calls.this_user(), checked_size(connections)
-        self._pools: dict[int, ThreadedPool] = {}  # by process: a child must neither use nor close its parent's
+        self._database = database if database is not None else configured_database()
+        self._by = by or calls.this_user()
+        self._size = checked_size(connections)
+        # There is a pool for each process id, because a forked child must neither use nor close its parent's.
+        self._pools: dict[int, ThreadedPool] = {}
         self._sender = transactions.CommitSender()
         if CONNECT_LATER not in os.environ:
             self._pool.check()
@@ -59,8 +71,9 @@ class Tasks:
 
     @property
     def _pool(self) -> ThreadedPool:
+        """This process's connection pool, which is created at its first use."""
         pid = os.getpid()
-        return self._pools.get(pid) or self._pools.setdefault(pid, ThreadedPool(self._where, self._size))
+        return self._pools.get(pid) or self._pools.setdefault(pid, ThreadedPool(self._database, self._size))
 
     @overload
     def submit(self, function: Callable[..., Coroutine[Any, Any, R]], /, *args: Any, **kwargs: Any) -> TaskId[R]: ...
@@ -82,15 +95,22 @@ class Tasks:
     ) -> str: ...
     @calls.signed_as_submit  # type: ignore[misc]
     def submit(self, /, *args: Any, **kwargs: Any) -> str:
-        """`submit(function, *args, **kwargs)` or `submit(name, payload)`; returns the id of the task.
+        """Submit a task, and return its id.
 
-        Both take the options `key`, `unique_key`, `priority`, `not_before`, `deadline`, `connection` and `on_commit`.
-        The same key with the same payload is the same task; with another payload it raises OperationRefused.
-        A `unique_key` is free again once its task has ended. With `connection`, a psycopg connection to the task
-        database, the task is part of that connection's transaction, which you commit. With `on_commit`, it is
-        submitted when Django's open transactions have committed, or as soon as you ask about it.
+        Call it as `submit(function, *args, **kwargs)` with a function under `@task`, or as `submit(name, payload)` with
+        the name of a definition. Both forms take these options:
 
-        Raises WrongArgument if the definition was not applied, and TypeError for arguments that do not fit.
+        - `key` makes the submission safe to repeat. The same key with the same payload returns the same task; with
+          another payload it raises OperationRefused.
+        - `unique_key` is like `key`, but is free again once its task has ended.
+        - `priority` is "high", "normal" or "low", and overrides that of the definition.
+        - `not_before` delays the task, and `deadline` makes it expire. Each is a `datetime`, or a `timedelta` from now.
+        - `connection`, a psycopg connection to the task database, makes the submission part of that connection's
+          transaction, which you commit.
+        - `on_commit=True` submits the task when Django's open transactions have committed, or as soon as you ask about
+          the task.
+
+        Raises WrongArgument if the definition has not been applied, and TypeError if the arguments do not fit.
         """
         call = calls.call_of_submit(self._by, args, kwargs)
         if call.on_commit and (connections := transactions.open_transactions()):
@@ -116,10 +136,11 @@ class Tasks:
         connection: Connection | None = None,
         on_commit: bool = False,
     ) -> list[Any]:
-        """Submit one task for each item, as the builtin `map` would call the function; returns their ids in order.
+        """Submit one task for each item, as the builtin `map` would call the function, and return the ids.
 
-        All are submitted or none. Give constant arguments with `functools.partial`. A definition's name takes one
-        iterable of payloads.
+        The ids are in the order of the items. Either all tasks are submitted or none is. Give constant arguments with
+        `functools.partial`. In place of a function you can give the name of a definition, with one iterable of
+        payloads. The options are those of `submit`, without `key` and `unique_key`.
         """
         options = {"priority": priority, "not_before": not_before, "deadline": deadline, "connection": connection}
         call = calls.call_of_map(self._by, function, iterables, {**options, "on_commit": on_commit})
@@ -128,22 +149,25 @@ class Tasks:
         return self._pool.run(submit_all(call.submission, call.payloads), call.connection)
 
     def _defer(self, call: calls.Call, connections: list[Any]) -> list[str]:
+        """Check the tasks now, have them stored when these Django connections have committed, and return their ids."""
         batch = self._pool.run(batch_of(call.submission, call.payloads))
-        # An empty batch meets the same errors, while the caller can still roll back.
+        # Storing an empty batch raises the errors that the real one would, while the caller can still roll back.
         self._pool.run(store(TaskBatch(call.submission)))
         self._sender.defer(batch, partial(self._store, batch), connections)
         return list(batch.ids)
 
     def _store(self, batch: TaskBatch, cancelled_by: Mapping[str, str]) -> None:
+        """Store a deferred batch, and cancel those of its tasks that were cancelled while it waited for the commit."""
         pool = self._pool
         if not cancelled_by:
             pool.run(store(batch))
             return
-        # In one transaction, or the leader could start a task before it is cancelled.
+        # Do both in one transaction, or the leading scheduler could start a task before it is cancelled.
         with pool.borrowed() as connection, translated(), connection.transaction():
             pool.run(store(batch), connection)
             for task, by in cancelled_by.items():
-                with suppress(OperationRefused):  # it has ended since a try whose reply was lost
+                # The task may have ended already, if an earlier try stored it and only the reply was lost.
+                with suppress(OperationRefused):
                     pool.run(records.cancel(task, by), connection)
 
     @overload
@@ -151,9 +175,9 @@ class Tasks:
     @overload
     def result(self, task: str, timeout: float | None) -> Any: ...
     def result(self, task: str, timeout: float | None) -> Any:
-        """Wait for what a function returned, or the bytes that an executable wrote.
+        """Wait for the task to end, and return what its function returned or the bytes that its executable wrote.
 
-        Raises TaskFailed, and StillRunning, a TimeoutError.
+        Raises TaskFailed if the task did not succeed, and StillRunning, a TimeoutError, if it has not ended in time.
         """
         return self.gather([task], timeout)[0]
 
@@ -168,9 +192,10 @@ class Tasks:
     @overload
     def gather(self, tasks: Iterable[str], timeout: float | None, *, return_exceptions: bool = False) -> list[Any]: ...
     def gather(self, tasks: Iterable[str], timeout: float | None, *, return_exceptions: bool = False) -> list[Any]:
-        """The `result` of each task, in order, within one timeout for all.
+        """Wait for all these tasks, and return their results in the same order. The timeout is for all together.
 
-        Raises TaskFailed as soon as one has failed, while the others go on; `return_exceptions` puts it in the list.
+        Raises TaskFailed as soon as one task has failed; the others go on. With `return_exceptions`, the TaskFailed
+        takes that task's place in the list instead. Raises StillRunning if some have not ended in time.
         """
         pool = self._pool
         return pool.run(waiting.gather(pool.board, submit_all_now(tasks), timeout, return_exceptions))
@@ -178,7 +203,10 @@ class Tasks:
     def as_completed(
         self, tasks: Iterable[str], timeout: float | None, *, return_exceptions: bool = False
     ) -> Iterator[tuple[str, Any]]:
-        """Like `gather`, but yields each task's id and result once, as soon as it has ended."""
+        """Yield each task's id and result as soon as that task has ended.
+
+        A task that is listed twice is yielded once. Failures and the timeout are handled as in `gather`.
+        """
         pool = self._pool
         with pool.board.wait(timeout) as wait:
             pool.run(wait.begin(submit_all_now(tasks)))
@@ -187,34 +215,47 @@ class Tasks:
                     yield row.id.hex, result_of(row, return_exceptions)
 
     def wait(self, task: str, timeout: float | None) -> TaskOutcome:
-        """Wait until the task has ended, and return its outcome. Raises StillRunning, a TimeoutError."""
+        """Wait until the task has ended, and return its outcome, whether it succeeded or not.
+
+        Raises StillRunning, a TimeoutError, if it has not ended in time.
+        """
         pool = self._pool
         return pool.run(waiting.outcome(pool.board, submit_now(task), timeout))
 
     def outcome(self, task: str) -> TaskOutcome:
-        """Its state now, without waiting."""
+        """Return the task's current state, and its output or error if it has ended. This does not wait."""
         return self._pool.run(records.outcome(submit_now(task)))
 
     def cancel(self, task: str) -> None:
-        """Ask the scheduler to cancel the task; it does so within a second. Raises OperationRefused if it has ended."""
+        """Ask the scheduler to cancel the task, which it does within a second.
+
+        Raises OperationRefused if the task has already ended.
+        """
         if not transactions.cancel_if_waiting(task, self._by):
             self._pool.run(records.cancel(task, self._by))
 
     def retry(self, task: str) -> str:
-        """Submit a copy of a failed task, and return the new id. The failed task keeps its state and history."""
+        """Submit a copy of a task that has failed, expired or been cancelled, and return the new id.
+
+        The original keeps its state and history. Raises OperationRefused for a task in any other state.
+        """
         return self._pool.run(records.retry(task, self._by))
 
-    # What there is
+    # Queries
 
     def now(self) -> datetime:
-        """By PostgreSQL's clock, the only one that decides when a task is due."""
+        """Return the current time by PostgreSQL's clock, which alone decides when a task is due."""
         return self._pool.run(records.now())
 
     def definition(self, name: str, *, or_deleted: bool = False) -> Definition:
+        """Return the stored definition with this name.
+
+        Raises WrongArgument if there is none, or if it was deleted and `or_deleted` is not set.
+        """
         return self._pool.run(catalog.definition(name, or_deleted=or_deleted))
 
     def rows(self, query: str, values: Sequence[Any] | dict[str, Any] = ()) -> list[dict[str, Any]]:
-        """The result of a query: each row by column."""
+        """Run an SQL query on the task database, and return each row as a dict by column name."""
         return self._pool.run(records.rows(query, values))
 
     def look(self, task: str) -> dict[str, Any]:
@@ -222,57 +263,69 @@ class Tasks:
         return self._pool.run(records.look(submit_now(task)))
 
     def explain(self, task: str) -> str:
-        """What it waits for, or why it has ended."""
+        """Return a sentence that says what the task is waiting for, or why it has ended."""
         return self._pool.run(explanation.explain(submit_now(task)))
 
-    # The operator's side
+    # Methods for the operator's commands
 
     def apply(self, definitions: Sequence[Definition]) -> None:
         """Add or update these definitions. All others stay as they are."""
         self._pool.run(catalog.apply(definitions, self._by))
 
     def differences(self, definitions: Sequence[Definition]) -> list[str]:
-        """What `apply` would change, line by line."""
+        """Return one line for each change that `apply` would make with these definitions."""
         return self._pool.run(catalog.differences(definitions))
 
     def plan_deploy(self, definitions: Sequence[Definition], project: str) -> ProjectPlan:
-        """What changes if these are all the definitions that the project has now."""
+        """Return a plan of what would change if these were now all the definitions of the project.
+
+        Pass the plan to `deploy` to carry it out.
+        """
         return self._pool.run(projects.plan(definitions, project))
 
     def deploy(self, plan: ProjectPlan) -> None:
-        """Apply a project's definitions, and stop the schedules that it has removed."""
+        """Carry out a plan of `plan_deploy`: apply the project's definitions, and stop the schedules it has removed."""
         self._pool.run(projects.deploy(plan, self._by))
 
     def deletion_blocker(self, name: str) -> OperationRefused | None:
-        """What `delete_definition` would raise now."""
+        """Return the OperationRefused that `delete_definition` would raise now, or None if nothing prevents it."""
         return self._pool.run(deletion.blocker(name))
 
     def delete_definition(self, name: str) -> None:
-        """Its tasks and their history stay. Raises OperationRefused unless they have all ended."""
+        """Delete a definition. Its tasks and their history are kept.
+
+        Raises OperationRefused unless all its tasks have ended.
+        """
         self._pool.run(deletion.delete(name, self._by))
 
     def enable(self, name: str, enabled: bool) -> None:
-        """Tasks of a definition that is not enabled wait."""
+        """Enable or disable a definition. While it is disabled, its tasks wait and its schedule is paused."""
         self._pool.run(catalog.enable(name, enabled, self._by))
 
     def newest(self, wanted: TaskFilter, limit: int) -> list[dict[str, Any]]:
-        """The newest tasks that match, each by column."""
+        """Return up to `limit` tasks that match the filter, the newest first, each as a dict by column name."""
         return self._pool.run(selection.newest(wanted, limit))
 
     def select_to_cancel(self, wanted: TaskFilter) -> SelectedTasks:
-        """Those that match and have not ended."""
+        """Select the tasks that match the filter and have not ended, for `cancel_selected`."""
         return self._pool.run(selection.to_cancel(wanted))
 
     def cancel_selected(self, selected: SelectedTasks) -> int:
-        """Returns how many the leader will end."""
+        """Ask the scheduler to cancel the selected tasks, and return how many it will end."""
         return self._pool.run(selection.cancel(selected, self._by))
 
     def select_to_retry(self, wanted: TaskFilter) -> SelectedTasks:
-        """Those that match and were not retried yet; the failed ones, unless states are given."""
+        """Select the tasks that match the filter and have not been retried yet, for `retry_selected`.
+
+        Only failed tasks are selected, unless the filter names states.
+        """
         return self._pool.run(selection.to_retry(wanted))
 
     def retry_selected(self, selected: SelectedTasks) -> int:
-        """Returns how many it has submitted. No task is retried twice, even by two calls at once."""
+        """Submit a copy of each selected task, and return how many were submitted.
+
+        No task is retried twice, even by two calls at the same time.
+        """
         return self._pool.run(selection.retry(selected, self._by))
 
     def grant(self, role: str) -> None:
@@ -281,24 +334,28 @@ class Tasks:
             roles.grant(connection, role, self._by)
 
     def requeue(self, number: int | None) -> int:
-        """Send dead letters again, one or all; returns how many."""
+        """Have the scheduler publish the dead letter with this number again, or all of them if it is None.
+
+        Returns how many dead letters were marked for that.
+        """
         return int(self._execute(Statement(_REQUEUE, {"number": number, "by": self._by}))[0].letters)
 
     def loss(self) -> str:
-        """A warning if PostgreSQL has started empty in place of this cluster's task database; else ""."""
+        """Return a warning if PostgreSQL has started empty in place of this cluster's task database, or else ""."""
         with self._pool.borrowed() as connection:
-            at = origin.lost_at(connection)
-        return at and origin.loss_in_words(at)
+            lost_at = origin.lost_at(connection)
+        return lost_at and origin.loss_in_words(lost_at)
 
     def accept_empty(self) -> None:
-        """Go on with this database, though the cluster had another."""
+        """Accept this database in place of the one that was lost, which ends the warning of `loss`."""
         self._execute(Statement(ACCEPT), audit_line(self._by, "accepted", "this database in place of the earlier one"))
 
     def _execute(self, *statements: Statement) -> list[Any]:
+        """Execute the statements in one transaction, and return the rows of the last one."""
         return self._pool.run(query(statements[-1], after=statements[:-1]))
 
     def close(self) -> None:
-        """Close this process's connections. A wait of another thread raises OperationRefused."""
+        """Close this process's connections. A wait that another thread has in progress raises OperationRefused."""
         _close(self._pools)
 
     def __enter__(self) -> Self:
@@ -309,5 +366,6 @@ class Tasks:
 
 
 def _close(pools: dict[int, ThreadedPool]) -> None:
+    """Close the pool of this process, and leave alone any that were inherited from a parent."""
     if (pool := pools.pop(os.getpid(), None)) is not None:
         pool.close()

@@ -1,4 +1,6 @@
-"""What can be run, and how: the definitions of an operator's file.
+"""Task definitions, which say what to run and with which limits, and how they are read from TOML and checked.
+
+A file has one table for each definition:
 
 [report]                    # the name that a task is submitted under
 run = "make-report"         # an executable in the tasks directory of the workers
@@ -29,36 +31,43 @@ NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,99}", re.ASCII)
 RUN = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.+-]{0,199}", re.ASCII)
 FUNCTION = re.compile(r"[\w.-]{1,120}:[\w.]{1,120}")
 VARIABLE = re.compile(r"(?!RMQCLUSTER_TASK_)[A-Za-z_][A-Za-z0-9_]{0,99}", re.ASCII)
-VARIABLES_MAX, VALUE_BYTES_MAX, PAYLOAD_BYTES_MAX = 100, 4096, 64 * 1024  # of what every scheduler keeps in memory
-MISSED, OVERLAP = ("once", "skip"), ("allow", "skip")
-DAYS_30 = 30 * 86400.0
+# These limits are low because every scheduler keeps all definitions in memory.
+VARIABLES_MAX = 100  # environment variables, and also secrets
+VALUE_BYTES_MAX = 4096  # the value of one variable
+PAYLOAD_BYTES_MAX = 64 * 1024  # the payload of a scheduled run
+MISSED = ("once", "skip")
+OVERLAP = ("allow", "skip")
+DAYS_30 = 30 * 86400.0  # seconds
 
 
 @dataclass(frozen=True, slots=True)
 class Definition:
-    """One of them. 0 stands for no limit where a number limits how often it runs."""
+    """What the tasks with one name run, and with which limits, retries and schedule.
+
+    For `most_at_once` and `most_per_minute`, 0 means no limit.
+    """
 
     name: str
-    run: str = ""  # an executable; or else `function`
+    run: str = ""  # the name of an executable; empty if `function` is set
     priority: str = "normal"
-    tier: str = "small"
+    tier: str = "small"  # the smallest size of worker that may run it
     memory_bytes: int = 512 * 1024 * 1024
     cpu_seconds: float = 3600.0
     wall_seconds: float = 3600.0
     processes: int = 100
-    retries: int = 3  # after the first try
-    backoff_seconds: float = 5.0  # before the first retry; doubled each time
+    retries: int = 3  # how many more tries follow a failed first one
+    backoff_seconds: float = 5.0  # the delay before the first retry, which doubles with each further one
     schedule: str = ""  # as in a crontab
-    missed: str = "once"  # what becomes of runs that were due while no scheduler worked
+    missed: str = "once"  # whether runs that were due while no scheduler worked are made up for once, or skipped
     most_at_once: int = 0
     most_per_minute: float = 0.0
     function: str = ""  # like shop.jobs:resize
     environment: Mapping[str, str] = field(default_factory=dict, hash=False)
     secrets: tuple[str, ...] = ()  # names of files that the workers have
-    time_zone: str = "UTC"  # of the schedule
-    payload: str = ""  # of a scheduled run
-    concurrency: int = 1  # tasks of an async function that share a slot
-    overlap: str = "allow"  # what becomes of a scheduled run while an earlier one has not ended
+    time_zone: str = "UTC"  # the zone in which the schedule is read
+    payload: str = ""  # the input of a scheduled run
+    concurrency: int = 1  # how many tasks of an async function may share a slot
+    overlap: str = "allow"  # whether a scheduled run starts while an earlier one has not ended, or is skipped
     idempotent: bool = False  # running a task twice is harmless
 
     def __post_init__(self) -> None:
@@ -66,14 +75,18 @@ class Definition:
 
     @property
     def needs(self) -> Abilities | None:
-        """None if any worker of its tier can run it."""
+        """What a worker must have to run these tasks, or None if any worker of the tier can run them."""
         if not (self.function or self.environment or self.secrets):
             return None
-        words = frozenset([CONCURRENCY] if self.concurrency > 1 else [])
-        return Abilities(frozenset({self.function} - {""}), frozenset(self.secrets), words)
+        features = frozenset([CONCURRENCY] if self.concurrency > 1 else [])
+        return Abilities(frozenset({self.function} - {""}), frozenset(self.secrets), features)
 
     def needs_of(self, *, has_values: bool) -> Abilities | None:
-        """Those of one task, by whether its payload is in the extended form. An executable reads any bytes."""
+        """Return what a worker must have to run one particular task.
+
+        `has_values` says that the task's payload is in the extended form of `protocol.values`, which a worker must be
+        able to decode for a function. An executable reads any bytes, so it needs nothing more.
+        """
         needs = self.needs
         return replace(needs, words=needs.words | {VALUES}) if needs and self.function and has_values else needs
 
@@ -82,14 +95,18 @@ class Definition:
         return Limits(self.memory_bytes, self.cpu_seconds, self.wall_seconds, self.processes)
 
     def content(self) -> dict[str, Any]:
-        """All but the name."""
+        """Return all fields except the name, as a dict."""
         return {key: value for key, value in asdict(self).items() if key != "name"}
 
     def next_run(self, after: datetime) -> datetime | None:
-        """When its schedule is due next, if ever. Raises ConfigurationError if it cannot be read here."""
+        """Return when the schedule is next due after that time, or None if it never is or there is no schedule.
+
+        Raises ConfigurationError if the schedule or its time zone cannot be read on this machine.
+        """
         return next_run(self.schedule, self.time_zone, after) if self.schedule else None
 
 
+# The lowest and the highest value of each numeric setting.
 _RANGES: Mapping[str, tuple[float, float]] = {
     "memory_bytes": (1024 * 1024, 2**50),
     "cpu_seconds": (1, DAYS_30),
@@ -114,7 +131,10 @@ _SCHEDULES = {
 
 
 def read(text: str, source: str = "") -> list[Definition]:
-    """The definitions of a file, whose name is `source`. Raises ConfigurationError with all that is wrong."""
+    """Parse and check the definitions in a TOML text. `source` is the file's name, for error messages.
+
+    Raises ConfigurationError, which lists everything that is wrong.
+    """
     place = f"{printable(source, 400)}: " if source else ""
     try:
         tables = tomllib.loads(text.removeprefix("\ufeff"))
@@ -127,60 +147,86 @@ def read(text: str, source: str = "") -> list[Definition]:
 
 
 def of_tables(tables: Mapping[str, object], source: str = "") -> list[Definition]:
-    """From the keys of each definition, by its name. Raises ConfigurationError with all that is wrong."""
+    """Check and build definitions from a mapping of each one's name to its settings.
+
+    Raises ConfigurationError, which lists everything that is wrong, each line beginning with `source`.
+    """
     place = f"{printable(source, 400)}: " if source else ""
     problems: list[str] = []
-    found = [one for name, given in tables.items() if (one := _definition(name, given, problems)) is not None]
+    definitions = [
+        definition for name, table in tables.items() if (definition := _definition(name, table, problems)) is not None
+    ]
     if problems:
-        raise ConfigurationError("\n".join(place + one for one in problems))
-    return found
+        raise ConfigurationError("\n".join(place + problem for problem in problems))
+    return definitions
 
 
-def _definition(name: str, given: object, problems: list[str]) -> Definition | None:
-    shown = printable(name, 100)
+def _definition(name: str, table: object, problems: list[str]) -> Definition | None:
+    """Build one definition from its table, and append whatever is wrong to `problems`.
+
+    Returns None if its settings do not allow a definition to be built.
+    """
+    shown_name = printable(name, 100)
     if not NAME.fullmatch(name):
-        problems.append(f"[{shown}]: a name has up to 100 letters, digits, _ and -")
-    if not isinstance(given, dict):
-        problems.append(f"{shown}: stands outside of a definition; begin one with [NAME]")
+        problems.append(f"[{shown_name}]: a name has up to 100 letters, digits, _ and -")
+    if not isinstance(table, dict):
+        problems.append(f"{shown_name}: stands outside of a definition; begin one with [NAME]")
         return None
-    known = {one.name: one for one in fields(Definition) if one.name != "name"}
-    for key in given.keys() - known.keys():
-        problems.append(f"[{shown}] {printable(key, 50)}: no such setting; there are {', '.join(known)}")
-    given = {key: _understood(key, value, known[key].type) for key, value in given.items() if key in known}
-    wrong = [text for key in known if key in given and (text := _problem(key, given[key], known[key].type))]
-    if "run" not in given and "function" not in given:
-        wrong.append("run: missing; give the name of an executable")
-    wrong = wrong or _conflicts(given)
-    problems += [f"[{shown}] {text}" for text in wrong]
-    return None if wrong else Definition(name=name, **{key: given[key] for key in known.keys() & given.keys()})
+    valid_fields = {member.name: member for member in fields(Definition) if member.name != "name"}
+    for key in table.keys() - valid_fields.keys():
+        problems.append(f"[{shown_name}] {printable(key, 50)}: no such setting; there are {', '.join(valid_fields)}")
+    table = {
+        key: _normalised(key, value, valid_fields[key].type) for key, value in table.items() if key in valid_fields
+    }
+    own_problems = [
+        text for key in valid_fields if key in table and (text := _problem(key, table[key], valid_fields[key].type))
+    ]
+    if "run" not in table and "function" not in table:
+        own_problems.append("run: missing; give the name of an executable")
+    own_problems = own_problems or _conflicts(table)
+    problems += [f"[{shown_name}] {text}" for text in own_problems]
+    return (
+        None
+        if own_problems
+        else Definition(name=name, **{key: table[key] for key in valid_fields.keys() & table.keys()})
+    )
 
 
-def _conflicts(given: Mapping[str, Any]) -> list[str]:
-    """Between values that are each right."""
-    found = ["run: give an executable or a function, not both"] if "run" in given and "function" in given else []
-    variables = [*given.get("environment", ()), *map(variable_of, given.get("secrets", ()))]
-    twice = sorted({one for one in variables if variables.count(one) > 1})
-    found += [f"secrets: the variable {one} would be set twice; rename one" for one in twice]
-    if given.get("concurrency", 1) > 1 and "function" not in given:
-        found.append("concurrency: only tasks of an async function can share a slot; remove this")
-    zone = given.get("time_zone")
-    if zone and "schedule" in given and not is_ever_due(given["schedule"], zone):
-        found.append(f"schedule: it is never due in {zone}, whose clocks skip all of its times; choose another hour")
-    if given.get("idempotent") and given.get("retries") == 0:
-        found.append("idempotent: such a task may run twice, which retries = 0 forbids; remove one of them")
-    idle = [key for key in ("time_zone", "payload", "overlap") if key in given and "schedule" not in given]
-    return found + [f"{key}: it belongs to a schedule; add one, or remove this" for key in idle]
+def _conflicts(settings: Mapping[str, Any]) -> list[str]:
+    """Return a message for each conflict between settings that are each valid on their own."""
+    conflicts = (
+        ["run: give an executable or a function, not both"] if "run" in settings and "function" in settings else []
+    )
+    variables = [*settings.get("environment", ()), *map(variable_of, settings.get("secrets", ()))]
+    duplicates = sorted({variable for variable in variables if variables.count(variable) > 1})
+    conflicts += [f"secrets: the variable {variable} would be set twice; rename one" for variable in duplicates]
+    if settings.get("concurrency", 1) > 1 and "function" not in settings:
+        conflicts.append("concurrency: only tasks of an async function can share a slot; remove this")
+    zone = settings.get("time_zone")
+    if zone and "schedule" in settings and not is_ever_due(settings["schedule"], zone):
+        conflicts.append(
+            f"schedule: it is never due in {zone}, whose clocks skip all of its times; choose another hour"
+        )
+    if settings.get("idempotent") and settings.get("retries") == 0:
+        conflicts.append("idempotent: such a task may run twice, which retries = 0 forbids; remove one of them")
+    without_schedule = [
+        key for key in ("time_zone", "payload", "overlap") if key in settings and "schedule" not in settings
+    ]
+    return conflicts + [f"{key}: it belongs to a schedule; add one, or remove this" for key in without_schedule]
 
 
-def _understood(key: str, value: Any, kind: Any) -> Any:
-    """The value in the form that is stored; unchanged if it has no such form."""
+def _normalised(key: str, value: Any, kind: Any) -> Any:
+    """Convert a setting to the form in which it is stored, such as "512MB" to bytes. `kind` is its field's type.
+
+    A value that cannot be converted is returned unchanged, so that `_problem` reports it.
+    """
     if key == "payload" and isinstance(value, dict | list):
         with suppress(TypeError, ValueError, RecursionError):
             return json.dumps(value, allow_nan=False)
     if key == "environment" and isinstance(value, Mapping):
-        return {name: str(one) if type(one) is int else one for name, one in value.items()}
+        return {name: str(item) if type(item) is int else item for name, item in value.items()}
     if isinstance(value, str):
-        word = value.strip().lower()
+        lowered = value.strip().lower()
         with suppress(ValueError):
             if key.endswith("_bytes"):
                 return parse.size(value)
@@ -188,11 +234,14 @@ def _understood(key: str, value: Any, kind: Any) -> Any:
                 return parse.duration(value)
             if key in _RANGES:
                 return kind(value)
-        return word if key in _CHOICES else _SCHEDULES.get(word, value) if key == "schedule" else value
+        if key in _CHOICES:
+            return lowered
+        return _SCHEDULES.get(lowered, value) if key == "schedule" else value
     return int(value) if kind is int and isinstance(value, float) and value.is_integer() else value
 
 
 def _allowed(key: str, kind: Any) -> str:
+    """Describe the values that a numeric setting may have, for an error message."""
     low, high = _RANGES[key]
     if key.endswith("_bytes"):
         return 'a size from "1MB" to "1PB", like "512MB"; a plain number counts bytes'
@@ -202,11 +251,11 @@ def _allowed(key: str, kind: Any) -> str:
 
 
 def _problem(key: str, value: Any, kind: Any) -> str:
-    """What is wrong with the value, or ""."""
+    """Return a message that says what is wrong with the setting's value, or "" if it is valid."""
     if key in _RANGES:
         low, high = _RANGES[key]
-        allowed = int if kind is int else int | float
-        if isinstance(value, bool) or not isinstance(value, allowed) or not low <= value <= high:
+        number_type = int if kind is int else int | float
+        if isinstance(value, bool) or not isinstance(value, number_type) or not low <= value <= high:
             return f"{key}: give {_allowed(key, kind)}"
     elif key in _CHOICES:
         if value not in _CHOICES[key]:
@@ -221,15 +270,18 @@ def _matches(pattern: re.Pattern[str], value: object) -> bool:
 
 
 def _is_environment(value: object) -> bool:
-    pairs = value.items() if isinstance(value, dict) and len(value) <= VARIABLES_MAX else [(None, None)]
-    return all(_matches(VARIABLE, name) and is_text(one, VALUE_BYTES_MAX) for name, one in pairs)
+    if not isinstance(value, dict) or len(value) > VARIABLES_MAX:
+        return False
+    return all(_matches(VARIABLE, name) and is_text(text, VALUE_BYTES_MAX) for name, text in value.items())
 
 
 def _are_secrets(value: object) -> bool:
-    names = value if isinstance(value, list | tuple) and len(value) <= VARIABLES_MAX else [""]
-    return all(_matches(SECRET, one) and _matches(VARIABLE, variable_of(one)) for one in names)
+    if not isinstance(value, list | tuple) or len(value) > VARIABLES_MAX:
+        return False
+    return all(_matches(SECRET, name) and _matches(VARIABLE, variable_of(name)) for name in value)
 
 
+# For each remaining setting: a test of its value, and the words that tell the user what to give instead.
 _FORMS: Mapping[str, tuple[Callable[[Any], bool], str]] = {
     "idempotent": (lambda value: isinstance(value, bool), "true or false, without quotes"),
     "run": (partial(_matches, RUN), "the name of an executable, without its directory"),

@@ -1,4 +1,9 @@
-"""Decides which definitions a project has removed since its last deploy. Pure."""
+"""Works out which task definitions a project has removed since its last deploy, and what follows from that.
+
+A *project* is an application that deploys all its definitions together. A definition that it has removed stays stored,
+but loses its schedule unless another project still has it. This module does no I/O; `storage.projects` reads and writes
+the database.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -10,36 +15,41 @@ from rmqcluster.tasks.definition import Definition
 
 @dataclass(frozen=True, slots=True)
 class StoredDefinition:
+    """A definition in the database, with the projects that have deployed it."""
+
     definition: Definition
-    projects: frozenset[str] | None  # that have it; None if an earlier release applied it, which recorded none
-    changed_at: datetime  # equal for all that were written together
+    projects: frozenset[str] | None  # None if it was applied by an earlier release, which recorded no projects
+    changed_at: datetime  # the same for all definitions that were written in one transaction
     enabled: bool = True
 
 
 @dataclass(frozen=True, slots=True)
 class RemovedDefinition:
+    """A definition that the project deployed before, and no longer has."""
+
     definition: Definition
-    other_projects: frozenset[str]  # that still have it, such as a task of a library that they share
+    other_projects: frozenset[str]  # those that still have it, for example from a library that they share
 
     @property
     def stops(self) -> bool:
+        """Whether it has a schedule that now stops, because no other project has the definition."""
         return bool(self.definition.schedule) and not self.other_projects
 
     @property
     def remainder(self) -> Definition:
-        """What stays stored."""
+        """The definition as it stays stored, which is without its schedule if that stops."""
         return replace(self.definition, schedule="") if self.stops else self.definition
 
 
 @dataclass(frozen=True, slots=True)
 class ProjectPlan:
-    """What `Tasks.deploy` will do."""
+    """What `Tasks.deploy` will change for a project, and what the operator should know about it."""
 
     project: str
     definitions: Sequence[Definition]
-    differences: Sequence[str]
+    differences: Sequence[str]  # one line for each new definition or changed setting
     removed: Sequence[RemovedDefinition]
-    waiting: Mapping[str, int]  # tasks that the deploy leaves without their function, by definition
+    waiting: Mapping[str, int]  # by definition: how many waiting tasks the deploy leaves without their function
     unclaimed: Sequence[str]  # see `unclaimed_schedules`
 
     @property
@@ -48,19 +58,20 @@ class ProjectPlan:
         return [removal.definition.name for removal in self.removed if removal.stops]
 
     def lines(self) -> list[str]:
-        """For the operator; none if there is nothing to report."""
+        """Describe the plan for the operator. The list is empty if there is nothing to report."""
         lines = list(self.differences)
         for removal in self.removed:
-            name, schedule = removal.definition.name, removal.definition.schedule
-            start = f"{name}: removed from this project"
+            name = removal.definition.name
+            schedule = removal.definition.schedule
+            prefix = f"{name}: removed from this project"
             if removal.stops:
-                lines.append(f"{start}, so its schedule ({schedule}) stops")
+                lines.append(f"{prefix}, so its schedule ({schedule}) stops")
             elif schedule:
                 others = ", ".join(sorted(removal.other_projects))
-                lines.append(f"{start}, but its schedule goes on for {others}. {_how_to_stop(name)}")
+                lines.append(f"{prefix}, but its schedule goes on for {others}. {_how_to_stop(name)}")
             if count := self.waiting.get(name):
                 cancel = Command.naming("task cancel --state waiting", name=name)
-                lines.append(f"{start}, but {count} of its tasks wait{'s' * (count == 1)}. To cancel them:  {cancel}")
+                lines.append(f"{prefix}, but {count} of its tasks wait{'s' * (count == 1)}. To cancel them:  {cancel}")
         unclaimed = "its function is not in this deploy, but its schedule goes on, as its project is unknown"
         return lines + [f"{name}: {unclaimed}. {_how_to_stop(name)}" for name in self.unclaimed]
 
@@ -68,9 +79,11 @@ class ProjectPlan:
 def removed_by(
     project: str, deployed: Sequence[Definition], stored: Sequence[StoredDefinition]
 ) -> list[RemovedDefinition]:
-    """`deployed` is all that the project has now.
+    """Return the stored definitions that belonged to the project and are missing from `deployed`, which is all it
+    has now.
 
-    A function that an earlier release applied was the project's if it was written together with one that still is.
+    Earlier releases recorded no projects. A function that one of them applied counts as the project's if it was written
+    in the same transaction as a function that the project still has.
     """
     functions = {definition.name: definition.function for definition in deployed}
     earlier_deploys = {
@@ -92,7 +105,7 @@ def removed_by(
 
 
 def left_without_function(removed: Sequence[RemovedDefinition], deployed: Sequence[Definition]) -> list[str]:
-    """The names of those whose waiting tasks no worker will take."""
+    """Return the names of the removed definitions whose function is gone, so that no worker will take their tasks."""
     unshared = (removal.definition for removal in removed if not removal.other_projects)
     return [definition.name for definition in unshared if _lacks_function(definition, deployed)]
 
@@ -100,26 +113,34 @@ def left_without_function(removed: Sequence[RemovedDefinition], deployed: Sequen
 def unclaimed_schedules(
     deployed: Sequence[Definition], stored: Sequence[StoredDefinition], removed: Sequence[RemovedDefinition]
 ) -> list[str]:
-    """Those that an earlier release applied, and that only their package's name connects with this project."""
-    settled = {definition.name for definition in deployed} | {removal.definition.name for removal in removed}
+    """Return the names of scheduled definitions that this project may have removed, though that cannot be proven.
+
+    An earlier release applied them, so their project is unknown. Their function is missing from this deploy, and only
+    its top-level package connects it with the project. Their schedules go on, and the operator is told.
+    """
+    accounted_for = {definition.name for definition in deployed} | {removal.definition.name for removal in removed}
     packages = {_package(definition) for definition in deployed}
-    running = (entry.definition for entry in stored if entry.projects is None and entry.enabled)
+    without_project = (entry.definition for entry in stored if entry.projects is None and entry.enabled)
     return [
         definition.name
-        for definition in running
-        if definition.schedule and definition.name not in settled
+        for definition in without_project
+        if definition.schedule and definition.name not in accounted_for
         if _package(definition) in packages and _lacks_function(definition, deployed)
     ]
 
 
 def projects_after(project: str, deployed: Definition, before: StoredDefinition | None) -> frozenset[str]:
-    """Projects share a definition while they mean the same code by its name."""
+    """Return the projects that have a definition once `project` has deployed it. `before` is what was stored.
+
+    Projects share a definition only as long as its name means the same function or executable to all of them.
+    """
     if before is None or (before.definition.function, before.definition.run) != (deployed.function, deployed.run):
         return frozenset({project})
     return (before.projects or frozenset()) | {project}
 
 
 def _lacks_function(definition: Definition, deployed: Sequence[Definition]) -> bool:
+    """Tell whether the definition runs a function that none of the deployed definitions has."""
     return bool(definition.function) and all(other.function != definition.function for other in deployed)
 
 

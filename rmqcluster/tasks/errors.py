@@ -1,4 +1,7 @@
-"""What callers of `Tasks` catch. Needs no database driver, so a module with tasks can import it on a worker."""
+"""The exceptions that callers of `Tasks` catch.
+
+This module needs no database driver, so an application's module with tasks can import it on a worker.
+"""
 
 from collections.abc import Sequence
 
@@ -8,22 +11,25 @@ from rmqcluster.tasks.model import State
 
 
 class DatabaseUnavailable(StoreUnavailable):
-    """PostgreSQL did not answer, or ended the connection. Nothing is known of what was under way."""
+    """PostgreSQL did not answer, or ended the connection. The call may or may not have taken effect."""
 
 
 class TablesMissing(DatabaseUnavailable):
-    """No scheduler has created the tables that a statement needs."""
+    """A statement needs tables that no scheduler has created yet."""
 
 
 class StillRunning(RmqclusterError, TimeoutError):
-    """A task had not ended in time; it goes on. `tasks` has the ids of all that had not."""
+    """A wait timed out before its tasks had ended. They go on, and `tasks` has the ids of those that had not ended."""
 
     exit_code = ExitCode.TRY_AGAIN
     tasks: Sequence[str] = ()
 
 
 class Deadlock(StillRunning):
-    """A wait inside a task ends before its timeout: what it waits for cannot run until a waiting task has ended."""
+    """A wait inside a task was ended before its timeout, because it is part of a deadlock.
+
+    The tasks that it waits for cannot run until one of the waiting tasks has ended.
+    """
 
 
 class TaskFailed(RmqclusterError):
@@ -35,8 +41,12 @@ class TaskFailed(RmqclusterError):
 
     def __init__(self, task: str, state: State, type: str, message: str, traceback: str) -> None:  # noqa: A002
         super().__init__(task, state, type, message, traceback)
-        self.task, self.state, self.type, self.message, self.traceback = task, state, type, message, traceback
+        self.task = task
+        self.state = state
+        self.type = type
+        self.message = message
+        self.traceback = traceback
 
     def __str__(self) -> str:
-        what = ": ".join(filter(None, (f"task {self.task} {self.state}", self.type, self.message)))
-        return "\n".join(map(printable, (what, *self.traceback.splitlines())))
+        headline = ": ".join(filter(None, (f"task {self.task} {self.state}", self.type, self.message)))
+        return "\n".join(map(printable, (headline, *self.traceback.splitlines())))

@@ -1,4 +1,7 @@
-"""Says what a task waits for, or why it has ended."""
+"""Explains in one sentence what a task is waiting for, or why it has ended, for `task explain` and for timeouts.
+
+The functions that return `Steps` are generators: they yield SQL statements and are sent the rows (see `storage.steps`).
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
@@ -15,8 +18,8 @@ from rmqcluster.tasks.storage.compatibility import may_read, query
 from rmqcluster.tasks.storage.schema import WORKERS
 from rmqcluster.tasks.storage.steps import Statement, Steps
 
-_LAST = "select at, reason from history where task = %s order by number desc limit 1"
-_AROUND = """
+_LAST_HISTORY_LINE = "select at, reason from history where task = %s order by number desc limit 1"
+_CIRCUMSTANCES = """
     select d.enabled, t.ready_at > now() as is_early,
         (select until < now() from scheduler) as leader_silent,
         (select count(*) from task where definition = d.name and state in ('dispatched', 'running')) as active,
@@ -26,10 +29,15 @@ _WORKERS = f"""
     select id, slots, takes_direct_offers, functions, secrets, draining from {WORKERS}
     where seen_at > now() - interval '10 seconds' and tier = any(%s)"""  # noqa: S608 - made of constants
 _ABILITIES = "select id, words from worker join worker_ability using (id, seen_at)"
-_NEEDED = {VALUES: "can read its arguments, which are more than JSON", CONCURRENCY: "can run tasks in a shared slot"}
+# What each optional feature of a worker lets it do, as part of the sentence "no worker …".
+_FEATURE_PHRASES = {
+    VALUES: "can read its arguments, which are more than JSON",
+    CONCURRENCY: "can run tasks in a shared slot",
+}
 
 
 def explain(task: str) -> Steps[str]:
+    """Explain the state of the task with this id, and say so if it has been separated from others in a shared slot."""
     columns = f"""id, definition, state, ready_at, cancel_by, {records.HAS_VALUES} as has_values,
         {SEPARATIONS} as separations"""
     row = yield from records.find(task, columns)
@@ -42,65 +50,89 @@ def explain(task: str) -> Steps[str]:
 
 
 def _explain_state(row: Any) -> Steps[str]:
-    [last] = yield Statement(_LAST, (row.id,))
+    """Explain why the task in this row is in its state. For a waiting task, name the first obstacle that applies."""
+    [last_change] = yield Statement(_LAST_HISTORY_LINE, (row.id,))
     stuck = [] if State(row.state).is_final else (yield from waits.deadlock())
-    is_kept_out = row.state != State.RUNNING and any(row.definition in one.unstarted for one in stuck)
-    deadlock = f"deadlock: {describe(stuck)}" if is_kept_out or any(one.id == row.id.hex for one in stuck) else ""
+    is_kept_out = row.state != State.RUNNING and any(row.definition in waiter.unstarted for waiter in stuck)
+    is_in_deadlock = is_kept_out or any(waiter.id == row.id.hex for waiter in stuck)
+    deadlock = f"deadlock: {describe(stuck)}" if is_in_deadlock else ""
     if row.state == State.RUNNING and not deadlock and (awaited := (yield from waits.awaited_by(row.id.hex))):
         others = f" and {len(awaited) - 1} more" if len(awaited) > 1 else ""
-        return f"running since {last.at:%H:%M:%S}: it holds its slot, and waits for the task {awaited[0]}{others}"
+        return (
+            f"running since {last_change.at:%H:%M:%S}: it holds its slot, and waits for the task {awaited[0]}{others}"
+        )
     if row.state != State.WAITING:
-        return f"{row.state} since {last.at:%H:%M:%S}: {deadlock or last.reason}"
-    # The stored content may leave defaults out.
+        return f"{row.state} since {last_change.at:%H:%M:%S}: {deadlock or last_change.reason}"
+    # Read it as a `Definition`, because the stored JSON may leave out settings that have their default.
     definition = yield from catalog.definition(row.definition, or_deleted=True)
-    tiers, most = TIERS[TIERS.index(definition.tier) :], definition.most_at_once
-    [found] = yield Statement(_AROUND, (row.id,))
+    tiers = TIERS[TIERS.index(definition.tier) :]
+    most_at_once = definition.most_at_once
+    [facts] = yield Statement(_CIRCUMSTANCES, (row.id,))
     workers = yield from query(Statement(_WORKERS, (list(tiers),)))
-    needs, able = definition.needs_of(has_values=row.has_values) or Abilities(), {}
+    needs = definition.needs_of(has_values=row.has_values) or Abilities()
+    features_by_worker = {}
     if needs.words and (yield from may_read("worker_ability")):
-        able = dict((yield Statement(_ABILITIES)))
-    slots, blocker = _slots_for(definition, needs, workers, able, f"worker of tier {', '.join(tiers)}")
-    for is_so, words in (
-        (found.leader_silent, "no scheduler works: start one"),
+        features_by_worker = dict((yield Statement(_ABILITIES)))
+    slots, blocker = _slots_for(definition, needs, workers, features_by_worker, f"worker of tier {', '.join(tiers)}")
+    for applies, obstacle in (
+        (facts.leader_silent, "no scheduler works: start one"),
         (row.cancel_by, "it was cancelled, and the scheduler has yet to end it; if that lasts, see its log"),
-        (not found.enabled, f"its definition is disabled: {Command('task definitions enable')} {row.definition}"),
-        (found.is_early, f"not before {row.ready_at:%Y-%m-%d %H:%M:%S}: {last.reason}"),
+        (not facts.enabled, f"its definition is disabled: {Command('task definitions enable')} {row.definition}"),
+        (facts.is_early, f"not before {row.ready_at:%Y-%m-%d %H:%M:%S}: {last_change.reason}"),
         (blocker, blocker),
         (deadlock, deadlock),
-        (most and found.active >= most, f"{most} of its definition run already"),
+        (most_at_once and facts.active >= most_at_once, f"{most_at_once} of its definition run already"),
     ):
-        if is_so:
-            return f"waits: {words}"
-    return f"waits for its turn: {found.before} tasks are due before it, {slots} slots are there"
+        if applies:
+            return f"waits: {obstacle}"
+    return f"waits for its turn: {facts.before} tasks are due before it, {slots} slots are there"
 
 
 def _slots_for(
-    definition: Definition, needs: Abilities, workers: Sequence[Any], able: Mapping[str, Sequence[str]], worker: str
+    definition: Definition,
+    needs: Abilities,
+    workers: Sequence[Any],
+    features: Mapping[str, Sequence[str]],
+    worker_phrase: str,
 ) -> tuple[int, str]:
-    """How many slots can run it; if none, the first demand that no worker meets. `able` has the workers' abilities."""
+    """Return how many slots could run the task, and ""; or 0, and the first demand that no worker meets.
+
+    `features` has the optional features of each worker by its id. `worker_phrase` names the suitable workers in a
+    message, like "worker of tier large".
+    """
     demands: list[tuple[Callable[[Any], Any], str]] = [
-        (lambda _: True, f"no {worker} was heard of within ten seconds"),
-        (lambda one: not one.draining, f"every {worker} is draining: start another, or read the log of the next"),
-        (lambda one: one.slots, f"no {worker} has a slot: see {Command('task workers')}"),
+        (lambda _: True, f"no {worker_phrase} was heard of within ten seconds"),
+        (
+            lambda worker: not worker.draining,
+            f"every {worker_phrase} is draining: start another, or read the log of the next",
+        ),
+        (lambda worker: worker.slots, f"no {worker_phrase} has a slot: see {Command('task workers')}"),
     ]
     if definition.needs is not None:
-        old = f"it needs a newer release than the leading scheduler or every {worker} has: update them"
-        demands.append((lambda one: one.functions is not None, old))
+        too_old = f"it needs a newer release than the leading scheduler or every {worker_phrase} has: update them"
+        demands.append((lambda worker: worker.functions is not None, too_old))
     if function := definition.function:
         module = function.partition(":")[0]
         advice = f"start one with --app {module}, or deploy that module. If the function is gone, cancel this task"
-        demands.append((lambda one: function in one.functions, f"no {worker} has the function {function}: {advice}"))
+        demands.append(
+            (lambda worker: function in worker.functions, f"no {worker_phrase} has the function {function}: {advice}")
+        )
     for name in definition.secrets:
-        blocker = f"no {worker} that could run it has the secret {name}: add that file to RMQCLUSTER_WORKER_SECRETS"
-        demands.append((lambda one, name=name: name in one.secrets, blocker))  # type: ignore[misc]
-    for word in sorted(needs.words):
-        blocker = f"no {worker} that has its function {_NEEDED[word]} ({word}): update the schedulers and the workers"
-        demands.append((lambda one, word=word: word in able.get(one.id, ()), blocker))  # type: ignore[misc]
+        blocker = (
+            f"no {worker_phrase} that could run it has the secret {name}: add that file to RMQCLUSTER_WORKER_SECRETS"
+        )
+        demands.append((lambda worker, name=name: name in worker.secrets, blocker))  # type: ignore[misc]
+    for feature in sorted(needs.words):
+        blocker = (
+            f"no {worker_phrase} that has its function {_FEATURE_PHRASES[feature]} ({feature}): "
+            "update the schedulers and the workers"
+        )
+        demands.append((lambda worker, feature=feature: feature in features.get(worker.id, ()), blocker))  # type: ignore[misc]
     if definition.needs is not None:
         advice = "set the workers' RMQCLUSTER_SCHEDULER_USER to the scheduler's RabbitMQ account"
-        blocker = f"no {worker} that could run it takes this scheduler's direct offers: {advice}"
-        demands.append((lambda one: one.takes_direct_offers, blocker))
+        blocker = f"no {worker_phrase} that could run it takes this scheduler's direct offers: {advice}"
+        demands.append((lambda worker: worker.takes_direct_offers, blocker))
     for meets, blocker in demands:
-        if not (workers := [one for one in workers if meets(one)]):
+        if not (workers := [worker for worker in workers if meets(worker)]):
             return 0, blocker
-    return sum(one.slots for one in workers), ""
+    return sum(worker.slots for worker in workers), ""

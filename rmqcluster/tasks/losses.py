@@ -1,8 +1,16 @@
-"""How often a task has been spared after the loss of its worker. As for separations, the history is the record."""
+"""Counts how often a task has been treated leniently after the loss of its worker.
 
-FREE_LOSS_RULE, FIRST_LOSS_RULE = 54, 58  # stored in the history, so never renumber them
-# After so many, an idempotent task is treated like any other: it may be the one that kills its workers.
+An idempotent task then runs again without using up a retry. Any other task, after its first loss, is retried without a
+backoff. No column holds the count: it is the number of lines in the task's history that name those two rules of
+`scheduling.rules`.
+"""
+
+# These numbers are stored in the history, so never change them.
+FREE_LOSS_RULE = 54  # an idempotent task lost its worker, and used up no retry
+FIRST_LOSS_RULE = 58  # a task lost its worker for the first time, and was retried at once
+# After this many losses an idempotent task is treated like any other, because it may be what kills its workers.
 FREE_LOSSES_MAX = 3
-# For a query of `task`. A task that was never offered costs no lookup.
+# An SQL expression for the count, in a query of the table `task`. It skips the lookup for a task that was never
+# offered.
 LOSSES = f"""case when task.attempt = 0 then 0 else (
     select count(*) from history h where h.task = task.id and h.rule in ({FREE_LOSS_RULE}, {FIRST_LOSS_RULE})) end"""  # noqa: S608

@@ -1,4 +1,4 @@
-"""A task as the leader of the schedulers sees it."""
+"""The states of a task, and the record of a task with which the leading scheduler works."""
 
 from dataclasses import dataclass
 from enum import StrEnum
@@ -7,6 +7,8 @@ from rmqcluster.tasks.protocol.messages import Ticket
 
 
 class State(StrEnum):
+    """The state of a task. The last four are final, and a task reaches exactly one of them."""
+
     WAITING = "waiting"  # for its time, its next try, or a worker
     DISPATCHED = "dispatched"  # offered, and not claimed yet
     RUNNING = "running"
@@ -25,44 +27,50 @@ FINAL = frozenset({State.SUCCEEDED, State.FAILED, State.CANCELLED, State.EXPIRED
 
 @dataclass(frozen=True, slots=True)
 class Abilities:
-    """What a worker has beyond the executables, or what a task needs of it."""
+    """The functions, secrets and optional features that a worker has, or that a task needs its worker to have."""
 
     functions: frozenset[str] = frozenset()
     secrets: frozenset[str] = frozenset()
-    words: frozenset[str] = frozenset()  # what its release can do, like `messages.VALUES`
+    words: frozenset[str] = frozenset()  # optional features of the worker's release, like `messages.VALUES`
 
     def cover(self, needs: "Abilities") -> bool:
+        """Tell whether these abilities include all of `needs`."""
         return needs.functions <= self.functions and needs.secrets <= self.secrets and needs.words <= self.words
 
 
 @dataclass(frozen=True, slots=True)
 class Task:
-    """`attempt`, `token` and `worker` are of the newest attempt; the token is "" before the first one."""
+    """A task as the leading scheduler sees it, with the settings of its definition that decisions need.
+
+    Every offer to the workers begins a new *attempt*, with a new random token. `attempt`, `token` and `worker` belong
+    to the newest attempt; the token is "" before the first.
+    """
 
     id: str
-    name: str  # of its definition
+    name: str  # the name of its definition
     tier: str
     priority: str
-    retries: int  # in all
+    retries: int  # how many its definition allows in all
     backoff_seconds: float
     state: State = State.WAITING
     attempt: int = 0
     token: str = ""
-    worker: str = ""  # the process that claimed it
-    account: str = ""  # of that worker, as the broker has checked it
-    failures: int = 0  # that count as a try
-    postponed: int = 0  # how often it asked for another try by itself
-    preempted: int = 0
-    needs: Abilities | None = None  # None: any worker of its tier can run it, also one of an earlier release
-    addressee: str = ""  # the one worker that it is offered to; not recorded
-    is_reserved: bool = False  # its worker has not said yet that it has a slot for it
-    concurrency: int = 1  # so many tasks of its definition may share a slot; fewer after each separation
+    worker: str = ""  # the id of the worker process that claimed it
+    account: str = ""  # that worker's RabbitMQ account, which the broker has verified
+    failures: int = 0  # failed attempts that have used up a try
+    postponed: int = 0  # how often the task itself asked to run again later
+    preempted: int = 0  # how often it was stopped to make room for a task of high priority
+    needs: Abilities | None = None  # None if any worker of its tier can run it, even one of an earlier release
+    addressee: str = ""  # the id of the worker that it is offered to directly, if any; not stored in the database
+    is_reserved: bool = False  # a worker has taken it in advance, and has not yet announced a free slot for it
+    concurrency: int = 1  # how many tasks of its definition may share a slot; fewer after each separation
     separations: int = 0  # how often it failed together with others in a shared slot
     losses: int = 0  # how often it was spared a retry or a backoff after the loss of its worker
-    is_idempotent: bool = False  # and it has not lost too many workers
+    is_idempotent: bool = False  # its definition says so, and it has not lost too many workers yet
 
     @property
     def ticket(self) -> Ticket:
+        """The identity of the newest attempt, by which messages refer to it."""
         return Ticket(self.id, self.attempt, self.token)
 
     @property
@@ -71,10 +79,10 @@ class Task:
 
     @property
     def takes_slot(self) -> bool:
-        """May it have started?"""
+        """Whether the task counts against its worker's slots, because it may have started."""
         return self.state is State.RUNNING and not self.is_reserved
 
     @property
     def is_offered(self) -> bool:
-        """Does a worker have it, or may one take it at any moment?"""
+        """Whether a worker has the task, or may take it at any moment."""
         return self.state in (State.DISPATCHED, State.RUNNING)

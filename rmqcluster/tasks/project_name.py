@@ -1,4 +1,4 @@
-"""The name under which a project's deploys are recorded. Needs no package of the extra `tasks`."""
+"""Finds the name under which a project's deploys are recorded. It needs no package of the extra `tasks`."""
 
 import tomllib
 from pathlib import Path
@@ -11,7 +11,11 @@ NAME_CHARACTERS_MAX = 4096
 
 
 def project_name(source: Path, place: str = "") -> str:
-    """The name in its pyproject.toml, which survives a move; else `place`, or the directory."""
+    """Return the name of the project in the directory `source`.
+
+    The name in its pyproject.toml is preferred, because it survives a move. Without one, the name is `place`, or else
+    the directory's path.
+    """
     try:
         name = tomllib.loads(files.read_text(source / "pyproject.toml"))["project"]["name"]
     except (ConfigurationError, tomllib.TOMLDecodeError, KeyError, TypeError):

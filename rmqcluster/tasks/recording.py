@@ -1,6 +1,7 @@
-"""What the doubles in `testing` have in place of PostgreSQL, a scheduler and a worker.
+"""Stores and runs tasks in memory, in place of PostgreSQL, a scheduler and a worker, for the doubles in `testing`.
 
-Its steps yield a function with its arguments bound, and are sent what that returned or thrown what it raised.
+The methods that run tasks are generators, so that the plain double and the asyncio one can share them. They yield a
+task's function with its arguments bound. The double calls it, and sends back its value or throws in its exception.
 """
 
 import inspect
@@ -29,7 +30,11 @@ from rmqcluster.tasks.storage.submit import Submission, TaskBatch, batch_of, che
 
 @dataclass(slots=True)
 class SubmittedTask:
-    """A task that a double has recorded. `function` is None if only a name is known; options are as they were given."""
+    """A task that `FakeTasks` or `FakeAsyncTasks` has recorded.
+
+    The options are as they were given. `function` is None if the task was submitted by name, and no function of that
+    name has been registered.
+    """
 
     id: str
     name: str
@@ -47,7 +52,7 @@ class SubmittedTask:
 
     @property
     def arguments(self) -> dict[str, Any]:
-        """By name, as the function will get them; without its defaults."""
+        """The arguments by name, decoded as the function will get them. Its default values are not included."""
         if self.function is None:
             raise OperationRefused(f"the function of {self.name} is unknown: register() it first, or read `payload`")
         args, kwargs = values.arguments_of(self.function, self.payload)
@@ -55,19 +60,27 @@ class SubmittedTask:
 
 
 class Recording:
+    """The tasks that were submitted to one double. Its methods behave like the real client's methods of the same
+    name.
+
+    A parameter named `given` is a task's id, or the beginning of one, as the caller gave it.
+    """
+
     def __init__(self) -> None:
         self.tasks: dict[str, SubmittedTask] = {}
         self._functions: dict[str, TaskFunction[..., Any]] = {}
-        self._by_key: dict[tuple[str, str | None, str | None], SubmittedTask] = {}
+        self._by_key: dict[tuple[str, str | None, str | None], SubmittedTask] = {}  # name, key, unique key
         self._lock = RLock()
 
     def register(self, functions: Iterable[TaskFunction[..., Any]]) -> None:
+        """Make these functions known by their names, also for tasks that have already been submitted."""
         with self._lock:
             self._functions.update({function.name: function for function in functions})
             for task in self.tasks.values():
                 task.function = task.function or self._functions.get(task.name)
 
     def add(self, call: calls.Call) -> list[str]:
+        """Record the tasks of a call, now or when Django commits, and return their ids."""
         batch = drive(batch_of(call.submission, call.payloads), lambda _: None)
         if call.on_commit and (connections := transactions.open_transactions()):
             transactions.CommitSender().defer(batch, partial(self._store, batch, call.function), connections)
@@ -77,24 +90,28 @@ class Recording:
     def _store(
         self, batch: TaskBatch, function: TaskFunction[..., Any] | None, cancelled_by: Mapping[str, str]
     ) -> list[str]:
-        given = batch.submission
+        """Record a batch and return its ids. If another task holds the batch's key, return that task's id instead."""
+        submission = batch.submission
         with self._lock:
-            holder = self._by_key.get(keys := (given.name, given.key, given.unique_key))
-            if holder is not None and not (given.unique_key and holder.state.is_final):
-                check_same_task(given, batch.payloads[0], holder.id, holder.payload)
+            holder = self._by_key.get(keys := (submission.name, submission.key, submission.unique_key))
+            if holder is not None and not (submission.unique_key and holder.state.is_final):
+                check_same_task(submission, batch.payloads[0], holder.id, holder.payload)
                 return [holder.id]
-            function = function or self._functions.get(given.name)
-            options = given.key, given.priority, given.not_before, given.deadline
+            function = function or self._functions.get(submission.name)
+            options = submission.key, submission.priority, submission.not_before, submission.deadline
             for task_id, payload in zip(batch.ids, batch.payloads, strict=True):
-                task = SubmittedTask(task_id, given.name, function, payload, *options, unique_key=given.unique_key)
+                task = SubmittedTask(
+                    task_id, submission.name, function, payload, *options, unique_key=submission.unique_key
+                )
                 if task_id in cancelled_by:
                     _cancel(task, cancelled_by[task_id])
                 self.tasks[task_id] = task
-                if given.key or given.unique_key:
+                if submission.key or submission.unique_key:
                     self._by_key[keys] = task
         return batch.ids
 
     def find(self, task: str) -> SubmittedTask:
+        """Return the task with this id, or this beginning of one. Raises WrongArgument unless exactly one matches."""
         if (digits := digits_of(transactions.submit_now(task))) in self.tasks:
             return self.tasks[digits]
         matches = [recorded for recorded in list(self.tasks.values()) if recorded.id.startswith(digits)]
@@ -120,6 +137,7 @@ class Recording:
         return self.add(calls.Call(submission, [task.payload], task.function))[0]
 
     def run_all(self, return_exceptions: bool) -> Steps[list[Any]]:
+        """Run waiting tasks until none with a known function is left, and return their results."""
         results = []
         while due := [task for task in list(self.tasks.values()) if task.state is State.WAITING and task.function]:
             for task in due:
@@ -127,6 +145,7 @@ class Recording:
         return results
 
     def result(self, given: str, return_exceptions: bool) -> Steps[Any]:
+        """Run the task if it is waiting, and return its decoded result. Its TaskFailed is raised or returned."""
         task = yield from self.finish(given)
         if task._failure is None:
             return values.value_of(task._output, task.function)
@@ -135,6 +154,10 @@ class Recording:
         raise task._failure
 
     def finish(self, given: str) -> Steps[SubmittedTask]:
+        """Run the task if it is waiting, and return its record.
+
+        Raises StillRunning if its function is unknown, or if the task is already running.
+        """
         task = self.find(given)
         with self._lock:
             function = task.function if task.state is State.WAITING else None
@@ -146,8 +169,8 @@ class Recording:
                 if task.state is State.RUNNING:  # the caller was cancelled or interrupted
                     task.state = State.WAITING
         if not task.state.is_final:
-            why = "it is running" if task.function else f"register() the function of {task.name}"
-            error = StillRunning(f"task {task.id} has not ended: {why}")
+            reason = "it is running" if task.function else f"register() the function of {task.name}"
+            error = StillRunning(f"task {task.id} has not ended: {reason}")
             error.tasks = [task.id]
             raise error
         return task
@@ -156,35 +179,42 @@ class Recording:
 def _cancel(task: SubmittedTask, by: str) -> None:
     if task.state.is_final:
         raise OperationRefused(f"task {task.id} is {task.state} already")
-    task.state, task._failure = State.CANCELLED, TaskFailed(task.id, State.CANCELLED, "", f"cancelled by {by}", "")
+    failure = TaskFailed(task.id, State.CANCELLED, "", f"cancelled by {by}", "")
+    task.state = State.CANCELLED
+    task._failure = failure
 
 
 def _run(task: SubmittedTask, function: TaskFunction[..., Any]) -> Steps[None]:
-    """All its tries, without the waits between them."""
+    """Run the task until it reaches a final state, with all its retries but without the delays between them."""
     retries = int(tables([function])[function.name].get("retries", Definition(task.name).retries))
-    postponements, failures = POSTPONED_MAX, 0
+    postponements_left = POSTPONED_MAX
+    failures = 0
     while task.state is State.RUNNING:
         task.attempts += 1
         token = control.RUNNING.set(
             control.CurrentTask(task.id, task.attempts, task.key or "", task.name, failures + 1)
         )
-        is_called = False
+        # Only the function's own exceptions are retried, not a failure to decode its arguments or encode its result.
+        is_in_function = False
         try:
             args, kwargs = values.arguments_of(function, task.payload)
             inspect.signature(function).bind(*args, **kwargs)
-            is_called = True
+            is_in_function = True
             value = yield partial(function.function, *args, **kwargs)
-            is_called = False
+            is_in_function = False
             output = values.result_of(function, value)
             if task.state is State.RUNNING:
-                task.state, task._output = State.SUCCEEDED, output
+                task.state = State.SUCCEEDED
+                task._output = output
         except Exception as error:
-            if isinstance(error, Postpone) and postponements:
-                postponements -= 1
-            elif failures < retries and is_called and not isinstance(error, control.DoNotRetry):
+            if isinstance(error, Postpone) and postponements_left:
+                postponements_left -= 1
+            elif failures < retries and is_in_function and not isinstance(error, control.DoNotRetry):
                 failures += 1
             elif task.state is State.RUNNING:
-                raised = type_name(error), str(error), "".join(traceback.format_exception(error))
-                task.state, task._failure = State.FAILED, TaskFailed(task.id, State.FAILED, *raised)
+                details = type_name(error), str(error), "".join(traceback.format_exception(error))
+                failure = TaskFailed(task.id, State.FAILED, *details)
+                task.state = State.FAILED
+                task._failure = failure
         finally:
             control.RUNNING.reset(token)

@@ -1,18 +1,25 @@
-"""How tasks that failed together in a shared slot are separated, until the one that caused it runs alone.
+"""Separates tasks that failed together in a shared slot, until the one that caused the failure runs alone.
 
-The history is the record of that, so it outlasts a leader, a restore, and schedulers of earlier releases.
+When a process with several async tasks crashes, nobody knows which task is at fault. So they run again in smaller and
+smaller groups. The number of these *separations* is counted from the task's history, so it survives a change of leader,
+a restore, and schedulers of earlier releases.
 """
 
-SEPARATION_RULE = 52  # stored in the history, so never renumber it
-# Halving would start the culprit too often, and running all alone at once would make the others wait too long.
+SEPARATION_RULE = 52  # a row of `scheduling.rules`; it is stored in the history, so never change it
+# Each separation divides the size of a group by this. Halving would start the culprit too often, and running
+# every task alone at once would make the others wait too long.
 DIVISOR = 5
-# For a query of `task`. A task that was never offered costs no lookup.
+# An SQL expression for the count, in a query of the table `task`. It skips the lookup for a task that was never
+# offered.
 SEPARATIONS = f"""case when task.attempt = 0 then 0
     else (select count(*) from history h where h.task = task.id and h.rule = {SEPARATION_RULE}) end"""  # noqa: S608
 
 
 def concurrency_after(separations: int, concurrency: int) -> int:
-    """Only tasks with the same concurrency share a slot, so this also keeps them from those that are new."""
+    """Return how many tasks may share a slot after that many separations.
+
+    Only tasks with the same concurrency share a slot, so this also keeps separated tasks apart from new ones.
+    """
     return max(1, concurrency // int(DIVISOR**separations)) if separations else concurrency
 
 

@@ -1,6 +1,6 @@
-"""Doubles of `Tasks` and `AsyncTasks` for an application's tests. They need no server.
+"""Test doubles of `Tasks` and `AsyncTasks` for an application's own tests. They need no server.
 
-They encode and refuse what the real ones do, record each task, and run it in this process when asked.
+They encode and refuse the same values as the real clients, record each task, and run it in this process on request.
 """
 
 import asyncio
@@ -29,24 +29,28 @@ R = TypeVar("R")
 
 
 class _Double:
+    """What both doubles share. It comes before the real client among their bases, so that no connection is opened."""
+
     def __init__(self, database: str | None = None, by: str | None = None, *, connections: int = CONNECTIONS) -> None:  # noqa: ARG002
-        """Takes the arguments of the real client, and opens nothing."""
+        """Create a double. It takes the arguments of the real client, but connects to nothing."""
         checked_size(connections)
-        self._by, self._recording = by or calls.this_user(), Recording()
+        self._by = by or calls.this_user()
+        self._recording = Recording()
 
     @property
     def submitted(self) -> list[SubmittedTask]:
-        """All tasks so far, in order."""
+        """All tasks that have been submitted so far, in order."""
         return list(self._recording.tasks.values())
 
     def register(self, *functions: TaskFunction[..., Any]) -> None:
-        """Let tasks that are submitted by the names of these functions run, too."""
+        """Make these functions known, so that tasks which are submitted by their names can run too."""
         self._recording.register(functions)
 
     def _record(self, call: calls.Call) -> list[str]:
         return self._recording.add(calls.refuse_on_commit(call) if isinstance(self, AsyncTasks) else call)
 
     def _ids(self, tasks: Iterable[str], timeout: float | None) -> list[str]:
+        """Check the arguments of a wait as the real client does, and return the full ids of the tasks."""
         if timeout is not None and math.isnan(timeout):
             raise ValueError("the timeout is not a number")
         if isinstance(tasks, str):
@@ -55,18 +59,26 @@ class _Double:
 
     @property
     def _pool(self) -> NoReturn:
+        """Refuse every inherited method that would need the database."""
         raise OperationRefused(f"{type(self).__name__} has no database for this call; look at its list `submitted`")
 
 
 class FakeTasks(_Double, Tasks):
-    """A `Tasks` without servers. A task runs in the calling thread, when `run` is called or its end is waited for."""
+    """A `Tasks` for tests, which needs no servers.
+
+    A task runs in the calling thread, when you call `run` or wait for that task. Methods that need the database raise
+    OperationRefused.
+    """
 
     def run(self, *, return_exceptions: bool = False) -> list[Any]:
-        """Run the waiting tasks in order, also those that they submit; returns their results as `gather` does."""
+        """Run the waiting tasks in order, including those that they submit, and return their results as `gather`
+        does.
+        """
         return drive(self._recording.run_all(return_exceptions), _call)
 
     @calls.signed_as_submit
     def submit(self, /, *args: Any, **kwargs: Any) -> Any:
+        """Check and record a task as `Tasks.submit` would, and return its id. The task does not run yet."""
         return self._record(calls.call_of_submit(self._by, args, kwargs))[0]
 
     def map(  # type: ignore[override]
@@ -80,39 +92,49 @@ class FakeTasks(_Double, Tasks):
         connection: Any = None,
         on_commit: bool = False,
     ) -> list[Any]:
+        """Check and record one task for each item as `Tasks.map` would, and return their ids in order."""
         options = {"priority": priority, "not_before": not_before, "deadline": deadline, "connection": connection}
         return self._record(calls.call_of_map(self._by, function, iterables, {**options, "on_commit": on_commit}))
 
     def gather(self, tasks: Iterable[str], timeout: float | None, *, return_exceptions: bool = False) -> list[Any]:
+        """Run those of the tasks that are waiting, one after the other, and return all results in order."""
         return [drive(self._recording.result(task, return_exceptions), _call) for task in self._ids(tasks, timeout)]
 
     def as_completed(
         self, tasks: Iterable[str], timeout: float | None, *, return_exceptions: bool = False
     ) -> Iterator[tuple[str, Any]]:
+        """Run those of the tasks that are waiting, one after the other, and yield each task's id and result."""
         for task in dict.fromkeys(self._ids(tasks, timeout)):
             yield task, drive(self._recording.result(task, return_exceptions), _call)
 
     def wait(self, task: str, timeout: float | None) -> TaskOutcome:
+        """Run the task if it is waiting, and return its outcome."""
         drive(self._recording.finish(*self._ids([task], timeout)), _call)
         return self.outcome(task)
 
     def outcome(self, task: str) -> TaskOutcome:
+        """Return the task's current state, and its output or error if it has ended. This does not run it."""
         return self._recording.outcome(task)
 
     def cancel(self, task: str) -> None:
+        """Cancel the task at once. Raises OperationRefused if it has already ended."""
         self._recording.cancel(task, self._by)
 
     def retry(self, task: str) -> str:
+        """Record a copy of a task that has failed or been cancelled, and return the new id."""
         return self._recording.retry(task, self._by)
 
     def now(self) -> datetime:
+        """Return the current time by this machine's clock."""
         return datetime.now(UTC)
 
     def close(self) -> None:
-        """What was recorded stays."""
+        """Do nothing. The recorded tasks remain available."""
 
 
 def _awaitable(method: Callable[Concatenate[Any, P], R]) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, R]]:
+    """Turn a method of `FakeTasks` into a coroutine function for `FakeAsyncTasks`."""
+
     @wraps(method)
     async def awaited(self: _Double, /, *args: P.args, **kwargs: P.kwargs) -> R:
         return method(self, *args, **kwargs)
@@ -121,9 +143,12 @@ def _awaitable(method: Callable[Concatenate[Any, P], R]) -> Callable[Concatenate
 
 
 class FakeAsyncTasks(_Double, AsyncTasks):
-    """An `AsyncTasks` without servers. An `async` task runs on the caller's loop, and a plain one in a thread."""
+    """An `AsyncTasks` for tests, which needs no servers.
 
-    # These run no task, so they have nothing to wait for.
+    It works like `FakeTasks`, but an `async` task runs on the caller's event loop, and a plain one in a thread.
+    """
+
+    # These methods run no task and never block, so they can reuse the code of `FakeTasks`.
     submit = _awaitable(FakeTasks.submit)
     map = _awaitable(FakeTasks.map)  # type: ignore[assignment]
     outcome = _awaitable(FakeTasks.outcome)
@@ -133,22 +158,27 @@ class FakeAsyncTasks(_Double, AsyncTasks):
     close = _awaitable(FakeTasks.close)
 
     async def run(self, *, return_exceptions: bool = False) -> list[Any]:
-        """As `FakeTasks.run`."""
+        """Run the waiting tasks in order, including those that they submit, and return their results as `gather`
+        does.
+        """
         return await drive_async(self._recording.run_all(return_exceptions), _call_async)
 
     async def gather(
         self, tasks: Iterable[str], timeout: float | None, *, return_exceptions: bool = False
     ) -> list[Any]:
+        """Run those of the tasks that are waiting, one after the other, and return all results in order."""
         results = (self._recording.result(task, return_exceptions) for task in self._ids(tasks, timeout))
         return [await drive_async(steps, _call_async) for steps in results]
 
     async def as_completed(
         self, tasks: Iterable[str], timeout: float | None, *, return_exceptions: bool = False
     ) -> AsyncIterator[tuple[str, Any]]:
+        """Run those of the tasks that are waiting, one after the other, and yield each task's id and result."""
         for task in dict.fromkeys(self._ids(tasks, timeout)):
             yield task, await drive_async(self._recording.result(task, return_exceptions), _call_async)
 
     async def wait(self, task: str, timeout: float | None) -> TaskOutcome:
+        """Run the task if it is waiting, and return its outcome."""
         await drive_async(self._recording.finish(*self._ids([task], timeout)), _call_async)
         return self._recording.outcome(task)
 
@@ -157,12 +187,14 @@ class FakeAsyncTasks(_Double, AsyncTasks):
 
 
 def _call(bound: Any) -> object:
+    """Call a task's function, with its arguments already bound, and return its value. It may be plain or `async`."""
     if not inspect.iscoroutine(value := bound()):
         return value
-    with ThreadPoolExecutor(1) as thread:  # this one may have a running loop
+    with ThreadPoolExecutor(1) as thread:  # the calling thread may already have a running loop
         return thread.submit(copy_context().run, asyncio.run, value).result()
 
 
 async def _call_async(bound: Any) -> object:
+    """Await a task's `async` function, or call a plain one in a thread, and return its value."""
     value = bound() if inspect.iscoroutinefunction(bound) else await asyncio.to_thread(bound)
     return await value if inspect.iscoroutine(value) else value
