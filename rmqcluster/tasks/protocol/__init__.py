@@ -1,1 +1,1 @@
-"""What clients, schedulers and workers agree on: messages, queues, pace, and how a function is called."""
+"""What clients, schedulers and workers agree on: messages, queues, timing, and how a task's function is called."""

@@ -1,4 +1,8 @@
-"""Which classes an annotation allows, for a value and for what is inside it."""
+"""Works out from type annotations which classes a value, and each part inside it, is allowed to have.
+
+A payload never names a class, so `extended` uses this to rebuild enums, dataclasses and models. Every function returns
+*hints*: the alternatives that an annotation allows, with unions, aliases and type variables resolved.
+"""
 
 import inspect
 import sys
@@ -7,26 +11,30 @@ from functools import lru_cache
 from types import SimpleNamespace, UnionType
 from typing import Annotated, Any, Final, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
 
-Hints = tuple[Any, ...]  # the alternatives of a union; none where nothing is known
+Hints = tuple[Any, ...]  # the alternatives that an annotation allows; empty if nothing is known
 
 
 @lru_cache(maxsize=4096)
 def of_parameter(function: Callable[..., Any], place: str | int) -> Hints:
-    """By name or by position; "return" for the result."""
+    """Return the hints for a function's parameter, given by name or by position, or for its result with "return"."""
     signature = inspect.signature(function)
     parameters = list(signature.parameters.values())
     if place == "return":
-        written = [signature.return_annotation]
+        annotations = [signature.return_annotation]
     elif isinstance(place, int):
-        written = [parameter.annotation for parameter in parameters[place : place + 1]]
+        annotations = [parameter.annotation for parameter in parameters[place : place + 1]]
     else:
-        written = [p.annotation for p in parameters if p.name == place or p.kind is p.VAR_KEYWORD]
-    names = getattr(inspect.unwrap(function), "__globals__", {})
-    return _alternatives(_evaluated(written[0], names), {}) if written else ()
+        annotations = [
+            parameter.annotation
+            for parameter in parameters
+            if parameter.name == place or parameter.kind is parameter.VAR_KEYWORD
+        ]
+    namespace = getattr(inspect.unwrap(function), "__globals__", {})
+    return _alternatives(_evaluated(annotations[0], namespace), {}) if annotations else ()
 
 
 def of_field(hint: Any, name: str) -> Hints:
-    """Of a dataclass, a TypedDict or a NamedTuple, which may be generic."""
+    """Return the hints for a field of a dataclass, a TypedDict or a NamedTuple, which may be generic."""
     kind = class_of(hint)
     if hint is kind:
         return _of_plain_field(kind, name)
@@ -35,38 +43,46 @@ def of_field(hint: Any, name: str) -> Hints:
 
 
 def of_item(hints: Hints, index: int) -> Hints:
+    """Return the hints for the item at this index of a list, set or tuple that has these hints."""
     allowed: Hints = ()
     for hint in hints:
-        kind, arguments = class_of(hint), get_args(hint)
+        kind = class_of(hint)
+        arguments = get_args(hint)
         if names := getattr(kind, "_fields", ())[index : index + 1]:
             allowed += of_field(hint, names[0])
         elif arguments:
             is_fixed = kind is tuple and arguments[-1] is not ...
-            allowed += _all(arguments[index : index + 1] if is_fixed else arguments[:1], {})
+            allowed += _all_alternatives(arguments[index : index + 1] if is_fixed else arguments[:1], {})
     return _distinct(allowed)
 
 
 def of_key(hints: Hints) -> Hints:
-    return _all([get_args(hint)[0] for hint in hints if _is_mapping(hint) and get_args(hint)], {})
+    """Return the hints for the keys of a mapping that has these hints."""
+    return _all_alternatives([get_args(hint)[0] for hint in hints if _is_mapping(hint) and get_args(hint)], {})
 
 
 def of_value(hints: Hints, key: object) -> Hints:
+    """Return the hints for the value under this key of a mapping that has these hints."""
     allowed: Hints = ()
     for hint in filter(_is_mapping, hints):
         if hasattr(class_of(hint), "__required_keys__"):  # a TypedDict
             allowed += of_field(hint, str(key))
         else:
-            allowed += _all(get_args(hint)[1:], {})
+            allowed += _all_alternatives(get_args(hint)[1:], {})
     return _distinct(allowed)
 
 
 def class_of(hint: Any) -> Any:
+    """Return the class of a hint without its type arguments, such as `list` for `list[int]`."""
     return hint if type(hint) is type else get_origin(hint) or hint
 
 
 def _distinct(hints: Hints) -> Hints:
-    """Or the alternatives of a recursive union would double at each level. Not every hint has a hash."""
-    return hints if len(hints) < 2 else tuple(hint for at, hint in enumerate(hints) if hints.index(hint) == at)
+    """Remove duplicate hints, which for a recursive union would double at each level.
+
+    A set cannot be used, because not every hint is hashable.
+    """
+    return hints if len(hints) < 2 else tuple(hint for i, hint in enumerate(hints) if hints.index(hint) == i)
 
 
 def _is_mapping(hint: Any) -> bool:
@@ -75,43 +91,53 @@ def _is_mapping(hint: Any) -> bool:
 
 @lru_cache(maxsize=4096)
 def _of_plain_field(kind: type, name: str) -> Hints:
+    """Return the hints for a field of a class that is used without type arguments."""
     return _alternatives(_field(kind, name), {})
 
 
 @lru_cache(maxsize=4096)
 def _field(kind: type, name: str) -> Any:
+    """Return the evaluated annotation of a field of the class or of one of its bases, or None."""
     for owner in kind.__mro__:
-        if name in (written := inspect.get_annotations(owner)):
-            module = getattr(sys.modules.get(owner.__module__), "__dict__", {})
-            return _evaluated(written[name], {**vars(owner), owner.__name__: owner, **module})
+        if name in (annotations := inspect.get_annotations(owner)):
+            module_globals = getattr(sys.modules.get(owner.__module__), "__dict__", {})
+            return _evaluated(annotations[name], {**vars(owner), owner.__name__: owner, **module_globals})
     return None
 
 
-def _evaluated(written: object, names: dict[str, Any]) -> Any:
-    """One at a time: another annotation of the same function may name what only a type checker imports."""
+def _evaluated(annotation: object, namespace: dict[str, Any]) -> Any:
+    """Evaluate one annotation, which may be a string, in the namespace. Return None if that fails.
+
+    Annotations are evaluated one at a time, because another one of the same function may name something that only a
+    type checker imports.
+    """
     try:
-        return get_type_hints(SimpleNamespace(__annotations__={"hint": written}), names)["hint"]
+        return get_type_hints(SimpleNamespace(__annotations__={"hint": annotation}), namespace)["hint"]
     except (NameError, AttributeError, SyntaxError, TypeError):
         return None
 
 
-def _all(hints: Any, variables: Mapping[Any, Any]) -> Hints:
+def _all_alternatives(hints: Any, variables: Mapping[Any, Any]) -> Hints:
     return tuple(alternative for hint in hints for alternative in _alternatives(hint, variables))
 
 
 def _alternatives(hint: Any, variables: Mapping[Any, Any]) -> Hints:
-    origin, arguments = get_origin(hint), get_args(hint)
+    """Flatten an annotation into the alternatives that it allows. `variables` has the values of type variables."""
+    origin = get_origin(hint)
+    arguments = get_args(hint)
     if isinstance(hint, TypeVar):
-        return _all([variables[hint]] if hint in variables else [hint.__bound__, *hint.__constraints__], {})
+        return _all_alternatives(
+            [variables[hint]] if hint in variables else [hint.__bound__, *hint.__constraints__], {}
+        )
     if origin in (Union, UnionType):
-        return _all(arguments, variables)
+        return _all_alternatives(arguments, variables)
     if origin in (Annotated, Final):
         return _alternatives(arguments[0], variables)
     if origin is Literal:
         return tuple(map(type, arguments))
     if not isinstance(class_of(hint), type):  # a NewType, or an alias of the `type` statement
-        meant = getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None)
-        return () if meant is None else _alternatives(meant, variables)
+        underlying = getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None)
+        return () if underlying is None else _alternatives(underlying, variables)
     if origin and variables and (open_variables := getattr(hint, "__parameters__", ())):
         return (hint[tuple(variables.get(variable, Any) for variable in open_variables)],)
     return (hint,)

@@ -1,6 +1,7 @@
-"""Several messages in one, since brokers and clients take as long for a small message as for a large one.
+"""Packs several messages between scheduler and worker into one AMQP message, a *bundle*.
 
-Each is a line with its kind and its size, and then its body. Earlier releases do not read them.
+That pays because brokers and clients take about as long for a small message as for a large one. Inside a bundle, each
+message is a header line with its kind and size, followed by its body. Earlier releases cannot read bundles.
 """
 
 from collections.abc import Iterable, Iterator
@@ -8,18 +9,21 @@ from io import BytesIO
 
 from rmqcluster.tasks.protocol.messages import PAYLOAD_BYTES_MAX, TaskMessage, decode, encode
 
-BUNDLE = "bundle"  # their AMQP type
-MESSAGES_MAX, HEAD_BYTES_MAX = 200, 40
+BUNDLE = "bundle"  # the AMQP `type` property of a bundle
+MESSAGES_MAX = 200  # in one bundle
+HEAD_BYTES_MAX = 40  # the longest header line
 
 
 def packed(messages: Iterable[TaskMessage]) -> Iterator[bytes]:
-    """Bundles that have them all, in order."""
-    bundle, count = bytearray(), 0
+    """Pack the messages, in order, into as many bundles as the limits on number and size require."""
+    bundle = bytearray()
+    count = 0
     for message in messages:
         body = encode(message)
         if count == MESSAGES_MAX or (count and len(bundle) + len(body) > PAYLOAD_BYTES_MAX):
             yield bytes(bundle)
-            bundle, count = bytearray(), 0
+            bundle = bytearray()
+            count = 0
         bundle += f"{message.kind} {len(body)}\n".encode() + body
         count += 1
     if count:
@@ -27,15 +31,19 @@ def packed(messages: Iterable[TaskMessage]) -> Iterator[bytes]:
 
 
 def unpacked(kind: str | None, body: bytes) -> list[TaskMessage]:
-    """The messages of a bundle, or the one message that this is. Raises ValueError if any of them is wrong."""
+    """Decode an AMQP message of this type: return the messages of a bundle, or else a list with the single message.
+
+    Raises ValueError if any of them is malformed.
+    """
     if kind != BUNDLE:
         return [decode(kind, body)]
-    stream, found = BytesIO(body), list[TaskMessage]()
-    while head := stream.readline(HEAD_BYTES_MAX):
-        inner, digits = head.decode().split()
-        if len(found) == MESSAGES_MAX or not 0 < int(digits) <= len(body) - stream.tell():
+    stream = BytesIO(body)
+    messages = list[TaskMessage]()
+    while header := stream.readline(HEAD_BYTES_MAX):
+        inner_kind, size_text = header.decode().split()
+        if len(messages) == MESSAGES_MAX or not 0 < int(size_text) <= len(body) - stream.tell():
             raise ValueError("a bundle is too long, or cut short")
-        if len(body) > PAYLOAD_BYTES_MAX + HEAD_BYTES_MAX and len(head) + int(digits) < len(body):
+        if len(body) > PAYLOAD_BYTES_MAX + HEAD_BYTES_MAX and len(header) + int(size_text) < len(body):
             raise ValueError("only a bundle of one message may be so large")
-        found.append(decode(inner, stream.read(int(digits))))
-    return found
+        messages.append(decode(inner_kind, stream.read(int(size_text))))
+    return messages

@@ -1,4 +1,4 @@
-"""What an application says to its worker, and asks of it: hooks, exceptions with a meaning, and the running task."""
+"""The API that code inside a task uses: hooks, exceptions that control retries, and `current_task`."""
 
 import inspect
 import os
@@ -8,19 +8,20 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, Self, TypeVar
 
-RETRY_SECONDS_MAX = 30 * 86400  # as `messages` has it, which a task's process does not load
+RETRY_SECONDS_MAX = 30 * 86400  # repeated from `messages`, so that this module need not import it
 Hook = Callable[..., object]
 H = TypeVar("H", bound=Hook)
 
 
 class DoNotRetry(Exception):
-    """Raise it in a task to have it fail now, whatever retries it has left."""
+    """Raise this in a task to make it fail at once, even if it has retries left."""
 
-    __module__ = "rmqcluster.protocol.control"  # stored in tracebacks, where earlier releases look it up
+    # This is the module's path in earlier releases. It is stored in tracebacks, and those releases look it up.
+    __module__ = "rmqcluster.protocol.control"
 
 
 class RetryIn(Exception):
-    """Raise it in a task to have its next try wait so long, instead of the backoff. It uses up a retry."""
+    """Raise this in a task to set the delay before its next try, in place of the backoff. It uses up a retry."""
 
     __module__ = "rmqcluster.protocol.control"
 
@@ -38,13 +39,20 @@ class RetryIn(Exception):
 
 
 class TimeLimitExceeded(BaseException):
-    """Raised in a task at its `wall_seconds`, shortly before it is killed. `except Exception` does not catch it."""
+    """Raised inside a task when it reaches its `wall_seconds`, shortly before it is killed.
+
+    It is a BaseException, so `except Exception` does not catch it.
+    """
 
     __module__ = "rmqcluster.protocol.control"
 
 
 class Caught:
-    """SystemExit, KeyboardInterrupt and CancelledError are outcomes of a task like any other exception."""
+    """A context manager that suppresses any exception, and keeps it in `error`.
+
+    That includes SystemExit, KeyboardInterrupt and CancelledError, which are outcomes of a task like any other
+    exception.
+    """
 
     error: BaseException | None = None
 
@@ -58,10 +66,11 @@ class Caught:
 
 @dataclass(frozen=True, slots=True)
 class CurrentTask:
-    """The task that is running. `key` is "" if it has none.
+    """What a running task knows about itself, as `current_task()` returns it.
 
-    `try_number` is 1 plus the retries that it has used up. `attempt` is the number in its history, which also counts
-    offers that no worker started.
+    `name` is the name of its definition, and `key` is "" if it was submitted without one. `try_number` is 1 plus the
+    retries that it has used up. `attempt` is the number in its history, which also counts offers that no worker
+    started.
     """
 
     id: str
@@ -71,8 +80,10 @@ class CurrentTask:
     try_number: int = 1
 
 
-SLOT_ID = os.urandom(7).hex()  # each slot imports this once, and forks its tasks from that process
+# Identifies the worker's slot: each slot imports this module once, and forks its tasks from that process.
+SLOT_ID = os.urandom(7).hex()
 RUNNING: ContextVar[CurrentTask | None] = ContextVar("rmqcluster.task", default=None)
+# The hooks that the application has registered, which `lifecycle` calls.
 PROCESS_START: list[Hook] = []
 TASK_START: list[Hook] = []
 TASK_END: list[Hook] = []
@@ -80,31 +91,41 @@ TASK_FAILURE: list[Hook] = []
 
 
 def current_task() -> CurrentTask | None:
-    """The task that this code runs in; None if its function was called directly, or in a thread that it started."""
+    """Return the task that this code is running in.
+
+    Returns None if the function was called directly, and in a thread that the task has started.
+    """
     return RUNNING.get()
 
 
 def on_process_start(hook: H) -> H:
-    """Call `hook()`, plain or `async`, in each process that runs tasks, before its first one."""
+    """Register `hook()`, plain or `async`, to be called in each process that runs tasks, before its first task."""
     return _register(PROCESS_START, hook, "on_process_start")
 
 
 def on_task_start(hook: H) -> H:
-    """Call `hook(task)`, plain or `async`, before each task. If it raises, the task fails without having run."""
+    """Register `hook(task)`, plain or `async`, to be called before each task.
+
+    If the hook raises an exception, the task fails without having run.
+    """
     return _register(TASK_START, hook, "on_task_start", "task")
 
 
 def on_task_end(hook: H) -> H:
-    """Call `hook(task)`, plain or `async`, after each task, also after one that has raised."""
+    """Register `hook(task)`, plain or `async`, to be called after each task, even one that has raised an exception."""
     return _register(TASK_END, hook, "on_task_end", "task")
 
 
 def on_task_failure(hook: H) -> H:
-    """Call `hook(task, error)`, plain or `async`, for each try that raises anything but `Postpone`."""
+    """Register `hook(task, error)`, plain or `async`, to be called after each try that raises an exception.
+
+    It is not called for `Postpone`, or for a cancellation.
+    """
     return _register(TASK_FAILURE, hook, "on_task_failure", "task", "error")
 
 
 def _register(hooks: list[Hook], hook: H, decorator: str, *parameters: Any) -> H:
+    """Add the hook to the list, unless it is there already. Raises TypeError if it cannot take those parameters."""
     try:
         inspect.signature(hook).bind(*parameters)
     except TypeError:

@@ -1,4 +1,7 @@
-"""Finds the modules with tasks in a Django project. The import check and each worker do so in the same way."""
+"""Finds the modules that have tasks in a Django project.
+
+Both the check of a deploy's imports and each worker use it, so they find the same tasks.
+"""
 
 import os
 import pkgutil
@@ -15,23 +18,28 @@ from rmqcluster.errors import ConfigurationError
 from rmqcluster.tasks.protocol import frameworks
 from rmqcluster.tasks.protocol.functions import ForeignTask, TaskFunction
 
+# The packages of other task queues, for which an installed library may have a module `tasks`.
 OTHER_QUEUES = ("celery", "django_q", "django_rq", "dramatiq", "huey", "procrastinate", "rq")
-_WITHOUT_TASKS = ("__main__", "conftest", "migrations", "tests")
+_WITHOUT_TASKS = ("__main__", "conftest", "migrations", "tests")  # submodules that are not imported
 
 
 def expanded(modules: Sequence[str]) -> list[str]:
-    """With the project's modules in place of `django:SETTINGS`. DJANGO_SETTINGS_MODULE wins over those settings.
+    """Return the names of the modules, with `django:SETTINGS` replaced by the project's modules that have tasks.
 
-    Raises ConfigurationError if there is no task at all, and whatever an import raises.
+    In that case Django is set up, and the module `tasks` of each installed app is imported. DJANGO_SETTINGS_MODULE
+    takes precedence over the settings in the name. Raises ConfigurationError if there is no task at all, and whatever
+    an import raises.
     """
-    named = [name for name in modules if not name.startswith(DJANGO_PREFIX)]
-    if not (projects := [name.removeprefix(DJANGO_PREFIX) for name in modules if name not in named]):
-        return named
-    settings = os.environ[frameworks.SETTINGS_VARIABLE] = os.environ.get(frameworks.SETTINGS_VARIABLE) or projects[0]
+    plain_modules = [name for name in modules if not name.startswith(DJANGO_PREFIX)]
+    if not (settings_modules := [name.removeprefix(DJANGO_PREFIX) for name in modules if name not in plain_modules]):
+        return plain_modules
+    settings = os.environ[frameworks.SETTINGS_VARIABLE] = (
+        os.environ.get(frameworks.SETTINGS_VARIABLE) or settings_modules[0]
+    )
     frameworks.set_up_django()
     for app in import_module("django.apps").apps.get_app_configs():
         _import_tasks_of(app)
-    if names := [*_modules_with_tasks(), *named]:
+    if names := [*_modules_with_tasks(), *plain_modules]:
         return names
     raise ConfigurationError(
         f"the installed apps of {settings} have no task for rmqcluster. Write one in an app's tasks.py, and for "
@@ -40,6 +48,7 @@ def expanded(modules: Sequence[str]) -> list[str]:
 
 
 def _import_tasks_of(app: Any) -> None:
+    """Import the module or package `tasks` of an installed app, if it has one."""
     name = f"{app.name}.tasks"
     if not hasattr(app.module, "__path__") or find_spec(name) is None:
         return
@@ -53,17 +62,18 @@ def _import_tasks_of(app: Any) -> None:
 
 
 def _import_with_submodules(name: str) -> None:
-    for below in pkgutil.iter_modules(getattr(import_module(name), "__path__", ())):
-        if below.name not in _WITHOUT_TASKS and not below.name.startswith("test_"):
-            _import_with_submodules(f"{name}.{below.name}")
+    for submodule in pkgutil.iter_modules(getattr(import_module(name), "__path__", ())):
+        if submodule.name not in _WITHOUT_TASKS and not submodule.name.startswith("test_"):
+            _import_with_submodules(f"{name}.{submodule.name}")
 
 
 def _modules_with_tasks() -> Iterator[str]:
-    """Of all that are imported, the first that has each task. Not isinstance, which would evaluate lazy objects."""
-    seen: set[int] = set()
+    """Yield the name of each imported module that has a task which no earlier module had."""
+    earlier_tasks: set[int] = set()
     for name, module in list(sys.modules.items()):
         members = list(vars(module).values()) if type(module) is ModuleType else []
+        # isinstance would evaluate Django's lazy objects, so look at the type's bases instead.
         tasks = {id(member) for member in members if not {TaskFunction, ForeignTask}.isdisjoint(type(member).__mro__)}
-        if tasks - seen:
-            seen |= tasks
+        if tasks - earlier_tasks:
+            earlier_tasks |= tasks
             yield name

@@ -1,4 +1,8 @@
-"""The one event loop of a process that runs tasks. Imported on demand, because asyncio makes every fork slower."""
+"""The single event loop on which a worker's process runs `async` tasks and hooks.
+
+The loop lasts from task to task. `lifecycle` imports this module only on demand, because asyncio makes every fork
+slower.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Generator
@@ -9,15 +13,15 @@ from typing import Any
 from rmqcluster.tasks.protocol.control import Caught, TimeLimitExceeded
 
 _runner = asyncio.Runner()
-_lasting: set[asyncio.Task[Any]] = set()
-_awaited: list["Interruptible"] = []
+_lasting: set[asyncio.Task[Any]] = set()  # asyncio tasks that may outlive the task that is running
+_awaited: list["Interruptible"] = []  # what `run` is waiting for, if anything
 
-# Libraries clean up after a CancelledError, so it is both.
+# Libraries clean up after a CancelledError, so the time limit is raised as an exception that is one too.
 _Cancellation = type("TimeLimitExceeded", (TimeLimitExceeded, asyncio.CancelledError), {"__module__": "rmqcluster"})
 
 
 class Interruptible:
-    """Awaits something, in which `interrupt` raises TimeLimitExceeded where it waits."""
+    """Wraps an awaitable, so that `interrupt` can raise TimeLimitExceeded at the point where it is waiting."""
 
     def __init__(self, awaitable: Awaitable[Any]) -> None:
         self._steps = awaitable.__await__()
@@ -25,20 +29,24 @@ class Interruptible:
         self._reason = ""
 
     def interrupt(self, reason: str) -> None:
+        """Raise TimeLimitExceeded with this reason inside the awaitable, if it is being awaited."""
         if self._task is not None:
             self._reason = reason
             self._task.cancel()
 
     def __await__(self) -> Generator[Any, None, Any]:
-        self._task, thrown = asyncio.current_task(), None
+        """Drive the awaitable as `await` would, but turn the cancellation by `interrupt` into the time limit."""
+        self._task = asyncio.current_task()
+        error = None
         try:
             while True:
-                future = self._steps.send(None) if thrown is None else self._steps.throw(thrown)
+                future = self._steps.send(None) if error is None else self._steps.throw(error)
                 with Caught() as caught:
                     yield future
-                thrown = caught.error
-                if self._reason and isinstance(thrown, asyncio.CancelledError):
-                    thrown, self._reason = _Cancellation(self._reason), ""
+                error = caught.error
+                if self._reason and isinstance(error, asyncio.CancelledError):
+                    error = _Cancellation(self._reason)
+                    self._reason = ""
         except StopIteration as end:
             return end.value
         finally:
@@ -46,13 +54,17 @@ class Interruptible:
 
 
 def run(awaitable: Awaitable[Any], context: Context | None = None) -> Any:
-    """Like `asyncio.run`, but the loop stays, and with it the connections that belong to it."""
-    loop, caught = _loop(), Caught()
-    asyncio.set_event_loop(loop)  # a plain function may have called asyncio.run
+    """Run the awaitable to its end, and return its value.
+
+    Unlike with `asyncio.run`, the loop stays open, and with it the connections that belong to it.
+    """
+    loop = _loop()
+    caught = Caught()
+    asyncio.set_event_loop(loop)  # a plain function may have unset it by calling asyncio.run
 
     async def outcome() -> Any:
         _awaited.append(Interruptible(awaitable))
-        with caught:  # the loop would replace a CancelledError
+        with caught:  # keep the original exception, since the loop would replace a CancelledError
             return await _awaited[-1]
 
     try:
@@ -65,7 +77,11 @@ def run(awaitable: Awaitable[Any], context: Context | None = None) -> Any:
 
 
 def interrupt(reason: str) -> bool:
-    """From a signal handler. False unless `run` waits; then the handler can raise in the code that is running."""
+    """Raise TimeLimitExceeded in what `run` is waiting for. This is called from a signal handler.
+
+    Returns False, and does nothing, if `run` is not active or a coroutine is executing right now. The handler can then
+    raise the exception itself, in the code that is running.
+    """
     if not _awaited or asyncio.current_task(_loop()) is not None:
         return False
     _loop().call_soon_threadsafe(_awaited[-1].interrupt, reason)
@@ -73,20 +89,22 @@ def interrupt(reason: str) -> bool:
 
 
 def keep_tasks() -> None:
-    """Those that exist now belong to the process."""
+    """Mark the asyncio tasks that exist now as belonging to the process, so that they do not count as stray."""
     _lasting.update(_tasks())
 
 
 def has_stray_tasks() -> bool:
+    """Tell whether an asyncio task is still running that `keep_tasks` has not marked."""
     return not _tasks() <= _lasting
 
 
 def close() -> None:
-    """Cancel what still runs, as `asyncio.run` does at its end."""
+    """Cancel whatever is still running and close the loop, as `asyncio.run` does at its end."""
     _runner.close()
 
 
 def _tasks() -> set[asyncio.Task[Any]]:
+    """Return the loop's unfinished asyncio tasks, without creating the loop if there is none yet."""
     return asyncio.all_tasks(_loop()) if _loop.cache_info().currsize else set()
 
 

@@ -1,7 +1,12 @@
-"""Values as the JSON of the extended form, and back.
+"""Converts Python values that plain JSON cannot carry to the JSON of the *extended form*, and back.
 
-The JSON says where an enum, a dataclass or a pydantic model was, but never which: only an annotation names a class.
-Everything else outside such an object arrives as plain JSON would, whatever its annotation.
+`values` uses this for the arguments and results of task functions. To *pack* a value is to turn it into data that JSON
+can carry: scalars become tagged strings like `~uuid:…` (see `scalars`), and objects become dicts like `{"~dataclass":
+{…}}`.
+
+The JSON says where an enum, a dataclass or a pydantic model was, but never which class it had. Only the function's
+annotation names a class, and *hints* are the alternatives that it allows (see `annotations`). Outside such an object,
+annotations convert nothing: a tuple arrives as a list, as it would in plain JSON.
 """
 
 import dataclasses
@@ -34,22 +39,30 @@ from rmqcluster.tasks.protocol.messages import PAYLOAD_BYTES_MAX
 from rmqcluster.tasks.protocol.pydantic_effort import risks_of, spend_on_model
 from rmqcluster.tasks.protocol.scalars import MARK, tagged, untagged
 
-DATACLASS, MODEL, UNSET = f"{MARK}dataclass", f"{MARK}model", f"{MARK}unset"
+# The keys that mark a packed object. `UNSET` lists the fields that were not set, for each model inside a model.
+DATACLASS = f"{MARK}dataclass"
+MODEL = f"{MARK}model"
+UNSET = f"{MARK}unset"
 ANNOTATE = "annotate it with its exact class, which must be imported at run time"
 _PLAIN = (str, int, float, type(None))
-_COLLECTIONS, _TEXTS = (list, tuple, set, frozenset, deque), (str, bytes, bytearray)
-_UNSIZED = frozenset({int, float, bool, type(None), UUID, Decimal, date, datetime})
-_SMALL = 4096  # parts of a value, and characters of each
-_ERRORS_MAX = 1000  # of pydantic, which is slow to put more into words
+_COLLECTIONS = (list, tuple, set, frozenset, deque)
+_TEXTS = (str, bytes, bytearray)
+_UNSIZED = frozenset({int, float, bool, type(None), UUID, Decimal, date, datetime})  # counted as a few bytes each
+_SMALL = 4096  # a value is small with up to this many parts, each shorter than this many characters
+_ERRORS_MAX = 1000  # more validation errors than this are only counted, because pydantic is slow to describe them
 
 
 class Packer:
-    """Raises TypeError, ValueError and TooMuchEffort."""
+    """Packs values into data that JSON can carry. Raises TypeError, ValueError and TooMuchEffort for what cannot be
+    sent.
+    """
 
-    needs_check = False  # has it packed something that needs an annotation, or may be slow to decode?
+    # Set once it has packed something that needs an annotation or may be slow to decode. The sender must then
+    # decode the value as a check.
+    needs_check = False
 
     def pack(self, value: Any, inside: str = "") -> Any:
-        """`inside`: the kind of object that holds the value, if any."""
+        """Return the packed form of the value. `inside` is `DATACLASS` or `MODEL` if such an object holds it."""
         if isinstance(value, _PLAIN):
             return MARK + value if isinstance(value, str) and value.startswith(MARK) else value
         if isinstance(value, dict):
@@ -58,7 +71,9 @@ class Packer:
             return {self._key(key, inside): self.pack(item, inside) for key, item in value.items()}
         if isinstance(value, list | tuple):
             return [self.pack(item, inside) for item in value]
-        if inside and isinstance(value, set | frozenset):  # sorted, as a key's payload must repeat exactly
+        # A set is sorted, because a submission that is repeated under the same key must have exactly the same
+        # payload.
+        if inside and isinstance(value, set | frozenset):
             return sorted((self.pack(item, inside) for item in value), key=repr)
         if not isinstance(value, Enum) and (text := tagged(value)):
             return text
@@ -68,10 +83,11 @@ class Packer:
         return self._object(value)
 
     def _object(self, value: Any) -> Any:
+        """Pack an enum, a pydantic model or a dataclass. Raises TypeError for anything else."""
         if isinstance(value, Enum):
             return f"{MARK}enum:{json.dumps(self.pack(value.value), allow_nan=False)}"
         if _is_model(type(value)):
-            if risks_of(value.__class__).nests_unions:  # dumping tries their alternatives too
+            if risks_of(value.__class__).nests_unions:  # pydantic tries the alternatives of unions when it dumps, too
                 effort = Effort()
                 effort.allow(PAYLOAD_BYTES_MAX)
                 spend_on_model(effort, type(value), value)
@@ -83,6 +99,7 @@ class Packer:
         raise TypeError(f"a value of type {type(value).__name__} cannot be sent")
 
     def _key(self, key: object, inside: str) -> Any:
+        """Pack the key of a dict. Inside an object, a key that is not text is tagged, so that it keeps its type."""
         packed = self.pack(key, inside)
         if not isinstance(packed, _PLAIN):
             raise TypeError(f"a {type(key).__name__} cannot be the key of a dict")
@@ -90,19 +107,28 @@ class Packer:
 
 
 class Unpacker(Effort):
-    """Decodes the values of one payload or result. Raises ValueError, TypeError and TooMuchEffort."""
+    """Unpacks the values of one payload or result, within one budget of steps.
 
-    # Seen so far; with neither, most models need no estimate.
+    Raises ValueError and TypeError for what does not fit its annotation, and TooMuchEffort if the budget runs out.
+    """
+
+    # What the values have contained so far. Without either, most models are quick to validate and need no
+    # estimate.
     _has_long_decimal = _has_many_items = False
 
     def __init__(self, size_bytes: int = 0) -> None:
         self.allow(size_bytes)
-        # What each packed object is not, and why, so that no outer alternative tries that again. Successes are not
-        # kept, as a constructor may have changed them. The object is, so that no other gets its id.
+        # By the id of a packed object: the hints that it did not fit, each with the reason, so that no other
+        # alternative of an outer union tries them again. Successes are not cached, because a constructor may have
+        # changed them. Each entry also holds the packed object, so that no other object can get its id.
         self._misfits: dict[int, list[tuple[Any, str, object]]] = {}
 
     def unpack(self, packed: Any, hints: Hints | None, in_dataclass: bool = False) -> Any:
-        """Without hints, an object is a dict and an enum its value."""
+        """Rebuild a value from its packed form, using the classes that `hints` allows.
+
+        If `hints` is None, an object becomes a dict and an enum its value. With `in_dataclass`, the hints also restore
+        tuples, sets, and enums that were sent as plain values.
+        """
         if isinstance(packed, list):
             return self._list(packed, hints, in_dataclass)
         if isinstance(packed, dict):
@@ -121,20 +147,24 @@ class Unpacker(Effort):
                     self._has_long_decimal = True
                 return value
             packed = parse_json(text) if name == "key" else packed[1:]
-            self._has_many_items |= isinstance(packed, (list, dict))  # which were not counted
+            # The items inside a key's JSON have not been counted, so assume that there are many.
+            self._has_many_items |= isinstance(packed, (list, dict))
         if in_dataclass and hints and type(packed) not in hints and any(_is_enum(hint) for hint in hints):
             with suppress(ValueError):
                 return self._member(Packer().pack(packed), hints)
         return packed
 
     def _list(self, packed: list[Any], hints: Hints | None, in_dataclass: bool) -> Any:
+        """Unpack a list. Inside a dataclass it becomes a tuple or a set, if the hints allow that and no list."""
         self.spend(len(packed), UNIONS)
         self._has_many_items |= len(packed) > FEW_KEYS
         items = [
-            self.unpack(item, hints and annotations.of_item(hints, at), in_dataclass) for at, item in enumerate(packed)
+            self.unpack(item, hints and annotations.of_item(hints, i), in_dataclass) for i, item in enumerate(packed)
         ]
         kinds = [class_of(hint) for hint in hints] if in_dataclass and hints else []
-        for kind in () if list in kinds else kinds:
+        if list in kinds:
+            return items
+        for kind in kinds:
             if kind in (set, frozenset) and len(items) > FEW_KEYS:
                 self.spend(_key_steps(items, packed), COLLISIONS)
             if kind in (tuple, set, frozenset):
@@ -144,6 +174,7 @@ class Unpacker(Effort):
         return items
 
     def _dict(self, packed: dict[str, Any], hints: Hints | None, in_dataclass: bool) -> dict[Any, Any]:
+        """Unpack the keys and values of a dict, and charge the budget for keys with equal hashes."""
         self.spend(len(packed), UNIONS)
         key_hints = hints and annotations.of_key(hints)
         keys = [self.unpack(key, key_hints, in_dataclass) if key_hints or MARK in key else key for key in packed]
@@ -151,16 +182,17 @@ class Unpacker(Effort):
             self._has_many_items = True
             self.spend(_key_steps(keys, packed), COLLISIONS)
         return {
-            keys[at]: self.unpack(item, hints and annotations.of_value(hints, name), in_dataclass)
-            for at, (name, item) in enumerate(packed.items())
+            keys[i]: self.unpack(item, hints and annotations.of_value(hints, name), in_dataclass)
+            for i, (name, item) in enumerate(packed.items())
         }
 
     def _member(self, packed: Any, hints: Hints) -> Enum:
+        """Return the member with this packed value, of the first enum among the hints that has one."""
         kinds = list(filter(_is_enum, hints))
         for kind in kinds:
             with suppress(ValueError):
                 return kind(self.unpack(packed, None))  # type: ignore[no-any-return]
-            for member in kind:  # a tuple has become a list
+            for member in kind:  # a member whose value is a tuple was sent as a list
                 if isinstance(member.value, tuple) and Packer().pack(member.value) == packed:
                     return member  # type: ignore[no-any-return]
         if not kinds:
@@ -168,19 +200,21 @@ class Unpacker(Effort):
         raise ValueError(f"{packed!r:.80} is no value of {' or '.join(kind.__name__ for kind in kinds)}")
 
     def _object(self, packed: dict[str, Any], hints: Hints | None) -> Any:
+        """Rebuild a dataclass or a model as the first of the hinted classes that accepts its fields."""
         is_model = MODEL in packed
         content = packed[MODEL if is_model else DATACLASS]
         if hints is None:
             return self.unpack(content, None)
         is_kind = _is_model if is_model else _is_dataclass
         candidates = [hint for hint in hints if is_kind(class_of(hint))]
-        if len(candidates) > 1 and isinstance(content, dict):  # of a union, first those with the most similar fields
+        # In a union, first try the classes whose fields are most like those that were sent.
+        if len(candidates) > 1 and isinstance(content, dict):
             candidates.sort(key=lambda hint: len(content.keys() ^ _field_names(class_of(hint))))
-        known = self._misfits.get(id(packed), ())
+        misfits = self._misfits.get(id(packed), ())
         reasons: list[str] = []
         for hint in candidates:
-            if known and (earlier := [reason for tried, reason, _ in known if tried == hint]):
-                reasons += earlier
+            if misfits and (earlier_reasons := [reason for tried_hint, reason, _ in misfits if tried_hint == hint]):
+                reasons += earlier_reasons
                 continue
             try:
                 return self._model(hint, content, packed.get(UNSET, ())) if is_model else self._dataclass(hint, content)
@@ -193,39 +227,49 @@ class Unpacker(Effort):
         raise ValueError(reasons[0] if reasons else f"it has a {kind} where its annotation has none; {ANNOTATE}")
 
     def _dataclass(self, hint: Any, content: dict[str, Any]) -> Any:
+        """Build a dataclass from its packed fields. Those that its constructor does not take are set afterwards."""
         self.spend(len(content) + 1, UNIONS)
         kind = class_of(hint)
-        given = {name: self.unpack(item, annotations.of_field(hint, name), True) for name, item in content.items()}
-        later = {f.name: given.pop(f.name) for f in dataclasses.fields(kind) if not f.init and f.name in given}
+        arguments = {name: self.unpack(item, annotations.of_field(hint, name), True) for name, item in content.items()}
+        non_init_values = {
+            field.name: arguments.pop(field.name)
+            for field in dataclasses.fields(kind)
+            if not field.init and field.name in arguments
+        }
         if hasattr(kind, "__pydantic_core_schema__"):
-            self._spend_on_validation(kind, given)
-        value = kind(**given)
-        for name, item in later.items():
+            self._spend_on_validation(kind, arguments)
+        value = kind(**arguments)
+        for name, item in non_init_values.items():
             object.__setattr__(value, name, item)
         return value
 
     def _model(self, kind: Any, content: Any, unset: Any) -> Any:
-        given = self.unpack(content, None)
-        self._spend_on_validation(kind, given)
-        value = kind.model_validate(given, strict=False, by_alias=False, by_name=True)
-        for names, model in zip(unset, _models_in(value), strict=False):  # for the receiver's `exclude_unset`
+        """Validate a pydantic model from its packed fields, and restore which of them the sender had not set."""
+        data = self.unpack(content, None)
+        self._spend_on_validation(kind, data)
+        value = kind.model_validate(data, strict=False, by_alias=False, by_name=True)
+        for names, model in zip(unset, _models_in(value), strict=False):  # the receiver may use `exclude_unset`
             model.model_fields_set.difference_update(names)
         return value
 
-    def _spend_on_validation(self, kind: Any, given: object) -> None:
+    def _spend_on_validation(self, kind: Any, data: object) -> None:
+        """Charge the budget with an estimate of pydantic's work, unless class and data have nothing that is slow."""
         risks = risks_of(kind)
         may_collide = risks.hashes_numbers and self._has_many_items
         if risks.nests_unions or risks.parses_text or may_collide or self._has_long_decimal:
-            spend_on_model(self, kind, given)
+            spend_on_model(self, kind, data)
 
 
 def repeats_too_much(value: object) -> bool:
-    """Would the parts that it holds more than once fill a payload by themselves? Raises RecursionError.
+    """Tell whether the parts that the value holds more than once would fill a payload by themselves.
 
-    Forty lists that each hold the next one twice are small in memory, and terabytes as JSON.
+    Forty lists that each hold the next one twice are small in memory, and terabytes as JSON. Raises RecursionError
+    for a value that contains itself or is nested too deeply.
     """
     parts: list[Any] = [value]
-    for part in parts:  # most values are small even when written out, which is quicker to see
+    # Most values are small even with every repeat written out, and that is quicker to check. The list grows
+    # during the loop; a `break` means that the value is not small.
+    for part in parts:
         if (kind := type(part)) in _UNSIZED or (kind is str and len(part) < _SMALL):
             continue
         if kind is dict:
@@ -247,12 +291,17 @@ def repeats_too_much(value: object) -> bool:
 
 
 def _least_bytes(value: Any, sizes: dict[int, tuple[int, object]], repeats: list[int]) -> int:
-    """`sizes` keeps each value beside its size, so that no other gets its id."""
-    if known := sizes.get(id(value)):
-        if not known[0]:
+    """Return a lower bound for the value's size as JSON, and append the size of each repeated part to `repeats`.
+
+    `sizes` has the size of each part visited so far by its id, or 0 while that part is still being measured. It also
+    holds the part itself, so that no other object can get its id.
+    """
+    if entry := sizes.get(id(value)):
+        known_size = entry[0]
+        if not known_size:
             raise RecursionError("it contains itself")
-        repeats.append(known[0])
-        return known[0]
+        repeats.append(known_size)
+        return known_size
     sizes[id(value)] = 0, value
     size = 1 + len(value) if isinstance(value, _TEXTS) else 1
     for part in _contents(value):
@@ -265,30 +314,36 @@ def _least_bytes(value: Any, sizes: dict[int, tuple[int, object]], repeats: list
 
 
 def _contents(value: Any) -> Iterable[Any]:
+    """Return the parts directly inside a container, model or dataclass that would be sent; none for a scalar."""
     if isinstance(value, dict):
         return [*value, *value.values()]
     if isinstance(value, _COLLECTIONS):
         return value
     if _is_model(type(value)):
-        sent = [vars(value).get(name) for name, field in value.__pydantic_fields__.items() if not field.exclude]
-        return [*sent, *(value.model_extra or {}).values()]
+        field_values = [vars(value).get(name) for name, field in value.__pydantic_fields__.items() if not field.exclude]
+        return [*field_values, *(value.model_extra or {}).values()]
     return [DATACLASS, *_fields(value).values()] if dataclasses.is_dataclass(type(value)) else ()
 
 
 def check_same(sent: Any, arrived: Any, where: str = "it") -> None:
-    """Raises ValueError for what would arrive changed: as another class, or through a validator or a serializer."""
+    """Check that a value is unchanged after packing and unpacking. `where` names it in the error.
+
+    Raises ValueError if it has arrived as another class, or if a validator or a serializer has changed it.
+    """
     if isinstance(sent, _PLAIN):
         is_same = sent == arrived
     elif isinstance(sent, dict | list | tuple):
         is_same = isinstance(arrived, dict if isinstance(sent, dict) else list | tuple) and len(sent) == len(arrived)
-        for item, arrived_item in zip(_parts(sent), _parts(arrived), strict=True) if is_same else ():
-            check_same(item, arrived_item, where)
+        if is_same:
+            for item, arrived_item in zip(_parts(sent), _parts(arrived), strict=True):
+                check_same(item, arrived_item, where)
     elif text := tagged(sent):
         is_same = text == tagged(arrived)
     elif type(sent) is not type(arrived):
         raise ValueError(f"{where} would arrive as {type(arrived).__name__}, not {type(sent).__name__}; {ANNOTATE}")
     elif _is_model(type(sent)) or dataclasses.is_dataclass(sent):
-        is_same, fields = True, _fields(arrived)
+        is_same = True
+        fields = _fields(arrived)
         for name, item in _fields(sent).items():
             check_same(item, fields.get(name), f"{type(sent).__name__}.{name}")
     else:
@@ -298,17 +353,23 @@ def check_same(sent: Any, arrived: Any, where: str = "it") -> None:
 
 
 def _parts(container: Any) -> Any:
-    """Of a dict, also the keys that are plain enums; JSON may have turned the others into text."""
+    """Return the items of a container that `check_same` compares.
+
+    For a dict these are its values, and the keys that are enums but no `str` or number. JSON may have turned its other
+    keys into text.
+    """
     if not isinstance(container, dict):
         return container
     return [[key for key in container if isinstance(key, Enum) and not isinstance(key, _PLAIN)], *container.values()]
 
 
 def _key_steps(keys: Any, sources: Any) -> int:
+    """Return the steps that hash collisions among these keys cost. Text has salted hashes, so it costs none."""
     return 0 if set(map(type, keys)) == {str} else collision_steps(keys, sources)
 
 
 def _in_words(error: Any) -> str:
+    """Describe an exception briefly, for an error message."""
     is_of_pydantic = isinstance(error, getattr(sys.modules.get("pydantic_core"), "ValidationError", ()))
     if is_of_pydantic and error.error_count() > _ERRORS_MAX:
         return f"{error.error_count()} validation errors"
@@ -316,6 +377,7 @@ def _in_words(error: Any) -> str:
 
 
 def _models_in(value: Any) -> Iterator[Any]:
+    """Yield the value if it is a pydantic model, and then every model inside it, depth first."""
     if _is_model(type(value)):
         yield value
         value = _fields(value)
@@ -325,6 +387,7 @@ def _models_in(value: Any) -> Iterator[Any]:
 
 
 def _fields(value: Any) -> dict[str, Any]:
+    """Return the fields of a dataclass or a model by name, including a model's extra fields."""
     declared = {name: getattr(value, name) for name in _field_names(type(value)) if hasattr(value, name)}
     return declared | (value.model_extra or {}) if _is_model(type(value)) else declared
 
@@ -342,5 +405,8 @@ def _is_dataclass(kind: type) -> bool:
 
 
 def _is_model(kind: type) -> bool:
-    """Imports nothing: a process that has a model has imported pydantic."""
+    """Tell whether the class is a model of pydantic 2.
+
+    This imports nothing, because a process that has a model has already imported pydantic.
+    """
     return getattr(sys.modules.get("pydantic.main"), "BaseModel", None) in kind.__mro__ and hasattr(kind, "model_dump")

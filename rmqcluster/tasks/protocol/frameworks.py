@@ -1,6 +1,6 @@
-"""What Django and SQLAlchemy need in a process that forks, and runs one task after the other.
+"""Looks after the connections of Django and SQLAlchemy in a worker's processes, which fork and run many tasks.
 
-Neither is imported unless the application asks for it.
+Neither framework is imported unless the application uses it.
 """
 
 import gc
@@ -14,27 +14,30 @@ from typing import Any
 
 from rmqcluster.tasks.application.app_modules import SETTINGS_VARIABLE as SETTINGS_VARIABLE
 
-# These keep their backends in a context variable, so each task would connect again. Databases are kept by thread.
+# Django's handlers for caches and task backends, by module. They keep their backends in a context variable, so
+# each task would connect again. Database connections are kept by thread, and do not have that problem.
 _BACKEND_HANDLERS = {"django.core.cache": "caches", "django.tasks": "task_backends", "django_tasks": "task_backends"}
-_idle_backends: list[list[tuple[Any, str, object]]] = []  # for each task that has left some: handler, alias, backend
+# The backends that finished tasks have left for reuse: for each task, a list of (handler, alias, backend).
+_idle_backends: list[list[tuple[Any, str, object]]] = []
 
 
 def has_django() -> bool:
-    """Is it set up?"""
+    """Tell whether Django has been set up in this process."""
     registry = sys.modules.get("django.apps")
     return registry is not None and bool(registry.apps.ready)
 
 
 def set_up_django() -> None:
-    """Once, and only if the environment names its settings."""
+    """Set Django up, if the environment names its settings and it is not set up yet."""
     if os.environ.get(SETTINGS_VARIABLE) and not has_django():
         import_module("django").setup()
 
 
 def check_django_connections(is_starting: bool, is_alone: bool) -> None:
-    """Around a task, for this thread: what Django does around a request, and a kept connection is tested first.
+    """Tidy this thread's database connections before or after a task, as Django does around a request.
 
-    One that works is closed only if no other task may be using it.
+    With `is_starting`, a connection that was kept open is also tested, and closed if it is broken. A working one is
+    closed for its age only with `is_alone`, which says that no other task may be using it.
     """
     database = import_module("django.db")
     if is_alone:
@@ -50,13 +53,13 @@ def check_django_connections(is_starting: bool, is_alone: bool) -> None:
 
 
 def reuse_django_backends() -> None:
-    """Before a task, in its context: it takes over the caches and task backends of one that has ended."""
+    """Give a task the caches and task backends of one that has ended. Call it in the new task's context."""
     for handler, alias, backend in _idle_backends.pop() if _idle_backends else ():
         handler[alias] = backend
 
 
 def keep_django_backends() -> None:
-    """After a task, in its context."""
+    """Keep the caches and task backends that a task has used, for a later one. Call it in the ended task's context."""
     handlers: list[Any] = [getattr(sys.modules.get(module), name, ()) for module, name in _BACKEND_HANDLERS.items()]
     used = [(handler, alias) for handler in handlers for alias in handler if hasattr(handler._connections, alias)]
     if used:
@@ -64,7 +67,10 @@ def keep_django_backends() -> None:
 
 
 def release_connections() -> None:
-    """After the imports: forks that shared a connection would read each other's answers."""
+    """Close the connections that Django and SQLAlchemy opened while the application was imported.
+
+    Forks that shared a connection would read each other's answers.
+    """
     if has_django():
         for connection in import_module("django.db").connections.all(initialized_only=True):
             connection.close()
@@ -73,28 +79,37 @@ def release_connections() -> None:
         if (cache := sys.modules.get("django.core.cache")) is not None:
             cache.close_caches()
     if (sqlalchemy := sys.modules.get("sqlalchemy")) is not None:
-        # Not isinstance, which would evaluate lazy objects.
-        for engine in [one for one in gc.get_objects() if issubclass(type(one), sqlalchemy.engine.Engine)]:
+        # isinstance would evaluate lazy objects, so look at the type instead.
+        for engine in [
+            candidate for candidate in gc.get_objects() if issubclass(type(candidate), sqlalchemy.engine.Engine)
+        ]:
             is_in_memory = engine.name == "sqlite" and not isinstance(engine.pool, sqlalchemy.pool.QueuePool)
-            if not is_in_memory:  # its connection is its data
-                engine.dispose(close=not getattr(engine.dialect, "is_async", False))  # whose loop has ended
+            if not is_in_memory:  # an in-memory database would vanish with its connection
+                # An async engine's connections are dropped without closing them, because their loop has ended.
+                engine.dispose(close=not getattr(engine.dialect, "is_async", False))
 
 
 def open_connections() -> list[str]:
-    """Where this process's connections lead. Sharing a socket for datagrams does no harm, so those are left out."""
+    """Return the peers of this process's open stream sockets, such as "10.0.0.5 port 5432".
+
+    Sharing a datagram socket between forks does no harm, so those are left out.
+    """
     gc.collect()
     peers = set()
     for name in os.listdir("/proc/self/fd" if sys.platform == "linux" else "/dev/fd"):  # noqa: PTH208 - only the names
-        with suppress(OSError):  # no socket, or not connected
-            was_blocking, opened = os.get_blocking(int(name)), socket.socket(fileno=int(name))
+        with suppress(OSError):  # the descriptor is not a socket, or is not connected
+            was_blocking = os.get_blocking(int(name))
+            sock = socket.socket(fileno=int(name))
             try:
-                if int(name) > 2 and opened.type == socket.SOCK_STREAM and (peer := opened.getpeername()):
+                if int(name) > 2 and sock.type == socket.SOCK_STREAM and (peer := sock.getpeername()):
                     peers.add(f"{peer[0]} port {peer[1]}" if isinstance(peer, tuple) else ascii(peer))
             finally:
-                os.set_blocking(opened.detach(), was_blocking)  # a default timeout changes it
+                # Wrapping the descriptor has made it non-blocking if a default timeout is set.
+                os.set_blocking(sock.detach(), was_blocking)
     return sorted(peers)
 
 
 def warning_of(connections: Iterable[str]) -> str:
+    """Return the warning that the application's imports have left these connections open."""
     advice = "connect in the function or under @on_process_start, or close them after use"
     return f"the imports leave connections open ({', '.join(connections)}), which tasks would share; {advice}"

@@ -1,4 +1,8 @@
-"""Python functions as tasks: how they are marked, found in their modules, and given their arguments."""
+"""Python functions as tasks: the decorator `@task`, how such functions are found, and how a call becomes a payload.
+
+A function's *reference* is its module and name, like `shop.jobs:resize`. The *name* of its task is the function's own
+name, unless `@task(name=…)` gives it a fixed one.
+"""
 
 import inspect
 import json
@@ -14,15 +18,16 @@ from weakref import WeakValueDictionary
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.tasks.protocol.values import payload_from
 
-SECRET = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,99}", re.ASCII)
+SECRET = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,99}", re.ASCII)  # the name of a secret
 P = ParamSpec("P")
 R = TypeVar("R")
-# For the results of a function that newer code has moved.
+# The task functions that have a fixed name. A client finds a result's annotation here if newer code has moved the
+# function, so that the stored reference no longer matches.
 BY_FIXED_NAME: "WeakValueDictionary[str, TaskFunction[..., Any]]" = WeakValueDictionary()
 
 
 class TaskOptions(TypedDict, total=False):
-    """What `@task` takes: the keys of a definition, with `memory` for `memory_bytes`."""
+    """The options of `@task`: the settings of a definition, with `memory` as another name for `memory_bytes`."""
 
     name: str
     priority: str
@@ -48,28 +53,37 @@ class TaskOptions(TypedDict, total=False):
 
 
 class Postpone(Exception):
-    """Raise it in a task to have it run again later, without using up a retry."""
+    """Raise this in a task to have it run again later, without using up a retry."""
 
-    __module__ = "rmqcluster.protocol.functions"  # stored in tracebacks, where earlier releases look it up
+    # This is the module's path in earlier releases. It is stored in tracebacks, and those releases look it up.
+    __module__ = "rmqcluster.protocol.functions"
 
 
 class TaskFunction(Generic[P, R]):
-    """A function under `@task`. Calling it runs it here and now, as a unit test wants it."""
+    """A function that `@task` has made a task.
+
+    Pass it to `Tasks.submit` to have a worker run it. Calling it directly runs it at once in this process, as a unit
+    test needs.
+    """
 
     def __init__(self, function: Callable[P, R], options: TaskOptions) -> None:
-        function = function.function if isinstance(function, TaskFunction) else function  # under a second name
+        # `@task` may be applied again, to offer the same function under a second name.
+        function = function.function if isinstance(function, TaskFunction) else function
         update_wrapper(self, function)
         self.function: Callable[P, R] = function
-        self._options, self._signature = options, inspect.signature(function)
+        self._options = options
+        self._signature = inspect.signature(function)
         self.name = options.get("name", function.__name__)
         self.has_fixed_name = "name" in options
         self.reference = f"{function.__module__}:{function.__qualname__}"
         if unknown := sorted(options.keys() - TaskOptions.__optional_keys__):
-            known = ", ".join(TaskOptions.__annotations__)
-            raise TypeError(f"@task of {self.reference} has no option {unknown[0]!r}; there are {known}")
-        for one in self._signature.parameters.values():
-            if one.kind in (one.POSITIONAL_ONLY, one.VAR_POSITIONAL):
-                raise TypeError(f"@task {self.reference}: arguments travel by name, so replace the parameter {one}")
+            valid_options = ", ".join(TaskOptions.__annotations__)
+            raise TypeError(f"@task of {self.reference} has no option {unknown[0]!r}; there are {valid_options}")
+        for parameter in self._signature.parameters.values():
+            if parameter.kind in (parameter.POSITIONAL_ONLY, parameter.VAR_POSITIONAL):
+                raise TypeError(
+                    f"@task {self.reference}: arguments travel by name, so replace the parameter {parameter}"
+                )
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError(f"@task {self.reference}: a generator has no result; return a list")
         if options.get("concurrency", 1) != 1 and not inspect.iscoroutinefunction(function):
@@ -79,7 +93,10 @@ class TaskFunction(Generic[P, R]):
             BY_FIXED_NAME[str(self.name)] = self
 
     def with_options(self, **options: Any) -> "WithOptions[P, R]":
-        """For `submit` and `map`: these are the task's options, and all other keywords are the function's arguments."""
+        """Return this function together with options for `submit` or `map`, such as `priority`.
+
+        Every keyword of `submit` then goes to the function, even one that has the name of an option.
+        """
         return WithOptions(self, options)
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
@@ -89,33 +106,35 @@ class TaskFunction(Generic[P, R]):
         return f"<task {self.name}: {self.reference}>"
 
     def __reduce__(self) -> str:
-        """By name, like a plain function, so that `multiprocessing` can call it."""
+        """Pickle it by name, like a plain function, so that `multiprocessing` can call it."""
         return self.function.__qualname__
 
     def _payload(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
+        """Encode a call as a payload, in which every argument has its parameter's name."""
         try:
             bound = self._signature.bind(*args, **kwargs)
         except TypeError as error:
             raise TypeError(f"{self.name}(): {error}") from None
-        named: dict[str, Any] = {}
+        arguments: dict[str, Any] = {}
         for name, value in bound.arguments.items():
-            is_rest = self._signature.parameters[name].kind is inspect.Parameter.VAR_KEYWORD
-            named |= value if is_rest else {name: value}
-        return payload_from(self, named)
+            is_kwargs = self._signature.parameters[name].kind is inspect.Parameter.VAR_KEYWORD
+            arguments |= value if is_kwargs else {name: value}
+        return payload_from(self, arguments)
 
 
 class WithOptions(Generic[P, R]):
-    """What `TaskFunction.with_options` returns."""
+    """A task function together with options for its submission, as `TaskFunction.with_options` returns it."""
 
     def __init__(self, function: TaskFunction[P, R], options: Mapping[str, Any]) -> None:
-        self.function, self.options = function, options
+        self.function = function
+        self.options = options
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
         return self.function(*args, **kwargs)
 
 
 class ForeignTask(ABC):
-    """A task of another framework, which `find` takes for its function."""
+    """The base for a task of another framework, such as Django's, which `find` converts to a `TaskFunction`."""
 
     __slots__ = ()
 
@@ -128,16 +147,23 @@ def task(function: Callable[P, R], /) -> TaskFunction[P, R]: ...
 @overload
 def task(**options: Unpack[TaskOptions]) -> Callable[[Callable[P, R]], TaskFunction[P, R]]: ...
 def task(function: Callable[..., Any] | None = None, /, **options: Unpack[TaskOptions]) -> Any:
-    """Make a module-level function, plain or `async`, a task."""
+    """Make a module-level function, plain or `async`, a task.
+
+    Use it as `@task`, or with the settings of a definition, as in `@task(retries=5, memory="256MB")`.
+    """
     if function is None:
-        return lambda given: TaskFunction(given, options)
+        return lambda decorated: TaskFunction(decorated, options)
     if not callable(function):
         raise TypeError(f"@task takes its options by name, like @task(name={function!r})")
     return TaskFunction(function, options)
 
 
 def secret(name: str) -> str:
-    """A secret that the task's definition names. A unit test sets its variable: `API_KEY` for `api_key`."""
+    """Return the value of a secret that the task's definition lists in `secrets`.
+
+    It is read from an environment variable, `API_KEY` for `api_key`, which a unit test can set. Raises
+    ConfigurationError if that variable is not set.
+    """
     try:
         return os.environ[variable_of(name)]
     except KeyError:
@@ -146,17 +172,20 @@ def secret(name: str) -> str:
 
 
 def variable_of(name: str) -> str:
-    """The environment variable that holds a secret while its task runs."""
+    """Return the name of the environment variable that holds this secret while its task runs."""
     return name.upper().replace("-", "_").replace(".", "_")
 
 
 def payload_of(function: TaskFunction[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
-    """A call as an object of its arguments by name. Raises TypeError, as the call itself would, and UnfitValue."""
+    """Encode a call of the function as a payload: a JSON object of its arguments by name.
+
+    Raises TypeError if the call itself would, and UnfitValue for an argument that cannot be sent.
+    """
     return function._payload(args, kwargs)
 
 
 def as_json(value: object, what: str) -> bytes:
-    """Raises TypeError for what JSON cannot carry."""
+    """Encode the value as compact JSON. Raises TypeError, which calls the value `what`, if JSON cannot carry it."""
     try:
         return json.dumps(value, separators=(",", ":"), allow_nan=False).encode()
     except (TypeError, ValueError, RecursionError) as error:
@@ -165,39 +194,49 @@ def as_json(value: object, what: str) -> bytes:
 
 
 def load(modules: Iterable[str]) -> dict[str, TaskFunction[..., Any]]:
-    """What `find` finds, by reference."""
-    return {one.reference: one for one in find(modules)}
+    """Import the modules, and return their task functions by reference. Raises as `find` does."""
+    return {function.reference: function for function in find(modules)}
 
 
 def find(modules: Iterable[str]) -> list[TaskFunction[..., Any]]:
-    """The tasks that these modules define or import. One function may be several, under different names.
+    """Import the modules, and return the task functions that they define or import.
 
-    Raises ConfigurationError for a module without one and for a name that two have, and whatever an import raises.
+    One function may be several tasks, under different names. Raises ConfigurationError for a module without tasks, for
+    a name or reference that two functions share, and for a function that is not at module level. Also raises whatever
+    an import raises.
     """
-    named: dict[str, TaskFunction[..., Any]] = {}
+    by_name: dict[str, TaskFunction[..., Any]] = {}
     for module in modules:
-        marked = [one for one in vars(import_module(module)).values() if isinstance(one, TaskFunction | ForeignTask)]
-        found = [one.as_function() if isinstance(one, ForeignTask) else one for one in marked]
-        if not found:
+        marked = [
+            member for member in vars(import_module(module)).values() if isinstance(member, TaskFunction | ForeignTask)
+        ]
+        module_tasks = [member.as_function() if isinstance(member, ForeignTask) else member for member in marked]
+        if not module_tasks:
             raise ConfigurationError(f"the module {module} has no function under @task; name the one that has")
-        for one in found:
-            if (other := named.setdefault(one.name, one)) is not one:
-                both = f"{other.reference} and {one.reference}"
-                raise ConfigurationError(f'{both} are both the task {one.name}; give one @task(name="…")')
-            if "<" in one.reference:
-                raise ConfigurationError(f"{one.reference} is no module-level function; define it with def in {module}")
-    first: dict[str, TaskFunction[..., Any]] = {}
-    for one in named.values():
-        if (other := first.setdefault(one.reference, one)).function is not one.function:
-            both = f"the tasks {other.name} and {one.name} are different functions"
-            raise ConfigurationError(f"{both}, and both are called {one.reference}; give each a def of its own")
-    return list(named.values())
+        for function in module_tasks:
+            if (other := by_name.setdefault(function.name, function)) is not function:
+                both = f"{other.reference} and {function.reference}"
+                raise ConfigurationError(f'{both} are both the task {function.name}; give one @task(name="…")')
+            if "<" in function.reference:
+                raise ConfigurationError(
+                    f"{function.reference} is no module-level function; define it with def in {module}"
+                )
+    by_reference: dict[str, TaskFunction[..., Any]] = {}
+    for function in by_name.values():
+        if (other := by_reference.setdefault(function.reference, function)).function is not function.function:
+            both = f"the tasks {other.name} and {function.name} are different functions"
+            raise ConfigurationError(f"{both}, and both are called {function.reference}; give each a def of its own")
+    return list(by_name.values())
 
 
 def tables(functions: Iterable[TaskFunction[..., Any]]) -> dict[str, dict[str, Any]]:
-    """Their definitions as a file would have them, not checked yet."""
+    """Return each function's definition by its name, as the table that a TOML file would have. Nothing is checked."""
     return {
-        one.name: {"function": one.reference}
-        | {"memory_bytes" if key == "memory" else key: value for key, value in one._options.items() if key != "name"}
-        for one in functions
+        function.name: {"function": function.reference}
+        | {
+            "memory_bytes" if key == "memory" else key: value
+            for key, value in function._options.items()
+            if key != "name"
+        }
+        for function in functions
     }

@@ -1,6 +1,10 @@
-"""What the scheduler and its workers say to each other.
+"""The messages between the scheduler and its workers, and how they are encoded and checked.
 
-A message is one line of JSON, and after it the bytes of a task's input or output. Everybody with an account may
+The scheduler sends an `Offer`, a worker answers with a `TaskClaim`, the scheduler confirms that with a `Grant`, and the
+worker runs the task and sends its `Result`. A busy worker may instead *reserve* a task in advance, and *announce* it
+when a slot becomes free.
+
+A message is one line of JSON, followed by the bytes of a task's input or output. Everybody with a RabbitMQ account may
 publish, so whatever arrives is checked.
 """
 
@@ -13,26 +17,35 @@ from typing import Any, ClassVar, Self, get_args, get_origin, get_type_hints
 from rmqcluster.base.strict_json import parse_json
 
 PAYLOAD_BYTES_MAX = 1024 * 1024
-TEXT_MAX, LONG_MAX = 1000, 64 * 1024  # bytes
+TEXT_MAX = 1000  # bytes in a text field
+LONG_MAX = 64 * 1024  # bytes in the text fields that `LONG` names
 LONG = ("log", "error", "reason", "key", "environment")
 CONCURRENCY_MAX = 1000  # tasks in one slot
-RETRY_SECONDS_MAX = 30 * 86400.0  # a result that asks for more is read all the same, and waits so long
-RANGES = {  # other numbers: from 0 to what an integer holds
+RETRY_SECONDS_MAX = 30 * 86400.0  # a result that asks for a longer delay is still accepted, and gets this one
+# The allowed ranges of numeric fields. All others go from 0 to the largest 32-bit integer.
+RANGES = {
     "memory_bytes": (0, 2**62),
     "exit_code": (-1000, 1000),
     "concurrency": (1, CONCURRENCY_MAX),
     "retry_seconds": (0, 1e308),
 }
-LOG_SECONDS, LOGS_MAX = 2.0, 100  # until a running task's log is sent, and between two; logs in one report
-# A worker's abilities: it reads payloads in the extended form; it runs several tasks in one slot.
-VALUES, CONCURRENCY = "values", "concurrency"
-# It takes a reservation with an offer; it reports at once from each new channel, so the end of one can mean its loss.
-RESERVED_OFFERS, IDEMPOTENT = "reserved-offers", "idempotent"
-LIST_MAX = 10_000
-# Of the line of JSON. The longest is an offer whose environment is all escapes; the fullest is a report.
-LINE_BYTES_MAX, VALUES_MAX = 3 * 1024 * 1024, 32_000
-# A code, so never reword it: workers of every release copy a `Drop`'s reason, and nothing else, into their `Release`.
+LOG_SECONDS = 2.0  # how long a task runs before its log is first sent, and the pause between updates
+LOGS_MAX = 100  # logs in one report
+# The optional features that a worker can list in the `abilities` of its report:
+VALUES = "values"  # it reads payloads in the extended form of `values`
+CONCURRENCY = "concurrency"  # it runs several tasks in one slot
+RESERVED_OFFERS = "reserved-offers"  # it accepts offers that already reserve the task for it
+# It reports at once from each new channel, so the end of its last channel can mean that the worker is lost.
+IDEMPOTENT = "idempotent"
+LIST_MAX = 10_000  # items in one field
+# Limits for the line of JSON. The longest valid one is an offer whose environment consists of escaped characters,
+# and the one with the most values is a report.
+LINE_BYTES_MAX = 3 * 1024 * 1024
+VALUES_MAX = 32_000
+# This text serves as a code, so never reword it. Workers of every release copy the reason of a `Drop`, and
+# nothing else, into their `Release`.
 PREEMPTED = "a task of high priority needs its slot"
+# The fields that a message may lack, because earlier releases do not send them.
 OPTIONAL = (
     "function",
     "functions",
@@ -55,28 +68,31 @@ OPTIONAL = (
     "reserved_at",
     "is_idempotent",
     "is_shared_failure",
-)  # not in earlier releases
+)
 _SCALARS = frozenset({str, int, float, bool, NoneType})
 _dumps = json.JSONEncoder(separators=(",", ":")).encode
 
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """Base of all that is read from JSON."""
+    """The base of every record that is read from a message's JSON."""
 
     @classmethod
     def parse(cls, given: object, data: bytes = b"") -> Self:
-        """Raises ValueError for what is missing or of another type; further fields are ignored."""
+        """Build the record from parsed JSON. A field of type `bytes` gets `data`, which followed the line of JSON.
+
+        Raises ValueError for a field that is missing or has a wrong value. Unknown fields are ignored.
+        """
         if not isinstance(given, dict):
             raise ValueError(f"no {cls.__name__.lower()}")
-        known = _types(cls).items()  # type: ignore[arg-type]
-        wanted = [(name, kind) for name, kind in known if name in given or name not in OPTIONAL]
+        field_types = _types(cls).items()  # type: ignore[arg-type]
+        wanted = [(name, kind) for name, kind in field_types if name in given or name not in OPTIONAL]
         return cls(**{name: data if kind is bytes else _value(kind, name, given.get(name)) for name, kind in wanted})
 
 
 @dataclass(frozen=True, slots=True)
 class Ticket(Part):
-    """One attempt at a task. Only the workers that were offered it know the token."""
+    """The identity of one attempt at a task. Only the workers that were offered the attempt know its token."""
 
     task: str
     attempt: int
@@ -88,7 +104,7 @@ class Ticket(Part):
 
 @dataclass(frozen=True, slots=True)
 class Limits(Part):
-    """What one run may use."""
+    """The resources that one run of a task may use."""
 
     memory_bytes: int = 512 * 1024 * 1024
     cpu_seconds: float = 3600.0
@@ -98,89 +114,98 @@ class Limits(Part):
 
 @dataclass(frozen=True, slots=True)
 class TaskMessage(Part):
-    """Base of all messages. `kind` is their AMQP type."""
+    """The base of all messages. `kind` is sent as the AMQP property `type`."""
 
     kind: ClassVar[str] = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Offer(TaskMessage):
-    """It may be claimed, and nothing is started before the claim is granted.
+    """The scheduler's offer of a task, which a worker may claim, and start once its claim is granted.
 
-    To any worker of a tier, through its queues; or to one worker, if not every worker can run it.
+    It goes to any worker of a tier through that tier's queues, or directly to one worker if not every worker can run
+    it.
     """
 
     kind = "offer"
     ticket: Ticket
-    name: str  # of the task's definition
-    run: str  # name of the executable
-    key: str  # that the task was submitted under; "" for none
+    name: str  # the name of the task's definition
+    run: str  # the name of the executable
+    key: str  # the key under which the task was submitted, or ""
     limits: Limits
     payload: bytes
-    function: str = ""  # like shop.jobs:resize, instead of `run`; it is looked up, and never imported
+    function: str = ""  # like shop.jobs:resize, instead of `run`; the worker looks it up, and never imports it
     environment: tuple[str, ...] = ()  # NAME=value
-    secrets: tuple[str, ...] = ()  # their names; only the worker has the values
+    secrets: tuple[str, ...] = ()  # the names of its secrets; only the worker has their values
     may_reserve: bool = False  # it may be claimed before a slot is free for it
-    concurrency: int = 1  # so many tasks of its definition may share a slot
-    failures: int = 0  # retries that it has used up
-    reserved_at: float | None = None  # it is reserved already, as if by a claim with the `at` of the last report
+    concurrency: int = 1  # how many tasks of its definition may share a slot
+    failures: int = 0  # how many retries it has used up
+    # Set if the task is already reserved for this worker, as if it had claimed it. The value is the `at` of its
+    # last report.
+    reserved_at: float | None = None
     is_idempotent: bool = False  # once it is reserved, it may start without an announcement
 
 
 @dataclass(frozen=True, slots=True)
 class RunLog(TaskMessage):
-    """The end of what a run has written so far. It travels inside other messages, which every release reads."""
+    """The last part of what a running task has written so far.
+
+    It reaches the scheduler inside other messages, because earlier releases would refuse a new kind of message.
+    """
 
     kind = "log"
     ticket: Ticket
-    seconds: float  # since it began
+    seconds: float  # how long the task has been running
     log: str
 
 
 @dataclass(frozen=True, slots=True)
 class TaskClaim(TaskMessage):
-    """For a free slot. Or it only reserves the task, which is announced when a slot is free."""
+    """A worker's request to run an offered task in a free slot.
+
+    With `reserves` it only takes the task in advance, and will announce it when a slot is free.
+    """
 
     kind = "claim"
     worker: str
     ticket: Ticket
-    at: float  # by the worker's clock, which only it understands
+    at: float  # when it was sent, by the worker's own clock, which means nothing to the scheduler
     reserves: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class WorkerReport(TaskMessage):
-    """Every few seconds: what a worker can do, and what it holds."""
+    """A worker's heartbeat, sent every few seconds, which says what it can do and which tasks it holds."""
 
     kind = "report"
-    worker: str  # of this process alone
+    worker: str  # an id that is unique to this worker process
     name: str
     tier: str
     slots: int
     granted: tuple[Ticket, ...]
-    claimed: tuple[Ticket, ...]  # waiting for an answer
-    at: float  # as of a claim
-    protections: str
-    trusts: str = ""  # the account whose offers to this worker it takes now; "" for none
+    claimed: tuple[Ticket, ...]  # its claims that have not been answered yet
+    at: float  # when it was sent, by the worker's own clock, as in a claim
+    protections: str  # how it confines its tasks, in words for the operator
+    trusts: str = ""  # the account from which it currently takes direct offers, or ""
     functions: tuple[str, ...] = ()
-    secrets: tuple[str, ...] = ()  # their names
-    draining: bool = False  # it ends when its tasks have
+    secrets: tuple[str, ...] = ()  # the names of the secrets that it has
+    draining: bool = False  # it takes no new tasks, and exits when those it has have ended
     reserved: tuple[Ticket, ...] = ()  # those of `granted` and `claimed` that have no slot yet
-    abilities: tuple[str, ...] = ()  # like `VALUES`; a scheduler ignores words that it does not know
+    abilities: tuple[str, ...] = ()  # optional features like `VALUES`; a scheduler ignores those it does not know
     shared_slots: tuple[str, ...] = ()  # for each slot that tasks share, the name of their definition
-    logs: tuple[RunLog, ...] = ()  # of some tasks that run
+    logs: tuple[RunLog, ...] = ()  # the logs of some of its running tasks
 
 
 @dataclass(frozen=True, slots=True)
 class Result(TaskMessage):
-    """A run has ended. `error` is "" when it succeeded."""
+    """A worker's message that a run has ended. `error` is "" if the run succeeded."""
 
     kind = "result"
     worker: str
     ticket: Ticket
-    name: str  # of the task's definition
+    name: str  # the name of the task's definition
     error: str
-    again: bool  # the task asked for another try, which does not count
+    again: bool  # the task asked to be postponed, which uses up no retry
     exit_code: int
     seconds: float
     cpu_seconds: float
@@ -188,22 +213,25 @@ class Result(TaskMessage):
     log: str  # the end of its standard error
     output: bytes
     raised: bool = False  # `output` is a function's exception: a JSON object of type, message and traceback
-    announces: tuple[Ticket, ...] = ()  # the reserved task that gets its slot; instead of a claim
+    announces: tuple[Ticket, ...] = ()  # the reserved task that takes over the slot, which saves a separate claim
     is_final: bool = False  # it has failed, and no retry can help
-    retry_seconds: float | None = None  # until its next try, instead of the backoff
+    retry_seconds: float | None = None  # the delay before its next try, in place of the backoff
     is_shared_failure: bool | None = None  # another task of its process may be the cause; None from earlier releases
 
 
 @dataclass(frozen=True, slots=True)
 class Release(TaskMessage):
-    """Given back without a result: not started, or ended because of an order or a stop of the worker."""
+    """A worker's message that it gives a task back without a result.
+
+    Either the task has not started, or it was ended by a `Drop` or because the worker is stopping.
+    """
 
     kind = "returned"
     worker: str
     ticket: Ticket
     reason: str
     started: bool
-    logs: tuple[RunLog, ...] = ()  # its own, if it has one
+    logs: tuple[RunLog, ...] = ()  # the task's own log, if it has one
 
     @property
     def was_preempted(self) -> bool:
@@ -212,7 +240,11 @@ class Release(TaskMessage):
 
 @dataclass(frozen=True, slots=True)
 class Grant(TaskMessage):
-    """To one worker: start it now. `at` is that of the claim: to an old one, something else may have happened since."""
+    """The scheduler's answer to a worker that its claim is granted.
+
+    `at` repeats the time of the claim, so that the worker can recognise the answer to an old claim, which may no longer
+    hold.
+    """
 
     kind = "grant"
     ticket: Ticket
@@ -221,7 +253,7 @@ class Grant(TaskMessage):
 
 @dataclass(frozen=True, slots=True)
 class Drop(TaskMessage):
-    """To one worker: do not start it, or end it."""
+    """The scheduler's order to a worker not to start a task, or to end it if it is running."""
 
     kind = "drop"
     ticket: Ticket
@@ -230,78 +262,88 @@ class Drop(TaskMessage):
 
 @dataclass(frozen=True, slots=True)
 class BarrierMarker(TaskMessage):
-    """The scheduler to itself: all that was sent before it has been read."""
+    """A message that the scheduler sends to its own inbox. Once it arrives, all earlier messages have been read."""
 
     kind = "marker"
     token: str
 
 
 KINDS: dict[str, type[TaskMessage]] = {
-    one.kind: one for one in (Offer, TaskClaim, WorkerReport, Result, Release, Grant, Drop, BarrierMarker, RunLog)
+    message.kind: message
+    for message in (Offer, TaskClaim, WorkerReport, Result, Release, Grant, Drop, BarrierMarker, RunLog)
 }
 
 
 def encode(message: TaskMessage) -> bytes:
-    given, data = _plain(message)
-    return _dumps(given).encode() + b"\n" + data
+    """Return the body of the AMQP message: a line of JSON, and then the bytes of its payload or output."""
+    content, data = _plain(message)
+    return _dumps(content).encode() + b"\n" + data
 
 
 def decode(kind: str | None, body: bytes) -> TaskMessage:
-    """Raises ValueError for what is no message of this kind."""
-    found = KINDS.get(kind or "")
-    if found is None:
+    """Parse the body of an AMQP message whose type is `kind`. Raises ValueError if it is no valid message of that
+    kind.
+    """
+    message_class = KINDS.get(kind or "")
+    if message_class is None:
         raise ValueError("another kind of message")
-    head, _, data = body[: LINE_BYTES_MAX + PAYLOAD_BYTES_MAX + 2].partition(b"\n")
-    if len(head) > LINE_BYTES_MAX or len(data) > PAYLOAD_BYTES_MAX:
+    line, _, data = body[: LINE_BYTES_MAX + PAYLOAD_BYTES_MAX + 2].partition(b"\n")
+    if len(line) > LINE_BYTES_MAX or len(data) > PAYLOAD_BYTES_MAX:
         raise ValueError("too many bytes")
-    return found.parse(parse_json(head, values_max=VALUES_MAX), data)
+    return message_class.parse(parse_json(line, values_max=VALUES_MAX), data)
 
 
 def _plain(part: Part) -> tuple[dict[str, Any], bytes]:
-    given: dict[str, Any] = {}
+    """Return the record's fields as data for JSON, and separately the content of its `bytes` field, if any."""
+    content: dict[str, Any] = {}
     data = b""
     for name in _types(type(part)):  # type: ignore[arg-type]
         value = getattr(part, name)
         if type(value) in _SCALARS:
-            given[name] = value
+            content[name] = value
         elif isinstance(value, bytes):
             data = value
         elif isinstance(value, Part):
-            given[name] = _plain(value)[0]
+            content[name] = _plain(value)[0]
         elif isinstance(value, tuple):
-            given[name] = [one if isinstance(one, str) else _plain(one)[0] for one in value]
+            content[name] = [item if isinstance(item, str) else _plain(item)[0] for item in value]
         else:
-            given[name] = value
-    return given, data
+            content[name] = value
+    return content, data
 
 
 @cache
 def _types(part: type[Part]) -> dict[str, Any]:
+    """Return the type of each field of a record class, by name."""
     hints = get_type_hints(part)
     return {field.name: hints[field.name] for field in fields(part)}
 
 
-def _value(kind: Any, name: str, given: object) -> object:
+def _value(kind: Any, name: str, value: object) -> object:
+    """Check the JSON value of the field `name` against its type `kind` and its limits, and return it converted.
+
+    Raises ValueError if it does not fit.
+    """
     origin = None if type(kind) is type else get_origin(kind)
-    if origin is UnionType:  # with None
-        return None if given is None else _value(get_args(kind)[0], name, given)
+    if origin is UnionType:  # the only unions are `X | None`
+        return None if value is None else _value(get_args(kind)[0], name, value)
     if origin is tuple:
-        if isinstance(given, list) and len(given) <= LIST_MAX:
-            return tuple(_value(get_args(kind)[0], name, one) for one in given)
+        if isinstance(value, list) and len(value) <= LIST_MAX:
+            return tuple(_value(get_args(kind)[0], name, item) for item in value)
     elif issubclass(kind, Part):
-        return kind.parse(given)
+        return kind.parse(value)
     elif kind is str:
-        if is_text(given, LONG_MAX if name in LONG else TEXT_MAX):
-            return given
-    elif type(given) is kind or (kind is float and type(given) is int):
+        if is_text(value, LONG_MAX if name in LONG else TEXT_MAX):
+            return value
+    elif type(value) is kind or (kind is float and type(value) is int):
         low, high = RANGES.get(name, (0, 2**31 - 1))
-        if kind is bool or low <= given <= high:  # type: ignore[operator]
-            return float(given) if kind is float else given  # type: ignore[arg-type]
+        if kind is bool or low <= value <= high:  # type: ignore[operator]
+            return float(value) if kind is float else value  # type: ignore[arg-type]
     raise ValueError(f"{name} is missing or wrong")
 
 
 def is_text(given: object, most_bytes: int) -> bool:
-    """Can PostgreSQL keep it?"""
+    """Tell whether the value is text of at most that many bytes which PostgreSQL can store."""
     try:
         return isinstance(given, str) and len(given.encode()) <= most_bytes and "\0" not in given
     except UnicodeEncodeError:  # half of a surrogate pair

@@ -1,4 +1,8 @@
-"""Arguments that were given by position, after their parameters were renamed. They come first in a payload."""
+"""Lets arguments that were given by position survive a renaming of the function's parameters.
+
+A payload stores every argument by name, with the positional ones first, and a task may wait while new code is deployed.
+The task's id says how many were positional (see `task_ids`).
+"""
 
 import json
 from collections.abc import Sequence
@@ -9,7 +13,10 @@ from rmqcluster.base.strict_json import parse_json
 
 
 def by_current_names(arguments: dict[str, Any], positional: int, signature: Signature) -> dict[str, Any]:
-    """A name that still exists wins over its position, so that parameters can be reordered or inserted, too."""
+    """Return the arguments, with the first `positional` ones renamed to the parameters that now have their places.
+
+    A name that still exists takes precedence over its position, so that parameters can also be reordered or inserted.
+    """
     if not positional or arguments.keys() <= signature.parameters.keys():
         return arguments
     names = list(arguments)[:positional]
@@ -26,16 +33,20 @@ def by_current_names(arguments: dict[str, Any], positional: int, signature: Sign
 
 
 def _have_stayed(names: Sequence[str], parameters: Sequence[str]) -> bool:
-    """Once a parameter has moved, a position no longer says which other one was renamed."""
+    """Tell whether each of the names that still exists is at its old position.
+
+    Once a parameter has moved, a position no longer says which other one was renamed.
+    """
     return all(parameters.index(name) == place for place, name in enumerate(names) if name in parameters)
 
 
 def is_same_call(first: bytes, second: bytes, positional: int) -> bool:
-    """Do two payloads differ in the names of their first arguments at most?"""
+    """Tell whether two payloads are equal, apart from the names of their first `positional` arguments."""
     return first == second or (positional > 0 and _unnamed(first, positional) == _unnamed(second, positional))
 
 
 def _unnamed(payload: bytes, positional: int) -> tuple[bytes, str]:
+    """Return a form of the payload for comparisons, in which the first `positional` arguments have no names."""
     prefix, brace, rest = payload.partition(b"{")
     try:
         pairs = list(parse_json(brace + rest).items())

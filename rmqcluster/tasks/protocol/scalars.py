@@ -1,4 +1,4 @@
-"""Single values that JSON has no type for, as text that names the type: `~uuid:…`, `~decimal:1.50`."""
+"""Encodes single values that JSON has no type for as *tagged* text, like `~uuid:…` or `~decimal:1.50`."""
 
 import base64
 from collections.abc import Callable
@@ -9,11 +9,11 @@ from typing import Any
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
-MARK = "~"  # a string of the user's that begins with it gets a second one
+MARK = "~"  # begins a tag; an ordinary string that begins with it is escaped with a second one
 
 
 def tagged(value: object) -> str | None:
-    """None for any other type."""
+    """Return the value as tagged text, or None if its type has no tag."""
     for name, (kind, write, _) in _TYPES.items():
         if isinstance(value, kind):
             return f"{MARK}{name}:{write(value)}"
@@ -21,7 +21,7 @@ def tagged(value: object) -> str | None:
 
 
 def untagged(name: str, text: str) -> Any:
-    """Raises ValueError."""
+    """Return the value for a tag's name and the text after its colon. Raises ValueError if either is invalid."""
     if name not in _TYPES:
         raise ValueError(f"there is no type {name[:40]!r}; write {MARK * 2} for a string that begins with {MARK}")
     try:
@@ -31,7 +31,7 @@ def untagged(name: str, text: str) -> Any:
 
 
 def without_tags(value: Any) -> Any:
-    """With these types as their usual text, also inside lists and dicts."""
+    """Replace each value that would need a tag by its plain text, also inside lists and dicts."""
     if isinstance(value, dict):
         return {without_tags(key): without_tags(item) for key, item in value.items()}
     if isinstance(value, list):
@@ -42,15 +42,18 @@ def without_tags(value: Any) -> Any:
 
 
 def _write_moment(value: datetime | time) -> str:
+    """Write a datetime or a time in ISO 8601, followed by `[ZONE]` for a ZoneInfo and `[fold]` if that is set."""
     zone = value.tzinfo.key if isinstance(value.tzinfo, ZoneInfo) else None
     return value.isoformat() + (f"[{zone}]" if zone else "") + ("[fold]" if value.fold else "")
 
 
 def _read_moment(kind: Any, text: str) -> Any:
-    written, _, zone = text.removesuffix("[fold]").removesuffix("]").partition("[")
-    value = kind.fromisoformat(written).replace(fold=int(text.endswith("[fold]")))
+    """Read what `_write_moment` has written. `kind` is `datetime` or `time`."""
+    iso_text, _, zone = text.removesuffix("[fold]").removesuffix("]").partition("[")
+    value = kind.fromisoformat(iso_text).replace(fold=int(text.endswith("[fold]")))
     if zone:
-        # If the zone is unknown here or has other rules, the offset keeps the instant.
+        # If the zone is unknown on this machine or has other rules here, keep the offset, so that the instant
+        # stays the same.
         with suppress(KeyError, ValueError, OSError):
             in_zone = value.replace(tzinfo=ZoneInfo(zone))
             return in_zone if value.tzinfo is None or in_zone.utcoffset() == value.utcoffset() else value
@@ -60,17 +63,23 @@ def _read_moment(kind: Any, text: str) -> Any:
 
 
 def _write_duration(value: timedelta) -> str:
+    """Write a timedelta as exact seconds with six decimals."""
     seconds, microseconds = divmod(abs(value) // timedelta.resolution, 1_000_000)
     return f"{'-' if value.days < 0 else ''}{seconds}.{microseconds:06}"
 
 
 def _read_duration(text: str) -> timedelta:
+    """Read a number of seconds as a timedelta, without the rounding of a float. Raises ValueError if it is too
+    large.
+    """
     if abs(seconds := Decimal(text)) > timedelta.max.total_seconds():
         raise ValueError(text)
+    # Less than a microsecond is zero. Its exact ratio could have a huge denominator, which would be slow to compute.
     numerator, denominator = seconds.as_integer_ratio() if seconds.adjusted() >= -6 else (0, 1)
     return timedelta(microseconds=numerator * 1_000_000 // denominator)
 
 
+# For each tag: its Python type, the function that writes a value, and the one that reads it.
 _TYPES: dict[str, tuple[Any, Callable[[Any], str], Callable[[str], Any]]] = {
     "uuid": (UUID, str, UUID),
     "decimal": (Decimal, Decimal.__str__, Decimal),
