@@ -1,1 +1,1 @@
-"""The schema of the database, as alembic keeps it: one file for each change, in `versions`."""
+"""Alembic's migrations of the task database, with one file in `versions` for each change of the schema."""

@@ -1,4 +1,4 @@
-"""Run by alembic, on the connection that `database.migrate` has opened."""
+"""Alembic's entry point, which runs the migrations on the connection that `storage.database.migrate` has opened."""
 
 from alembic import context
 

@@ -1,1 +1,1 @@
-"""The task database: its schema, roles and statements."""
+"""The task database in PostgreSQL: its schema, its roles, and the statements that clients and schedulers run."""

@@ -1,4 +1,8 @@
-"""Definitions in the database."""
+"""Reads and writes task definitions in the database.
+
+The functions that return `Steps` are generators, which yield SQL statements and are sent the rows (see `steps`). In the
+audit trail, `by` names who made a change.
+"""
 
 import json
 from collections.abc import Mapping, Sequence
@@ -15,7 +19,8 @@ from rmqcluster.tasks.storage.database import audit_line
 from rmqcluster.tasks.storage.schema import DEFINITIONS
 from rmqcluster.tasks.storage.steps import Statement, Steps
 
-IS_DEFINED = "not content ? 'deleted'"  # of a row of `DEFINITIONS`; see `deletion`
+# An SQL condition on a row of `DEFINITIONS`. A deleted definition keeps its row; see `deletion`.
+IS_DEFINED = "not content ? 'deleted'"
 _NAMES = f"select name from {DEFINITIONS} where {IS_DEFINED} order by name limit 20"  # noqa: S608 - made of constants
 _NAMED = f"select * from {DEFINITIONS} where name = any(%s)"  # noqa: S608 - made of constants
 _WRITE = """
@@ -30,17 +35,20 @@ _KEYS = frozenset(field.name for field in fields(Definition))
 
 
 def of_row(row: Any) -> Definition:
-    """Of a row of `DEFINITIONS`."""
+    """Build a definition from a row of `DEFINITIONS`, ignoring stored keys that are not its fields."""
     return Definition(row.name, **{key: value for key, value in row.content.items() if key in _KEYS})
 
 
 def projects_of(row: Any) -> frozenset[str] | None:
-    """Those that have deployed it; None if an earlier release applied it."""
+    """Return the projects that have deployed the definition in this row, or None if an earlier release applied it."""
     return frozenset(row.content["projects"]) if "projects" in row.content else None
 
 
 def definition(name: str, *, or_deleted: bool = False) -> Steps[Definition]:
-    """Raises WrongArgument."""
+    """Return the definition with this name.
+
+    Raises WrongArgument if there is none, or if it was deleted and `or_deleted` is not set.
+    """
     rows = yield from query(Statement(_NAMED, ([name],)))
     if not rows:
         yield from refuse_unknown(name)
@@ -50,37 +58,45 @@ def definition(name: str, *, or_deleted: bool = False) -> Steps[Definition]:
 
 
 def refuse_unknown(name: str) -> Steps[NoReturn]:
+    """Raise the WrongArgument for a name that has no definition, which lists some of the names that exist."""
     rows = yield from query(Statement(_NAMES))
-    known = ", ".join(row.name for row in rows) or f"none yet: {Command('task definitions apply')} FILE"
-    raise WrongArgument(f"there is no task {name!r}; there are: {known}")
+    names = ", ".join(row.name for row in rows) or f"none yet: {Command('task definitions apply')} FILE"
+    raise WrongArgument(f"there is no task {name!r}; there are: {names}")
 
 
 def differences(definitions: Sequence[Definition]) -> Steps[list[str]]:
-    stored, lines = (yield from _stored(definitions)), []
-    for one in definitions:
-        if one.name not in stored or _is_deleted(stored[one.name]):
-            lines.append(f"{one.name}: new, runs {one.function or one.run}")
+    """Return a line for each of these definitions that is new, and for each setting that differs from the stored
+    one.
+    """
+    stored = yield from _stored(definitions)
+    lines = []
+    for wanted in definitions:
+        if wanted.name not in stored or _is_deleted(stored[wanted.name]):
+            lines.append(f"{wanted.name}: new, runs {wanted.function or wanted.run}")
             continue
-        before = of_row(stored[one.name]).content()
-        changed = {key: value for key, value in one.content().items() if before[key] != value}
-        lines += [f"{one.name}: {key} {before[key]!r} -> {value!r}" for key, value in changed.items()]
+        before = of_row(stored[wanted.name]).content()
+        changed = {key: value for key, value in wanted.content().items() if before[key] != value}
+        lines += [f"{wanted.name}: {key} {before[key]!r} -> {value!r}" for key, value in changed.items()]
     return lines
 
 
 def apply(
     definitions: Sequence[Definition], by: str, projects: Mapping[str, frozenset[str]] | None = None
 ) -> Steps[None]:
-    """All of them or none. Raises OperationRefused for what the schedulers are too old for.
+    """Store the definitions that are new or changed, all in one transaction.
 
-    `projects` has the projects of each, by its name. Without it, those that change belong to no project afterwards.
+    `projects` says, by name, which projects each definition belongs to. Without it, a definition that changes belongs
+    to no project afterwards. Raises OperationRefused for settings that the database's schedulers are too old for.
     """
     [server] = yield Statement(f"select now(), {compatibility.IS_EXTENDED} as is_extended")
-    stored, statements = (yield from _stored(definitions)), []
+    stored = yield from _stored(definitions)
+    statements = []
     for wanted in definitions:
         row = stored.get(wanted.name)
-        before, owners = row and of_row(row), projects[wanted.name] if projects else frozenset()
+        before = row and of_row(row)
+        owners = projects[wanted.name] if projects else frozenset()
         if before != wanted or _is_deleted(row):
-            statements += _writing(wanted, row, server.now.astimezone(UTC), by)
+            statements += _write_statements(wanted, row, server.now.astimezone(UTC), by)
         elif projects is None or owners == projects_of(row):
             continue
         if server.is_extended:
@@ -92,7 +108,12 @@ def apply(
         yield statements
 
 
-def _writing(wanted: Definition, row: Any, now: datetime, by: str) -> list[Statement]:
+def _write_statements(wanted: Definition, row: Any, now: datetime, by: str) -> list[Statement]:
+    """Return the statements that store a definition and record it in the audit trail. `row` is the stored one, or
+    None.
+
+    Raises ConfigurationError for a new schedule that is never due.
+    """
     was_deleted = row is not None and _is_deleted(row)
     before = None if row is None or was_deleted else of_row(row)
     # A run that is due stays due unless the schedule changes.
@@ -100,10 +121,10 @@ def _writing(wanted: Definition, row: Any, now: datetime, by: str) -> list[State
     values = {"name": wanted.name, "keeps_run": keeps_run, "next_run": wanted.next_run(now), "was_deleted": was_deleted}
     if wanted.schedule and not keeps_run and values["next_run"] is None:
         raise ConfigurationError(f"[{wanted.name}] schedule: it is never due in {wanted.time_zone}; change it")
-    audited = before and {key: value for key, value in row.content.items() if key in _KEYS}
+    content_before = before and {key: value for key, value in row.content.items() if key in _KEYS}
     return [
         Statement(_WRITE, values | {"content": json.dumps(compatibility.first_content(wanted))}),
-        audit_line(by, "definition", wanted.name, audited, wanted.content()),
+        audit_line(by, "definition", wanted.name, content_before, wanted.content()),
     ]
 
 
@@ -112,11 +133,13 @@ def _is_deleted(row: Any) -> bool:
 
 
 def enable(name: str, enabled: bool, by: str) -> Steps[None]:
+    """Enable or disable a definition. Raises WrongArgument if there is none with this name."""
     yield from definition(name)
     switch = Statement("update definition set enabled = %s where name = %s", (enabled, name))
     yield [switch, audit_line(by, "enabled" if enabled else "disabled", name)]
 
 
 def _stored(definitions: Sequence[Definition]) -> Steps[dict[str, Any]]:
-    rows = yield from query(Statement(_NAMED, ([one.name for one in definitions],)))
+    """Return the stored rows for these definitions by name, including those of deleted ones."""
+    rows = yield from query(Statement(_NAMED, ([wanted.name for wanted in definitions],)))
     return {row.name: row for row in rows}

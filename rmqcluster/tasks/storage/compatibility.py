@@ -1,6 +1,11 @@
-"""Shares the task database with schedulers of earlier releases, and reads one that only they have used.
+"""Lets this release share the task database with earlier schedulers, and read one that only those have used.
 
-Each piece names the newest release that needs it, and can go once an update from that release is no longer supported.
+The table `definition` holds only the settings that release 0.1.0 knows. All later ones are in the side table
+`definition_extension`, a definition's *extension*, which earlier schedulers ignore (see `schema`).
+
+Each piece here names the newest release that needs it, and can be removed once updates from that release are no longer
+supported. The functions that return `Steps` are generators, which yield SQL statements and are sent the rows (see
+`steps`).
 """
 
 import json
@@ -19,25 +24,32 @@ from rmqcluster.tasks.storage.steps import Statement, Steps
 if TYPE_CHECKING:
     from rmqcluster.tasks.definition import Definition
 
-# For 8181eb3: it fails on any other key in `definition`. Every later key goes to the extension; never add one here.
+# For 0.1.0, which fails on any other key in the table `definition`. Never add a key here; it belongs in the
+# extension.
 FIRST_KEYS = (
     *("run", "priority", "tier", "memory_bytes", "cpu_seconds", "wall_seconds", "processes", "retries"),
     *("backoff_seconds", "schedule", "missed", "most_at_once", "most_per_minute"),
 )
-# For 8181eb3: what it offers in place of a task that it would start wrongly. No worker has it, so the task waits.
+# For 0.1.0: the executable that it sees in a definition which it would run wrongly. No worker has that file, so
+# the task waits. `PROGRAM` is SQL for a definition's executable without this placeholder.
 UNKNOWN_PROGRAM = "needs-a-newer-rmqcluster-scheduler"
 PROGRAM = f"coalesce(nullif(content->>'run', '{UNKNOWN_PROGRAM}'), '')"
-# For backups of 8181eb3, so for as long as those restore: its dump would leave the extensions of today in place.
+# For backups of 0.1.0, as long as those can be restored. Their dump does not have this table, so restoring it
+# would leave the current extensions in place.
 BEFORE_RESTORE = "drop table if exists definition_extension;\n"
-# For 8181eb3: a database that only it has used has no side tables. A query joins these in their place.
+# For 0.1.0: a database that only it has used has no side tables. `query` then joins these empty relations
+# instead.
 IS_EXTENDED = "to_regclass('definition_extension') is not null"
 _EMPTY = {
     "definition_extension": "(select '' as name, 0 as version, null::jsonb as content limit 0)",
     "worker_extension": """(select '' as id, false as takes_direct_offers, null::text[] as functions,
         null::text[] as secrets, false as draining, now() as seen_at limit 0)""",
 }
-# `switches`: when it changed between an executable and a function, and which it was before. Results are read by that.
-# `former_functions`: applications that were not restarted since a function moved still submit those.
+# Stores an extension, which has two keys besides the settings.
+# `switches` lists when the definition changed between an executable and a function, and which it was before. That
+# decides whether an earlier task's result is read as bytes or as JSON.
+# `former_functions` lists the functions that it has had. Applications that have not been restarted since a function
+# moved still submit those.
 _EXTEND = """
     insert into definition_extension as stored
     select name, version, %(later)s::jsonb || jsonb_build_object('switches', %(switches)s::jsonb
@@ -50,7 +62,10 @@ _EXTEND = """
 
 
 def query(statement: Statement, *, after: Sequence[Statement] = ()) -> Steps[list[Any]]:
-    """Its rows. Joined extensions that no scheduler has created yet count as empty."""
+    """Run the statement and return its rows. The statements in `after` run first, in the same transaction.
+
+    If it joins an extension table that no scheduler has created yet, that table counts as empty.
+    """
     rows: list[Any]
     try:
         rows = yield [*after, statement]
@@ -65,19 +80,30 @@ def query(statement: Statement, *, after: Sequence[Statement] = ()) -> Steps[lis
 
 
 def may_read(table: str) -> Steps[bool]:
-    """For 57ade795: its schedulers neither create the later side tables nor grant rights on them."""
+    """Tell whether the table exists and this role may read it.
+
+    This is for 0.7.0, whose schedulers neither create the later side tables nor grant rights on them.
+    """
     [row] = yield Statement("select has_table_privilege(to_regclass(%s), 'select') as may_read", (table,))
     return bool(row.may_read)
 
 
 def first_content(definition: "Definition") -> dict[str, Any]:
-    """What `definition` holds of it. With `most_at_once` below 0, 8181eb3 offers no more of its tasks."""
+    """Return the settings that go into the table `definition`, which a scheduler of 0.1.0 reads.
+
+    If that release could not run the tasks correctly, it gets a `most_at_once` below 0, so that it offers no more of
+    them, and an executable that no worker has.
+    """
     content = {key: getattr(definition, key) for key in FIRST_KEYS}
     return content if definition.needs is None else content | {"run": UNKNOWN_PROGRAM, "most_at_once": -1}
 
 
 def extension(definition: "Definition", before: "Definition | None", switches: object) -> Statement:
-    """Stores the rest, and the true values of what `first_content` may hide. `switches` are those stored so far."""
+    """Return the statement that stores a definition's extension.
+
+    That has the later settings, and the true values of the two that `first_content` may replace. `before` is the
+    definition that was stored until now, and `switches` is the list of that name in its extension.
+    """
     later = _later_content(definition) | {"run": definition.run, "most_at_once": definition.most_at_once}
     was_function = bool((before or definition).function)
     values = {"name": definition.name, "later": json.dumps(later), "switches": json.dumps(switches)}
@@ -86,11 +112,11 @@ def extension(definition: "Definition", before: "Definition | None", switches: o
 
 
 def refuse_later_keys(definition: "Definition") -> None:
-    """For a database without extensions. Raises OperationRefused."""
+    """Raise OperationRefused if the definition uses a setting that a database without extensions cannot store."""
     defaults = type(definition)(definition.name).content()
-    if used := [key for key, value in _later_content(definition).items() if value != defaults[key]]:
+    if keys := [key for key, value in _later_content(definition).items() if value != defaults[key]]:
         raise OperationRefused(
-            f"[{definition.name}] {', '.join(used)}: only schedulers of an earlier release have used this database; "
+            f"[{definition.name}] {', '.join(keys)}: only schedulers of an earlier release have used this database; "
             "update the schedulers, then apply again"
         )
 

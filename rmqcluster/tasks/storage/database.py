@@ -1,4 +1,7 @@
-"""PostgreSQL: where it is, its schema, and what its errors mean."""
+"""Connects to the task database, migrates its schema, and translates psycopg's errors into ours.
+
+Throughout, `where` is a PostgreSQL URL or connection string, and `name` is the connection's `application_name`.
+"""
 
 import json
 import os
@@ -23,8 +26,9 @@ from rmqcluster.tasks.errors import TablesMissing
 from rmqcluster.tasks.storage.schema import CREATE_SIDE_TABLES, LOCK, MIGRATIONS, TABLES, revisions
 from rmqcluster.tasks.storage.steps import Bracket, Statement, Steps, bracketed, drive
 
-# A host that is gone is noticed within seconds, with and without unanswered bytes. A leader that is cut off from it
-# must let go of the inbox soon, and loses nothing by connecting again.
+# libpq's settings for a scheduler. They notice a dead host within seconds, whether or not data is in flight. A
+# leader that is cut off from PostgreSQL must let go of its inbox queue soon, and loses nothing by connecting
+# again.
 NETWORK: Mapping[str, Any] = {
     "connect_timeout": 5,
     "tcp_user_timeout": 3000,
@@ -32,9 +36,9 @@ NETWORK: Mapping[str, Any] = {
     "keepalives_interval": 1,
     "keepalives_count": 3,
 }
-# A process that was stopped keeps its locks for ever, unless the server gives it up (measured).
+# Without these, a process that was frozen inside a transaction would keep its locks for ever.
 TIMEOUTS = {"idle_in_transaction_session_timeout": "3s", "lock_timeout": "3s", "statement_timeout": "60s"}
-# An application's call fails with its connection, so that outlasts a stall.
+# An application's call fails when its connection breaks, so its limits are long enough to outlast a stall.
 GRACE_SECONDS = 15
 CLIENT_NETWORK: Mapping[str, Any] = {
     **NETWORK,
@@ -47,60 +51,73 @@ Connection = psycopg.Connection[Any]
 
 
 class Deposed(RmqclusterError):
-    """Another scheduler leads now."""
+    """This scheduler has lost the leadership, and must not record anything more."""
 
 
 def configured_database(environ: Mapping[str, str] = os.environ, dotenv: Path | None = Path(".env")) -> str:
-    """Where the environment, or `.env`, says that it is. Raises ConfigurationError."""
+    """Return the address of the task database from the environment or `.env`.
+
+    Raises ConfigurationError if a setting is wrong.
+    """
     reader = Reader(environ, dotenv, lenient=False)
-    url, password = reader.secret(table.DATABASE_URL), reader.secret(table.POSTGRES_PASSWORD)
-    found = (
-        url.value
-        if url is not None
-        else make_conninfo(
+    url = reader.secret(table.DATABASE_URL)
+    password = reader.secret(table.POSTGRES_PASSWORD)
+    if url is not None:
+        address = url.value
+    else:
+        address = make_conninfo(
             host=reader.value(table.POSTGRES_HOST),
             port=reader.value(table.POSTGRES_PORT),
             dbname=reader.value(table.POSTGRES_DB),
             user=reader.value(table.POSTGRES_USER),
             password=password.value if password is not None else None,
         )
-    )
     if reader.problems:
         raise ConfigurationError("\n".join(reader.problems))
     if url is not None:
-        return str(found)
+        return str(address)
     if password is not None and len(spellings(password.value)) > 1:
-        return cleaned(found, make_conninfo(found, password=verbatim(password.value)))
-    return found
+        # Remember the password as its file has it, too, so that `login` can try both.
+        return cleaned(address, make_conninfo(address, password=verbatim(password.value)))
+    return address
 
 
 @contextmanager
 def translated() -> Iterator[None]:
-    """Raises DatabaseUnavailable for a lost or refused connection, and for a server that cannot do its work."""
+    """Turn psycopg's errors in the block into DatabaseUnavailable, or its subclass TablesMissing.
+
+    That covers a lost or refused connection, a missing right, and a server that cannot do its work.
+    """
     try:
         yield
     except psycopg.errors.UndefinedTable:
         raise TablesMissing("PostgreSQL has no tables for tasks yet: a scheduler makes them when it starts") from None
     except (psycopg.OperationalError, psycopg.InternalError, psycopg.errors.InsufficientPrivilege) as error:
-        words = str(error).strip().partition("\n")[0] or "the connection was lost"
-        raise DatabaseUnavailable(f"PostgreSQL: {words}. See RMQCLUSTER_DATABASE_URL or POSTGRES_HOST") from error
+        reason = str(error).strip().partition("\n")[0] or "the connection was lost"
+        raise DatabaseUnavailable(f"PostgreSQL: {reason}. See RMQCLUSTER_DATABASE_URL or POSTGRES_HOST") from error
 
 
 def connect(where: str, name: str) -> Connection:
-    """A session with `TIMEOUTS` that commits each statement by itself, outside of a `transaction()`.
+    """Open a connection with the session settings `TIMEOUTS`. Outside a `transaction()`, each statement commits
+    itself.
 
-    Not for a pooler in transaction mode. Raises ConfigurationError for what is no address.
+    Those settings do not work through a pooler in transaction mode. Raises ConfigurationError if `where` is not a valid
+    address, and DatabaseUnavailable if the connection fails.
     """
-    with ExitStack() as failed, translated():
-        connection: Connection = failed.enter_context(closing(drive(login(where, name, NETWORK), dial)))
+    with ExitStack() as on_failure, translated():
+        connection: Connection = on_failure.enter_context(closing(drive(login(where, name, NETWORK), dial)))
         connection.execute("; ".join(f"set {setting} = '{value}'" for setting, value in TIMEOUTS.items()))
-        failed.pop_all()
+        on_failure.pop_all()
     return connection
 
 
 def login(where: str, name: str, network: Mapping[str, Any] = CLIENT_NETWORK) -> Steps[Any]:
-    """Yields addresses to `dial`, and returns the connection."""
-    first, *others = spellings(where)  # the server may store the password with the line end of its file
+    """Yield each connection string to try, and return the connection that the driver sends back for it.
+
+    Drive it with `dial`, or with an asyncio counterpart. There is a second string if the password came from a file with
+    a byte order mark or a carriage return, which the server may have stored as part of the password.
+    """
+    first, *others = spellings(where)
     try:
         return (yield _address(first, name, network))
     except DatabaseUnavailable as error:
@@ -110,29 +127,38 @@ def login(where: str, name: str, network: Mapping[str, Any] = CLIENT_NETWORK) ->
 
 
 def dial(address: str) -> Connection:
+    """Open a connection in autocommit mode, whose rows are named tuples. Raises DatabaseUnavailable."""
     with translated():
         return psycopg.connect(address, autocommit=True, row_factory=namedtuple_row)
 
 
 def _address(where: str, name: str, network: Mapping[str, Any]) -> str:
-    wrong = ConfigurationError(
+    """Build the full connection string. Raises ConfigurationError, without showing the password, if `where` is
+    invalid.
+    """
+    invalid_url = ConfigurationError(
         "RMQCLUSTER_DATABASE_URL: give postgresql://USER:PASSWORD@HOST:PORT/DATABASE; "
         "percent-encode user and password, as %2F for / and %40 for @"
     )
     try:
-        given = _parameters(where)
-    except psycopg.ProgrammingError:  # its words hold the password
-        raise wrong from None
+        parameters = _parameters(where)
+    except psycopg.ProgrammingError:  # its message may contain the password
+        raise invalid_url from None
     if _is_misread(where):
-        raise wrong
-    if _has_several_hosts(given):  # each connection waits so long for a lost one before it tries the next
+        raise invalid_url
+    # Each new connection waits this long for a lost host before it tries the next, so keep it short.
+    if _has_several_hosts(parameters):
         network = {**network, "connect_timeout": NETWORK["connect_timeout"]}
-    # PgBouncer refuses `options`.
-    return make_conninfo("", **{**given, "application_name": name, "options": "", **network})
+    # Clear `options`, because PgBouncer refuses that parameter.
+    return make_conninfo("", **{**parameters, "application_name": name, "options": "", **network})
 
 
 def _is_misread(where: str) -> bool:
-    """libpq ends a login at the first @ or /. It would look the rest of the password up as a host, and show it."""
+    """Tell whether libpq would take a part of the URL's password for the host.
+
+    libpq ends the login at the first @ or /. It would look up the rest of the password as a host name, and show it in
+    its error.
+    """
     if not where.startswith(("postgresql://", "postgres://")):
         return False
     hosts = where.partition("://")[2].partition("/")[0].partition("@")[2].partition("?")[0]
@@ -142,7 +168,10 @@ def _is_misread(where: str) -> bool:
 def execute(
     connection: Connection, statements: list[Statement], bracket: Bracket | None = None, *, may_prepare: bool = False
 ) -> list[Any]:
-    """The rows of the last one, as named tuples, whatever factories the connection has."""
+    """Execute the statements, inside the transaction or savepoint `bracket` if any, and return the last one's rows.
+
+    The rows are named tuples, whatever row or cursor factory the connection has.
+    """
     return drive(bracketed(statements, bracket), partial(_rows, connection, may_prepare))
 
 
@@ -153,24 +182,30 @@ def _rows(connection: Connection, may_prepare: bool, statement: Statement) -> li
 
 
 def for_programs(where: str) -> tuple[str, str]:
-    """For psql and pg_dump: an address without secrets, as it is an argument, and the password that works."""
+    """Return an address for psql and pg_dump, and separately the password with which a login has just worked.
+
+    The address has no secrets, because it becomes a command-line argument.
+    """
     with closing(connect(where, "rmqcluster backup")) as connection:
         password = connection.info.password
-    given = {name: value for name, value in _parameters(where).items() if not name.endswith("password")}
-    return make_conninfo("", **{**given, "connect_timeout": NETWORK["connect_timeout"]}), password
+    parameters = {name: value for name, value in _parameters(where).items() if not name.endswith("password")}
+    return make_conninfo("", **{**parameters, "connect_timeout": NETWORK["connect_timeout"]}), password
 
 
 def described(where: str) -> str:
-    """For people, without the login."""
-    given = _parameters(where)
-    host = given.get("host") or given.get("hostaddr") or "libpq's default host"
-    return f"the database {given.get('dbname') or 'of its user'} at {host}:{given.get('port') or 5432}"
+    """Name the database and its host for a message, without user or password."""
+    parameters = _parameters(where)
+    host = parameters.get("host") or parameters.get("hostaddr") or "libpq's default host"
+    return f"the database {parameters.get('dbname') or 'of its user'} at {host}:{parameters.get('port') or 5432}"
 
 
 def _parameters(where: str) -> dict[str, Any]:
-    """Of several hosts, libpq takes the first that answers unless it is told otherwise, and that may be a standby."""
-    given: dict[str, Any] = dict(conninfo_to_dict(where))
-    return {"target_session_attrs": "read-write", **given} if _has_several_hosts(given) else given
+    """Parse an address into libpq's parameters. If it has several hosts, ask for the one that takes writes.
+
+    libpq would otherwise use the first host that answers, which may be a standby.
+    """
+    parameters: dict[str, Any] = dict(conninfo_to_dict(where))
+    return {"target_session_attrs": "read-write", **parameters} if _has_several_hosts(parameters) else parameters
 
 
 def _has_several_hosts(parameters: Mapping[str, Any]) -> bool:
@@ -178,28 +213,33 @@ def _has_several_hosts(parameters: Mapping[str, Any]) -> bool:
 
 
 def audit(connection: Connection, by: str, what: str, subject: str, before: Any = None, after: Any = None) -> None:
-    """Add a line to the audit trail."""
+    """Add a line to the audit trail at once. See `audit_line`."""
     line = audit_line(by, what, subject, before, after)
     connection.execute(line.text, line.values)
 
 
 def audit_line(by: str, what: str, subject: str, before: Any = None, after: Any = None) -> Statement:
-    values = by, what, subject, *(None if one is None else json.dumps(one) for one in (before, after))
+    """Return the statement that records that `by` did `what` to `subject`. `before` and `after` are stored as JSON."""
+    values = by, what, subject, *(None if state is None else json.dumps(state) for state in (before, after))
     return Statement("insert into audit (actor, what, subject, before, after) values (%s, %s, %s, %s, %s)", values)
 
 
 def _is_up_to_date(where: str) -> bool:
-    missing = "select from unnest(%s::text[]) as name where to_regclass(name) is null"
-    current = "select from alembic_version, task_origin where version_num = %s"
+    """Tell whether all tables exist, and the schema has the newest revision."""
+    missing_tables = "select from unnest(%s::text[]) as name where to_regclass(name) is null"
+    current_revision = "select from alembic_version, task_origin where version_num = %s"
     with closing(connect(where, "rmqcluster migrations")) as connection, translated():
-        if connection.execute(missing, ([*TABLES, "alembic_version"],)).rowcount:
+        if connection.execute(missing_tables, ([*TABLES, "alembic_version"],)).rowcount:
             return False
-        return connection.execute(current, (max(revisions()),)).rowcount == 1
+        return connection.execute(current_revision, (max(revisions()),)).rowcount == 1
 
 
 def migrate(where: str) -> None:
-    """Bring the schema up to date; several processes may do so at once. Raises ConfigurationError for a newer one."""
-    if _is_up_to_date(where):  # any role can hold the lock below
+    """Bring the schema up to date. Several processes may do this at the same time.
+
+    Raises ConfigurationError if the schema is newer than this release.
+    """
+    if _is_up_to_date(where):  # Avoid the advisory lock below if possible, because any role could be holding it.
         return
     from alembic import command
     from alembic.config import Config
@@ -210,12 +250,13 @@ def migrate(where: str) -> None:
     config = Config()
     config.set_main_option("script_location", str(MIGRATIONS))
 
-    def opened() -> Connection:
-        found = connect(where, "rmqcluster migrations")
-        found.autocommit, found.row_factory = False, psycopg.rows.tuple_row
-        return found
+    def open_connection() -> Connection:
+        driver_connection = connect(where, "rmqcluster migrations")
+        driver_connection.autocommit = False
+        driver_connection.row_factory = psycopg.rows.tuple_row
+        return driver_connection
 
-    engine = create_engine("postgresql+psycopg://", creator=opened, poolclass=NullPool)
+    engine = create_engine("postgresql+psycopg://", creator=open_connection, poolclass=NullPool)
     try:
         with translated(), engine.begin() as connection:
             connection.exec_driver_sql(f"select pg_advisory_xact_lock({LOCK})")
@@ -226,16 +267,20 @@ def migrate(where: str) -> None:
         raise ConfigurationError(
             f"the database has a schema that this version does not know ({error}): update rmqcluster"
         ) from error
-    except DBAPIError as error:  # a connection that was lost in the meantime, or a lock that was not free
+    except DBAPIError as error:  # the connection was lost in the meantime, or a lock was not free
         raise DatabaseUnavailable(f"PostgreSQL: {error.orig}") from error
 
 
 def change_password(where: str, password: str) -> None:
-    """Safe to repeat. Only a hash goes to the server, which may log statements. Raises DatabaseUnavailable."""
+    """Change the password of the role that `where` logs in as. Raises DatabaseUnavailable.
+
+    It is safe to repeat, because the new password is tried if the old one fails. Only a hash goes to the server, which
+    may log statements.
+    """
     try:
         connection = connect(where, "rmqcluster-rotate")
     except DatabaseUnavailable:
         connection = connect(make_conninfo(where, password=password), "rmqcluster-rotate")
     with translated(), connection:
-        stored = connection.pgconn.encrypt_password(password.encode(), connection.info.user.encode()).decode()
-        connection.execute(sql.SQL("alter role current_user password {}").format(stored))
+        password_hash = connection.pgconn.encrypt_password(password.encode(), connection.info.user.encode()).decode()
+        connection.execute(sql.SQL("alter role current_user password {}").format(password_hash))

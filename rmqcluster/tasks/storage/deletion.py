@@ -1,4 +1,8 @@
-"""Deletes a definition. Its row stays, marked and disabled: tasks refer to it, and their results are read by it."""
+"""Deletes a task definition.
+
+Its row stays, disabled and marked as deleted, because its tasks refer to it and it says how to decode their results.
+The functions that return `Steps` are generators, which yield SQL statements and are sent the rows (see `steps`).
+"""
 
 from psycopg.errors import LockNotAvailable
 
@@ -10,16 +14,18 @@ from rmqcluster.tasks.storage.compatibility import IS_EXTENDED
 from rmqcluster.tasks.storage.schema import DEFINITIONS
 from rmqcluster.tasks.storage.steps import Interval, Statement, Steps
 
-TRIES, AGAIN_SECONDS = 20, 0.25
+TRIES = 20
+AGAIN_SECONDS = 0.25  # the pause between two tries
 
-# Two counts, so that each has an index of tasks that have not ended.
+# These are two counts, so that each can use one of the partial indexes of unfinished tasks.
 _UNFINISHED = """(
     (select count(*) from task where definition = %(name)s and state = 'waiting')
     + (select count(*) from task where definition = %(name)s and state in ('dispatched', 'running')))"""
-# A submission has either committed before this lock, or reads the definition after it. A lock on the definition's row
-# would stop it only at the foreign key, after it has read. The leader waits behind this one, so each try is short.
+# With this lock, a submission has either committed before the deletion, or reads the definition after it. A lock
+# on the definition's row would stop a submission only at the foreign key, when it has already read the
+# definition. The leading scheduler has to wait behind this lock, so each try gives up quickly.
 _LOCK = Statement("set local lock_timeout = '200ms'; lock table task in share mode")
-# Not while a scheduled run is due: the leader may have read the definition already.
+# This deletes nothing while a scheduled run is due, because the leader may already have read the definition.
 _DELETE = f"""
     with before as (select * from {DEFINITIONS} where name = %(name)s and {catalog.IS_DEFINED}),
     deleted as (
@@ -37,7 +43,10 @@ _DELETE = f"""
 
 
 def blocker(name: str) -> Steps[OperationRefused | None]:
-    """Why it cannot be deleted now. Raises WrongArgument."""
+    """Return the error that says why the definition cannot be deleted now, or None if it can.
+
+    Raises WrongArgument if there is no such definition.
+    """
     yield from catalog.definition(name)
     [facts] = yield Statement(f"select {_UNFINISHED} as unfinished, {IS_EXTENDED} as is_extended", {"name": name})
     if not facts.is_extended:
@@ -51,7 +60,10 @@ def blocker(name: str) -> Steps[OperationRefused | None]:
 
 
 def delete(name: str, by: str) -> Steps[None]:
-    """Raises WrongArgument and OperationRefused."""
+    """Delete the definition, and try again for some seconds while a task of it may be being submitted.
+
+    Raises WrongArgument if there is no such definition, and OperationRefused if it cannot be deleted.
+    """
     for _ in range(TRIES):
         if refusal := (yield from blocker(name)):
             raise refusal

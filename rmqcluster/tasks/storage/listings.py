@@ -1,8 +1,8 @@
-"""What the operator asks of the tables: one query for each list."""
+"""The SQL queries behind the lists that the `task` commands print, one for each list."""
 
 from rmqcluster.tasks.storage import compatibility, schema
 
-# For programs of earlier releases; `task list` uses `selection`.
+# This one is kept for programs that were written for earlier releases. `task list` uses `selection` instead.
 TASKS = """
     select id, definition, state, priority, attempt, submitted_at, error from task
     where %s::text is null or state = %s order by number desc limit %s"""

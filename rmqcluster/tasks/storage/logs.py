@@ -1,4 +1,7 @@
-"""The logs of tries that still run, or were ended without a result."""
+"""Stores and reads the logs of attempts that are still running, or that ended without a result.
+
+They are in the table `attempt_log`. The log of an attempt with a result is in `attempt` instead.
+"""
 
 import re
 from collections.abc import Sequence
@@ -7,7 +10,8 @@ from rmqcluster.tasks.protocol.messages import RunLog
 from rmqcluster.tasks.storage.steps import Statement
 
 _ID = re.compile(r"[0-9a-f]{32}")
-# A task's row keeps its last attempt after a cancellation, so that worker alone is believed then, too.
+# Stores the newest log of each attempt, but only if it comes from the worker that the task's row names. The row
+# still names its last attempt after a cancellation, so the check works then too.
 _KEEP = """
     insert into attempt_log (task, number, worker, seconds, log)
     select distinct on (id) id, attempt, worker, seconds, log
@@ -19,7 +23,7 @@ _KEEP = """
     order by id, seconds desc
     on conflict (task, number) do update set at = now(), seconds = excluded.seconds, log = excluded.log
     where attempt_log.seconds <= excluded.seconds"""
-# With the columns of `attempt`.
+# Selects a task's attempts that have a log but no result, with the same columns as the table `attempt`.
 WITHOUT_RESULT = """
     select l.task, l.number, h.at as ended_at, worker, coalesce(h.reason, 'still running') as error, null as exit_code,
         seconds, null as cpu_seconds, null as memory_bytes, log
@@ -32,7 +36,10 @@ WITHOUT_RESULT = """
 
 
 def keeping(logs: Sequence[tuple[RunLog, str, str]]) -> list[Statement]:
-    """What stores them, each with the worker and the account that it came from."""
+    """Return the statement that stores these logs, in a list that is empty if there is nothing to store.
+
+    Each log comes with the id and the account of the worker that sent it.
+    """
     rows = [
         (log.ticket.task, log.ticket.attempt, log.ticket.token, worker, account, log.seconds, log.log)
         for log, worker, account in logs

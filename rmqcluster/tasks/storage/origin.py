@@ -1,6 +1,8 @@
-"""Notices that PostgreSQL has started empty in place of a task database, as it does on a blank volume.
+"""Notices when PostgreSQL has started empty in place of the task database, as it does on a blank volume.
 
-The brokers remember that there was one, by an exchange. A database that they were never told of cannot be that one.
+The brokers remember that the cluster has had a task database, by an exchange called the *landmark*. If a new database
+finds that exchange already there, it cannot be the database for which the exchange was declared. The table
+`task_origin` records that finding.
 """
 
 import logging
@@ -20,11 +22,14 @@ from rmqcluster.tasks.storage.schema import LANDMARK
 
 log = logging.getLogger("rmqcluster.scheduler")
 
-UNSETTLED_SECONDS, SETTLED_SECONDS = 10.0, 600.0  # the brokers may be replaced while a scheduler leads
+UNSETTLED_SECONDS = 10.0  # the pause after a check that failed or found a loss
+SETTLED_SECONDS = 600.0  # the pause otherwise; checks go on because the brokers may be replaced while a scheduler leads
 
 
 def lost_at(connection: Connection) -> str:
-    """When this database started empty in place of another; "" if no scheduler has found that."""
+    """Return the time, as text, at which this database started empty in place of another, or "" if no loss is
+    recorded.
+    """
     row = None
     with translated(), suppress(psycopg.errors.UndefinedTable, psycopg.errors.InsufficientPrivilege):
         row = connection.execute("select created_at from task_origin where lost").fetchone()
@@ -32,6 +37,7 @@ def lost_at(connection: Connection) -> str:
 
 
 def loss_in_words(at: str) -> str:
+    """Return the operator's warning for a loss at the time that `lost_at` has given."""
     return (
         f"PostgreSQL started EMPTY at {at}, but this cluster had a task database: earlier tasks and definitions are "
         f"gone. Bring its volume back, or type `{Command('restore FILE --only tasks')}`. "
@@ -40,27 +46,38 @@ def loss_in_words(at: str) -> str:
 
 
 def watch(database: str, servers: Servers, ended: Event) -> None:
-    """For a leader's term, on a thread of its own: the brokers may take long to answer."""
-    before, seconds = "", 0.0
-    while not ended.wait(seconds):
+    """Run `check` repeatedly until the leader's term has `ended`, and log each new finding.
+
+    Run it on a thread of its own, because the brokers may take long to answer.
+    """
+    previous_finding = ""
+    pause_seconds = 0.0
+    while not ended.wait(pause_seconds):
         try:
             with closing(connect(database, "rmqcluster origin")) as connection:
-                found = check(connection, servers)
-            words = loss_in_words(found)
+                finding = check(connection, servers)
+            warning = loss_in_words(finding)
         except (StoreUnavailable, TimeoutError, Refused) as error:
-            found, words = type(error).__name__, f"whether PostgreSQL has lost its tasks is not checked yet: {error}"
-        if found not in ("", before) and not ended.is_set():
-            log.warning("%s", words)
-        before, seconds = found, UNSETTLED_SECONDS if found else SETTLED_SECONDS
+            finding = type(error).__name__
+            warning = f"whether PostgreSQL has lost its tasks is not checked yet: {error}"
+        if finding not in ("", previous_finding) and not ended.is_set():
+            log.warning("%s", warning)
+        previous_finding = finding
+        pause_seconds = UNSETTLED_SECONDS if finding else SETTLED_SECONDS
 
 
 def check(connection: Connection, servers: Servers) -> str:
-    """Compare database and cluster; returns as `lost_at`. The database is marked first, so a crash raises no alarm."""
+    """Compare the database with the brokers' landmark, record the finding, and return what `lost_at` then returns.
+
+    A new database is marked as known before the landmark is declared, so that a crash in between raises no false alarm.
+    """
     with translated():
         if connection.execute("select from task_origin where not known and not lost").fetchall():
-            had_one = landmark.exists(servers, LANDMARK)
-            connection.execute("update task_origin set lost = %s, known = %s where not known", (had_one, not had_one))
-    at = lost_at(connection)
-    if not at:
+            had_database = landmark.exists(servers, LANDMARK)
+            connection.execute(
+                "update task_origin set lost = %s, known = %s where not known", (had_database, not had_database)
+            )
+    loss_time = lost_at(connection)
+    if not loss_time:
         landmark.declare(servers, LANDMARK)
-    return at
+    return loss_time

@@ -1,4 +1,8 @@
-"""Deploys of a project: its definitions are applied, and the schedules that it has removed stop."""
+"""Plans and carries out a project's deploy: its definitions are applied, and the schedules it has removed stop.
+
+`deploys` makes the decisions, and this module reads and writes the database. The functions that return `Steps` are
+generators, which yield SQL statements and are sent the rows (see `steps`).
+"""
 
 from collections.abc import Sequence
 from typing import Any
@@ -21,7 +25,10 @@ _WAITING = """
 
 
 def plan(definitions: Sequence[Definition], project: str) -> Steps[ProjectPlan]:
-    """Raises WrongArgument."""
+    """Work out what deploying these definitions as the whole project would change, without changing anything.
+
+    Raises WrongArgument if `project` cannot be a project's name.
+    """
     if not (project.strip() and project.isprintable()):
         raise WrongArgument(f"{project!r} cannot name a project; give a line of text, like shop")
     stored = yield from _stored()
@@ -33,17 +40,18 @@ def plan(definitions: Sequence[Definition], project: str) -> Steps[ProjectPlan]:
 
 
 def deploy(agreed: ProjectPlan, by: str) -> Steps[None]:
-    """All or nothing. A removed definition that has changed since the plan stays as it is."""
+    """Carry out the plan in one transaction. A removed definition that has changed since the plan is left as it is."""
     stored = yield from _stored()
     by_name = {entry.definition.name: entry for entry in stored}
-    written = list(agreed.definitions)
-    projects = {new.name: deploys.projects_after(agreed.project, new, by_name.get(new.name)) for new in written}
+    to_write = list(agreed.definitions)
+    projects = {new.name: deploys.projects_after(agreed.project, new, by_name.get(new.name)) for new in to_write}
     for removal in deploys.removed_by(agreed.project, agreed.definitions, stored):
         if removal in agreed.removed:
-            # `enabled` is the operator's switch. Left alone, it still holds when the schedule comes back.
-            written.append(removal.remainder)
+            # Remove the schedule instead of disabling the definition. `enabled` is the operator's switch, and
+            # should still hold if the schedule comes back.
+            to_write.append(removal.remainder)
             projects[removal.definition.name] = removal.other_projects
-    yield from catalog.apply(written, by, projects)
+    yield from catalog.apply(to_write, by, projects)
 
 
 def _stored() -> Steps[list[StoredDefinition]]:
@@ -52,5 +60,5 @@ def _stored() -> Steps[list[StoredDefinition]]:
 
 
 def stored_of(row: Any) -> StoredDefinition:
-    """Reads a row of `STORED`."""
+    """Build the record for a row of the query `STORED`."""
     return StoredDefinition(catalog.of_row(row), catalog.projects_of(row), row.changed_at, row.enabled)

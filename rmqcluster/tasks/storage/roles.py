@@ -1,4 +1,8 @@
-"""The rights of an application in PostgreSQL: it submits, reads, awaits and cancels tasks, and changes nothing else."""
+"""Sets up PostgreSQL roles for applications, which may submit, read, await and cancel tasks, and change nothing
+else.
+
+Rights on tables and columns do most of that. The triggers in `schema.GUARDS` limit the values that such a role writes.
+"""
 
 import logging
 from collections.abc import Callable
@@ -21,10 +25,10 @@ from rmqcluster.tasks.storage.schema import GUARDS, LOCK
 
 log = logging.getLogger("rmqcluster.scheduler")
 
-AGAIN_SECONDS = 5.0
+AGAIN_SECONDS = 5.0  # the pause before another try while PostgreSQL is unavailable
 NAME_BYTES_MAX = 63  # PostgreSQL cuts a longer name, which may then be another role's
 
-# Not the dead letters: one may be a worker's message, with its token.
+# There is no right on the dead letters, because one may be a worker's message with its secret token.
 _RIGHTS = f"""
     grant connect on database {{database}} to {{role}};
     grant usage on schema {{schema}} to {{role}};
@@ -34,7 +38,8 @@ _RIGHTS = f"""
         insert (id, definition, key, payload, priority, ready_at, deadline, submitted_by) on task to {{role}};
     grant insert (task, attempt, after, rule, reason, actor) on history to {{role}};
     grant insert (actor, what, subject) on audit to {{role}}"""
-# For every role that may submit, so also for one that an earlier release has granted rights.
+# Grants the rights on the later side tables to every role that may submit, including those set up by an earlier
+# release.
 _LATER_RIGHTS = """
     do $$ declare one regrole; begin
         for one in select grantee from pg_attribute, aclexplode(attacl)
@@ -55,8 +60,10 @@ _REFUSE = """
         raise insufficient_privilege using message = 'permission denied for such a row of table ' || tg_table_name;
     end $$;
     alter function task_refuse owner to {owner}"""
-_TURN = f"select pg_advisory_xact_lock({LOCK})"  # two grants at once fail each other, and a restore drops the tables
-# A new trigger waits for open transactions that have written to its table, and the leader waits behind it.
+# Take turns, because two grants at once make each other fail, and a restore drops the tables.
+_TAKE_LOCK = f"select pg_advisory_xact_lock({LOCK})"
+# Creating a trigger waits for open transactions that have written to its table, and the leader has to wait behind
+# it. So give up quickly.
 _GUARD = f"set local lock_timeout = '300ms'; {GUARDS}; set local lock_timeout = '{TIMEOUTS['lock_timeout']}'"
 _TABLES = f"""
     select current_database() as database, nspname as schema, pg_get_userbyid(relowner) as owner,
@@ -70,16 +77,19 @@ _ROLE = """
 
 @dataclass(frozen=True, slots=True)
 class ApplicationRole:
-    """The one that a scheduler creates."""
+    """The name and password of the role for applications that a scheduler creates."""
 
     name: str
     password: str = field(repr=False)
 
 
 def grant(connection: Connection, role: str, by: str) -> None:
-    """To a role that exists; it keeps whatever rights it has. Raises WrongArgument and OperationRefused."""
+    """Give an application's rights to a role that exists. The role keeps whatever other rights it has.
+
+    Raises WrongArgument if there is no such role, and OperationRefused if the rights cannot be granted.
+    """
     with translated(), connection.transaction():
-        connection.execute(_TURN)
+        connection.execute(_TAKE_LOCK)
         if not role.isprintable() or connection.execute(_ROLE, (role,)).fetchone() is None:
             raise WrongArgument(f"PostgreSQL has no role {role!r}; create it first, with CREATE ROLE … LOGIN")
         _give_rights(connection, role)
@@ -87,53 +97,65 @@ def grant(connection: Connection, role: str, by: str) -> None:
 
 
 def provide(database: str, role: ApplicationRole | None, ended: Event) -> None:
-    """For a leader's term, on a thread of its own: no task waits for this, and no failure of it stops one."""
+    """Create the applications' role, if one is configured, and bring the rights of all such roles up to date.
+
+    The leader runs this on a thread of its own until its term has `ended`, so that no task waits for it or is stopped
+    by its failure.
+    """
     if role is not None:
         _set_up(database, partial(_create, role=role), f"POSTGRES_APP_USER: the role {role.name!r} is", ended)
     _set_up(database, _guard, "the limits of applications' roles are", ended)
 
 
-def _set_up(database: str, act: Callable[[Connection], None], what: str, ended: Event) -> None:
+def _set_up(database: str, act: Callable[[Connection], None], subject: str, ended: Event) -> None:
+    """Call `act` with a new connection, and try again while PostgreSQL is unavailable. Failures are only logged.
+
+    `subject` begins the sentence in the log.
+    """
     while not ended.is_set():
         try:
             with closing(connect(database, "rmqcluster roles")) as connection:
                 act(connection)
             return
         except (OperationRefused, psycopg.Error) as error:
-            log.warning("%s not set up: %s", what, printable(str(error).partition("\n")[0]))
+            log.warning("%s not set up: %s", subject, printable(str(error).partition("\n")[0]))
             return
         except DatabaseUnavailable as error:
-            log.warning("%s not set up yet: %s", what, error)
+            log.warning("%s not set up yet: %s", subject, error)
         ended.wait(AGAIN_SECONDS)
 
 
 def _guard(connection: Connection) -> None:
-    """Roles that an earlier release has granted rights get today's limits and tables, too."""
+    """Give the current limits, and the rights on newer tables, to roles that an earlier release has set up."""
     with translated(), connection.transaction():
-        connection.execute(_TURN)
+        connection.execute(_TAKE_LOCK)
         connection.execute(_LATER_RIGHTS)
         connection.execute(_GUARD)
 
 
 def _create(connection: Connection, role: ApplicationRole) -> None:
-    """Or set its password. A comment marks it as ours; roles belong to the server, so that names the database."""
+    """Create the role, or set its password if a scheduler has created it before, and grant it the rights.
+
+    A comment on the role marks it as ours. Roles belong to the whole server, so the comment names the database. Raises
+    OperationRefused for a role that exists without that comment.
+    """
     if not role.name.isprintable() or not 0 < len(role.name.encode()) <= NAME_BYTES_MAX:
         raise OperationRefused(f"give a name of up to {NAME_BYTES_MAX} bytes")
     mark = f"rmqcluster: applications of the database {connection.info.dbname}"
     with translated(), connection.transaction():
-        connection.execute(_TURN)
-        found = connection.execute(_ROLE, (role.name,)).fetchone()
-        if found is not None and found.is_me:
+        connection.execute(_TAKE_LOCK)
+        existing = connection.execute(_ROLE, (role.name,)).fetchone()
+        if existing is not None and existing.is_me:
             raise OperationRefused("it is the scheduler's own user; choose another name")
-        if found is not None and found.mark != mark:
+        if existing is not None and existing.mark != mark:
             advice = f"choose another name, or give it the rights with: {Command('task grant')} {shell_word(role.name)}"
             raise OperationRefused(f"it exists, and no scheduler of this database created it; {advice}")
         # Only a hash goes to the server, which may log statements.
-        stored = connection.pgconn.encrypt_password(role.password.encode(), role.name.encode(), b"scram-sha-256")
-        new = "create role {0} login password {1}; comment on role {0} is {2}"
-        statement = sql.SQL(new if found is None else "alter role {0} password {1}")
+        password_hash = connection.pgconn.encrypt_password(role.password.encode(), role.name.encode(), b"scram-sha-256")
+        create_role = "create role {0} login password {1}; comment on role {0} is {2}"
+        statement = sql.SQL(create_role if existing is None else "alter role {0} password {1}")
         try:
-            connection.execute(statement.format(sql.Identifier(role.name), stored.decode(), mark))
+            connection.execute(statement.format(sql.Identifier(role.name), password_hash.decode(), mark))
         except psycopg.errors.InsufficientPrivilege:
             advice = f"give it CREATEROLE, or create a role yourself and type: {Command('task grant')} ROLE"
             raise OperationRefused(f"the scheduler's user may not manage it; {advice}") from None
@@ -141,15 +163,16 @@ def _create(connection: Connection, role: ApplicationRole) -> None:
 
 
 def _give_rights(connection: Connection, role: str) -> None:
+    """Grant the role an application's rights, and create the triggers that limit them if they are missing."""
     [tables] = connection.execute(_TABLES)
-    if not tables.is_ours:  # PostgreSQL would only warn, and grant nothing
+    if not tables.is_ours:  # PostgreSQL itself would only warn, and grant nothing
         raise OperationRefused(f"only {tables.owner}, who owns the task tables, can grant rights on them; log in so")
     if not tables.is_extended:
         raise OperationRefused("only schedulers of an earlier release have used this database; update them first")
-    given = {"role": role, "database": tables.database, "schema": tables.schema, "owner": tables.owner}
-    names = {key: sql.Identifier(name) for key, name in given.items()}
+    names = {"role": role, "database": tables.database, "schema": tables.schema, "owner": tables.owner}
+    identifiers = {key: sql.Identifier(name) for key, name in names.items()}
     if not tables.is_guarded:
-        connection.execute(sql.SQL(_REFUSE).format(**names))
+        connection.execute(sql.SQL(_REFUSE).format(**identifiers))
     connection.execute(_GUARD)
-    connection.execute(sql.SQL(_RIGHTS).format(**names))
+    connection.execute(sql.SQL(_RIGHTS).format(**identifiers))
     connection.execute(_LATER_RIGHTS)

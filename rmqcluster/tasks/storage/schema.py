@@ -1,18 +1,20 @@
 """The schema of the task database: Alembic's revisions, the side tables, and the triggers that guard them.
 
-The revisions in `MIGRATIONS` create the first eight tables. Later ones are side tables, which are just as necessary.
-They have no revision, because an earlier scheduler refuses a revision that it does not know, and a new column fails
-its prepared `select *`, whereas it ignores a new table. They are created after the revisions and after a restore.
+The revisions in `MIGRATIONS` create the first eight tables. All later ones are *side tables*, which are just as
+necessary. They have no revision, so that schedulers of earlier releases keep working: those refuse a revision that they
+do not know, and a new column breaks their prepared `select *`, but they ignore a new table. Side tables are created
+after the revisions, and after a restore. An *extension* is a side table that adds columns to an earlier table.
 
-This module needs no driver, since the host that restores a backup may have none.
+This module needs no database driver, because the host that restores a backup may have none.
 """
 
 from pathlib import Path
 
 MIGRATIONS = Path(__file__).parents[1] / "migrations"
-LOCK = 0x726D71  # of PostgreSQL's advisory locks
-WAKE, FINISHED = "rmqcluster_tasks", "rmqcluster_finished"  # channels: work for the leader; a task has ended
-STARTING = 0, "submitted"  # rule and reason of the first line of a history
+LOCK = 0x726D71  # the number of the advisory lock that is held while the schema or the rights are changed
+WAKE = "rmqcluster_tasks"  # the notification channel that tells the leading scheduler of new work
+FINISHED = "rmqcluster_finished"  # the notification channel that tells clients which task has ended
+STARTING = 0, "submitted"  # the rule and the reason in the first line of every task's history
 SIDE_TABLES = (
     *("task_origin", "definition_extension", "worker_extension", "reservation"),
     *("worker_ability", "task_wait", "attempt_log"),
@@ -79,18 +81,20 @@ create table if not exists task_unique_key (  -- applications write it
 create unique index if not exists task_unique_key_held on task_unique_key (definition, key) where is_held;
 create index if not exists task_unique_key_at on task_unique_key (at);
 """
-# A leader of 8181eb3 updates `worker` alone, so an extension holds only for the report of the same time.
+# The workers with their extensions. A leader of 0.1.0 updates only `worker`, so an extension counts only if it
+# comes from the same report.
 WORKERS = "worker left join worker_extension e using (id, seen_at)"
-# A scheduler of 8181eb3 changes `definition` alone, so an extension holds only for the same version.
+# The definitions with their extensions. A scheduler of 0.1.0 changes only `definition`, so an extension counts
+# only if it has the same version.
 DEFINITIONS = """(
     select name, version, enabled, next_run, d.content || coalesce(e.content, '{}') as content
     from definition d left join definition_extension e using (name, version)) as definitions"""
-# The leader locks `scheduler` first, so whoever locks them all does too.
+# The leader locks `scheduler` first, so whoever locks all tables must use this order to avoid a deadlock.
 TABLES = ("scheduler", "definition", "task", "attempt", "history", "audit", "worker", "dead_letter", *SIDE_TABLES)
 LANDMARK = "scheduler.database"  # an exchange that exists once the cluster has had a task database
 
-# Rights on columns do not limit values. These triggers do, for roles that have no right on the whole table, once
-# `roles.grant` has created their function.
+# Rights on columns cannot limit the values that a role writes, so these triggers do. They apply to roles without
+# a right on the whole table, and are created only once `roles` has created the function `task_refuse`.
 GUARDS = """
 do $$ declare one record; begin
     if to_regproc('task_refuse') is not null and to_regproc('task_has_history') is null then
@@ -130,9 +134,10 @@ do $$ declare one record; begin
     end loop;
 end $$;
 """
+# Accepts this database as the cluster's task database, even if it started empty in place of another; see `origin`.
 ACCEPT = "update task_origin set known = true, lost = false"
 
 
 def revisions() -> set[str]:
-    """Those that this version can run with, or migrate from."""
+    """Return the Alembic revisions that this release can run with or migrate from."""
     return {path.name.partition("_")[0] for path in (MIGRATIONS / "versions").glob("[0-9]*.py")}

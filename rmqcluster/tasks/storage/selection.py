@@ -1,4 +1,9 @@
-"""Selects tasks by name, state and age, and cancels or retries those that were selected."""
+"""Selects tasks by name, state and age, and cancels or retries the selected ones.
+
+Selecting and changing are separate, so that a command can show the numbers and ask first. An *obstacle* is the code of
+a reason to leave a matching task out, like `already_retried`. The functions that return `Steps` are generators, which
+yield SQL statements and are sent the rows (see `steps`).
+"""
 
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
@@ -34,19 +39,21 @@ _SELECT = f"""
 _CANCEL_OBSTACLE = "case when cancel_by is not null then 'already_cancelled' end"
 _RETRY_OBSTACLE = f"""
     case when {WAS_RETRIED} then 'already_retried' when not {HAS_DEFINITION} then 'definition_deleted' end"""
-# The subselect hides the states: with stale statistics, each batch could read the whole index of waiting tasks.
+# The subselect hides the states from the planner. With stale statistics, it could otherwise read the whole index
+# of waiting tasks for each batch.
 _CANCEL = """
     with marked as (
         update task set cancel_by = %(by)s
         where id = any(%(ids)s::uuid[]) and state = any((select %(states)s::text[])::text[]) and cancel_by is null
         returning id)
     select count(*) as tasks, pg_notify(%(channel)s, '') from marked"""
-_AUDIT = "insert into audit (actor, what, subject) values (%s, 'cancelled', %s)"  # as an application's role may
+# This is the only kind of line that an application's role may add to the audit trail.
+_AUDIT = "insert into audit (actor, what, subject) values (%s, 'cancelled', %s)"
 
 
 @dataclass(frozen=True, slots=True)
 class TaskFilter:
-    """A task has to match each part that is given. Its age counts from its submission."""
+    """Criteria for selecting tasks. A task must match each one that is given; its age counts from its submission."""
 
     names: Sequence[str] = ()
     states: Sequence[str] = ()
@@ -60,35 +67,49 @@ class TaskFilter:
 
 @dataclass(frozen=True, slots=True)
 class SelectedTasks:
-    """Those that matched at one moment. One that has left `states` by the time of the change is not changed."""
+    """The tasks that matched a filter at one moment.
+
+    A task that is no longer in one of the `states` when the change is made is not changed.
+    """
 
     ids: Sequence[str]  # in the order of their submission
     states: Sequence[str]
-    counts: Mapping[tuple[str, str], int]  # by definition and state
-    left_out: Mapping[str, int]  # by the code of the obstacle
+    counts: Mapping[tuple[str, str], int]  # how many were selected, by definition and state
+    left_out: Mapping[str, int]  # how many matched but were left out, by the code of their obstacle
 
 
 def newest(wanted: TaskFilter, limit: int) -> Steps[list[dict[str, Any]]]:
+    """Return up to `limit` matching tasks, the newest first, each as a dict by column name."""
     values = yield from _checked_values(wanted)
     return (yield from records.rows(_NEWEST, values | {"limit": limit}))
 
 
 def to_cancel(wanted: TaskFilter) -> Steps[SelectedTasks]:
+    """Select the matching tasks that have not ended, leaving out those whose cancellation is already requested."""
     _check_states(wanted, CANCELLABLE, "cancelled")
     wanted = replace(wanted, states=wanted.states or CANCELLABLE)
     return _selected(wanted, (yield from _matching(wanted, _CANCEL_OBSTACLE)))
 
 
 def to_retry(wanted: TaskFilter) -> Steps[SelectedTasks]:
-    """Cancelled and expired tasks were meant not to run, so their state has to be named."""
+    """Select the matching tasks that can be retried.
+
+    By default these are the failed ones. Cancelled and expired tasks were meant not to run, so the filter has to name
+    their state.
+    """
     _check_states(wanted, RETRYABLE, "retried")
     wanted = replace(wanted, states=wanted.states or [State.FAILED])
     rows = yield from _matching(wanted, _RETRY_OBSTACLE)
-    of_keys = yield from unique_keys.retry_obstacles({row.id: row.definition for row in rows if row.obstacle is None})
-    return _selected(wanted, [row._replace(obstacle=of_keys[row.id]) if row.id in of_keys else row for row in rows])
+    key_obstacles = yield from unique_keys.retry_obstacles(
+        {row.id: row.definition for row in rows if row.obstacle is None}
+    )
+    return _selected(
+        wanted, [row._replace(obstacle=key_obstacles[row.id]) if row.id in key_obstacles else row for row in rows]
+    )
 
 
 def cancel(selected: SelectedTasks, by: str) -> Steps[int]:
+    """Mark the selected tasks as to be cancelled by the leader, and return how many were marked."""
     values = {"states": list(selected.states), "by": printable(by, 200), "channel": WAKE}
 
     def mark(ids: Sequence[str]) -> Steps[int]:
@@ -101,6 +122,7 @@ def cancel(selected: SelectedTasks, by: str) -> Steps[int]:
 
 
 def retry(selected: SelectedTasks, by: str) -> Steps[int]:
+    """Submit a copy of each selected task that has not been retried yet, and return how many were submitted."""
     return (yield from _change(selected.ids, lambda ids: records.first_retries(ids, by)))
 
 
@@ -111,7 +133,10 @@ def _check_states(wanted: TaskFilter, allowed: Sequence[State], verb: str) -> No
 
 
 def _checked_values(wanted: TaskFilter) -> Steps[dict[str, Any]]:
-    """Raises WrongArgument for a mistake that would otherwise read as "no task"."""
+    """Check the filter, and return it as the parameters of `_MATCHES`.
+
+    Raises WrongArgument for a mistake that would otherwise look as if no task matched.
+    """
     _check_states(wanted, list(State), "found")
     if wanted.older_than is not None and wanted.newer_than is not None and wanted.older_than >= wanted.newer_than:
         raise WrongArgument(f"no task is older than {wanted.older_than} and newer than {wanted.newer_than}; swap them")
@@ -122,11 +147,13 @@ def _checked_values(wanted: TaskFilter) -> Steps[dict[str, Any]]:
 
 
 def _matching(wanted: TaskFilter, obstacle: str) -> Steps[list[Any]]:
+    """Return the rows of all matching tasks, with a column `obstacle` from the given SQL expression."""
     values = yield from _checked_values(wanted)
     return (yield from query(Statement(_SELECT.format(obstacle=obstacle), values)))
 
 
 def _selected(wanted: TaskFilter, rows: Sequence[Any]) -> SelectedTasks:
+    """Split the rows into those without an obstacle, which are selected, and the rest, and count both."""
     states = list(map(str, wanted.states))
     chosen = [row for row in rows if row.obstacle is None]
     counts = Counter((row.definition, row.state) for row in chosen)
@@ -135,7 +162,10 @@ def _selected(wanted: TaskFilter, rows: Sequence[Any]) -> SelectedTasks:
 
 
 def _change(ids: Sequence[str], change: Callable[[Sequence[str]], Steps[int]]) -> Steps[int]:
-    """In short transactions, so that the leader goes on. Returns how many tasks it has changed."""
+    """Apply `change` to the ids in batches, and return how many tasks were changed.
+
+    The transactions are kept short, so that the leader is not held up.
+    """
     changed = 0
     for start in range(0, len(ids), AT_ONCE):
         try:

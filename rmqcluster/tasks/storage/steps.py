@@ -1,6 +1,8 @@
-"""The client's logic does no I/O, so that threads and asyncio share it.
+"""Lets the client for threads and the client for asyncio share their logic, by keeping all I/O out of it.
 
-Each call is a generator. It yields what it needs done, and is sent the rows or thrown the error.
+Each operation is a generator of *steps*. It yields what it needs done: an SQL statement, a list of statements for one
+transaction, or a pause. `drive` or `drive_async` has each step carried out, and sends back the rows or throws in the
+error. So `rows = yield Statement(…)` reads as "run this query", and `yield from` as a call.
 """
 
 from asyncio import CancelledError
@@ -12,28 +14,31 @@ from typing import Any, TypeVar
 from rmqcluster.tasks.errors import DatabaseUnavailable
 
 T = TypeVar("T")
-Steps = Generator[Any, Any, T]  # yields a Statement, a list of them for one transaction, or an Interval
-_ENDINGS = (Exception, CancelledError, KeyboardInterrupt)
+# A generator that yields steps and returns a T. A step is a Statement, a list of them, or an Interval.
+Steps = Generator[Any, Any, T]
+_STEP_ERRORS = (Exception, CancelledError, KeyboardInterrupt)  # what is thrown into a generator if a step raises it
 
 
 @dataclass(frozen=True, slots=True)
 class Statement:
+    """An SQL statement with its parameters."""
+
     text: str
     values: Sequence[Any] | Mapping[str, Any] | None = None
-    is_frequent: bool = False  # and has a plan that suits tables of any size, so it may be prepared
+    is_frequent: bool = False  # it may be prepared, because it runs often and its plan suits tables of any size
 
 
 @dataclass(frozen=True, slots=True)
 class Interval:
-    """Wait, without a connection. Even one of no length lets an event loop do other work."""
+    """A pause, during which no connection is held. Even a pause of no length lets an event loop do other work."""
 
     seconds: float = 0.0
-    event: Any = None  # ends it early; of the kind that the `Board` makes
+    event: Any = None  # a threading or asyncio Event, from `waiting.Board`, that ends the pause early
 
 
 @dataclass(frozen=True, slots=True)
 class Bracket:
-    """What makes statements all or nothing."""
+    """The SQL that begins, ends and undoes a transaction or a savepoint, which makes statements all or nothing."""
 
     begin: str
     end: str
@@ -41,14 +46,14 @@ class Bracket:
 
 
 def bracketed(statements: Sequence[Statement], bracket: Bracket | None) -> Steps[list[Any]]:
-    """The rows of the last one."""
+    """Yield the statements one by one inside the bracket, if any, and return the rows of the last one."""
     rows: list[Any] = []
     if bracket is not None:
         yield Statement(bracket.begin)
     try:
-        for one in statements:
-            rows = yield one
-    except _ENDINGS:
+        for statement in statements:
+            rows = yield statement
+    except _STEP_ERRORS:
         if bracket is not None:
             with suppress(DatabaseUnavailable):
                 yield Statement(bracket.undo)
@@ -59,6 +64,10 @@ def bracketed(statements: Sequence[Statement], bracket: Bracket | None) -> Steps
 
 
 def drive(steps: Steps[T], perform: Callable[[Any], Any]) -> T:
+    """Run a generator of steps to its end, and return its value.
+
+    `perform` carries out each step. Its result is sent to the generator, and its exception is thrown into it.
+    """
     resume: Any = steps.send
     answer: Any = None
     with closing(steps):
@@ -68,12 +77,15 @@ def drive(steps: Steps[T], perform: Callable[[Any], Any]) -> T:
             except StopIteration as end:
                 return end.value  # type: ignore[no-any-return]
             try:
-                resume, answer = steps.send, perform(step)
-            except _ENDINGS as error:
-                resume, answer = steps.throw, error
+                answer = perform(step)
+                resume = steps.send
+            except _STEP_ERRORS as error:
+                resume = steps.throw
+                answer = error
 
 
 async def drive_async(steps: Steps[T], perform: Callable[[Any], Awaitable[Any]]) -> T:
+    """Run a generator of steps as `drive` does, awaiting `perform` for each step."""
     resume: Any = steps.send
     answer: Any = None
     with closing(steps):
@@ -83,10 +95,13 @@ async def drive_async(steps: Steps[T], perform: Callable[[Any], Awaitable[Any]])
             except StopIteration as end:
                 return end.value  # type: ignore[no-any-return]
             try:
-                resume, answer = steps.send, await perform(step)
-            except _ENDINGS as error:
-                resume, answer = steps.throw, error
+                answer = await perform(step)
+                resume = steps.send
+            except _STEP_ERRORS as error:
+                resume = steps.throw
+                answer = error
 
 
 def listed(step: Statement | list[Statement]) -> list[Statement]:
+    """Return the statements of a step as a list, even if there is only one."""
     return step if isinstance(step, list) else [step]

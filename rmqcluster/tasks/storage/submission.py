@@ -1,4 +1,4 @@
-"""The options of a submission, and their checks."""
+"""The options with which tasks are submitted, and the checks of their values."""
 
 from contextlib import suppress
 from dataclasses import dataclass
@@ -8,17 +8,22 @@ from rmqcluster.base.text import printable
 from rmqcluster.errors import ConfigurationError, WrongArgument
 from rmqcluster.tasks.protocol.queues import PRIORITIES
 
-ANY_FUNCTION = ""
+ANY_FUNCTION = ""  # as `Submission.function`: the definition must have a function, but it may be any
 KEY_BYTES_MAX = 1000
 OFFSET_MAX = timedelta(days=365_000)
-# Python cannot read an earlier or a later time back in every zone.
-EARLIEST, LATEST = datetime(1, 1, 4, tzinfo=UTC), datetime(9999, 12, 29, tzinfo=UTC)
+# Times are clamped to this range, because Python cannot read one outside it back in every time zone.
+EARLIEST = datetime(1, 1, 4, tzinfo=UTC)
+LATEST = datetime(9999, 12, 29, tzinfo=UTC)
 When = datetime | timedelta
 
 
 @dataclass(frozen=True, slots=True)
 class Submission:
-    """What the tasks of one statement share. Raises ConfigurationError for what no task can be."""
+    """What all tasks of one `submit` or `map` have in common, which is everything but their payloads.
+
+    `name` is the definition's name, and `by` names the submitter in the history. Raises ConfigurationError for an
+    invalid option, and WrongArgument for an impossible name.
+    """
 
     name: str
     by: str
@@ -26,11 +31,11 @@ class Submission:
     priority: str | None = None
     not_before: When | None = None
     deadline: When | None = None
-    function: str | None = None  # that the definition must have, if any
-    module: str = ""  # of that function
+    function: str | None = None  # the function that the definition must have; None if the caller gave only a name
+    module: str = ""  # that function's module, for error messages
     unique_key: str | None = None
-    may_have_moved: bool = False  # the function has a fixed name
-    positional: int = 0  # arguments that were given by position
+    may_have_moved: bool = False  # the function has a fixed name, so it is also accepted under an earlier reference
+    positional: int = 0  # how many arguments were given by position
 
     def __post_init__(self) -> None:
         if not self.name.isprintable():
@@ -42,15 +47,19 @@ class Submission:
             raise ConfigurationError("a task has a key or a unique key, not both; leave one out")
         if self.priority is not None and self.priority not in PRIORITIES:
             raise ConfigurationError(f"there is no priority {self.priority!r}; give {', '.join(PRIORITIES)}")
-        self.times()
+        self.times()  # raises for an invalid time
 
     def times(self) -> dict[str, datetime | float | None]:
-        """`not_before` and `deadline`, each as a time or as seconds from now."""
+        """Return `not_before` and `deadline` as SQL parameters.
+
+        A point in time is under the option's name, and an offset from now under that name with `_seconds`. The other is
+        None.
+        """
         times: dict[str, datetime | float | None] = {}
-        for option, given in (("not_before", self.not_before), ("deadline", self.deadline)):
-            is_absolute = given is not None and not isinstance(given, timedelta)
-            times[option] = _time(option, given) if is_absolute else None
-            times[f"{option}_seconds"] = _seconds(option, given) if isinstance(given, timedelta) else None
+        for option, value in (("not_before", self.not_before), ("deadline", self.deadline)):
+            is_absolute = value is not None and not isinstance(value, timedelta)
+            times[option] = _time(option, value) if is_absolute else None
+            times[f"{option}_seconds"] = _seconds(option, value) if isinstance(value, timedelta) else None
         return times
 
 
@@ -64,14 +73,17 @@ def _seconds(option: str, offset: timedelta) -> float:
     return offset.total_seconds()
 
 
-def _time(option: str, given: object) -> datetime:
-    if isinstance(given, str | date) and not isinstance(given, datetime):
+def _time(option: str, value: object) -> datetime:
+    """Return the option's value as a datetime between `EARLIEST` and `LATEST`. It may also be a date or ISO 8601
+    text.
+    """
+    if isinstance(value, str | date) and not isinstance(value, datetime):
         with suppress(ValueError):
-            given = datetime.fromisoformat(str(given))
-    if not isinstance(given, datetime):
-        shown = repr(printable(given, 50)) if isinstance(given, str) else type(given).__name__
+            value = datetime.fromisoformat(str(value))
+    if not isinstance(value, datetime):
+        shown = repr(printable(value, 50)) if isinstance(value, str) else type(value).__name__
         raise ConfigurationError(f"{option}= takes a datetime, or a timedelta like timedelta(minutes=5), not {shown}")
-    as_utc = given.replace(tzinfo=UTC)
-    if not EARLIEST <= as_utc <= LATEST:  # like datetime.max, for "never"
+    as_utc = value.replace(tzinfo=UTC)
+    if not EARLIEST <= as_utc <= LATEST:  # such as datetime.max, which callers use for "never"
         return min(max(as_utc, EARLIEST), LATEST)
-    return given
+    return value

@@ -1,4 +1,7 @@
-"""How tasks come into being: one statement, for one or for many."""
+"""Inserts new tasks into the database, with a single statement for one task or for many.
+
+The functions that return `Steps` are generators, which yield SQL statements and are sent the rows (see `steps`).
+"""
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -20,21 +23,25 @@ from rmqcluster.tasks.storage.steps import Interval, Statement, Steps, drive, li
 from rmqcluster.tasks.storage.submission import ANY_FUNCTION as ANY_FUNCTION
 from rmqcluster.tasks.storage.submission import Submission as Submission
 
-MAP_TASKS_MAX, MAP_BYTES_MAX = 250_000, 256 * 1024 * 1024  # the statement must end within its timeout
-AT_ONCE = 200  # payloads that are encoded before an event loop gets its turn
-KEY_TRIES = 10  # the task that has a key may give it up between two statements
+# The limits of one `map`, whose statement must end within the server's timeout.
+MAP_TASKS_MAX = 250_000
+MAP_BYTES_MAX = 256 * 1024 * 1024
+AT_ONCE = 200  # how many payloads are encoded before an event loop gets its turn
+KEY_TRIES = 10  # a submission with a key is tried again, since the key's holder may give it up between two statements
 
-# A part of each statement that inserts tasks as `made`. Its values are those of `first_history_values`.
+# Writes the first line of each new task's history. It is part of every statement that inserts tasks in a CTE
+# named `made`, and takes the parameters of `first_history_values`.
 FIRST_HISTORY = """
     insert into history (task, attempt, after, rule, reason, actor)
     select id, 0, 'waiting', %(rule)s, %(reason)s, %(by)s::text from made"""
-# A function with a fixed name also fits in another module, or if the definition had it before.
+# An SQL condition: the definition has the function that the submission expects. A function with a fixed name also
+# fits if the definition has it in another module, or has had it before.
 _FITS = """%(function)s::text is null or (function <> '' and (%(function)s::text in (function, '')
     or (%(may_have_moved)s and (split_part(%(function)s::text, ':', 2) = split_part(function, ':', 2)
         or coalesce(content->'former_functions' ? %(function)s::text, false)))))"""
-# The payloads are one value, cut up by the server: a driver takes long to encode an array of them.
-# The subselects hide the lengths of the arrays, or the server would plan the statement again each time.
-# A conflict is a key that is taken, or a batch that is sent again after a lost reply.
+# The payloads are sent as one value, which the server cuts up, because the driver is slow to encode an array of
+# them. The subselects hide the lengths of the arrays, or the server would plan the statement again each time. A
+# conflict means that the key is taken, or that the batch is being sent again after a lost reply.
 _TEMPLATE = """
     with defined as (
         select name, coalesce(content->>'priority', 'normal') as priority, function, content->>'run' as run,
@@ -58,13 +65,18 @@ _PARTS = {"fits": _FITS, "definitions": DEFINITIONS, "is_defined": catalog.IS_DE
 _INSERT = _TEMPLATE.format(**_PARTS, admitted="select")
 _INSERT_UNIQUE = _TEMPLATE.format(**_PARTS, admitted=unique_keys.TAKE)
 _WITH_KEY = "select id, payload from task where definition = %s and key = %s"
-# A plan that was made for a small table would read it whole to check the foreign key of each history line.
+# Sent before a large batch. A plan that was made while `task` was small would read that whole table to check the
+# foreign key of each history line.
 _REPLAN = Statement("discard plans")
 
 
 @dataclass(frozen=True, slots=True)
 class TaskBatch:
-    """Tasks that are checked and have their ids, but are not stored yet."""
+    """Tasks that have been checked and given their ids, but are not stored yet.
+
+    All payloads are concatenated in `joined`. `starts`, which count from 1 as SQL does, and `sizes` locate each of
+    them. Both hold numbers as text, ready for an SQL array.
+    """
 
     submission: Submission
     ids: list[str] = field(default_factory=list)
@@ -79,13 +91,15 @@ class TaskBatch:
 
 
 def submit_one(submission: Submission, payload: bytes, *, task_id: str | None = None) -> Steps[str]:
-    """The id of the new task, or of the one that has its key and the same payload.
+    """Submit one task, and return its id. `task_id` replaces the random id.
 
-    Raises OperationRefused when that one is another.
+    If another task holds its key and has the same payload, that task's id is returned instead. Raises OperationRefused
+    if the holder has another payload.
     """
     batch = yield from batch_of(submission, [payload])
     batch.ids[0] = task_id or batch.ids[0]
-    name, key = submission.name, submission.key or submission.unique_key
+    name = submission.name
+    key = submission.key or submission.unique_key
     for _ in range(KEY_TRIES):
         if submission.unique_key is not None:
             yield from unique_keys.free_if_ended(name, submission.unique_key)
@@ -98,7 +112,7 @@ def submit_one(submission: Submission, payload: bytes, *, task_id: str | None = 
 
 
 def check_same_task(submission: Submission, payload: bytes, holder: str, holders_payload: bytes) -> None:
-    """Raises OperationRefused unless the task that has the key does what was asked for."""
+    """Raise OperationRefused unless `holder`, the task that has the submission's key, was given the same arguments."""
     if is_same_call(payload, holders_payload, min(submission.positional, positional_of(holder))):
         return
     advice = "give a key of its own" + ("" if submission.key else f", or wait until task {holder} has ended")
@@ -107,13 +121,19 @@ def check_same_task(submission: Submission, payload: bytes, holder: str, holders
 
 
 def submit_all(submission: Submission, payloads: Iterable[bytes]) -> Steps[list[str]]:
-    """Their ids in order; none if the key is taken. Raises WrongArgument unless the definition is the expected one."""
+    """Submit a task for each payload, and return their ids in order, or an empty list if the key is taken.
+
+    Raises WrongArgument if the definition is missing or has another function.
+    """
     batch = yield from batch_of(submission, payloads)
     return batch.ids if (yield from store(batch)) else []
 
 
 def batch_of(submission: Submission, payloads: Iterable[bytes]) -> Steps[TaskBatch]:
-    """Needs no database. Raises ConfigurationError for what is too large."""
+    """Collect the payloads into a batch, and give each task an id. Raises ConfigurationError if they are too large.
+
+    This needs no database: its only steps are pauses that let an event loop do other work.
+    """
     batch = TaskBatch(submission)
     for payload in payloads:
         if len(payload) > PAYLOAD_BYTES_MAX:
@@ -123,15 +143,18 @@ def batch_of(submission: Submission, payloads: Iterable[bytes]) -> Steps[TaskBat
         batch.sizes.append(str(len(payload)))
         batch.joined.extend(payload)
         if len(batch.ids) > MAP_TASKS_MAX or len(batch.joined) > MAP_BYTES_MAX:
-            most = f"{MAP_TASKS_MAX} tasks with {MAP_BYTES_MAX >> 20} MiB of payloads"
-            raise ConfigurationError(f"one map takes up to {most}, so nothing was submitted; split it")
+            limit = f"{MAP_TASKS_MAX} tasks with {MAP_BYTES_MAX >> 20} MiB of payloads"
+            raise ConfigurationError(f"one map takes up to {limit}, so nothing was submitted; split it")
         if len(batch.ids) % AT_ONCE == 0:
             yield Interval()
     return batch
 
 
 def store(batch: TaskBatch) -> Steps[bool]:
-    """Are its tasks new? Safe to repeat. Raises WrongArgument unless the definition is the expected one."""
+    """Insert the batch, and tell whether any task was new. It is safe to repeat.
+
+    Raises WrongArgument if the definition is missing or has another function.
+    """
     submission = batch.submission
     arrays = {"ids": batch.ids, "starts": batch.starts, "sizes": batch.sizes}
     values = {
@@ -152,12 +175,15 @@ def store(batch: TaskBatch) -> Steps[bool]:
 
 
 def first_history_values(by: str) -> dict[str, Any]:
+    """Return the SQL parameters of `FIRST_HISTORY`."""
     rule, reason = STARTING
     return {"rule": rule, "reason": reason, "by": printable(by, 200)}
 
 
 def _misfit(submission: Submission, defined: Any) -> str:
-    name, command = submission.name, f"{Command('task definitions apply')} --app {submission.module}"
+    """Return the message for a function whose definition is missing, or whose row `defined` runs something else."""
+    name = submission.name
+    command = f"{Command('task definitions apply')} --app {submission.module}"
     if defined is None:
         return (
             f"the task {name} is not defined yet. Deploy {submission.module} with `app` or `dev`; in a Django project, "
@@ -171,6 +197,6 @@ def _misfit(submission: Submission, defined: Any) -> str:
 
 
 def insert(connection: Connection, definition: Definition, payload: bytes, *, by: str, key: str | None = None) -> str:
-    """`submit_one` on a scheduler's own connection."""
+    """Submit one task on a scheduler's own connection, as a schedule does, and return its id."""
     steps = submit_one(Submission(definition.name, by, key), payload)
     return drive(steps, lambda step: execute(connection, listed(step)))

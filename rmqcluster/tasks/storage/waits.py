@@ -1,4 +1,9 @@
-"""Which running task waits for which tasks. Its own client writes that down, and repeats it while it is true."""
+"""Records which running task waits for which other tasks, and reads those records to find deadlocks.
+
+The waiting task's own client writes its row in `task_wait`, and keeps refreshing it while the wait lasts (see
+`subtasks`). A row's *token* changes whenever the task begins or ends a wait. The functions that return `Steps` are
+generators, which yield SQL statements and are sent the rows (see `steps`).
+"""
 
 import os
 from collections.abc import Collection
@@ -10,8 +15,8 @@ from rmqcluster.tasks.storage.compatibility import may_read
 from rmqcluster.tasks.storage.schema import DEFINITIONS, WORKERS
 from rmqcluster.tasks.storage.steps import Statement, Steps
 
-FRESH_SECONDS = 3.0  # a row that is not repeated for so long says nothing
-AWAITED_MAX = 10_000  # as the table's constraint
+FRESH_SECONDS = 3.0  # a row that has not been refreshed for this long is ignored
+AWAITED_MAX = 10_000  # the most awaited tasks in one row, as the table's constraint demands
 
 _NOTE = """
     insert into task_wait (task, attempt, token, awaited, ends_at)
@@ -23,7 +28,8 @@ _REPEAT = "update task_wait set seen_at = now() where task = %s and token = %s r
 _FRESH = f"""task_wait w join task t on (t.id, t.attempt, t.state) = (w.task, w.attempt, 'running')
     and w.seen_at > now() - interval '{FRESH_SECONDS} seconds'"""
 _AWAITED = f"select w.awaited from {_FRESH} where w.task = %s"  # noqa: S608 - made of constants
-# A cancellation or a deadline ends a task without a slot, and with it a wait.
+# Selects the waits that only a free slot could end. A cancellation or a deadline ends a task without a slot, and
+# with it the wait, so waits that involve one are left out.
 _WAITING = f"""
     select t.id, t.definition, t.worker, w.token, w.ends_at, a.unstarted, a.running from {_FRESH},
         lateral (
@@ -31,11 +37,12 @@ _WAITING = f"""
                 array_agg(id) filter (where state = 'running') as running, count(*)
             from task where id = any(w.awaited) and finished_at is null and cancel_by is null and deadline is null) as a
     where t.cancel_by is null and a.count = cardinality(w.awaited)"""  # noqa: S608 - made of constants
-# One that has been silent for less than a minute may come back.
+# A worker that has been silent for less than a minute may come back, so its slots still count.
 _WORKERS = f"""
     select id, tier, slots, functions, secrets, words from {WORKERS} left join worker_ability using (id, seen_at)
     where seen_at > now() - interval '1 minute' and draining is not true"""  # noqa: S608
-# For the leader. Otherwise each slot that becomes free would go to an older task, which may then wait as well.
+# The leader runs this to move awaited tasks up to the place in line of the task that waits for them. Otherwise
+# each slot that becomes free would go to an older task, which might then wait as well.
 PUT_AHEAD = f"""
     with taken as (
         update task_wait set is_ahead = true where task = any(array(
@@ -50,24 +57,30 @@ PUT_AHEAD = f"""
 
 
 def new_token(slot: str) -> str:
-    """It names the slot, for which the table has no column. Earlier releases write a token without one."""
+    """Return a new token for a task in this slot.
+
+    The token names the slot, because the table has no column for it. Earlier releases write tokens without a slot.
+    """
     return f"{slot}:{os.urandom(8).hex()}"
 
 
 def note(task: str, attempt: int, token: str, awaited: Collection[str], seconds: float) -> Steps[None]:
-    """`seconds`: until its first timeout. The ids are sent once for each token."""
+    """Record that the attempt waits for these tasks, and that its first wait times out in `seconds`.
+
+    If the row already has this token, it is only refreshed, so the ids are sent once for each token.
+    """
     if not (yield Statement(_REPEAT, (task, token))):
         yield Statement(_NOTE, (task, attempt, token, f"{{{','.join(awaited)}}}", seconds))
 
 
 def awaited_by(task: str) -> Steps[list[str]]:
-    """The tasks that it waits for now; none if that cannot be known."""
+    """Return the ids of the tasks that this task is waiting for now, or none if the table cannot be read."""
     rows = (yield Statement(_AWAITED, (task,))) if (yield from may_read("task_wait")) else []
     return [awaited.hex for row in rows for awaited in row.awaited]
 
 
 def deadlock() -> Steps[list[WaitingTask]]:
-    """The tasks that block each other now; none if that cannot be known."""
+    """Return the tasks that are blocking each other now, or none if the table cannot be read."""
     if not (yield from may_read("task_wait")) or not (rows := (yield Statement(_WAITING))):
         return []
     waiting = [
@@ -76,7 +89,7 @@ def deadlock() -> Steps[list[WaitingTask]]:
             row.definition,
             row.worker,
             frozenset(row.unstarted or ()),
-            frozenset(one.hex for one in row.running or ()),
+            frozenset(task_id.hex for task_id in row.running or ()),
             row.ends_at.timestamp(),
             row.token,
             row.token.rpartition(":")[0],
@@ -88,5 +101,5 @@ def deadlock() -> Steps[list[WaitingTask]]:
         for row in (yield Statement(_WORKERS))
     ]
     names = list({name for task in waiting for name in (task.name, *task.unstarted)})
-    stored = yield Statement(f"select * from {DEFINITIONS} where name = any(%s)", (names,))  # noqa: S608
-    return deadlocked(waiting, workers, {row.name: of_row(row) for row in stored})
+    definition_rows = yield Statement(f"select * from {DEFINITIONS} where name = any(%s)", (names,))  # noqa: S608
+    return deadlocked(waiting, workers, {row.name: of_row(row) for row in definition_rows})

@@ -1,8 +1,9 @@
-"""Definitions, tasks, their history, workers, and the audit trail."""
+"""Creates the first tables of the task database: definitions, tasks, their history, workers, and the audit trail."""
 
 from alembic import op
 
-revision, down_revision = "0001", None
+revision = "0001"
+down_revision = None
 
 TABLES = """
 create table definition (

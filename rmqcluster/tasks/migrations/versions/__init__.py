@@ -1,1 +1,1 @@
-"""Numbered; a released one never changes."""
+"""The numbered revisions of the schema. One that has been released must never change."""
