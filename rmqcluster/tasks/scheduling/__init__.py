@@ -1,1 +1,1 @@
-"""The scheduler: its process, its leader's rounds and its rules."""
+"""The scheduler, which hands tasks to workers: its process, the rounds of its leader, and its rules."""

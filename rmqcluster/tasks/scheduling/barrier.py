@@ -1,9 +1,10 @@
-"""When silence means that a worker is lost. Pure.
+"""Proves that a silent worker is really silent, and that its reports are not just stuck in a queue. It does no I/O.
 
-The leader sends a marker through its own inbox. Once that is back, all that workers sent before has been read.
+The leading scheduler sends a *marker* through its own inbox queue. Once that has come back, the leader has read
+everything that the workers sent before it. Only then does it take a silent worker's tasks back.
 
-The first marker leaves long before a lease ends. One that is sent only then may find the brokers working again after
-an outage, and overtake the reports that the outage has held up.
+The first marker is sent long before a task's lease ends. One that was sent only at that point might find the brokers
+working again after an outage, and overtake the reports that the outage has held up.
 """
 
 import math
@@ -11,25 +12,31 @@ from collections.abc import Callable
 
 from rmqcluster.tasks.protocol.messages import BarrierMarker
 
-SUSPECT_SECONDS = 5.0  # without a report, until the first marker
-MARKER_SECONDS = 10.0  # until another one is sent
-PROMPT_SECONDS = 2.0  # a marker that takes longer was held up, and the workers may have been, too
-RECONNECT_SECONDS = 15.0  # that they get then
+SUSPECT_SECONDS = 5.0  # how long a running task may go unreported before the first marker is sent
+MARKER_SECONDS = 10.0  # how long to wait for a marker before sending another
+PROMPT_SECONDS = 2.0  # a marker that takes longer was held up, and the workers' reports may have been, too
+RECONNECT_SECONDS = 15.0  # the time that the workers then get to reconnect
 
 
 class Barrier:
-    """For as long as the worker of some task is suspect. Times are seconds of any clock that only goes forward."""
+    """The markers of one period during which some running task has gone unreported.
+
+    Times are seconds on any monotonic clock. `token` makes a random token for each marker.
+    """
 
     def __init__(self, now: float, token: Callable[[], str]) -> None:
         self._token = token
         self._send_at = now
         self._awaited_since = math.inf  # when the first marker that has not come back was sent
-        self._sent: dict[BarrierMarker, float] = {}
-        self._has_passed = False
-        self._has_waited = False
+        self._sent: dict[BarrierMarker, float] = {}  # the newest marker, with the time at which it was sent
+        self._has_passed = False  # some marker has come back
+        self._has_waited = False  # the workers have been given time to reconnect
 
     def markers(self, now: float, *, is_overdue: bool) -> list[BarrierMarker]:
-        """The one to send now, if any. Once one has come back, the next waits until a lease `is_overdue`."""
+        """Return the marker to send now, in a list that is empty if none is due.
+
+        Once one has come back, the next is sent only when a task's lease `is_overdue`.
+        """
         if now < self._send_at or (self._has_passed and not is_overdue):
             return []
         self._sent = {BarrierMarker(self._token()): now}
@@ -38,14 +45,17 @@ class Barrier:
         return list(self._sent)
 
     def passed(self, marker: BarrierMarker, now: float) -> float | None:
-        """The time up to which every living worker has been heard; None if this marker does not prove one."""
+        """Handle a marker that has come back, and return the time up to which every live worker has been heard.
+
+        Returns None if this marker proves nothing, because it is not the newest or was held up.
+        """
         sent_at = self._sent.pop(marker, None)
         if sent_at is None:
             return None
         was_held_up = now - self._awaited_since > PROMPT_SECONDS
         self._awaited_since = math.inf
         self._has_passed = True
-        if was_held_up and not self._has_waited:  # once: an inbox may always be slow
+        if was_held_up and not self._has_waited:  # wait only once, because the inbox may always be slow
             self._has_waited = True
             self._send_at = now + RECONNECT_SECONDS
             return None

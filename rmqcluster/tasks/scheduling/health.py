@@ -1,4 +1,7 @@
-"""A scheduler finds out whether tasks can run. It probes on a thread, so it can answer while PostgreSQL hangs."""
+"""Lets a scheduler find out whether tasks can run, which it reports at `/health`.
+
+The probe runs on a thread of its own, so the scheduler can still answer while PostgreSQL hangs.
+"""
 
 import math
 import time
@@ -14,9 +17,9 @@ from rmqcluster.errors import RmqclusterError
 from rmqcluster.tasks.storage.database import connect, translated
 
 PROBE_SECONDS = 5.0
-FAULT_PROBE_SECONDS = 0.5  # so that a cure shows at once
-GRACE_SECONDS = 20.0
-FAILURE_SECONDS = 4.0  # a failure that lasts has come again by then
+FAULT_PROBE_SECONDS = 0.5  # the pause between probes during a fault, so that a recovery shows at once
+GRACE_SECONDS = 20.0  # how long a state must hold to count as lasting, and how long a probe may hang
+FAILURE_SECONDS = 4.0  # how long a scheduler's failure is reported; one that persists has recurred by then
 
 _FACTS = """
     with reported as (select seen_at, slots, draining from worker left join worker_extension using (id, seen_at))
@@ -28,29 +31,37 @@ _FACTS = """
         case when not exists (select from reported where draining is not null) then exists (
             select from task join definition on definition.name = task.definition
             where state = 'waiting' and ready_at <= now() and enabled) end as is_task_due"""
-# An idle leader only rewrites pages, which works on a full disk. This needs a small temporary file, and leaves nothing.
+# This query detects a full disk, because it needs a small temporary file, and it leaves nothing behind. An idle
+# leader only rewrites existing pages, which still works on a full disk.
 _NEEDS_ROOM = "set work_mem = '64kB'; select count(*) from generate_series(1, 10000)"
 
 
 @dataclass(frozen=True, slots=True)
 class HealthFacts:
+    """What one probe has read from the database."""
+
     is_read_only: bool
-    leader: str | None
-    has_worker: bool
-    was_last_worker_stopped: bool | None  # None if none has reported for a day
-    is_task_due: bool | None  # read only then
+    leader: str | None  # the id of the leading scheduler, if there is one
+    has_worker: bool  # a worker that takes tasks has reported in the last 15 seconds
+    was_last_worker_stopped: bool | None  # whether the last to report was draining; None if none has reported for a day
+    is_task_due: bool | None  # whether a task is waiting to run; read only if no worker has reported for a day
 
 
 def read_facts(database: str) -> HealthFacts:
-    """Log in anew, as whoever submits a task has to. Raises DatabaseUnavailable."""
+    """Read the facts over a new connection, since whoever submits a task must log in too. Raises
+    DatabaseUnavailable.
+    """
     with closing(connect(database, "rmqcluster health")) as connection, translated():
-        with suppress(psycopg.errors.ConfigurationLimitExceeded):  # temp_file_limit
+        with suppress(psycopg.errors.ConfigurationLimitExceeded):  # hitting temp_file_limit is not a full disk
             connection.execute(_NEEDS_ROOM)
         return HealthFacts(*connection.execute(_FACTS).fetchall()[0])
 
 
 def judge(facts: HealthFacts, me: str, failure: SchedulerReport | None, *, has_broker: bool) -> SchedulerReport:
-    """`failure` is what has just ended a term of this scheduler."""
+    """Decide from the facts whether tasks can run, and if not, why.
+
+    `me` is this scheduler's id, and `failure` is the error that has just interrupted its work, if any.
+    """
     leads = facts.leader == me
     if facts.is_read_only:
         return SchedulerReport(TaskState.NO_DATABASE, "PostgreSQL is read-only", leads)
@@ -70,6 +81,8 @@ def judge(facts: HealthFacts, me: str, failure: SchedulerReport | None, *, has_b
 
 
 class HealthProbe:
+    """Probes the database regularly with `read`, and keeps the newest report for the HTTP threads."""
+
     def __init__(
         self, read: Callable[[], HealthFacts], me: str, monotonic: Callable[[], float] = time.monotonic
     ) -> None:
@@ -81,23 +94,27 @@ class HealthProbe:
         self._changed_at = monotonic()
         self._failure: SchedulerReport | None = None
         self._failed_at = -math.inf
-        self.has_broker: Callable[[], bool] = lambda: False
+        self.has_broker: Callable[[], bool] = lambda: False  # the scheduler replaces this when it leads
 
     def note_failure(self, state: TaskState, detail: str) -> None:
+        """Record an error that has interrupted the scheduler's work, for the next probes to report."""
         self._failure = SchedulerReport(state, detail)
         self._failed_at = self._monotonic()
 
     def report(self) -> SchedulerReport:
+        """Return the newest report without blocking. If the probe itself hangs, report that PostgreSQL is silent."""
         now = self._monotonic()
         if now - self._probed_at > PROBE_SECONDS + GRACE_SECONDS:
             return SchedulerReport(TaskState.NO_DATABASE, "PostgreSQL does not answer")
         return replace(self._newest, has_lasted=now - self._changed_at >= GRACE_SECONDS)
 
     def run(self, stopping: Event) -> None:
+        """Probe until `stopping` is set."""
         while not stopping.wait(FAULT_PROBE_SECONDS if self._newest.state.is_fault else PROBE_SECONDS):
             self.probe()
 
     def probe(self) -> None:
+        """Read and judge the facts once. A change from one fault to another counts as the same outage."""
         failure = self._failure if self._monotonic() - self._failed_at < FAILURE_SECONDS else None
         try:
             report = judge(self._read(), self._me, failure, has_broker=self.has_broker())

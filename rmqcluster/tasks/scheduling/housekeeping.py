@@ -1,4 +1,7 @@
-"""What the leader does beside its inbox: schedules, logs, dead letters, and the end of what is old."""
+"""What the leading scheduler does besides handing out tasks.
+
+It submits scheduled runs, stores the logs of running tasks, keeps and resends dead letters, and removes old rows.
+"""
 
 import logging
 import time
@@ -38,14 +41,15 @@ from rmqcluster.tasks.storage.waits import PUT_AHEAD
 log = logging.getLogger("rmqcluster.scheduler")
 
 TICK_SECONDS = 1.0
-REFUSALS_SECONDS = 10.0  # they are summed up, so that no flood of messages fills the audit trail
-AGAIN_SECONDS = 5.0  # for a dead letter that is sent again
-MISSED_SECONDS = 60.0  # later than that a run counts as missed
-REMOVED_AT_ONCE = 500  # every second; a term must not end during the removal
+# Refused messages are summed up over this long, so that a flood of them cannot fill the audit trail.
+REFUSALS_SECONDS = 10.0
+AGAIN_SECONDS = 5.0  # the timeout for publishing a dead letter again
+MISSED_SECONDS = 60.0  # a scheduled run that is later than this counts as missed
+REMOVED_AT_ONCE = 500  # rows per table and tick; few, so that the leader's term cannot expire during the removal
 DEAD_LETTER = "it was dead-lettered"
-SCHEDULE = "schedule"  # who submits a scheduled run
+SCHEDULE = "schedule"  # the submitter's name for a scheduled run
 
-# Two selects, so that each has an index of tasks that have not ended.
+# These are two selects, so that each can use one of the partial indexes of unfinished tasks.
 _UNFINISHED = """
     select id from task where definition = %(name)s and submitted_by = %(by)s and state = 'waiting'
     union all
@@ -54,15 +58,17 @@ _UNFINISHED = """
 
 
 class Upkeep:
-    """Called in every round of the leader. Every method may raise DatabaseUnavailable."""
+    """The housekeeping of one leader, which calls it in every round. Every method may raise DatabaseUnavailable."""
 
     def __init__(self, connection: Connection, retention_days: int) -> None:
-        self._connection, self._retention_days = connection, retention_days
+        self._connection = connection
+        self._retention_days = retention_days
         self._due_at = self._refusals_at = 0.0
-        self._requeued: dict[int, Future[Receipt]] = {}
-        self._unscheduled: dict[str, int] = {}  # the version of each definition that was reported
+        self._requeued: dict[int, Future[Receipt]] = {}  # the dead letters that are being published, by number
+        self._unscheduled: dict[str, int] = {}  # by name: the version whose lack of a next run has been reported
 
     def tick(self, publisher: Publisher) -> None:
+        """Do the periodic work, if `TICK_SECONDS` have passed since the last time."""
         if time.monotonic() < self._due_at:
             return
         self._due_at = time.monotonic() + TICK_SECONDS
@@ -73,7 +79,7 @@ class Upkeep:
             self._remove_old()
 
     def note_refusals(self, refused: Counter[tuple[str, str]]) -> None:
-        """Now and then, move these counts by account and reason to the audit trail."""
+        """Move the counts of refused messages, by account and reason, to the audit trail, at most every few seconds."""
         if not refused or time.monotonic() < self._refusals_at:
             return
         self._refusals_at = time.monotonic() + REFUSALS_SECONDS
@@ -83,61 +89,79 @@ class Upkeep:
         refused.clear()
 
     def keep_logs(self, heard: Iterable[Heard]) -> None:
-        """Call it after the round: a result's log is kept here only if the result was too late to count."""
-        said: list[tuple[RunLog, str, str]] = []
-        for one in heard:
-            message = one.message
+        """Store the logs of tasks that came with the workers' messages.
+
+        Call this after the round has been recorded. The log of a result is then stored here only if that result came
+        too late to count.
+        """
+        run_logs: list[tuple[RunLog, str, str]] = []
+        for incoming in heard:
+            message = incoming.message
             if isinstance(message, WorkerReport | Release):
-                said += [(part, message.worker, one.account) for part in message.logs[:LOGS_MAX]]
+                run_logs += [(run_log, message.worker, incoming.account) for run_log in message.logs[:LOGS_MAX]]
             elif isinstance(message, Result) and message.log and message.seconds >= LOG_SECONDS:
-                said.append((RunLog(message.ticket, message.seconds, message.log), message.worker, one.account))
-        for statement in logs.keeping(said):
+                run_logs.append(
+                    (RunLog(message.ticket, message.seconds, message.log), message.worker, incoming.account)
+                )
+        for statement in logs.keeping(run_logs):
             with translated():
                 self._connection.execute(statement.text, statement.values)
 
     def bury(self, deliveries: Iterable[Delivery]) -> list[Undelivered]:
-        """The offers that died; what is not the scheduler's is kept for the operator."""
+        """Handle messages from the dead-letter queue, and return an `Undelivered` for each offer among them.
+
+        A message that is not one of the scheduler's or the workers' is stored for the operator.
+        """
         undelivered = []
-        for one in deliveries:
+        for delivery in deliveries:
             try:
-                offer = decode(one.properties.type, one.body)
+                message = decode(delivery.properties.type, delivery.body)
             except ValueError:
-                self.keep(one)
+                self.keep(delivery)
                 continue
-            if isinstance(offer, Offer):
-                undelivered.append(Undelivered(offer.ticket, DEAD_LETTER))
+            if isinstance(message, Offer):
+                undelivered.append(Undelivered(message.ticket, DEAD_LETTER))
         return undelivered
 
     def keep(self, one: Delivery) -> None:
-        """For the operator. Where it was published first stands in its headers, which anybody may have written."""
+        """Store a delivery in the table of dead letters, for the operator.
+
+        Its original exchange and routing key come from the header `x-death`, which anybody may have written, so every
+        part of that is checked.
+        """
         deaths = (one.properties.headers or {}).get("x-death")
-        first = deaths[-1] if isinstance(deaths, list) and deaths and isinstance(deaths[-1], dict) else {}
-        keys = first.get("routing-keys")
+        first_death = deaths[-1] if isinstance(deaths, list) and deaths and isinstance(deaths[-1], dict) else {}
+        keys = first_death.get("routing-keys")
         key = keys[0] if isinstance(keys, list) and keys else one.routing_key
-        words = first.get("exchange", ""), key, first.get("reason", "unknown"), one.properties.type or ""
+        columns = first_death.get("exchange", ""), key, first_death.get("reason", "unknown"), one.properties.type or ""
         with translated():
             self._connection.execute(
                 "insert into dead_letter (exchange, routing_key, reason, type, body) values (%s, %s, %s, %s, %s)",
-                (*(printable(str(word), 255) for word in words), one.body),
+                (*(printable(str(column), 255) for column in columns), one.body),
             )
 
     def _requeue(self, publisher: Publisher) -> None:
-        """Those that the operator sends again, until they are confirmed or nobody would have them."""
-        for number, sent in list(self._requeued.items()):
-            if sent.done():
+        """Publish the dead letters that the operator has asked to be sent again.
+
+        Each is deleted once it is confirmed, tried again if the outcome is unknown, and left in the table if the
+        brokers reject it.
+        """
+        for number, confirmation in list(self._requeued.items()):
+            if confirmation.done():
                 del self._requeued[number]
-                if sent.exception() is None:
+                if confirmation.exception() is None:
                     self._connection.execute("delete from dead_letter where number = %s", (number,))
-                elif not isinstance(sent.exception(), Unknown):
+                elif not isinstance(confirmation.exception(), Unknown):
                     self._connection.execute("update dead_letter set requeued = false where number = %s", (number,))
-                    log.warning("dead letter %d cannot be sent again: %s", number, sent.exception())
+                    log.warning("dead letter %d cannot be sent again: %s", number, confirmation.exception())
         query = "select * from dead_letter where requeued and number <> all(%s) order by number limit 100"
         for row in self._connection.execute(query, (list(self._requeued),)).fetchall():
-            properties, where = BasicProperties(type=row.type or None), (row.exchange, row.routing_key)
-            self._requeued[row.number] = publisher.publish(*where, row.body, properties, timeout=AGAIN_SECONDS)
+            properties = BasicProperties(type=row.type or None)
+            destination = (row.exchange, row.routing_key)
+            self._requeued[row.number] = publisher.publish(*destination, row.body, properties, timeout=AGAIN_SECONDS)
 
     def _run_schedules(self) -> None:
-        """A run that was missed is made up for once, or not at all, as its definition says."""
+        """Submit the scheduled runs that are due. One that meets a lock is left for the next tick."""
         due = f"select *, now() as now from {DEFINITIONS} where next_run <= now() and enabled"  # noqa: S608
         for row in self._connection.execute(due).fetchall():
             try:
@@ -147,11 +171,15 @@ class Upkeep:
                     raise
 
     def _run_schedule(self, row: Any) -> None:
-        """It stays due while an open transaction has submitted a task under the same key."""
+        """Submit a definition's due run, and set its next one.
+
+        Missed runs are made up for by one run, or not at all, as the definition says. The run stays due while an open
+        transaction has submitted a task under the same key.
+        """
         definition = of_row(row)
         try:
             next_run = definition.next_run(row.now)
-        except ConfigurationError as error:  # it stays due, for a scheduler that can read it
+        except ConfigurationError as error:  # the run stays due, for a scheduler that can read its schedule
             self._report_unscheduled(row, str(error))
             return
         is_missed = row.now - row.next_run > timedelta(seconds=MISSED_SECONDS)
@@ -165,17 +193,23 @@ class Upkeep:
             self._report_unscheduled(row, f"it is never due again in {definition.time_zone}; change its schedule")
 
     def _report_unscheduled(self, row: Any, reason: str) -> None:
+        """Log and audit that a definition has no next run, once for each of its versions."""
         if self._unscheduled.get(row.name) != row.version:
             log.warning("%s has no next run: %s", row.name, reason)
             audit(self._connection, SCHEDULE, "unscheduled", f"{row.name}: {reason}")
             self._unscheduled[row.name] = row.version
 
     def _submit(self, definition: Definition, at: datetime) -> None:
-        key, runs = f"{at:%Y-%m-%dT%H:%MZ}", {"name": definition.name, "by": SCHEDULE}
-        if definition.overlap == "skip" and (earlier := self._connection.execute(_UNFINISHED, runs).fetchone()):
-            words = f"{definition.name} at {key}: its earlier run {earlier.id.hex} has not ended"
-            log.info("a scheduled run is skipped: %s", words)
-            audit(self._connection, SCHEDULE, "skipped", words)
+        """Submit the run that was due at that time, unless the definition forbids overlapping an unfinished one.
+
+        The time is the task's key, so that no run is submitted twice.
+        """
+        key = f"{at:%Y-%m-%dT%H:%MZ}"
+        parameters = {"name": definition.name, "by": SCHEDULE}
+        if definition.overlap == "skip" and (earlier := self._connection.execute(_UNFINISHED, parameters).fetchone()):
+            description = f"{definition.name} at {key}: its earlier run {earlier.id.hex} has not ended"
+            log.info("a scheduled run is skipped: %s", description)
+            audit(self._connection, SCHEDULE, "skipped", description)
             return
         try:
             insert(self._connection, definition, definition.payload.encode(), by=SCHEDULE, key=key)
@@ -183,7 +217,11 @@ class Upkeep:
             log.warning("a scheduled run is left out: %s", error)
 
     def _remove_old(self) -> None:
-        """Finished tasks with all that belongs to them, and the audit trail."""
+        """Delete some of the rows that are too old to keep.
+
+        Finished tasks with all that belongs to them, the audit trail and dead letters are kept for the retention
+        period, and the rows of workers and waits for a day.
+        """
         for table, column, key in (
             ("task", "finished_at", "id"),
             ("audit", "at", "number"),

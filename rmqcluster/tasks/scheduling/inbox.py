@@ -1,4 +1,8 @@
-"""How much of its inbox the leader takes into one round, and when it lets go of it."""
+"""Reads the workers' messages from the scheduler's inbox queue, and decides when to acknowledge them.
+
+The leading scheduler works in *rounds*, each of which handles a batch of messages in one transaction. This module also
+limits the size of a round.
+"""
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
@@ -11,32 +15,37 @@ from rmqcluster.tasks.protocol.bundles import BUNDLE, unpacked
 from rmqcluster.tasks.protocol.messages import PAYLOAD_BYTES_MAX, Release, Result, TaskClaim
 from rmqcluster.tasks.scheduling.rounds import Heard
 
-AT_ONCE = 50  # messages that are decided together
-# A round ends with the message that passes one of these, so that it takes a fraction of the leader's term.
-ROUND_JSON_BYTES, ROUND_BYTES = 128 * 1024, 8 * PAYLOAD_BYTES_MAX
-KEPT_MAX = AT_ONCE // 2  # unacknowledged messages take the place of new ones
+AT_ONCE = 50  # the most deliveries in one round, and the consumer's prefetch
+# A round ends with the message that takes it past one of these sizes, so that it needs only a fraction of the
+# time for which the leadership is held.
+ROUND_JSON_BYTES = 128 * 1024
+ROUND_BYTES = 8 * PAYLOAD_BYTES_MAX
+KEPT_MAX = AT_ONCE // 2  # how many may stay unacknowledged; each takes the place of a new one in the prefetch
 
 
 def share_of_round(delivery: Delivery) -> float:
-    """Judged without parsing it; 1 is a whole round."""
+    """Return how much of a round's size limit the delivery uses, where 1 is all of it, without parsing it."""
     body = delivery.body
     line_end = -1 if delivery.properties.type == BUNDLE else body.find(b"\n", 0, ROUND_JSON_BYTES)
-    return max((len(body) if line_end < 0 else line_end) / ROUND_JSON_BYTES, len(body) / ROUND_BYTES)
+    json_bytes = len(body) if line_end < 0 else line_end
+    return max(json_bytes / ROUND_JSON_BYTES, len(body) / ROUND_BYTES)
 
 
 def acknowledge(delivery: Delivery) -> None:
-    with suppress(DeliveryLost):  # it comes again, and changes nothing
+    """Acknowledge the delivery, unless its channel has been lost."""
+    with suppress(DeliveryLost):  # it will be delivered again, which changes nothing
         delivery.ack()
 
 
 class Inbox:
-    """The messages of workers that were read and are not acknowledged yet."""
+    """The workers' messages that have been read but not yet acknowledged."""
 
     def __init__(self) -> None:
-        self._unsettled: list[tuple[Delivery, str]] = []  # with the task whose end it reports, if any
+        # Each delivery is kept with the id of the task whose end it reports, or "".
+        self._unsettled: list[tuple[Delivery, str]] = []
 
     def read(self, deliveries: Iterable[Delivery], refused: Counter[tuple[str, str]]) -> list[Heard]:
-        """What is no message of a worker is counted in `refused`."""
+        """Parse the deliveries and return their messages. One that is invalid is counted in `refused` instead."""
         heard: list[Heard] = []
         for delivery in deliveries:
             try:
@@ -44,17 +53,19 @@ class Inbox:
             except ValueError:
                 parts = []
                 refused[delivery.properties.user_id or "unknown", "no worker says that"] += 1
-            ends = (one.message.ticket.task for one in parts if isinstance(one.message, Result | Release))
-            self._unsettled.append((delivery, next(ends, "")))
+            ended_tasks = (part.message.ticket.task for part in parts if isinstance(part.message, Result | Release))
+            self._unsettled.append((delivery, next(ended_tasks, "")))
             heard += parts
         return heard
 
     def settle(self, unrecorded: Mapping[str, Task]) -> None:
-        """Acknowledge them, but keep the ends that are not recorded yet for the next leader.
+        """Acknowledge the deliveries, except those that report the end of an `unrecorded` task, whose row is locked.
 
-        Past `KEPT_MAX` only for tasks on their last try: others run again if this leader ends before their locks do.
+        Those are held, so that the next leader gets them if this one dies first. Beyond `KEPT_MAX`, only those of tasks
+        on their last try are held. The other tasks would then simply run again.
         """
-        unsettled, self._unsettled = self._unsettled, []
+        unsettled = self._unsettled
+        self._unsettled = []
         for delivery, task in unsettled:
             if task in unrecorded and (len(self._unsettled) < KEPT_MAX or not unrecorded[task].has_retries):
                 self._unsettled.append((delivery, task))
@@ -63,11 +74,12 @@ class Inbox:
 
 
 def _parse(delivery: Delivery) -> list[Heard]:
-    """Raises ValueError."""
-    account, reply_to = delivery.properties.user_id, delivery.properties.reply_to or ""
-    if not account or not isinstance(reply_to, str):  # what is not UTF-8 arrives as bytes
+    """Return the messages in a delivery, with their sender. Raises ValueError if it is malformed or has no sender."""
+    account = delivery.properties.user_id
+    reply_to = delivery.properties.reply_to or ""
+    if not account or not isinstance(reply_to, str):  # a property that is not UTF-8 arrives as bytes
         raise ValueError("no sender")
     messages = unpacked(delivery.properties.type, delivery.body)
-    if delivery.properties.type == BUNDLE and not all(isinstance(one, TaskClaim) for one in messages):
+    if delivery.properties.type == BUNDLE and not all(isinstance(message, TaskClaim) for message in messages):
         raise ValueError("workers bundle only claims")
-    return [Heard(one, account, reply_to) for one in messages]
+    return [Heard(message, account, reply_to) for message in messages]

@@ -1,4 +1,7 @@
-"""What a scheduler reports to Prometheus and the status page. Each request reads the database, so all agree."""
+"""A scheduler's HTTP endpoints, for Prometheus, `status` and the status page.
+
+Each request for figures reads the database, so all schedulers give the same ones.
+"""
 
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -17,6 +20,7 @@ from rmqcluster.tasks.storage.origin import lost_at
 _OLDEST = """
     select extract(epoch from now() - min(ready_at)) from task join definition on definition.name = task.definition
     where state = 'waiting' and ready_at <= now() and enabled"""
+# The metrics without labels, each as (name, help text, query).
 # fmt: off
 SINGLE = (
     ("rmqcluster_tasks_waiting", "Tasks that wait for their time, their next try or a worker.",
@@ -35,11 +39,14 @@ SINGLE = (
 # fmt: on
 WORKERS = ("rmqcluster_workers", "Workers that reported in the last 15 seconds.")
 _WORKERS = "select tier, count(*) from worker where seen_at > now() - interval '15 seconds' group by tier"
-SECONDS = 5  # for one query, however many tasks there are
+SECONDS = 5  # the timeout of one query, however many tasks there are
 
 
 def _answer(path: str, database: str, me: str) -> Answer:
-    """All metrics of the scheduler `me`, or what status and its page show. Raises DatabaseUnavailable."""
+    """Answer a request for `/metrics`, `/tasks` or `/database`. `me` is this scheduler's id.
+
+    Raises DatabaseUnavailable.
+    """
     with closing(connect(database, "rmqcluster metrics")) as connection, translated():
         connection.execute(f"set statement_timeout = '{SECONDS}s'")
         if path == "/database":
@@ -60,7 +67,10 @@ def _answer(path: str, database: str, me: str) -> Answer:
 def served(
     database: str, me: str, address: tuple[str, int] | None, health: HealthProbe | None = None
 ) -> Iterator[None]:
-    """Answer `GET /metrics`, `/tasks`, `/database` and `/health` at this address, if any. Raises ConfigurationError."""
+    """Serve `/metrics`, `/tasks`, `/database` and `/health` at the address, if there is one, during the block.
+
+    Raises ConfigurationError if the port cannot be used.
+    """
 
     def respond(request: Request) -> Answer:
         if request.path == "/health" and health is not None:

@@ -1,4 +1,8 @@
-"""The workers that a leader knows, by their last reports. Pure."""
+"""The workers that the leading scheduler knows from their latest reports. This module does no I/O.
+
+A worker's *address* is the direct reply-to address of its connection, to which the leader sends grants and direct
+offers.
+"""
 
 import math
 from collections import deque
@@ -11,66 +15,84 @@ from rmqcluster.tasks.protocol.queues import TIERS
 from rmqcluster.tasks.scheduling.capacity import Room
 from rmqcluster.tasks.scheduling.rounds import Heard
 
-LEASE_SECONDS = 15.0  # a worker reports every 2
-GONE_SECONDS = 7.0  # without a report: it gets no further tasks
-LATE_SECONDS = 2.5  # without a report: it has to claim its tasks, which are then easier to take back
-CLOSED_SECONDS = 4.0  # after its last report, by when the connection of a killed worker has been found closed
-WORKERS_MAX, SLOTS_MAX = 10_000, 1000  # of what anybody with a worker's account may claim to be there
+LEASE_SECONDS = 15.0  # after this long without a report a worker is lost; it normally reports every 2 seconds
+GONE_SECONDS = 7.0  # after this long without a report it gets no further tasks
+LATE_SECONDS = 2.5  # after this long, offers no longer reserve tasks for it, so they are easier to take back
+CLOSED_SECONDS = 4.0  # how soon after its last report the connection of a killed worker is found closed
+# Anybody with a worker's account can send reports, so these limit how many workers and slots the leader believes in.
+WORKERS_MAX = 10_000
+SLOTS_MAX = 1000
 
 
 @dataclass(slots=True)
 class KnownWorker:
+    """A worker, with its latest report and what the leader has observed of it."""
+
     report: WorkerReport
     account: str
     reply_to: str = ""
     heard_at: float = -math.inf
-    abilities: Abilities | None = None
-    slots: int = 1  # that it really has; a report counts otherwise while it drains or its disk is full
-    ended_at: deque[float] = field(default_factory=deque)
-    shared_ended_at: dict[str, deque[float]] = field(default_factory=dict)  # by definition; they free only a seat
+    abilities: Abilities | None = None  # None if it takes no direct offers from this scheduler
+    slots: int = 1  # its real number of slots; a report gives another while it drains or its disk is full
+    ended_at: deque[float] = field(default_factory=deque)  # when its recent tasks ended
+    # The same for tasks in shared slots, by definition. Their end frees only a seat, and not the slot.
+    shared_ended_at: dict[str, deque[float]] = field(default_factory=dict)
     closed_at: float = math.inf  # when the connection of its last report was found closed
 
     def is_present(self, now: float) -> bool:
+        """Tell whether the worker has reported recently enough to be given tasks, and is still connected."""
         return now - self.heard_at <= GONE_SECONDS and now < self.closed_at
 
     def takes_reservations(self, now: float) -> bool:
-        """Inside its offers."""
+        """Tell whether a direct offer to this worker may also reserve the task, so that no claim is needed."""
         is_able = self.abilities is not None and RESERVED_OFFERS in self.abilities.words
         return is_able and now - self.heard_at <= LATE_SECONDS
 
     def room(self, now: float) -> Room:
-        report, slots = self.report, min(self.report.slots, SLOTS_MAX)
-        extra = ahead(self.ended_at, now)  # also forgets the old ends
+        """Return how many tasks the worker can take: its slots, and some ahead if its tasks have been ending
+        quickly.
+        """
+        report = self.report
+        slots = min(self.report.slots, SLOTS_MAX)
+        extra = ahead(self.ended_at, now)  # this also drops the old times from `ended_at`
         tasks = slots + extra if slots and not report.draining else slots
         seats = {name: ahead(ends, now, AHEAD_MAX * slots) for name, ends in self.shared_ended_at.items()}
         return Room(report.tier, tasks, report.worker, slots, self.abilities, report.shared_slots, seats)
 
     def count_end(self, task: Task | None, result: Result, now: float) -> None:
+        """Record that a task has ended on this worker, which decides how many it is given ahead."""
         if task is None or task.concurrency == 1:
             self.ended_at.append(now)
-        elif result.seconds < WAIT_SECONDS:  # longer ones end in bursts, and no seat is free soon after those
+        # Longer tasks do not count: they end in bursts, after which no seat becomes free for a while.
+        elif result.seconds < WAIT_SECONDS:
             self.shared_ended_at.setdefault(task.name, deque()).append(now)
 
 
 class WorkerRoster(dict[str, KnownWorker]):
-    """By their ids."""
+    """The known workers by their ids."""
 
     def believe(self, report: WorkerReport, heard: Heard, scheduler_account: str, now: float) -> KnownWorker | None:
-        """None if the report cannot be that worker's."""
-        known = self.get(report.worker)
-        may_report = known.account == heard.account if known else len(self) < WORKERS_MAX
+        """Record a report and return its worker, or return None if the report is not credible.
+
+        It is refused if the worker is known under another account, if its tier is unknown, or if the roster is full.
+        """
+        existing = self.get(report.worker)
+        may_report = existing.account == heard.account if existing else len(self) < WORKERS_MAX
         if not may_report or report.tier not in TIERS:
             return None
-        worker = self[report.worker] = known or KnownWorker(report, heard.account)
-        able = Abilities(frozenset(report.functions), frozenset(report.secrets), frozenset(report.abilities))
-        worker.report, worker.reply_to, worker.heard_at, worker.closed_at = report, heard.reply_to, now, math.inf
-        worker.abilities = able if report.trusts == scheduler_account else None
+        worker = self[report.worker] = existing or KnownWorker(report, heard.account)
+        abilities = Abilities(frozenset(report.functions), frozenset(report.secrets), frozenset(report.abilities))
+        worker.report = report
+        worker.reply_to = heard.reply_to
+        worker.heard_at = now
+        worker.closed_at = math.inf
+        worker.abilities = abilities if report.trusts == scheduler_account else None
         if report.slots and not report.draining:
             worker.slots = report.slots
         return worker
 
     def present(self, now: float) -> list[KnownWorker]:
-        """The latest to report first, since the others may be dead."""
+        """Return the workers that may be given tasks. The latest to report is first, since the others may be dead."""
         workers = [worker for worker in self.values() if worker.is_present(now)]
         return sorted(workers, key=lambda worker: -worker.heard_at)
 
@@ -79,15 +101,22 @@ class WorkerRoster(dict[str, KnownWorker]):
             del self[name]
 
     def watchable(self) -> list[KnownWorker]:
-        """Those that report at once from a new address, so that the end of the last one means something."""
+        """Return the workers that report at once after reconnecting, so that the end of their address means
+        something.
+        """
         return [worker for worker in self.values() if IDEMPOTENT in worker.report.abilities]
 
     def note_closed(self, address: str, now: float) -> None:
-        """Record the end of an address, unless it follows a silence: a worker that is cut off closes it, too."""
+        """Record that the connection with this address has ended.
+
+        That is ignored after a longer silence, because a worker that was only cut off closes its connection too.
+        """
         for worker in self.watchable():
             if worker.reply_to == address and now - worker.heard_at <= CLOSED_SECONDS:
                 worker.closed_at = min(worker.closed_at, now)
 
     def has_lost(self, task: Task, at: float) -> bool:
-        """Had its worker lost it by then, without waiting for its lease?"""
+        """Tell whether the task is idempotent and its worker had disconnected by then, so that its lease can end
+        early.
+        """
         return task.is_idempotent and task.worker in self and self[task.worker].closed_at <= at

@@ -1,4 +1,8 @@
-"""What goes into a round of the leader, and what comes out of it."""
+"""The records that go into a round of the leading scheduler, and those that come out of it.
+
+In each *round* the leader handles a batch of messages, records the changes in one transaction, and only then sends its
+replies and offers, which are called *acts*.
+"""
 
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
@@ -13,7 +17,7 @@ LOCKED = "another transaction has locked its row"
 
 
 class RowsLocked(Exception):
-    """Nothing was recorded of these tasks: other transactions hold their rows."""
+    """The changes to these tasks were not recorded, because other transactions have locked their rows."""
 
     def __init__(self, ids: frozenset[str]) -> None:
         super().__init__(f"the rows of {len(ids)} tasks are locked")
@@ -22,7 +26,7 @@ class RowsLocked(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Heard:
-    """A message from the inbox. The broker has checked the account."""
+    """A message from the inbox, with its sender's reply address and the account that the broker has verified."""
 
     message: TaskMessage
     account: str
@@ -31,7 +35,7 @@ class Heard:
 
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """To one worker."""
+    """A message to send to the worker with the reply address `to`."""
 
     to: str
     message: Grant | Drop
@@ -39,16 +43,16 @@ class Reply:
 
 @dataclass(frozen=True, slots=True)
 class Dispatch:
-    """Offer it to the workers of its tier, or to the one with this address."""
+    """An offer to send: to the queues of the task's tier, or directly to the worker with the reply address `to`."""
 
     task: Task
     to: str = ""
-    reserved_at: float | None = None  # as in the offer
+    reserved_at: float | None = None  # see `Offer.reserved_at`
 
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """What is recorded of one verdict; `task` is as it is after it."""
+    """One transition of a task, to be recorded. `task` is the task after it, and `actor` is named in the history."""
 
     task: Task
     before: State
@@ -59,64 +63,76 @@ class Change:
 
 @dataclass(frozen=True, slots=True)
 class AddressClosed:
-    """The connection with this address for replies has ended, and not because of a broker."""
+    """The connection of the worker with this reply address has ended, and not because of a broker's failure."""
 
     address: str
 
 
 class TaskStore(Protocol):
-    """What the leader needs of PostgreSQL. Each method may raise `Deposed`, and what a lost database raises."""
+    """What the leader needs from PostgreSQL. Each method may raise Deposed or DatabaseUnavailable."""
 
     def definitions(self) -> Mapping[str, Definition]:
-        """Those that are enabled."""
+        """Return the enabled definitions by name."""
         ...
 
     def offered(self) -> Sequence[Task]:
-        """All that are dispatched or running, the longest one first."""
+        """Return all tasks that are dispatched or running, the oldest first."""
         ...
 
     def endings(self) -> Sequence[tuple[Task, Cancelled | TimeOver]]:
-        """Tasks that are to end before they are done."""
+        """Return unfinished tasks that have been cancelled or have passed their deadline, each with that event."""
         ...
 
     def waiting(self, most: Mapping[str, int], plain: Container[str] = ()) -> Sequence[Task]:
-        """Due tasks, at most so many of each definition and priority, the longest waiting first.
+        """Return due tasks, the longest waiting first, up to `most[name]` for each definition and priority.
 
-        Of the definitions in `plain`, none with extended values: nobody could run those, and they would hide the rest.
+        For the definitions in `plain`, tasks with a payload in the extended form are left out. No worker could run
+        them, and they would hide the tasks behind them.
         """
         ...
 
     def commit(self, changes: Sequence[Change], reports: Sequence[Heard]) -> None:
-        """Record them in one transaction. Raises `RowsLocked` after it has recorded all the others."""
+        """Record the changes in one transaction, renew the leadership, and store the workers' reports.
+
+        Raises RowsLocked for tasks whose rows are locked, after all the others have been recorded.
+        """
         ...
 
 
 class Decisions:
-    """What is decided and not recorded yet, and what is to be sent once it is."""
+    """The changes that have been decided but not yet recorded, and the acts to send once they are."""
 
     def __init__(self) -> None:
         self.changes: list[Change] = []
         self.acts: list[Reply | Dispatch | BarrierMarker] = []
 
     def record(self, store: TaskStore, reports: Sequence[Heard]) -> set[str]:
-        """Returns the waiting tasks that could not be changed: they are decided again when they are read again.
+        """Commit the changes, and return the ids of the waiting tasks that could not be changed for a locked row.
 
-        The changes of other locked tasks stay for the next time, and none of those tasks may start before.
+        The changes to those are dropped, and are decided again when the tasks are next read. The changes to other
+        locked tasks are kept for the next round. None of the locked tasks may start before then, so their offers are
+        withdrawn, and a grant that would start one becomes a `Drop`.
         """
         try:
             store.commit(self.changes, reports)
         except RowsLocked as locked:
-            stored = {one.task.id: one.before for one in reversed(self.changes) if one.task.id in locked.ids}
+            # The state that the database still has for each locked task is the one before its first change.
+            stored_states = {
+                change.task.id: change.before for change in reversed(self.changes) if change.task.id in locked.ids
+            }
         else:
             self.changes = []
             return set()
-        waiting = {task for task, state in stored.items() if state is State.WAITING}
-        self.changes = [one for one in self.changes if one.task.id in stored and one.task.id not in waiting]
-        acts, self.acts = self.acts, []
+        waiting = {task_id for task_id, state in stored_states.items() if state is State.WAITING}
+        self.changes = [
+            change for change in self.changes if change.task.id in stored_states and change.task.id not in waiting
+        ]
+        acts = self.acts
+        self.acts = []
         for act in acts:
             grant = act.message if isinstance(act, Reply) and isinstance(act.message, Grant) else None
-            if isinstance(act, Reply) and grant and stored.get(grant.ticket.task) is State.DISPATCHED:
+            if isinstance(act, Reply) and grant and stored_states.get(grant.ticket.task) is State.DISPATCHED:
                 self.acts.append(Reply(act.to, Drop(grant.ticket, LOCKED)))
-            elif not (isinstance(act, Dispatch) and act.task.id in stored):
+            elif not (isinstance(act, Dispatch) and act.task.id in stored_states):
                 self.acts.append(act)
         return waiting

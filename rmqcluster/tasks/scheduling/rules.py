@@ -1,6 +1,10 @@
-"""What becomes of a task: one table, the first row that matches decides. Pure.
+"""The table that decides what becomes of a task when something happens to it. It does no I/O.
 
-Only the leader of the schedulers follows it. Each change is recorded with the number of its row and the reason.
+The first row of `RULES` whose event type and conditions match decides. Only the leading scheduler follows the table,
+and it records each change in the task's history with the row's number and reason.
+
+The functions here are the rows' conditions, which return a bool, and their actions, which return a `Transition`. Their
+names appear in the table in docs/tasks.md. Each takes the `Case` as `c`.
 """
 
 import zlib
@@ -12,92 +16,97 @@ from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.protocol.messages import RETRY_SECONDS_MAX, Release, Result, TaskClaim, Ticket
 from rmqcluster.tasks.separation import SEPARATION_RULE, concurrency_after, describe_sharing
 
-POSTPONED_MAX = 100
+POSTPONED_MAX = 100  # how often one task may postpone itself
 BACKOFF_SECONDS_MAX = 3600.0
 JITTER = 0.25  # the share by which a backoff may be longer
-UNDELIVERED_SECONDS = 5.0  # before an offer that the brokers gave back is made again
+UNDELIVERED_SECONDS = 5.0  # the delay before an offer that the brokers have given back is made again
 
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """A worker reports that it has it."""
+    """A worker says that it has the task: it lists the task in a report, or announces that it is starting it."""
 
     worker: str
     ticket: Ticket
-    reserves: bool = False  # as of a claim
+    reserves: bool = False  # it has only reserved the task, and has no slot for it yet
 
 
 @dataclass(frozen=True, slots=True)
 class LeaseEnded:
-    """Its worker has not been heard of for too long; or, for an idempotent task, has closed its connection."""
+    """The task's worker has been silent for too long, or has closed its connection if the task is idempotent."""
 
 
 @dataclass(frozen=True, slots=True)
 class NotClaimed:
-    """No worker has taken it for long, though they take others."""
+    """No worker has taken the offer for a long time although they take others, or its addressee is gone."""
 
 
 @dataclass(frozen=True, slots=True)
 class NoSlot:
-    """The worker that claims it has had no free slot for too long."""
+    """The worker that has claimed the task has had no free slot for too long."""
 
 
 @dataclass(frozen=True, slots=True)
 class TimeOver:
-    """Its deadline has passed."""
+    """The task's deadline has passed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Cancelled:
+    """Somebody, named in `by`, has asked for the task to be cancelled."""
+
     by: str
 
 
 @dataclass(frozen=True, slots=True)
 class Undelivered:
-    """The brokers could not bring the offer to a worker, or gave it up."""
+    """The brokers could not deliver the offer to a worker, or have dead-lettered it."""
 
     ticket: Ticket
     reason: str
 
 
-Word = TaskClaim | Held | Result | Release  # of a worker
+Word = TaskClaim | Held | Result | Release  # the events that come from a worker
 Event = Word | Undelivered | LeaseEnded | NotClaimed | NoSlot | TimeOver | Cancelled
 
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """Something has happened to a task; `account` is whose message says so."""
+    """An event and the task that it concerns. `account` is the sender's, if the event is a worker's message."""
 
-    task: Task | None  # None: it is neither waiting nor offered
+    task: Task | None  # None if the leader does not have it, because it is not offered or running
     event: Event
     account: str = ""
-    has_free_slot: bool = True  # the worker that speaks, by the tasks that it may have started
+    has_free_slot: bool = True  # whether the sender has a slot, judged by the tasks that it may have started
 
 
 @dataclass(frozen=True, slots=True)
 class Transition:
-    """`state` None: nothing changes."""
+    """The decision on a case: the task's new state, and how to answer the worker. If `state` is None, it stays."""
 
     rule: int = 0
     reason: str = ""
     state: State | None = None
-    delay_seconds: float = 0.0  # until it may be offered again
-    counts: bool = False  # as one of its tries
-    grant: bool = False  # the worker that claims it may start
-    reserves: bool = False  # but only after it has announced that
+    delay_seconds: float = 0.0  # how long until the task may be offered again
+    counts: bool = False  # the attempt has used up one of the task's tries
+    grant: bool = False  # the worker's claim is granted
+    reserves: bool = False  # the task is only reserved: the worker must announce it before starting it
     defers: bool = False  # the claim is decided again when its worker has a free slot
     refusal: str = ""  # why the worker that reports it may not have it
     stop: str = ""  # why the worker that has it must end it
 
 
 def is_over(c: Case) -> bool:
-    """The attempt that is reported is not the present one."""
-    about = c.event.ticket if isinstance(c.event, Word | Undelivered) else None
-    return c.task is None or c.task.ticket != about or not c.task.is_offered
+    """Tell whether the event is about an attempt that is no longer the task's current one."""
+    ticket = c.event.ticket if isinstance(c.event, Word | Undelivered) else None
+    return c.task is None or c.task.ticket != ticket or not c.task.is_offered
 
 
 def is_of_another(c: Case) -> bool:
-    """Another worker has claimed it. The broker has checked the account, so no other one can speak for a worker."""
+    """Tell whether the task belongs to a worker other than the sender.
+
+    The account is compared too. The broker has verified it, so no other account can speak for a worker.
+    """
     assert c.task is not None
     if not isinstance(c.event, Word) or not c.task.worker:
         return False
@@ -109,7 +118,10 @@ def is_claimed(c: Case) -> bool:
 
 
 def asks_to_reserve(c: Case) -> bool:
-    """Never a last try: if an announcement is lost, the task runs again."""
+    """Tell whether the worker asks to reserve the task, and may do so.
+
+    A task on its last try cannot be newly reserved, because it runs again if its announcement is lost.
+    """
     assert c.task is not None
     return isinstance(c.event, TaskClaim | Held) and c.event.reserves and (c.task.has_retries or is_claimed(c))
 
@@ -127,6 +139,7 @@ def is_first_loss(c: Case) -> bool:
 
 
 def has_no_slot(c: Case) -> bool:
+    """Tell whether starting the task would take a slot that the worker does not have."""
     return c.task is not None and not c.task.takes_slot and not c.has_free_slot
 
 
@@ -139,22 +152,28 @@ def forbids_retry(c: Case) -> bool:
 
 
 def asks_for_time(c: Case) -> bool:
+    """Tell whether the task has asked to be postponed, and has not done so too often."""
     return isinstance(c.event, Result) and c.event.again and c.task is not None and c.task.postponed < POSTPONED_MAX
 
 
 def is_shared_failure(c: Case) -> bool:
-    """Workers of earlier releases do not say so, but a signal always ends the whole process."""
+    """Tell whether another task in the same shared slot may have caused this failure.
+
+    Workers of earlier releases do not report that. For them a death by signal counts, since it always ends the whole
+    process.
+    """
     if not isinstance(c.event, Result) or c.task is None or c.task.concurrency == 1:
         return False
     return c.event.exit_code < 0 if c.event.is_shared_failure is None else c.event.is_shared_failure
 
 
 def may_run_again(c: Case) -> bool:
+    """Tell whether the task may be started more than once at all, however many retries it has left."""
     return c.task is not None and c.task.retries > 0
 
 
 def was_cut_short(c: Case) -> bool:
-    """It may run once, and has done so in part."""
+    """Tell whether a task that may run only once was given back after it had started."""
     return isinstance(c.event, Release) and c.event.started and c.task is not None and c.task.retries == 0
 
 
@@ -163,22 +182,29 @@ def has_retries(c: Case) -> bool:
 
 
 def _error(c: Case) -> str:
+    """Return why the attempt has failed, for the history."""
     if isinstance(c.event, Release):
         return f"it was ended before it was done, and may run only once: {c.event.reason}"
     return c.event.error if isinstance(c.event, Result) else "its worker was lost, and the outcome is unknown"
 
 
 def _backoff(c: Case) -> float:
-    """Tasks that failed together do not come back together. The token is random, so the table stays pure."""
+    """Return the exponential delay before the next retry, with jitter so that tasks do not all return together.
+
+    The jitter comes from the attempt's random token, so this function needs no randomness of its own.
+    """
     assert c.task is not None
     stretch = 1 + JITTER * zlib.crc32(c.task.token.encode()) / 2**32
     return stretch * min(BACKOFF_SECONDS_MAX, c.task.backoff_seconds * 2.0 ** min(c.task.failures, 30))
 
 
 def _delay(c: Case, otherwise: float) -> float:
-    """A delay that the task has named is kept exactly: it may be a server's Retry-After."""
-    asked = c.event.retry_seconds if isinstance(c.event, Result) else None
-    return otherwise if asked is None else min(asked, RETRY_SECONDS_MAX)
+    """Return the delay that the task has asked for, or else `otherwise`.
+
+    A requested delay gets no jitter, because it may be a server's Retry-After.
+    """
+    requested = c.event.retry_seconds if isinstance(c.event, Result) else None
+    return otherwise if requested is None else min(requested, RETRY_SECONDS_MAX)
 
 
 def refuse(c: Case) -> Transition:
@@ -190,23 +216,28 @@ def ignore(_: Case) -> Transition:
 
 
 def refuse_second(c: Case) -> Transition:
+    """Refuse a worker because another one already has the task."""
     return Transition(refusal="another worker has it")
 
 
 def reserve(c: Case) -> Transition:
+    """Give the task to the worker in advance, to be started when it has a slot."""
     state = None if is_claimed(c) else State.RUNNING
     return Transition(state=state, grant=isinstance(c.event, TaskClaim), reserves=True)
 
 
 def defer(c: Case) -> Transition:
+    """Put off the answer to a claim until the worker has a free slot."""
     return Transition(defers=isinstance(c.event, TaskClaim))
 
 
 def note_start(_: Case) -> Transition:
+    """Record that a reserved task has got its slot."""
     return Transition(state=State.RUNNING)
 
 
 def grant(c: Case) -> Transition:
+    """Give the task to the worker, and confirm that if the event is a claim."""
     return Transition(state=None if is_claimed(c) else State.RUNNING, grant=isinstance(c.event, TaskClaim))
 
 
@@ -215,12 +246,16 @@ def succeed(c: Case) -> Transition:
 
 
 def postpone(c: Case) -> Transition:
+    """Let the task wait for its requested delay or its base backoff, without using up a retry."""
     assert c.task is not None
     return Transition(reason=_error(c), state=State.WAITING, delay_seconds=_delay(c, c.task.backoff_seconds))
 
 
 def separate(c: Case) -> Transition:
-    """Without a delay it keeps its place in line, so new tasks make way for it."""
+    """Let the task run again in a smaller group, without using up a retry.
+
+    There is no delay, so it keeps its place in line, and newer tasks make way for it.
+    """
     assert c.task is not None
     sharing = describe_sharing(concurrency_after(1, c.task.concurrency))
     reason = f"runs again {sharing} and uses up no retry, since another task may have caused this: {_error(c)}"
@@ -240,6 +275,7 @@ def fail(c: Case) -> Transition:
 
 
 def give_back(c: Case) -> Transition:
+    """Return the task to the waiting ones at once, without using up a retry."""
     return Transition(reason=c.event.reason if isinstance(c.event, Release) else "", state=State.WAITING)
 
 
@@ -259,6 +295,11 @@ def expire(c: Case) -> Transition:
 
 @dataclass(frozen=True, slots=True)
 class TaskRule:
+    """One row of the table: for an event of a type in `on` that meets all of `when`, do `then`.
+
+    `why` is the reason in the history, unless the action gives its own.
+    """
+
     number: int
     on: tuple[type, ...]
     when: tuple[Callable[[Case], bool], ...]
@@ -295,9 +336,9 @@ RULES = (
 
 
 def decide(case: Case) -> Transition:
-    """Of the first row that matches."""
+    """Return the transition of the first row that matches the case, with that row's number and reason."""
     for rule in RULES:
         if isinstance(case.event, rule.on) and all(condition(case) for condition in rule.when):
-            found = rule.then(case)
-            return replace(found, rule=rule.number, reason=found.reason or rule.why)
+            transition = rule.then(case)
+            return replace(transition, rule=rule.number, reason=transition.reason or rule.why)
     raise AssertionError("every event has a row without conditions")

@@ -1,7 +1,8 @@
-"""The process of a scheduler. One of them leads; the others wait for its end.
+"""The scheduler's process, with its connections and threads. One scheduler leads, and the others wait to take over.
 
-The leader reads its inbox in batches: all that has come until now is decided and recorded in one transaction, then
-answered, then acknowledged. Whatever is lost in between is said again by a worker.
+The leader reads its inbox queue in batches, called *rounds*. Everything that has arrived is decided (see `leader`) and
+recorded in one transaction, then answered, and only then acknowledged. Whatever is lost in between is repeated by a
+worker. A *term* is one unbroken period as the leader.
 """
 
 import logging
@@ -42,22 +43,25 @@ from rmqcluster.tasks.storage.schema import WAKE
 
 log = logging.getLogger("rmqcluster.scheduler")
 
-TICK_SECONDS = 0.25
-POLL_SECONDS = 0.5  # between two tries to lead
-OFFER_SECONDS = 60.0
-REPLY_SECONDS = 5.0
-CLOSE_SECONDS = 1.0  # what is not sent by then is sent by the next leader
-# The broker takes the inbox back from a hung leader after two to three times as long. That outlasts a stall, but
-# comes before the next leader ends a lease: the hung one may hold the result of that task.
+TICK_SECONDS = 0.25  # the longest that a round waits for something to arrive
+POLL_SECONDS = 0.5  # the pause between two tries to become the leader
+OFFER_SECONDS = 60.0  # the timeout for publishing to a queue
+REPLY_SECONDS = 5.0  # the timeout for publishing directly to a worker
+CLOSE_SECONDS = 1.0  # how long closing may take; what is still unsent then is sent by the next leader
+# The AMQP heartbeat of the consumers. The broker takes the inbox back from a hung leader after two to three times
+# as long. That outlasts a short stall. It also comes before the next leader ends a lease, which matters because
+# the hung leader may be holding that task's result.
 HEARTBEAT_SECONDS = 5
-REPLIES = "amq.rabbitmq.reply-to."  # nothing else is answered: any queue could be named there
+# Only direct reply-to addresses are answered, because a sender could otherwise name any queue as its address.
+REPLIES = "amq.rabbitmq.reply-to."
 
 
-Arrival = Delivery | Undelivered | AddressClosed | Refused | None  # None: look into the database
+# What the other threads pass to the leader's loop. None means that the database has new work.
+Arrival = Delivery | Undelivered | AddressClosed | Refused | None
 
 
 class Scheduler:
-    """Works from `run` until `stop` is called, from any thread or signal handler."""
+    """A scheduler, which works from `run` until `stop` is called, from any thread or from a signal handler."""
 
     def __init__(
         self,
@@ -67,10 +71,15 @@ class Scheduler:
         metrics_at: tuple[str, int] | None = None,
         role: roles.ApplicationRole | None = None,
     ) -> None:
-        self._database, self._servers, self._retention_days = database, servers, retention_days
-        self._metrics_at, self._role = metrics_at, role
-        self._me, self._account = uuid.uuid4().hex, servers.listed[0].user
-        self._stopping, self._at_once = Event(), AT_ONCE
+        self._database = database
+        self._servers = servers
+        self._retention_days = retention_days
+        self._metrics_at = metrics_at
+        self._role = role
+        self._me = uuid.uuid4().hex
+        self._account = servers.listed[0].user
+        self._stopping = Event()
+        self._at_once = AT_ONCE  # the most deliveries in a round; it drops to 1 after a bug
         self._arrived: queue.SimpleQueue[Arrival] = queue.SimpleQueue()
         self._health = HealthProbe(lambda: read_facts(database), self._me)
 
@@ -78,56 +87,64 @@ class Scheduler:
         self._stopping.set()
 
     def run(self) -> None:
-        """Raises ConfigurationError for a database of a newer version, and for a port that is taken."""
+        """Serve the metrics and schedule tasks until stopped.
+
+        Raises ConfigurationError if the database has a newer schema, or if the metrics port is taken.
+        """
         with served(self._database, self._me, self._metrics_at, self._health):
             if self._metrics_at is not None:
                 Thread(target=self._health.run, args=(self._stopping,), name="health", daemon=True).start()
             self._work()
 
     def _work(self) -> None:
-        trouble, is_ready = "", False
+        """Migrate the schema and serve as a scheduler, and start over after each outage or loss of the leadership."""
+        last_warning = ""
+        is_migrated = False
         while not self._stopping.is_set():
             try:
-                if not is_ready:
+                if not is_migrated:
                     migrate(self._database)
-                    is_ready = True
+                    is_migrated = True
                 self._serve()
-                trouble = ""
-            except (StoreUnavailable, Deposed, Full, Refused) as error:  # an account or its password may come later
-                is_ready = not isinstance(error, StoreUnavailable)  # what comes back may be another database
+                last_warning = ""
+            except (StoreUnavailable, Deposed, Full, Refused) as error:
+                # Even a refusal is retried, because the account or its password may only be set up later.
+                is_migrated = not isinstance(error, StoreUnavailable)  # the database may return as another one
                 if isinstance(error, StoreUnavailable):
                     self._health.note_failure(TaskState.NO_DATABASE, str(error))
                 elif not isinstance(error, Deposed):
                     self._health.note_failure(TaskState.NO_BROKER, str(error))
-                if str(error) != trouble:
-                    trouble = str(error)
-                    log.warning("%s; tasks that run go on, new ones wait", trouble)
+                if str(error) != last_warning:
+                    last_warning = str(error)
+                    log.warning("%s; tasks that run go on, new ones wait", last_warning)
             self._stopping.wait(POLL_SECONDS)
 
     def _serve(self) -> None:
-        """Lead, as soon as nobody else does."""
+        """Wait until no other scheduler leads, then start the consumers and threads of a term, and lead until it
+        ends.
+        """
         with closing(connect(self._database, "rmqcluster scheduler")) as connection:
             store = PostgresStore(connection, self._me, self._account)
             while not store.lead():
                 if self._stopping.wait(POLL_SECONDS):
                     return
             log.info("this scheduler leads now")
-            with ExitStack() as ends:
+            with ExitStack() as cleanup:
                 self._arrived = queue.SimpleQueue()
                 publisher = Publisher(self._servers, in_flight=10_000, name="scheduler")
-                ends.callback(publisher.close, CLOSE_SECONDS)
+                cleanup.callback(publisher.close, CLOSE_SECONDS)
                 consumers: dict[str, Consumer] = {}
                 for name in (INBOX, DEAD):
                     servers = self._servers.with_heartbeat(HEARTBEAT_SECONDS)
                     consumer = Consumer(name, servers, prefetch=AT_ONCE, name=f"scheduler {name}")
                     consumers[name] = consumer
-                    ends.callback(consumer.close, CLOSE_SECONDS)
+                    cleanup.callback(consumer.close, CLOSE_SECONDS)
                     Thread(target=self._take, args=(consumer, self._arrived), name=name, daemon=True).start()
                 self._health.has_broker = lambda: consumers[INBOX].server is not None
-                listening = ends.enter_context(closing(connect(self._database, "rmqcluster scheduler listens")))
+                listening = cleanup.enter_context(closing(connect(self._database, "rmqcluster scheduler listens")))
                 Thread(target=self._listen, args=(listening, self._arrived), name="listen", daemon=True).start()
                 ended = Event()
-                ends.callback(ended.set)
+                cleanup.callback(ended.set)
                 Thread(
                     target=origin.watch, args=(self._database, self._servers, ended), name="origin", daemon=True
                 ).start()
@@ -136,20 +153,24 @@ class Scheduler:
             store.resign()
 
     def _watch_workers(self, ended: Event) -> ReplyWatch:
-        watch, arrived = ReplyWatch(self._servers, "scheduler watches workers"), self._arrived
+        """Start the thread that notices when a worker's reply address has gone, until the term has `ended`."""
+        watch = ReplyWatch(self._servers, "scheduler watches workers")
+        arrived = self._arrived
         arguments = lambda address: arrived.put(AddressClosed(address)), ended
         Thread(target=watch.run, args=arguments, name="workers", daemon=True).start()
         return watch
 
     def _lead(self, store: PostgresStore, publisher: Publisher, upkeep: Upkeep, watch: ReplyWatch) -> None:
-        leader, inbox = Leader(store, self._account, time.monotonic()), Inbox()
+        """Run rounds until the scheduler is stopped, or a bug ends the term."""
+        leader = Leader(store, self._account, time.monotonic())
+        inbox = Inbox()
         while not self._stopping.is_set():
             if self._arrived.qsize() < self._at_once:
                 self._stopping.wait(leader.gather_seconds)
             deliveries, undelivered, is_woken = self._collect(leader)
             try:
-                heard = inbox.read([one for one in deliveries if one.queue == INBOX], leader.refused)
-                undelivered += upkeep.bury([one for one in deliveries if one.queue == DEAD])
+                heard = inbox.read([delivery for delivery in deliveries if delivery.queue == INBOX], leader.refused)
+                undelivered += upkeep.bury([delivery for delivery in deliveries if delivery.queue == DEAD])
                 acts = leader.work(heard, time.monotonic(), undelivered, is_woken)
             except RmqclusterError:
                 raise
@@ -168,7 +189,11 @@ class Scheduler:
             upkeep.note_refusals(leader.refused)
 
     def _set_aside(self, deliveries: Sequence[Delivery], bug: Exception, upkeep: Upkeep) -> None:
-        """No message may stop all schedulers for good: the one at fault is found by taking them one by one."""
+        """Deal with a round that has raised an unexpected exception, so that no message stops all schedulers for
+        good.
+
+        The next term takes the messages one at a time. The one that fails on its own is stored as a dead letter.
+        """
         log.error("a bug, with %d messages: %r", len(deliveries), bug, exc_info=bug)
         if len(deliveries) == 1:
             upkeep.keep(deliveries[0])
@@ -176,29 +201,35 @@ class Scheduler:
         self._at_once = 1
 
     def _collect(self, leader: Leader) -> tuple[list[Delivery], list[Undelivered], bool]:
-        """All that has come as soon as there is something to do, and if the database has news. Raises `Refused`."""
-        found: list[Delivery] = []
+        """Wait briefly for something to arrive, and then take everything that has arrived, up to the size of a
+        round.
+
+        Returns the deliveries, the offers that could not be delivered, and whether the database has new work. Raises
+        Refused if the broker has refused a consumer.
+        """
+        deliveries: list[Delivery] = []
         undelivered: list[Undelivered] = []
-        is_woken, share = False, 0.0
+        is_woken = False
+        share = 0.0
         with suppress(queue.Empty):
-            one = self._arrived.get(timeout=TICK_SECONDS)
+            arrival = self._arrived.get(timeout=TICK_SECONDS)
             while True:
-                if isinstance(one, Refused):
-                    raise one
-                if isinstance(one, Delivery):
-                    found.append(one)
-                    share += share_of_round(one)
-                elif isinstance(one, AddressClosed):
+                if isinstance(arrival, Refused):
+                    raise arrival
+                if isinstance(arrival, Delivery):
+                    deliveries.append(arrival)
+                    share += share_of_round(arrival)
+                elif isinstance(arrival, AddressClosed):
                     log.info("a worker has closed its connection; its idempotent tasks run elsewhere unless it returns")
-                    leader.note_closed(one.address, time.monotonic())
-                elif one is not None:
-                    undelivered.append(one)
+                    leader.note_closed(arrival.address, time.monotonic())
+                elif arrival is not None:
+                    undelivered.append(arrival)
                 else:
                     is_woken = True
-                if len(found) >= self._at_once or share >= 1:
+                if len(deliveries) >= self._at_once or share >= 1:
                     break
-                one = self._arrived.get_nowait()
-        return found, undelivered, is_woken
+                arrival = self._arrived.get_nowait()
+        return deliveries, undelivered, is_woken
 
     def _send(
         self,
@@ -207,43 +238,57 @@ class Scheduler:
         store: PostgresStore,
         publisher: Publisher,
     ) -> None:
-        """What goes to one worker may be lost: it claims again, and the leader repeats a direct offer."""
+        """Publish a round's markers, offers and replies.
+
+        What goes directly to one worker may get lost. That is harmless: the worker repeats its claims, and the leader
+        its direct offers.
+        """
         offered = [act.task.id for act in acts if isinstance(act, Dispatch)]
-        inputs, direct = store.inputs(offered) if offered else {}, defaultdict[str, list[TaskMessage]](list)
+        inputs = store.inputs(offered) if offered else {}
+        direct = defaultdict[str, list[TaskMessage]](list)
         for act in acts:
             if isinstance(act, BarrierMarker):
                 properties = BasicProperties(type=act.kind, user_id=self._account)
                 publisher.publish("", INBOX, encode(act), properties, timeout=OFFER_SECONDS)
             elif isinstance(act, Reply):
                 direct[act.to].append(act.message)
-            elif act.task.id in inputs:  # else the database was restored just now
+            elif act.task.id in inputs:  # it is missing only if the database has just been restored
                 offer = _offer_of(act.task, store.definition(act.task.name), *inputs[act.task.id], act.reserved_at)
                 if act.task.needs is None:
                     self._queue(offer, act.task, publisher)
                 else:
                     direct[act.to].append(offer)
         for to in filter(lambda to: to.startswith(REPLIES), direct):
-            bundles = ((BUNDLE, body) for body in packed(direct[to]))
-            for kind, body in bundles if to in bundle_takers else ((one.kind, encode(one)) for one in direct[to]):
+            if to in bundle_takers:
+                bodies = ((BUNDLE, body) for body in packed(direct[to]))
+            else:
+                bodies = ((message.kind, encode(message)) for message in direct[to])
+            for kind, body in bodies:
                 properties = BasicProperties(type=kind, user_id=self._account)
                 publisher.publish("", to, body, properties, timeout=REPLY_SECONDS, mandatory=False)
 
     def _queue(self, offer: Offer, task: Task, publisher: Publisher) -> None:
-        """Tried for a minute; then it is offered again."""
+        """Publish an offer to the queue of its tier and priority.
+
+        If that has not succeeded within a minute, the leader is told, and offers the task again.
+        """
         properties = BasicProperties(type=offer.kind, message_id=str(task.ticket))
-        where = routing_key(task.tier, task.priority)
+        key = routing_key(task.tier, task.priority)
         arrived = self._arrived
 
-        def hear(sent: "Future[Receipt]") -> None:
-            if sent.exception() is not None:
-                arrived.put(Undelivered(task.ticket, f"not offered: {sent.exception()}"[:500]))
+        def report_failure(confirmation: "Future[Receipt]") -> None:
+            if confirmation.exception() is not None:
+                arrived.put(Undelivered(task.ticket, f"not offered: {confirmation.exception()}"[:500]))
 
-        publisher.publish(OFFERS, where, encode(offer), properties, timeout=OFFER_SECONDS).add_done_callback(hear)
+        publisher.publish(OFFERS, key, encode(offer), properties, timeout=OFFER_SECONDS).add_done_callback(
+            report_failure
+        )
 
-    # ---- on other threads ----
+    # These run on threads of their own.
 
     @staticmethod
     def _take(consumer: Consumer, arrived: "queue.SimpleQueue[Arrival]") -> None:
+        """Pass a consumer's deliveries, or the broker's refusal of it, to the leader's loop."""
         try:
             for delivery in consumer:
                 arrived.put(delivery)
@@ -252,7 +297,10 @@ class Scheduler:
 
     @staticmethod
     def _listen(connection: Connection, arrived: "queue.SimpleQueue[Arrival]") -> None:
-        """Until the connection is closed; without it the leader looks a few times a second."""
+        """Wake the leader's loop at each notification of new work, until the connection is closed.
+
+        If this fails, the leader still looks for work a few times a second.
+        """
         with suppress(StoreUnavailable, psycopg.Error), translated():
             connection.execute(f"listen {WAKE}")
             for _ in connection.notifies():
@@ -260,7 +308,21 @@ class Scheduler:
 
 
 def _offer_of(task: Task, definition: Definition, payload: bytes, key: str, reserved_at: float | None = None) -> Offer:
+    """Build the message that offers the task's current attempt to a worker."""
     variables = tuple(f"{name}={value}" for name, value in definition.environment.items())
-    how = definition.function, variables, definition.secrets, task.has_retries, task.concurrency, task.failures
-    start = reserved_at, task.is_idempotent
-    return Offer(task.ticket, task.name, definition.run, key, definition.limits, payload, *how, *start)
+    return Offer(
+        ticket=task.ticket,
+        name=task.name,
+        run=definition.run,
+        key=key,
+        limits=definition.limits,
+        payload=payload,
+        function=definition.function,
+        environment=variables,
+        secrets=definition.secrets,
+        may_reserve=task.has_retries,
+        concurrency=task.concurrency,
+        failures=task.failures,
+        reserved_at=reserved_at,
+        is_idempotent=task.is_idempotent,
+    )

@@ -1,4 +1,8 @@
-"""The leader's side of PostgreSQL: reads what is to be done, and records what was decided."""
+"""The leading scheduler's access to PostgreSQL: it reads what is to be done, and records what was decided.
+
+The leadership is the single row of the table `scheduler`. It expires at `until`, and every commit renews it and checks
+that it is still held.
+"""
 
 import json
 import logging
@@ -23,9 +27,9 @@ from rmqcluster.tasks.storage.schema import DEFINITIONS, FINISHED
 
 log = logging.getLogger("rmqcluster.scheduler")
 
-GAP_SECONDS = 60.0  # without a leader: an outage, or a backup of that age
-TERM_SECONDS = 3.0  # a leader that is not heard of for so long is replaced
-SKIP_SECONDS = 10.0  # after a locked row was met, so long are waiting tasks read without those that are locked
+GAP_SECONDS = 60.0  # a longer time without a leader is reported: it means an outage, or a restored backup
+TERM_SECONDS = 3.0  # a leader that has not renewed its leadership for this long is replaced
+SKIP_SECONDS = 10.0  # for this long after meeting a locked row, waiting tasks are read with `skip locked`
 
 _TASK = f"""id, definition, priority, state, attempt, token, worker, account, failures, postponed, preempted, cancel_by,
     {HAS_VALUES} as has_values, {SEPARATIONS} as separations, {LOSSES} as losses"""
@@ -34,10 +38,12 @@ _LEAD = """
         epoch = epoch + (leader <> %(me)s)::int
     from (select nullif(until, '-infinity') as ended from scheduler) as last
     where leader = %(me)s or until < clock_timestamp() returning epoch, until, last.ended"""
-# Plans are kept, and one that was made for an empty table would read it whole when it holds a million tasks.
+# Force plans that use indexes. Plans are cached, and one that was made for an empty table would still read the
+# whole table when it holds a million tasks.
 _PLANS = "set enable_seqscan = off; set jit = off; set plan_cache_mode = force_generic_plan"
 _STAMP = "select md5(string_agg(concat_ws(' ', name, version, enabled), ',' order by name)) as stamp from definition"
-# Not of a definition that has changed since it was read: a change holds for the very next submission.
+# Selects the due tasks. It skips a definition that has changed since the leader read it, so that a change already
+# applies to the very next submission.
 _WAITING = f"""
     select due.* from unnest(%s::text[], %s::int[], %s::int[], %s::bool[]) as wanted (name, most, version, is_plain)
     join definition using (name, version)
@@ -50,7 +56,7 @@ _WAITING = f"""
 _OFFERED = f"""
     select {_TASK}, exists (select from reservation r where (r.task, r.token) = (id, task.token)) as is_reserved
     from task where state in ('dispatched', 'running') order by number"""  # noqa: S608
-# A leader of an earlier release, or a restore, has ended these attempts.
+# Removes the reservations of attempts that a leader of an earlier release, or a restore, has ended.
 _STALE = """
     delete from reservation r
     where not exists (select from task where (id, token, state) = (r.task, r.token, 'running'))"""
@@ -58,9 +64,10 @@ _ENDINGS = f"""
     select {_TASK} from task where cancel_by is not null and finished_at is null
     union all
     select {_TASK} from task where deadline < now() and finished_at is null and cancel_by is null limit 1000"""  # noqa: S608
-# One statement, so one round trip; without `kept` it changes nothing.
-# It waits for no task's row: an application's open transaction may hold one for any time.
-# A backup from this very term has the same leader and epoch: only `until` shows that it was restored.
+# Records a round in one statement, and so in one round trip. It changes nothing unless `kept` renews the
+# leadership.
+# It never waits for a task's row, because an application's open transaction may hold one for any length of time.
+# It also compares `until`: a backup from this very term has the same leader and epoch, so only that shows a restore.
 _COMMIT = """
     with kept as (
         update scheduler set until = clock_timestamp() + %(term)s * interval '1 second'
@@ -109,78 +116,92 @@ _WORKER = """
 
 
 class PostgresStore:
-    """`TaskStore` of the leader, and the leadership itself. Every method may raise DatabaseUnavailable."""
+    """The leader's `TaskStore`, which also takes and gives up the leadership.
+
+    `me` is this scheduler's id, and `account` its RabbitMQ account. Every method may raise DatabaseUnavailable.
+    """
 
     def __init__(self, connection: Connection, me: str, account: str = "") -> None:
-        self._connection, self._me, self._account, self._epoch = connection, me, account, 0
+        self._connection = connection
+        self._me = me
+        self._account = account
+        self._epoch = 0
         self._until: datetime | None = None
-        self._stamp, self._skips_until = "", 0.0
+        self._stamp = ""  # a hash of the definitions' versions, which shows when to read them again
+        self._skips_until = 0.0
         self._definitions: dict[str, Definition] = {}
-        self._enabled: dict[str, int] = {}  # their versions
+        self._enabled: dict[str, int] = {}  # the versions of the enabled definitions, by name
 
     def lead(self) -> bool:
-        """Become the leader if there is none."""
+        """Become the leader unless another scheduler is, and tell whether that succeeded."""
         with translated():
-            found = self._connection.execute(_LEAD, {"me": self._me, "seconds": TERM_SECONDS}).fetchone()
-            if found is None:
+            term = self._connection.execute(_LEAD, {"me": self._me, "seconds": TERM_SECONDS}).fetchone()
+            if term is None:
                 return False
-            self._epoch, self._until = found.epoch, found.until
+            self._epoch = term.epoch
+            self._until = term.until
             self._connection.execute(_PLANS)
             self._connection.execute(_STALE)
-            audit(self._connection, "scheduler", "leads", f"{self._me[:8]}, epoch {found.epoch}")
-            if found.ended is not None and (found.until - found.ended).total_seconds() > GAP_SECONDS:
-                words = (
-                    f"no scheduler has written here since {found.ended.astimezone(UTC):%Y-%m-%d %H:%M:%SZ}. If this is "
+            audit(self._connection, "scheduler", "leads", f"{self._me[:8]}, epoch {term.epoch}")
+            if term.ended is not None and (term.until - term.ended).total_seconds() > GAP_SECONDS:
+                warning = (
+                    f"no scheduler has written here since {term.ended.astimezone(UTC):%Y-%m-%d %H:%M:%SZ}. If this is "
                     "a restored backup, later submissions are lost, and tasks that ended later may run again"
                 )
-                log.warning("PostgreSQL: %s", words)
-                audit(self._connection, "scheduler", "gap", words)
+                log.warning("PostgreSQL: %s", warning)
+                audit(self._connection, "scheduler", "gap", warning)
         return True
 
     def definitions(self) -> Mapping[str, Definition]:
+        """Return the enabled definitions by name."""
         self._refresh()
         return {name: self._definitions[name] for name in self._enabled}
 
     def definition(self, name: str) -> Definition:
-        """Also one that is not enabled."""
-        if name not in self._definitions:  # it is new
+        """Return the definition with this name, even if it is disabled."""
+        if name not in self._definitions:  # it was added since the last refresh
             self._refresh()
         return self._definitions[name]
 
     def resign(self) -> None:
-        """Another one may lead at once."""
+        """Give up the leadership, so that another scheduler can take over at once."""
         with translated():
             query = "update scheduler set until = clock_timestamp() where leader = %s and epoch = %s"
             self._connection.execute(query, (self._me, self._epoch))
 
     def _refresh(self) -> None:
+        """Read the definitions again if any of them has changed."""
         with translated():
             [(stamp,)] = self._connection.execute(_STAMP)
             if stamp != self._stamp:
                 rows = self._connection.execute(f"select * from {DEFINITIONS}").fetchall()  # noqa: S608
-                self._definitions, self._stamp = {row.name: of_row(row) for row in rows}, stamp
+                self._definitions = {row.name: of_row(row) for row in rows}
+                self._stamp = stamp
                 self._enabled = {row.name: row.version for row in rows if row.enabled}
 
     def offered(self) -> list[Task]:
+        """Return all tasks that are dispatched or running, the oldest first."""
         with translated():
             rows = self._connection.execute(_OFFERED).fetchall()
         return [replace(self._task(row), is_reserved=row.is_reserved and row.state == State.RUNNING) for row in rows]
 
     def endings(self) -> list[tuple[Task, Cancelled | TimeOver]]:
+        """Return unfinished tasks that have been cancelled or have passed their deadline, each with that event."""
         with translated():
             rows = self._connection.execute(_ENDINGS).fetchall()
         return [(self._task(row), Cancelled(row.cancel_by) if row.cancel_by else TimeOver()) for row in rows]
 
     def waiting(self, most: Mapping[str, int], plain: Container[str] = ()) -> list[Task]:
+        """Return due tasks, up to `most[name]` for each definition and priority. See `TaskStore.waiting`."""
         wanted = list(most), list(most.values()), [self._enabled.get(name, 0) for name in most]
-        # Not always, since each row that is read so is written to as well.
+        # Skip locked rows only for a while after meeting one, because locking a row writes to it.
         query = _WAITING.format(locking="for no key update skip locked" if time.monotonic() < self._skips_until else "")
         with translated():
             rows = self._connection.execute(query, (*wanted, [name in plain for name in most], list(PRIORITIES)))
             return [self._task(row) for row in rows]
 
     def inputs(self, ids: Sequence[str]) -> dict[str, tuple[bytes, str]]:
-        """Payload and key of these tasks."""
+        """Return the payload and the key of each of these tasks, by id."""
         with translated():
             rows = self._connection.execute(
                 "select id, payload, key from task where id = any(%s::uuid[])", (list(ids),), binary=True
@@ -188,44 +209,55 @@ class PostgresStore:
             return {row.id.hex: (row.payload, row.key or "") for row in rows}
 
     def commit(self, changes: Sequence[Change], reports: Sequence[Heard]) -> None:
-        """What only moves a task on may be lost with the server: its worker says it again.
+        """Record the changes and the workers' reports, and renew the leadership.
 
-        An end may not, nor the start of what may be started once.
+        The commit waits for the disk only if a task ends, or if one that may run only once starts. Any other change may
+        be lost in a crash of PostgreSQL, because the task's worker repeats it.
+
+        Raises Deposed if the leadership is lost, and RowsLocked, after recording the rest, for tasks that are locked.
         """
         latest = list({change.task.id: change for change in changes}.values())
-        starts_once = any(one.task.retries == 0 and one.task.state is State.RUNNING for one in changes)
-        reserved = [one.task for one in latest if one.task.is_reserved]
+        starts_once = any(change.task.retries == 0 and change.task.state is State.RUNNING for change in changes)
+        reserved = [change.task for change in latest if change.task.is_reserved]
         values = {
             "term": TERM_SECONDS,
             "me": self._me,
             "epoch": self._epoch,
             "until": self._until,
             "channel": FINISHED,
-            "is_durable": starts_once or any(one.task.state.is_final for one in changes),
-            "ids": f"{{{','.join(one.task.id for one in latest)}}}",
-            "tasks": json.dumps([_row(one, number) for number, one in enumerate(latest, 2)]),
-            "reserved": json.dumps([{"task": one.id, "token": one.token} for one in reserved]),
-            "reserved_ids": f"{{{','.join(one.id for one in reserved)}}}",
-            "outputs": [b"", *map(_output, latest)],  # the first gives the array its type
-            "history": json.dumps([_line(one) for one in changes if one.task.state is not one.before]),
-            "attempts": json.dumps([_attempt(one.task, one.result) for one in changes if one.result is not None]),
+            "is_durable": starts_once or any(change.task.state.is_final for change in changes),
+            "ids": f"{{{','.join(change.task.id for change in latest)}}}",
+            "tasks": json.dumps([_task_row(change, number) for number, change in enumerate(latest, 2)]),
+            "reserved": json.dumps([{"task": task.id, "token": task.token} for task in reserved]),
+            "reserved_ids": f"{{{','.join(task.id for task in reserved)}}}",
+            # The first item only gives the array its type, so the tasks' outputs count from 2.
+            "outputs": [b"", *map(_output, latest)],
+            "history": json.dumps(
+                [_history_row(change) for change in changes if change.task.state is not change.before]
+            ),
+            "attempts": json.dumps(
+                [_attempt_row(change.task, change.result) for change in changes if change.result is not None]
+            ),
         }
         with translated():
-            found = self._connection.execute(_COMMIT, values).fetchone()
-            if found is None:
+            outcome = self._connection.execute(_COMMIT, values).fetchone()
+            if outcome is None:
                 raise Deposed("another scheduler leads now, or the database was restored")
-            self._until = found.until
-            if reports:  # a statement of their own: they are rare, and say nothing that another leader would deny
+            self._until = outcome.until
+            # Reports get their own transaction without the check of the leadership: they are rare, and another
+            # leader would record the same.
+            if reports:
                 with self._connection.transaction(), self._connection.cursor() as cursor:
                     cursor.execute("set local synchronous_commit to off")
-                    cursor.executemany(_WORKER, [_worker(one, self._account) for one in reports])
-        if found.locked:
+                    cursor.executemany(_WORKER, [_worker_values(report, self._account) for report in reports])
+        if outcome.locked:
             if time.monotonic() >= self._skips_until:
-                log.info("task %s waits for a transaction that has locked its row", found.locked[0].hex)
+                log.info("task %s waits for a transaction that has locked its row", outcome.locked[0].hex)
             self._skips_until = time.monotonic() + SKIP_SECONDS
-            raise RowsLocked(frozenset(one.hex for one in found.locked))
+            raise RowsLocked(frozenset(task_id.hex for task_id in outcome.locked))
 
     def _task(self, row: Any) -> Task:
+        """Build a task from its row and its definition."""
         definition = self.definition(row.definition)
         return Task(
             row.id.hex,
@@ -250,7 +282,10 @@ class PostgresStore:
         )
 
 
-def _row(change: Change, output: int) -> dict[str, Any]:
+def _task_row(change: Change, output: int) -> dict[str, Any]:
+    """Return the new values of a task's row for `_COMMIT`. `output` is the place of its result in the array
+    `outputs`.
+    """
     task = change.task
     has_failed = task.state.is_final and task.state is not State.SUCCEEDED
     columns = "id", "state", "attempt", "token", "worker", "account", "failures", "postponed", "preempted"
@@ -263,25 +298,45 @@ def _row(change: Change, output: int) -> dict[str, Any]:
 
 
 def _output(change: Change) -> bytes | None:
-    """What it wrote if it has succeeded, and the exception of a function that has failed for good."""
-    state, result = change.task.state, change.result
+    """Return what to store as the task's result: its output, or the exception of a function that has failed for
+    good.
+    """
+    state = change.task.state
+    result = change.result
     is_kept = result is not None and (state is State.SUCCEEDED or (state is State.FAILED and result.raised))
     return result.output if result is not None and is_kept else None
 
 
-def _line(change: Change) -> dict[str, Any]:
-    task, verdict = change.task, change.verdict
+def _history_row(change: Change) -> dict[str, Any]:
+    task = change.task
+    verdict = change.verdict
     step = {"task": task.id, "attempt": task.attempt, "before": change.before, "after": task.state}
     return step | {"rule": verdict.rule, "reason": verdict.reason, "actor": change.actor}
 
 
-def _attempt(task: Task, result: Result) -> dict[str, Any]:
+def _attempt_row(task: Task, result: Result) -> dict[str, Any]:
     columns = "worker", "error", "exit_code", "seconds", "cpu_seconds", "memory_bytes", "log"
     return {"task": task.id, "number": task.attempt} | {name: getattr(result, name) for name in columns}
 
 
-def _worker(heard: Heard, account: str) -> tuple[Any, ...]:
-    one = heard.message
-    assert isinstance(one, WorkerReport)
-    abilities = list(one.abilities), one.trusts == account, list(one.functions), list(one.secrets), one.draining
-    return one.worker, one.name, heard.account, one.tier, one.slots, len(one.granted), one.protections, *abilities
+def _worker_values(heard: Heard, account: str) -> tuple[Any, ...]:
+    """Return the parameters of `_WORKER` for a worker's report. `account` is the scheduler's own."""
+    report = heard.message
+    assert isinstance(report, WorkerReport)
+    abilities = (
+        list(report.abilities),
+        report.trusts == account,
+        list(report.functions),
+        list(report.secrets),
+        report.draining,
+    )
+    return (
+        report.worker,
+        report.name,
+        heard.account,
+        report.tier,
+        report.slots,
+        len(report.granted),
+        report.protections,
+        *abilities,
+    )
