@@ -1,1 +1,1 @@
-"""A user's project as the workers get it: its files, modules, requirements and variables."""
+"""Prepares a user's project for the workers: its files, modules, requirements and environment variables."""

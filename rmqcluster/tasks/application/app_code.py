@@ -1,4 +1,8 @@
-"""Which files of a user's directory the workers get. Every task can read them, and a registry may store them."""
+"""Selects the files in a user's directory that are deployed to the workers.
+
+Every task can read those files, and a registry may store them. So hidden files, private keys, secrets, backups and
+whatever `.dockerignore` names are left out, unless the user lists them in `.rmqcluster-include`.
+"""
 
 import os
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -15,17 +19,20 @@ from rmqcluster.tasks.application import dockerignore
 from rmqcluster.tasks.application.dockerignore import IgnoreFile
 
 INCLUDE = ".rmqcluster-include"
-FILES_MAX, BYTES_MAX = 20_000, 512 * files.MIB
-NO_CODE = (".*", "*.env", "__pycache__", "node_modules")
-ENVIRONMENT_MARKS = ("pyvenv.cfg", "conda-meta")
-SHOWN_NAMES = 20  # for each reason
-IGNORED, NOT_CODE = dockerignore.NAME, "hidden, or not code"
-Verdict = tuple[Path, str | None]  # a path, and why it is left out
+FILES_MAX = 20_000
+BYTES_MAX = 512 * files.MIB
+NO_CODE = (".*", "*.env", "__pycache__", "node_modules")  # patterns for names that are left out
+ENVIRONMENT_MARKS = ("pyvenv.cfg", "conda-meta")  # a directory with one of these is a Python environment
+SHOWN_NAMES = 20  # how many of the paths that were left out a note lists for each reason
+# The reasons for leaving a path out, besides those of `Private`.
+IGNORED = dockerignore.NAME
+NOT_CODE = "hidden, or not code"
+Verdict = tuple[Path, str | None]  # a path and the reason why it is left out, or None if it is deployed
 
 
 @dataclass(frozen=True, slots=True)
 class AppCode:
-    """Paths are relative to the user's directory. `notes` tell the user what was left out."""
+    """The files to deploy, relative to the user's directory, and notes that tell the user what was left out."""
 
     files: Sequence[Path]
     notes: Sequence[str]
@@ -34,21 +41,27 @@ class AppCode:
 def select(
     source: Path, modules: Sequence[str], excluded: Collection[Path] = (), unignored: Collection[Path] = ()
 ) -> AppCode:
-    """Links count as what they point to. The ignore file does not apply to the relative paths `unignored`.
+    """Select the files below `source` that the workers get. A symbolic link counts as what it points to.
 
-    Raises ConfigurationError.
+    The paths in `excluded` are left out, and `.dockerignore` does not apply to the relative paths in `unignored`. If it
+    would exclude one of the `modules`, it is not used at all.
+
+    Raises ConfigurationError if a file cannot be read, if there is too much, or if a module contains a private key.
     """
     top = source.resolve()
     try:
         included = _included(top)
         walk = _Walk(top, dockerignore.read(top), {*map(_real, excluded)}, included, {*included, *unignored})
-        needed, notes = [file for module in modules for file in files_of(top, module)], []
+        needed = [file for module in modules for file in files_of(top, module)]
+        notes = []
         if ignored := next(filter(walk.is_ignored, needed), None):
             notes.append(f"{IGNORED} excludes {_shown(ignored)}, so it was written for another build, and is not used")
             walk = replace(walk, ignore=IgnoreFile())
-        known = len(walk.excluded)
+        excluded_before = len(walk.excluded)
         verdicts = walk.run()
-        if len(walk.excluded) > known:  # a stack on the way has named its secrets, which may have been passed
+        # The walk has found a stack's `.env` that names secret files, and may already have accepted those. So
+        # walk again.
+        if len(walk.excluded) > excluded_before:
             verdicts = walk.run()
     except OSError as error:
         advice = f"correct that, or name it in {IGNORED}"
@@ -62,6 +75,7 @@ def select(
 
 
 def _included(top: Path) -> set[Path]:
+    """Return the paths that `.rmqcluster-include` lists. Raises ConfigurationError for one that is not in `top`."""
     paths = set()
     for where, line in dockerignore.lines(top / INCLUDE):
         path = Path(dockerignore.cleaned(line))
@@ -73,7 +87,10 @@ def _included(top: Path) -> set[Path]:
 
 
 def files_of(top: Path, module: str) -> list[Path]:
-    """Those that importing it runs. Those in `src` have to be installed."""
+    """Return the files below `top` that importing the module runs, relative to `top`.
+
+    If there are none, they are looked for in `src`, from where they can be imported only once the project is installed.
+    """
     path = Path(*module.removeprefix(parse.DJANGO_PREFIX).split("."))
     names = [Path(f"{path}.py"), *(package / "__init__.py" for package in (path, *path.parents[:-1]))]
     present = ([root / name for name in names if os.access(top / root / name, os.F_OK)] for root in ("", "src"))
@@ -82,18 +99,28 @@ def files_of(top: Path, module: str) -> list[Path]:
 
 @dataclass(frozen=True, slots=True)
 class _Walk:
+    """A walk through the user's directory `top`, which gives each path a verdict.
+
+    In its methods, `path` is relative to `top`, and `real` is that path with all links resolved. `above` has the real
+    paths of the directories entered so far, the current one last, so that a loop of links is noticed.
+    """
+
     top: Path
     ignore: IgnoreFile
-    excluded: set[Path]  # real paths; grows by the secrets of the stacks on the way
+    excluded: set[Path]  # real paths; the secret files of each stack that the walk finds are added
     included: Collection[Path]
     unignored: Collection[Path]
 
     def run(self) -> dict[Path, str | None]:
-        verdicts, count, size = {}, 0, 0
+        """Return why each path is left out, or None for a file to deploy. Raises ConfigurationError for too many."""
+        verdicts = {}
+        count = 0
+        size = 0
         for path, reason in self._below(Path(), (self.top,)):
             verdicts[path] = reason
             if reason is None:
-                count, size = count + 1, size + (self.top / path).stat().st_size
+                count += 1
+                size += (self.top / path).stat().st_size
             if count > FILES_MAX or size > BYTES_MAX:
                 raise ConfigurationError(
                     f"{_shown(self.top)} has more than {FILES_MAX} files or {BYTES_MAX // files.MIB} MiB; name the "
@@ -102,18 +129,22 @@ class _Walk:
         return verdicts
 
     def is_ignored(self, path: Path) -> bool:
+        """Tell whether `.dockerignore` excludes the path or its link's target, and `unignored` does not exempt it."""
         if not self.ignore.patterns or any(map(path.is_relative_to, self.unignored)):
             return False
         return any(map(self.ignore.excludes, self._names(path)))
 
     def _names(self, path: Path) -> set[Path]:
+        """Return the path, and also the path that it resolves to if that is inside `top`."""
         real = _real(self.top / path)
         return {path, real.relative_to(self.top)} if self.top in real.parents else {path}
 
     def _below(self, directory: Path, above: tuple[Path, ...]) -> Iterator[Verdict]:
+        """Yield the verdicts for the contents of a directory."""
         self.excluded.update(_secrets_of_stack(above[-1]))
         for name in sorted(entry.name for entry in (self.top / directory).iterdir()):
-            path, real = directory / name, _real(above[-1] / name)
+            path = directory / name
+            real = _real(above[-1] / name)
             if real in above:
                 continue
             if os.path.isdir(real):  # noqa: PTH112 - pathlib's can raise
@@ -126,33 +157,42 @@ class _Walk:
                 yield path, private_files.kind(self.top / path)
 
     def _directory(self, path: Path, above: tuple[Path, ...]) -> Iterator[Verdict]:
+        """Yield the verdicts for a subdirectory: for its contents, or a single one if all of it is left out.
+
+        Files inside it that are explicitly included are deployed even then.
+        """
         reason = self._reason(path, above[-1])
         if reason is None:
             yield from self._below(path, above)
         elif reason == IGNORED and self._may_have_exceptions(path):
             below = list(self._below(path, above))
-            yield from below if any(why is None for _, why in below) else [(path, reason)]
+            yield from below if any(inner_reason is None for _, inner_reason in below) else [(path, reason)]
         else:
             yield path, reason
-            named = (file for file in sorted(self.included) if path in file.parents and (self.top / file).is_file())
-            yield from ((file, None) for file in named)
+            included_files = (
+                file for file in sorted(self.included) if path in file.parents and (self.top / file).is_file()
+            )
+            yield from ((file, None) for file in included_files)
 
     def _may_have_exceptions(self, directory: Path) -> bool:
+        """Tell whether something inside an ignored directory may be deployed after all, so that it must be entered."""
         if not os.access(self.top / directory, os.R_OK | os.X_OK):  # such as the volume of a database
             return False
         is_on_the_way = any(directory in path.parents for path in self.unignored)
         return is_on_the_way or any(map(self.ignore.may_except_below, self._names(directory)))
 
     def _reason(self, path: Path, real: Path) -> str | None:
-        """As far as its place tells."""
-        shared = Path(os.path.commonpath([real, self.top]))
-        on_the_way = [real, *real.parents][: len(real.parts) - len(shared.parts)]
+        """Return why a path is left out, judging by its name and place but not by a file's content; or None."""
+        common_parent = Path(os.path.commonpath([real, self.top]))
+        # The target and its parents, up to where they branch off from `top`. A link may lead into a hidden directory.
+        on_the_way = [real, *real.parents][: len(real.parts) - len(common_parent.parts)]
         if any(place in self.excluded for place in on_the_way) or any(map(_is_no_code, {self.top / path, *on_the_way})):
             return NOT_CODE
         return IGNORED if self.is_ignored(path) else None
 
 
 def _is_no_code(path: Path) -> bool:
+    """Tell whether the path is hidden, a cache, a directory of secrets, a demo cluster or a Python environment."""
     if any(fnmatch(path.name, pattern) for pattern in NO_CODE):
         return True
     holds_secrets = path.name.lower() == "secrets" and not any(path.glob("*.py"))
@@ -161,19 +201,23 @@ def _is_no_code(path: Path) -> bool:
 
 
 def _secrets_of_stack(directory: Path) -> list[Path]:
-    """If it is a stack's directory. That need not be the stack that is being deployed."""
+    """Return the files with a stack's secrets and configuration, if this directory has the `.env` of a stack.
+
+    That need not be the stack that is being deployed.
+    """
     with suppress(ConfigurationError):
         values = env_file.parse(files.read_bytes(directory / ".env", env_file.BYTES_MAX), ".env").values
         if "RABBITMQ_ERLANG_COOKIE" in values:
-            named = map(values.get, ("WORKER_SECRETS", "WORKER_ENV_FILE", "TLS_KEY", "TLS_PUBLIC_KEY"))
-            names = ("definitions.json", "rabbitmq.conf", "redis.conf", *named)
+            configured = map(values.get, ("WORKER_SECRETS", "WORKER_ENV_FILE", "TLS_KEY", "TLS_PUBLIC_KEY"))
+            names = ("definitions.json", "rabbitmq.conf", "redis.conf", *configured)
             return [_real(directory / name) for name in names if name]
     return []
 
 
 def _notes(top: Path, verdicts: Mapping[Path, str | None]) -> Iterator[str]:
+    """Yield a line for each reason for which paths were left out, and then advice on how to include them."""
     for reason in (*Private, IGNORED, NOT_CODE):
-        paths = [path for path, why in verdicts.items() if why == reason and path.name != "__pycache__"]
+        paths = [path for path, path_reason in verdicts.items() if path_reason == reason and path.name != "__pycache__"]
         paths.sort(key=lambda path: len(path.parts))
         names = [_shown(path) + "/" * os.path.isdir(top / path) for path in paths[:SHOWN_NAMES]]  # noqa: PTH112
         if names:
@@ -184,7 +228,7 @@ def _notes(top: Path, verdicts: Mapping[Path, str | None]) -> Iterator[str]:
 
 
 def _real(path: Path) -> Path:
-    return Path(os.path.realpath(path))  # `resolve` raises for a loop
+    return Path(os.path.realpath(path))  # `Path.resolve` would raise for a loop of links
 
 
 def _shown(path: object) -> str:

@@ -1,4 +1,7 @@
-"""The variables that an application gets from `--env-file`. Any of them may be a secret, so no error shows one."""
+"""Reads and checks the environment variables that an application gets from `--env-file`.
+
+Any of them may be a secret, so no error message shows a value.
+"""
 
 import os
 import re
@@ -11,30 +14,35 @@ from rmqcluster.base.config import env_file, files, table
 from rmqcluster.base.text import printable
 from rmqcluster.errors import ConfigurationError
 
-SECRET_MIN = 8  # characters; what is shorter, as in DEBUG=1, is part of too much other text
-VARIABLE_BYTES_MAX = 64 * 1024  # the kernel takes 128 KiB for one
-SHOWN_LINES = 10
+SECRET_MIN = 8  # shorter values, like the 1 of DEBUG=1, are not masked: they occur in too much other text
+VARIABLE_BYTES_MAX = 64 * 1024  # the kernel allows 128 KiB for one variable
+SHOWN_LINES = 10  # the most bad lines that an error lists
 RESERVED = ("HOME", "TMPDIR", "PYTHONPATH")
-NAMES_OF_CODE = ("DJANGO_SETTINGS_MODULE",)  # masked, an error could not say which module is missing
-# With it, `Tasks()` connects at its first use: a module may make one, though its check has no database.
+# These are never masked, or an error could not say which module is missing.
+NAMES_OF_CODE = ("DJANGO_SETTINGS_MODULE",)
+# If this variable is set, `Tasks()` connects only when it is first used. A module may create one at import, and
+# the check of a deploy's imports has no database.
 CONNECT_LATER = "RMQCLUSTER_TASK_CONNECT_LATER"
 _PASSWORD_IN_URL = re.compile(r"://[^\s/:@]*:([^\s/]+)@")
 
 
 def read(path: Path) -> dict[str, str]:
-    """Raises ConfigurationError."""
+    """Return the variables in the file. Raises ConfigurationError if it cannot be read or has a bad line."""
     return parse(content_of(path), str(path))
 
 
 def content_of(path: Path) -> bytes:
-    """Of a file that `parse` accepts. Raises ConfigurationError."""
+    """Return the file's bytes, after checking that `parse` accepts them. Raises ConfigurationError otherwise."""
     content = files.read_bytes(path, env_file.BYTES_MAX)
     parse(content, str(path))
     return content
 
 
 def parse(content: bytes, name: str) -> dict[str, str]:
-    """Raises ConfigurationError, with the numbers of the bad lines."""
+    """Return the variables in the content of an env file, which error messages call `name`.
+
+    Raises ConfigurationError with the numbers of the bad lines, or if this is the cluster's own `.env`.
+    """
     name = printable(name, 400)
     parsed = env_file.parse(content, name)
     if "RABBITMQ_ERLANG_COOKIE" in parsed.values:
@@ -42,7 +50,7 @@ def parse(content: bytes, name: str) -> dict[str, str]:
             f"{name} has the cluster's own secrets, which every task could read; give the application a file of its own"
         )
     assigned = {number for entry in parsed.assignments for number in range(entry.first, entry.last + 1)}
-    # The parser passes over a word that stands alone, which may be the rest of a value.
+    # The parser silently skips a word on a line of its own, which may be the rest of a value. Report such lines.
     problems = {
         number: "is not NAME=value; fix or remove it"
         for number, line in enumerate(re.split(r"\r\n?|\n", files.decode(content)), 1)
@@ -61,7 +69,10 @@ def parse(content: bytes, name: str) -> dict[str, str]:
 
 
 def secret_values(variables: Mapping[str, str]) -> list[str]:
-    """What to mask. A driver's error may show the password of a URL without the rest."""
+    """Return the values that must be masked in output.
+
+    The password of a URL is also listed by itself, because a driver's error may show it without the rest.
+    """
     values = [value for name, value in variables.items() if name not in NAMES_OF_CODE]
     passwords = [password for value in values for password in _PASSWORD_IN_URL.findall(value)]
     return [value for value in dict.fromkeys([*values, *passwords, *map(unquote, passwords)]) if _is_long(value)]
@@ -72,7 +83,10 @@ def _is_long(value: str) -> bool:
 
 
 def with_database(variables: Mapping[str, str], address: str, password: str) -> dict[str, str]:
-    """So that `Tasks()` works in a task, unless the variables name a database for it. `address` has a user."""
+    """Return the variables with those added that make `Tasks()` work inside a task.
+
+    `address` is a URL with a user but no password. If the variables already name a task database, that one is kept.
+    """
     variables = {**variables, CONNECT_LATER: "1"}
     if any(variables.get(name) for name in table.DATABASE_URL.names):
         return variables
@@ -80,7 +94,9 @@ def with_database(variables: Mapping[str, str], address: str, password: str) -> 
 
 
 def check_left_out(path: Path, source: Path, code: Iterable[Path]) -> None:
-    """Raises ConfigurationError if the file is among the code, which only an explicit inclusion can cause."""
+    """Raise ConfigurationError if the env file is among the files of `code`, which only an explicit inclusion
+    causes.
+    """
     real = os.path.realpath(path)
     for file in (file for file in code if os.path.realpath(source / file) == real):
         raise ConfigurationError(
@@ -91,7 +107,10 @@ def check_left_out(path: Path, source: Path, code: Iterable[Path]) -> None:
 
 @contextmanager
 def applied(variables: Mapping[str, str]) -> Iterator[None]:
-    """Only meanwhile: the application's POSTGRES_HOST or database URL is not that of the command."""
+    """Set the variables in this process's environment for the duration of the block.
+
+    They must not stay, because the application's POSTGRES_HOST or database URL is not the one that the command uses.
+    """
     before = dict(os.environ)
     os.environ.update(variables)
     try:

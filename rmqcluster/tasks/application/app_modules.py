@@ -1,4 +1,7 @@
-"""Which modules the workers import: those that were typed, or else those of a Django project's installed apps."""
+"""Decides which modules the workers import: those that the user named, or else those of a Django project's apps.
+
+In a list of modules, the entry `django:SETTINGS` stands for the installed apps of the project with those settings.
+"""
 
 import ast
 from collections.abc import Mapping, Sequence
@@ -8,11 +11,15 @@ from rmqcluster.base.config import files, parse
 from rmqcluster.base.text import printable
 from rmqcluster.errors import ConfigurationError, WrongArgument
 
-SETTINGS_VARIABLE, MANAGE = "DJANGO_SETTINGS_MODULE", "manage.py"
+SETTINGS_VARIABLE = "DJANGO_SETTINGS_MODULE"
+MANAGE = "manage.py"
 
 
 def chosen(typed: Sequence[str], source: Path, *environments: Mapping[str, str]) -> tuple[str, ...]:
-    """Never empty. Raises WrongArgument and ConfigurationError."""
+    """Return the modules that the user has typed, or else the entry for the Django project in `source`.
+
+    Raises WrongArgument if there is neither or a name is invalid, and ConfigurationError for invalid Django settings.
+    """
     if not typed:
         if project := of_django(source, *environments):
             return project
@@ -30,7 +37,10 @@ def chosen(typed: Sequence[str], source: Path, *environments: Mapping[str, str])
 
 
 def of_django(source: Path, *environments: Mapping[str, str]) -> tuple[str, ...]:
-    """What stands for the installed apps among modules; nothing without Django. Raises ConfigurationError."""
+    """Return a tuple with the entry `django:SETTINGS` for the project in `source`, or an empty one without Django.
+
+    Raises ConfigurationError if the settings are not named like a module.
+    """
     if not (settings := django_settings(source, *environments)):
         return ()
     try:
@@ -41,25 +51,33 @@ def of_django(source: Path, *environments: Mapping[str, str]) -> tuple[str, ...]
 
 
 def settings_in(modules: Sequence[str]) -> str:
-    """Those of `django:SETTINGS`; "" without it."""
+    """Return the settings module of the entry `django:SETTINGS` among the modules, or "" if there is none."""
     prefix = parse.DJANGO_PREFIX
     return next((name.removeprefix(prefix) for name in modules if name.startswith(prefix)), "")
 
 
 def django_settings(source: Path, *environments: Mapping[str, str]) -> str:
-    """From the first of `environments` that names them, else from manage.py, which is not run; else ""."""
-    if named := [variables[SETTINGS_VARIABLE] for variables in environments if variables.get(SETTINGS_VARIABLE)]:
-        return named[0]
+    """Return the name of Django's settings module, or "" if it cannot be found.
+
+    It comes from the first of `environments` that sets it, or else from manage.py, which is parsed but not run.
+    """
+    if from_environments := [
+        variables[SETTINGS_VARIABLE] for variables in environments if variables.get(SETTINGS_VARIABLE)
+    ]:
+        return from_environments[0]
     try:
         tree = ast.parse(files.read_bytes(source / MANAGE))
     except (ConfigurationError, SyntaxError, ValueError):
         return ""
     values = {value for node in ast.walk(tree) if (value := _settings_set_by(node)) is not None}
-    return values.pop() if len(values) == 1 else ""  # which of several applies, only running it would show
+    return values.pop() if len(values) == 1 else ""  # If it sets several, only running it would show which one applies.
 
 
 def _settings_set_by(node: ast.AST) -> str | None:
-    """None if it sets none, and "" if they are computed."""
+    """Return the value to which this piece of code sets DJANGO_SETTINGS_MODULE.
+
+    Returns None if it does not set it, and "" if the value is computed.
+    """
     match node:
         case (
             ast.Call(func=ast.Attribute(attr="setdefault"), args=[ast.Constant(value=name), value])

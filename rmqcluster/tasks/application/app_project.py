@@ -1,7 +1,8 @@
-"""What the `pyproject.toml` of a user's project asks to be installed. The demo and Swarm decide the same.
+"""Works out what a user's `pyproject.toml` asks to be installed, so that the demo and Swarm treat it alike.
 
-The project is built without its dependencies, which are installed with the requirements: so an edit of the code
-does not install them again, and rmqcluster is not fetched from an index.
+The project is built without its dependencies, which are installed together with its requirements.txt. So an edit of the
+code does not install them again, and rmqcluster is never fetched from an index. Throughout, `lines` are the lines of
+requirements.txt, and `say` prints a message for the user.
 """
 
 import re
@@ -19,24 +20,30 @@ from rmqcluster.tasks.application import app_code, app_files
 
 T = TypeVar("T")
 
-PYPROJECT, SOURCES = Path("pyproject.toml"), Path("src")
-_ITSELF = re.compile(r"(file:)?\./?(\[.*\])?(\s|;|$)")
+PYPROJECT = Path("pyproject.toml")
+SOURCES = Path("src")
+_ITSELF = re.compile(r"(file:)?\./?(\[.*\])?(\s|;|$)")  # a requirement like `.`, which is the project itself
 _INDEX_OPTION = re.compile(r"-[if]|--(index-url|extra-index-url|no-index|find-links|trusted-host|pre)\b")
-_OF_EXTRA = re.compile(r";.*\bextra\s*==")
+_OF_EXTRA = re.compile(r";.*\bextra\s*==")  # a dependency that only an extra needs
 
 
 @dataclass(frozen=True, slots=True)
 class Pyproject:
-    dependencies: Sequence[str]  # as far as the file itself lists them
-    not_from_index: Collection[str]  # names for which uv has another source
+    """What a project's pyproject.toml means for its installation."""
+
+    dependencies: Sequence[str]  # those that the file itself lists; dynamic ones are known only after a build
+    not_from_index: Collection[str]  # the names of the packages that `tool.uv.sources` takes from elsewhere
     needs_build: bool
-    is_in_src: bool
+    is_in_src: bool  # some module with tasks is below `src`
 
 
 def read(
     source: Path, code: Collection[Path], modules: Sequence[str], lines: Sequence[str], say: Say
 ) -> Pyproject | None:
-    """None if there is nothing to install, or the `lines` of requirements.txt install it."""
+    """Read the project's pyproject.toml, if it is among the deployed files in `code`.
+
+    Returns None if there is nothing to install, or if requirements.txt already installs the project.
+    """
     if PYPROJECT not in code or any(map(_ITSELF.match, lines)):
         return None
     try:
@@ -44,17 +51,20 @@ def read(
     except (ConfigurationError, tomllib.TOMLDecodeError) as error:
         say(f"warning: {PYPROJECT} is not used: {printable(str(error))}")
         return None
-    project, has_backend = _table(content, "project"), "build-system" in content
+    project = _table(content, "project")
+    has_backend = "build-system" in content
     if not (project or has_backend) or project.get("name") == "rmqcluster":
         return None
-    found = [(module, app_code.files_of(source, module)) for module in modules]
+    module_files = [(module, app_code.files_of(source, module)) for module in modules]
     in_src = [
-        module for module, paths in found if paths and SOURCES in paths[0].parents and module.split(".")[0] != "src"
+        module
+        for module, paths in module_files
+        if paths and SOURCES in paths[0].parents and module.split(".")[0] != "src"
     ]
-    is_importable = not in_src and all(paths for _, paths in found)
-    listed = project.get("dependencies")
+    is_importable = not in_src and all(paths for _, paths in module_files)
+    declared = project.get("dependencies")
     return Pyproject(
-        [str(line) for line in listed] if isinstance(listed, list) else [],
+        [str(line) for line in declared] if isinstance(declared, list) else [],
         {_name(name) for name in _table(content, "tool", "uv", "sources")},
         has_backend or not is_importable or "dependencies" in str(project.get("dynamic")),
         bool(in_src),
@@ -62,12 +72,16 @@ def read(
 
 
 def index_options(lines: Sequence[str]) -> list[str]:
-    """The lines of requirements.txt that say where packages are, and so where a build finds its tools."""
+    """Return the lines of requirements.txt that say where packages come from, which a build needs for its tools."""
     return [line for line in lines if _INDEX_OPTION.match(line)]
 
 
 def metadata_of_build(pyproject: Pyproject, build: Callable[[], str], say: Say) -> str | None:
-    """What `build` returns; None if the project is used as it is."""
+    """Build the project with `build`, and return the package metadata that it returns.
+
+    Returns None if the project needs no build, or after a warning if the build fails. Its files are then used as they
+    are.
+    """
     if not pyproject.needs_build:
         return None
     try:
@@ -80,13 +94,17 @@ def metadata_of_build(pyproject: Pyproject, build: Callable[[], str], say: Say) 
 
 
 def dependencies(pyproject: Pyproject, metadata: str | None, say: Say, tasks_extra: Sequence[str] = ()) -> list[str]:
-    """As lines of a requirements.txt; see `app_files.requirements`."""
-    listed = (
+    """Return the project's dependencies as lines of a requirements.txt, without those of its extras.
+
+    They come from the `metadata` of its build if there is any. rmqcluster is replaced as in `app_files.requirements`.
+    """
+    declared = (
         pyproject.dependencies if metadata is None else HeaderParser().parsestr(metadata).get_all("Requires-Dist", [])
     )
     lines: list[str] = []
-    for line in (" ".join(line.split()) for line in listed if not _OF_EXTRA.search(line)):
-        if _name(line) in pyproject.not_from_index and _name(line) != "rmqcluster":  # an index may have a stranger's
+    for line in (" ".join(line.split()) for line in declared if not _OF_EXTRA.search(line)):
+        # Do not fetch such a package from an index, which may have a stranger's package of that name.
+        if _name(line) in pyproject.not_from_index and _name(line) != "rmqcluster":
             say(f"{printable(_name(line))} has a source that only uv knows: name it in {app_files.REQUIREMENTS}")
         elif line:
             lines += app_files.without_ours(line, tasks_extra)
@@ -96,11 +114,13 @@ def dependencies(pyproject: Pyproject, metadata: str | None, say: Say, tasks_ext
 def install(
     pyproject: Pyproject | None, lines: Sequence[str], more: Sequence[str], run: Callable[[Sequence[str]], T], say: Say
 ) -> T:
-    """`run` with the requirements and the project's dependencies, `more`. Raises CommandFailed.
+    """Call the installer `run` with the requirements and `more`, the project's dependencies, and return its result.
 
-    Outside of `src`, a project may work without them, so their failure is only a warning.
+    A project whose modules are not in `src` may work without its dependencies. If those fail, it gets a warning and the
+    requirements alone. Raises CommandFailed for any other failure.
     """
-    if pyproject is None or not more or any("--hash" in line for line in lines):  # a file with hashes lists all
+    # A requirements.txt with hashes must already list every package.
+    if pyproject is None or not more or any("--hash" in line for line in lines):
         return run(lines)
     try:
         return run([*lines, *more])
@@ -113,10 +133,12 @@ def install(
 
 
 def _table(content: Any, *keys: str) -> dict[str, Any]:
+    """Return the nested TOML table under these keys, or an empty one if it is missing or is not a table."""
     for key in keys:
         content = content.get(key) if isinstance(content, dict) else None
     return content if isinstance(content, dict) else {}
 
 
 def _name(requirement: str) -> str:
+    """Return the normalised package name in a requirement."""
     return re.sub(r"[-_.]+", "-", re.split(r"[^\w.-]", requirement)[0]).lower()
