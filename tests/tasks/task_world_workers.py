@@ -74,17 +74,17 @@ class OldAssignments(Assignments):
 
     @property
     def granted(self) -> tuple[Ticket, ...]:
-        return self._of(AssignmentStage.GRANTED, AssignmentStage.RUNNING, AssignmentStage.ENDED)
+        return self._tickets_in(AssignmentStage.GRANTED, AssignmentStage.RUNNING, AssignmentStage.ENDED)
 
     def _claim_next(self, now: float) -> list[Act]:
-        waiting = self._of(AssignmentStage.OFFERED)
+        waiting = self._tickets_in(AssignmentStage.OFFERED)
         chosen = waiting[: max(0, self.slots + ahead(self._ended_at, now) - len(self._held) + len(waiting))]
         for ticket in chosen:
             self._held[ticket].stage, self._held[ticket].since = AssignmentStage.CLAIMED, now
         return [Send(TaskClaim(self._worker, ticket, now)) for ticket in chosen]
 
     def _start_next(self, now: float) -> list[Act]:
-        granted = [self._held[ticket] for ticket in self._of(AssignmentStage.GRANTED)]
+        granted = [self._held[ticket] for ticket in self._tickets_in(AssignmentStage.GRANTED)]
         chosen = [one for one in granted if now - one.since <= WAIT_SECONDS][: self.slots - len(self.running)]
         for one in chosen:
             one.stage, one.since = AssignmentStage.RUNNING, now

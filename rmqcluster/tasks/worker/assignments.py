@@ -1,22 +1,27 @@
-"""What a worker has taken on, and what it does about it. Decides only: no clock, no process, no connection.
+"""The state machine of the tasks that a worker holds. It only decides, and uses no clock, process or connection.
+
+`worker.py` tells it each event, and carries out the acts that it returns. The scheduler *offers* a task, the worker
+*claims* it, and the scheduler *grants* the claim. A *ticket* identifies one attempt at a task. A task that is
+*given back* (a `Release`) returns to the scheduler without a result. The stages are:
 
     offered -> claimed -> granted -> running -> ended
                              `-> announced -^
 
-If the worker is lost, the scheduler must be in doubt about one task per slot at most. So a task is claimed only for a
-free slot, and the slot's next task starts only when the broker has confirmed the last result.
+If the worker is lost, at most one task per slot may have an unknown outcome. So a task is claimed only for a free slot,
+and the slot's next task starts only when the broker has confirmed the previous result.
 
 A task that ends in milliseconds would then leave its slot idle while the next claim is answered. So a busy worker
-reserves tasks in advance, if their offers allow it. When a slot is free it announces one, with the last result or a
-second claim, and starts it as soon as the broker has confirmed that. What does not get its turn is given back.
+*reserves* tasks in advance, if their offers allow it. When a slot becomes free, the worker *announces* which of them it
+is about to start, in the previous result or in a second claim. It starts the task as soon as the broker has confirmed
+that message. A reserved task that does not get its turn in time is given back.
 
-A direct offer may bring its reservation along, which saves the claim and its answer.
+A direct offer, which the scheduler sends to one worker, may already be reserved. That saves the claim and its answer.
 
-A reserved task that is idempotent starts without an announcement, also in the slot of an idempotent one whose result is
-not confirmed yet.
+A reserved task that is idempotent starts without an announcement. It may even take over the slot of another idempotent
+task whose result is not confirmed yet.
 
-For tasks that share a slot, all of this holds for each of its `concurrency` seats. They come only from the
-scheduler, which decides how many of them are reserved.
+A slot that async tasks share has `concurrency` *seats*, and all of this holds for each seat. Such tasks come only as
+direct offers, so the scheduler decides how many of them are reserved.
 """
 
 from collections import OrderedDict, deque
@@ -27,10 +32,14 @@ from rmqcluster.tasks.protocol.messages import Drop, Grant, Offer, Release, Resu
 from rmqcluster.tasks.protocol.pace import NO_ROOM, WAIT_SECONDS, ahead
 from rmqcluster.tasks.worker.seats import Seats, SharedSlot, is_shared, kind_of
 
-PAST_MAX = 1000  # attempts that are remembered after their end
-GRANT_SECONDS = 10.0  # how old a claim may be when it is granted; the lease that begins with it is longer
-CONFIRM_SECONDS = 3.0  # for an announcement; it must be in the inbox before that lease ends
-UNCONFIRMED_MAX = 16  # results of idempotent tasks that a slot may leave behind
+PAST_MAX = 1000  # how many attempts are remembered after their end
+# The oldest that a claim may be when its grant arrives. The task's lease, which begins with the claim, lasts
+# longer.
+GRANT_SECONDS = 10.0
+# How long the broker may take to confirm an announcement, which must reach the scheduler's inbox within that
+# lease.
+CONFIRM_SECONDS = 3.0
+UNCONFIRMED_MAX = 16  # how many results of idempotent tasks may be unconfirmed, per slot
 NOT_CONFIRMED = "no broker confirmed its start in time"
 EXPIRED = "its offer arrived too late"
 STOPPING = "this worker stops"
@@ -38,21 +47,21 @@ STOPPING = "this worker stops"
 
 @dataclass(frozen=True, slots=True)
 class Send:
-    """Publish it until it is confirmed."""
+    """An act: publish this message to the scheduler, and call `Assignments.confirmed` once it is confirmed."""
 
     message: TaskClaim | Result | Release
 
 
 @dataclass(frozen=True, slots=True)
 class Settle:
-    """Acknowledge the offer: nothing has to be said about it."""
+    """An act: acknowledge the delivery of this ticket's offer, which is no longer needed."""
 
     ticket: Ticket
 
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """Run it in a free slot, or beside the tasks that have the same `shared`."""
+    """An act: run this task in a free slot, or beside the tasks that have the same `shared`."""
 
     offer: Offer
     shared: SharedSlot | None = None
@@ -60,7 +69,7 @@ class Start:
 
 @dataclass(frozen=True, slots=True)
 class End:
-    """Stop its run."""
+    """An act: end the running task that has this ticket."""
 
     ticket: Ticket
 
@@ -69,108 +78,127 @@ Act = Send | Settle | Start | End
 
 
 class AssignmentStage(IntEnum):
+    """How far a task that the worker holds has got."""
+
     OFFERED = 1
     CLAIMED = 2
     GRANTED = 3
-    ANNOUNCED = 4  # until the broker confirms that
+    ANNOUNCED = 4  # waits for the broker to confirm the announcement, and is then GRANTED again
     RUNNING = 5
-    ENDED = 6  # until what became of it is confirmed
+    ENDED = 6  # waits for the broker to confirm its result or release
 
 
 @dataclass(slots=True)
 class _Held:
+    """A task that the worker holds, from its offer until its result or release is confirmed."""
+
     offer: Offer
     stage: AssignmentStage
-    since: float  # of the stage
-    dropped: str = ""  # why its run was ended
-    has_slot: bool = False  # the scheduler may take it for started
-    shared: SharedSlot | None = None  # that slot, if others may have it too
+    since: float  # when it entered that stage
+    dropped: str = ""  # the reason, if its run was ordered to end
+    has_slot: bool = False  # a slot was assigned to it, so the scheduler may regard it as started
+    shared: SharedSlot | None = None  # that slot, if it is a shared one
 
 
 def _may_start(held: _Held, now: float) -> bool:
+    """Tell whether the task is granted, and has not yet waited so long that it must be given back."""
     return held.stage is AssignmentStage.GRANTED and now - held.since <= WAIT_SECONDS
 
 
 class Assignments:
-    """Times are seconds of any clock that only goes forward."""
+    """The tasks that one worker holds. Each event is a method, which returns the acts to carry out.
+
+    Times are seconds of any monotonic clock.
+    """
 
     def __init__(self, worker: str, slots: int) -> None:
-        self._worker, self.slots = worker, slots
+        self._worker = worker
+        self.slots = slots
         self._held: dict[Ticket, _Held] = {}
-        self._past: OrderedDict[Ticket, bool] = OrderedDict()  # never to be started here; whether it has run
-        self._ended_at: deque[float] = deque()  # of tasks that had a slot to themselves
-        # Each event would otherwise look at all that is held, which may be thousands.
-        self._alone: set[Ticket] = set()  # those that need a slot to themselves
+        # Attempts that must never start here again, each with whether it has run.
+        self._past: OrderedDict[Ticket, bool] = OrderedDict()
+        self._ended_at: deque[float] = deque()  # when recent tasks ended that had a slot to themselves
+        # The following are indexes into `_held`, which may have thousands of tasks: too many to scan at each
+        # event.
+        self._alone: set[Ticket] = set()  # tasks that need a slot to themselves
         self._unclaimed: dict[Ticket, _Held] = {}
-        self._without_slot: dict[Ticket, _Held] = {}  # and not ended
-        self._unstarted: dict[Ticket, _Held] = {}  # that have a slot
-        self._claimed_seats = Seats(slots)  # from the claim or announcement until the end
-        self._started_seats = Seats(slots)  # from the start until the end is confirmed
-        self._reserved_until: OrderedDict[Ticket, float] = OrderedDict()  # so long could a copy of its offer start it
-        self._passable: dict[Ticket, _Held] = {}  # idempotent tasks that have ended and still have their seats
-        self._passed: set[Ticket] = set()  # and those whose seats others have taken
+        self._without_slot: dict[Ticket, _Held] = {}  # tasks that wait for a slot, in the order of their offers
+        self._unstarted: dict[Ticket, _Held] = {}  # tasks that have a slot, but have not started
+        self._claimed_seats = Seats(slots)  # taken from a task's claim or announcement until its end
+        self._started_seats = Seats(slots)  # taken from a task's start until its end is confirmed
+        # Offers that came reserved, each with the time until which a duplicate would be fresh enough to start.
+        self._reserved_until: OrderedDict[Ticket, float] = OrderedDict()
+        # Idempotent tasks with an unconfirmed result, whose seats another idempotent task may take over.
+        self._passable: dict[Ticket, _Held] = {}
+        self._passed: set[Ticket] = set()  # such tasks whose seats were taken over
         self._is_stopping = False
 
     @property
     def is_done(self) -> bool:
-        """It was stopped, and nothing is left to do or to say."""
+        """Whether the worker was stopped, and has no task left to run or to report."""
         return self._is_stopping and not self._held
 
     @property
     def claimed(self) -> tuple[Ticket, ...]:
-        """What waits for a grant. The scheduler answers again when it is told so: its answer may have been lost."""
-        return self._of(AssignmentStage.CLAIMED)
+        """The tasks that wait for a grant.
+
+        Reports list them, so that the scheduler answers again if its answer was lost.
+        """
+        return self._tickets_in(AssignmentStage.CLAIMED)
 
     @property
     def granted(self) -> tuple[Ticket, ...]:
-        """What the scheduler must not give to another worker."""
-        ended = (ticket for ticket in self._of(AssignmentStage.ENDED) if self._held[ticket].has_slot)
-        return *self._of(AssignmentStage.GRANTED, AssignmentStage.ANNOUNCED, AssignmentStage.RUNNING), *ended
+        """The tasks that the scheduler must not give to another worker."""
+        ended = (ticket for ticket in self._tickets_in(AssignmentStage.ENDED) if self._held[ticket].has_slot)
+        return *self._tickets_in(AssignmentStage.GRANTED, AssignmentStage.ANNOUNCED, AssignmentStage.RUNNING), *ended
 
     @property
     def reserved(self) -> tuple[Ticket, ...]:
-        """What is claimed or granted, and has no slot yet."""
-        asked = self._of(AssignmentStage.CLAIMED, AssignmentStage.GRANTED)
-        return tuple(ticket for ticket in asked if not self._held[ticket].has_slot)
+        """The tasks that are claimed or granted, but have no slot yet."""
+        tickets = self._tickets_in(AssignmentStage.CLAIMED, AssignmentStage.GRANTED)
+        return tuple(ticket for ticket in tickets if not self._held[ticket].has_slot)
 
     @property
     def running(self) -> list[Offer]:
-        return [self._held[ticket].offer for ticket in self._of(AssignmentStage.RUNNING)]
+        return [self._held[ticket].offer for ticket in self._tickets_in(AssignmentStage.RUNNING)]
 
     @property
     def shared_slots(self) -> tuple[str, ...]:
-        """For each, the name of its tasks' definition."""
+        """The name of the tasks' definition, for each shared slot in use."""
         return tuple(sorted(slot.name for slot in self._claimed_seats.shared))
 
     @property
     def load(self) -> int:
-        """The slots that what is granted or claimed has or waits for."""
+        """The number of slots that the granted and claimed tasks occupy or wait for."""
         return len(self._alone.intersection((*self.granted, *self.claimed))) + len(self._claimed_seats.shared)
 
     @property
     def can_go_on(self) -> bool:
-        """Would its slots stay busy for a while without any confirm?"""
-        following = next(iter(self._without_slot.values()), None)
+        """Whether the slots would stay busy for a while without any confirm, as only idempotent tasks can."""
+        next_task = next(iter(self._without_slot.values()), None)
         has_room = len(self._passed) < UNCONFIRMED_MAX * self.slots // 2 and not (self._unstarted or self._passable)
-        return has_room and following is not None and following.offer.is_idempotent and bool(self._passed)
+        return has_room and next_task is not None and next_task.offer.is_idempotent and bool(self._passed)
 
-    def _of(self, *stages: AssignmentStage) -> tuple[Ticket, ...]:
-        return tuple(ticket for ticket, one in self._held.items() if one.stage in stages)
+    def _tickets_in(self, *stages: AssignmentStage) -> tuple[Ticket, ...]:
+        return tuple(ticket for ticket, held in self._held.items() if held.stage in stages)
 
     def has_room(self, now: float) -> bool:
-        """For an offer from the queues, which needs a slot to itself."""
+        """Tell whether there is room for an offer from the queues, which needs a slot to itself."""
         return not self._is_stopping and self._room(now) > 0
 
     def _room(self, now: float) -> int:
+        """Return how many more tasks may be taken: the slots, plus those to reserve ahead, less those in use."""
         return self.slots + ahead(self._ended_at, now) - len(self._alone) - len(self._claimed_seats.shared)
 
     def offered(self, offer: Offer, now: float) -> list[Act]:
+        """Take on an offer, unless it is a duplicate, its reservation has expired, or the worker is stopping."""
         if offer.ticket in self._held or offer.ticket in self._past or offer.ticket in self._reserved_until:
-            return [Settle(offer.ticket)]  # delivered again
+            return [Settle(offer.ticket)]  # a duplicate
         held = self._held[offer.ticket] = _Held(offer, AssignmentStage.OFFERED, now)
         self._without_slot[offer.ticket] = held
         if offer.reserved_at is not None and 0 <= now - offer.reserved_at <= GRANT_SECONDS:
-            held.stage, self._reserved_until[offer.ticket] = AssignmentStage.GRANTED, now + GRANT_SECONDS
+            held.stage = AssignmentStage.GRANTED
+            self._reserved_until[offer.ticket] = now + GRANT_SECONDS
         elif offer.reserved_at is not None:
             return [self._give_back(offer.ticket, EXPIRED)]
         else:
@@ -180,45 +208,56 @@ class Assignments:
         return [self._give_back(offer.ticket, STOPPING)] if self._is_stopping else self._advance(now)
 
     def heard(self, order: Grant | Drop, now: float) -> list[Act]:
-        """An order of the scheduler; it may come late, or again."""
-        found = self._held.get(order.ticket)
+        """Handle the scheduler's grant or drop of a task. Either may arrive late, or more than once."""
+        held = self._held.get(order.ticket)
         if isinstance(order, Grant):
-            if found is None:
-                has_run = self._past.get(order.ticket, False)  # a new leader may read a release before the result
+            if held is None:
+                # Send no release for a task that has run: a new leading scheduler might read it before the result.
+                has_run = self._past.get(order.ticket, False)
                 return [] if has_run else [self._give_back(order.ticket, "it was given back already")]
             # A late grant is ignored: the next report asks again.
-            if found.stage is AssignmentStage.CLAIMED and now - order.at <= GRANT_SECONDS:
-                found.stage, found.since = AssignmentStage.GRANTED, now
+            if held.stage is AssignmentStage.CLAIMED and now - order.at <= GRANT_SECONDS:
+                held.stage = AssignmentStage.GRANTED
+                held.since = now
             return self._advance(now)
-        if found is None or found.stage is AssignmentStage.ENDED:
+        if held is None or held.stage is AssignmentStage.ENDED:
             return []
-        if found.stage is AssignmentStage.RUNNING:
-            found.dropped = order.reason
+        if held.stage is AssignmentStage.RUNNING:
+            held.dropped = order.reason
             return [End(order.ticket)]
         return [self._give_back(order.ticket, order.reason), *self._advance(now)]
 
     def ended(self, result: Result, now: float) -> list[Act]:
-        """A run has ended, and its slot is free. What was done before the order to end it came is done."""
-        found = self._held[result.ticket]
-        self._end(found)
-        if not found.shared:
+        """Handle the end of a run: send its result, and give its slot to the next task.
+
+        A run that failed after an order to end it is given back instead. One that succeeded all the same counts.
+        """
+        held = self._held[result.ticket]
+        self._end(held)
+        if not held.shared:
             self._ended_at.append(now)
-        if not found.offer.may_reserve:  # it may be one that runs only once
+        if not held.offer.may_reserve:  # It may be a task that must run only once.
             self._remember(result.ticket, has_run=True)
-        if found.dropped and result.error:
+        if held.dropped and result.error:
             logs = (RunLog(result.ticket, result.seconds, result.log),) if result.log else ()
-            return [Send(Release(self._worker, result.ticket, found.dropped, True, logs)), *self._advance(now)]
-        if found.offer.is_idempotent:
-            self._passable[result.ticket] = found
+            return [Send(Release(self._worker, result.ticket, held.dropped, True, logs)), *self._advance(now)]
+        if held.offer.is_idempotent:
+            self._passable[result.ticket] = held
         acts = self._advance(now)
-        for act in acts:  # a message of its own would keep the slot waiting for a second write of the brokers
+        # Put the next task's announcement into the result. As a message of its own, it would keep the slot waiting
+        # for a second disk write of the brokers.
+        for act in acts:
             if isinstance(act, Send) and self._held[act.message.ticket].stage is AssignmentStage.ANNOUNCED:
                 acts.remove(act)
                 return [Send(replace(result, announces=(act.message.ticket,))), *acts]
         return [Send(result), *acts]
 
     def confirmed(self, message: TaskClaim | Result | Release, now: float) -> list[Act]:
-        """What was sent is safe, so the offer, if it is still there, is acknowledged."""
+        """Handle the broker's confirm of a message that was sent.
+
+        After a result or release, the task is forgotten. A task that the message announced may start. The offer is
+        acknowledged, if it has not been already.
+        """
         announced: tuple[Ticket, ...]
         if isinstance(message, TaskClaim):
             announced = () if message.reserves else (message.ticket,)
@@ -231,85 +270,100 @@ class Assignments:
             self._passed.discard(message.ticket)
         for ticket in announced:
             held = self._held.get(ticket)
-            # One that is confirmed too late is given back by the next tick.
+            # If the confirm came too late, the next tick gives the task back.
             if held is not None and held.stage is AssignmentStage.ANNOUNCED and now - held.since <= CONFIRM_SECONDS:
-                held.stage, held.since = AssignmentStage.GRANTED, now
+                held.stage = AssignmentStage.GRANTED
+                held.since = now
         return [Settle(message.ticket), *self._advance(now)]
 
     def stop(self) -> list[Act]:
-        """Take nothing more, and give back what does not run."""
+        """Take no more tasks, and give back those that have not started."""
         self._is_stopping = True
-        unstarted = [ticket for ticket, one in self._held.items() if one.stage < AssignmentStage.RUNNING]
+        unstarted = [ticket for ticket, held in self._held.items() if held.stage < AssignmentStage.RUNNING]
         return [self._give_back(ticket, STOPPING) for ticket in unstarted]
 
     def end_all(self) -> list[Act]:
-        """The time of a stop is over: what still runs is given back."""
-        found = [
-            (ticket, one)
-            for ticket, one in self._held.items()
-            if one.stage is AssignmentStage.RUNNING and not one.dropped
+        """End the tasks that still run when the drain's time is up. `ended` then gives them back."""
+        running = [
+            (ticket, held)
+            for ticket, held in self._held.items()
+            if held.stage is AssignmentStage.RUNNING and not held.dropped
         ]
-        for _, one in found:
-            one.dropped = STOPPING
-        return [End(ticket) for ticket, _ in found]
+        for _, held in running:
+            held.dropped = STOPPING
+        return [End(ticket) for ticket, _ in running]
 
     def tick(self, now: float) -> list[Act]:
-        """Call it a few times a second."""
+        """Give back the tasks that have waited too long for a slot or a confirm. Call it a few times a second."""
         while self._reserved_until and next(iter(self._reserved_until.values())) < now:
             self._reserved_until.popitem(last=False)
         acts: list[Act] = []
-        for ticket, one in self._held.items():
-            if one.stage in (AssignmentStage.OFFERED, AssignmentStage.GRANTED) and now - one.since > WAIT_SECONDS:
+        for ticket, held in self._held.items():
+            if held.stage in (AssignmentStage.OFFERED, AssignmentStage.GRANTED) and now - held.since > WAIT_SECONDS:
                 acts.append(self._give_back(ticket, NO_ROOM))
-            elif one.stage is AssignmentStage.ANNOUNCED and now - one.since > CONFIRM_SECONDS:
+            elif held.stage is AssignmentStage.ANNOUNCED and now - held.since > CONFIRM_SECONDS:
                 acts.append(self._give_back(ticket, NOT_CONFIRMED))
         return [*acts, *self._advance(now)]
 
     def _advance(self, now: float) -> list[Act]:
+        """Claim and start whatever can be claimed and started now."""
         return [*self._claim_next(now), *self._start_next(now)]
 
     def _claim_next(self, now: float) -> list[Act]:
-        """Free slots go to the tasks in the order of their offers. Others are reserved, or wait unclaimed."""
-        seats, acts = self._claimed_seats, list[Act]()
-        for one in [] if seats.is_full else list(self._without_slot.values()):
-            offer, is_new = one.offer, one.stage is AssignmentStage.OFFERED
-            if (is_new or _may_start(one, now)) and ((joined := seats.to_join(offer)) or seats.free_slots > 0):
+        """Assign free slots to tasks in the order of their offers, and claim or announce those tasks.
+
+        The other tasks are reserved as far as there is room, or wait unclaimed.
+        """
+        seats = self._claimed_seats
+        acts = list[Act]()
+        for held in [] if seats.is_full else list(self._without_slot.values()):
+            offer = held.offer
+            is_new = held.stage is AssignmentStage.OFFERED
+            if (is_new or _may_start(held, now)) and ((slot_to_join := seats.to_join(offer)) or seats.free_slots > 0):
                 if is_shared(offer):
-                    one.shared = joined or SharedSlot(offer.name, kind_of(offer), offer.concurrency)
-                seats.take(offer.ticket, one.shared)
-                one.has_slot, self._unstarted[offer.ticket] = True, self._without_slot.pop(offer.ticket)
+                    held.shared = slot_to_join or SharedSlot(offer.name, kind_of(offer), offer.concurrency)
+                seats.take(offer.ticket, held.shared)
+                held.has_slot = True
+                self._unstarted[offer.ticket] = self._without_slot.pop(offer.ticket)
                 if is_new or not offer.is_idempotent:
-                    acts.append(self._claim(one, now))
+                    acts.append(self._claim(held, now))
                 if seats.is_full:
                     break
         if self._unclaimed:
             room = self._room(now) + len(self._alone.intersection(self._unclaimed))
-            for one in [one for one in self._unclaimed.values() if one.offer.may_reserve]:
-                room -= not is_shared(one.offer)
-                if room >= 0 or is_shared(one.offer):
-                    acts.append(self._claim(one, now))
+            for held in [held for held in self._unclaimed.values() if held.offer.may_reserve]:
+                room -= not is_shared(held.offer)  # Only a task that needs a whole slot uses up room.
+                if room >= 0 or is_shared(held.offer):
+                    acts.append(self._claim(held, now))
         return acts
 
     def _claim(self, held: _Held, now: float) -> Send:
+        """Claim an unclaimed task, or announce a reserved one. A claim for a task without a slot only reserves it."""
         is_new = self._unclaimed.pop(held.offer.ticket, None) is not None
-        held.stage, held.since = AssignmentStage.CLAIMED if is_new else AssignmentStage.ANNOUNCED, now
+        held.stage = AssignmentStage.CLAIMED if is_new else AssignmentStage.ANNOUNCED
+        held.since = now
         return Send(TaskClaim(self._worker, held.offer.ticket, now, not held.has_slot))
 
     def _start_next(self, now: float) -> list[Act]:
-        """A slot stays taken until what became of its last task is confirmed."""
+        """Start the granted tasks whose slots are free. A slot stays taken until its last task's end is confirmed."""
         acts = list[Act]()
-        for one in [one for one in self._unstarted.values() if one.stage is AssignmentStage.GRANTED]:
-            if _may_start(one, now) and self._make_room(one):
-                self._started_seats.take(one.offer.ticket, one.shared)
-                del self._unstarted[one.offer.ticket]
-                one.stage, one.since = AssignmentStage.RUNNING, now
-                acts.append(Start(one.offer, one.shared))
+        for held in [held for held in self._unstarted.values() if held.stage is AssignmentStage.GRANTED]:
+            if _may_start(held, now) and self._make_room(held):
+                self._started_seats.take(held.offer.ticket, held.shared)
+                del self._unstarted[held.offer.ticket]
+                held.stage = AssignmentStage.RUNNING
+                held.since = now
+                acts.append(Start(held.offer, held.shared))
         return acts
 
     def _make_room(self, held: _Held) -> bool:
+        """Tell whether the task has a seat to start in, after freeing one for it if it is idempotent.
+
+        It may take over the seat of an idempotent task that only waits for the confirm of its result.
+        """
         seats = self._started_seats
-        may_pass = held.offer.is_idempotent and len(self._passed) < UNCONFIRMED_MAX * self.slots
-        if may_pass and not seats.has_room(held.shared):
+        may_take_over = held.offer.is_idempotent and len(self._passed) < UNCONFIRMED_MAX * self.slots
+        if may_take_over and not seats.has_room(held.shared):
             ticket = next((ticket for ticket, ended in self._passable.items() if ended.shared is held.shared), None)
             if ticket is not None:
                 del self._passable[ticket]
@@ -318,19 +372,23 @@ class Assignments:
         return seats.has_room(held.shared)
 
     def _end(self, held: _Held) -> None:
-        ticket, held.stage = held.offer.ticket, AssignmentStage.ENDED
+        """Mark the task as ended. Its seat can be claimed again at once, but not started in before the confirm."""
+        ticket = held.offer.ticket
+        held.stage = AssignmentStage.ENDED
         for waiting in (self._unclaimed, self._without_slot, self._unstarted):
             waiting.pop(ticket, None)
         self._claimed_seats.leave(ticket)
-        if held.has_slot:  # the scheduler may take it for started, even if it is given back
+        if held.has_slot:  # The scheduler may regard it as started, even if it is given back.
             self._started_seats.take(ticket, held.shared)
 
     def _remember(self, ticket: Ticket, *, has_run: bool) -> None:
+        """Record that this attempt must not start here again."""
         self._past[ticket] = has_run
         if len(self._past) > PAST_MAX:
             self._past.popitem(last=False)
 
     def _give_back(self, ticket: Ticket, reason: str) -> Send:
+        """Return a task that has not started to the scheduler."""
         if ticket in self._held:
             self._end(self._held[ticket])
         self._remember(ticket, has_run=False)

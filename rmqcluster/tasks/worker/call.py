@@ -1,9 +1,16 @@
-"""A child of the warm process: calls a function for each three descriptors that the slot sends.
+"""The process that calls task functions: a child of a slot's warm process, which has imported the application.
 
-The first has one line of JSON, and then the payload. The second takes the result or the exception, and the third the
-log. After a result the child answers with its figures if it can take another task. Otherwise it announces its exit
-code, which is not 0 after an exception, and ends in order; as it does when the slot stops sending.
-With a fourth descriptor, `shared_call` takes over.
+For each task, the slot sends three descriptors:
+
+- the first delivers one line of JSON that describes the job, and then the payload;
+- the second takes the result or the exception;
+- the third takes the log.
+
+If the task has succeeded and the child can take another one, it answers with its resource usage (`leftovers.FIGURES`).
+Otherwise it announces its exit code, which is not 0 after an exception, and shuts down in an orderly way. It also shuts
+down when the slot stops sending.
+
+If the slot sends a fourth descriptor, the child is to run many async tasks at a time, and `shared_call` takes over.
 """
 
 import os
@@ -29,24 +36,30 @@ from rmqcluster.tasks.worker.leftovers import Leftovers, flush
 from rmqcluster.tasks.worker.masking import Masker
 from rmqcluster.tasks.worker.orderly_end import end_in_order
 
-RAISED, TRY_AGAIN, CANNOT_RUN = 1, 75, 126  # exit codes; as in sysexits.h and of a shell
+RAISED, TRY_AGAIN, CANNOT_RUN = 1, 75, 126  # exit codes: 75 is EX_TEMPFAIL, and 126 is as in a shell
 CHUNK_BYTES = 65536
-RUN, HIDE = b"r", b"h"  # the latter before another definition runs in the slot
+RUN = b"r"  # the slot's order that comes with a task's descriptors
+HIDE = b"h"  # its order to make this process's memory unreadable, before another definition runs in the slot
 SHARED_CALL = "rmqcluster.tasks.worker.shared_call"
-EXIT_NOTICE = struct.Struct("B")  # the exit code
-TIME_LIMIT = signal.SIGRTMAX - 1  # a signal that applications leave alone
+EXIT_NOTICE = struct.Struct("B")  # the message in which the child announces its exit code
+TIME_LIMIT = signal.SIGRTMAX - 1  # the signal for an expired time limit: one that applications leave alone
 
 
 class TimeLimit:
-    """Handles that signal. The warm process makes it, so that no child is without it."""
+    """The handler of the `TIME_LIMIT` signal, which raises TimeLimitExceeded in the running function.
+
+    The warm process installs it before any fork, so that no child is ever without it.
+    """
 
     def __init__(self) -> None:
-        self.wall_seconds, self._imported = 0.0, signal.getsignal(signal.SIGTERM)
+        self.wall_seconds = 0.0
+        self._handler_after_import = signal.getsignal(signal.SIGTERM)
         signal.signal(TIME_LIMIT, self._handle)
 
     def _handle(self, *_: object) -> None:
-        if callable(own := signal.getsignal(signal.SIGTERM)) and own is not self._imported:
-            signal.raise_signal(signal.SIGTERM)  # the function has installed its own handler
+        if callable(handler := signal.getsignal(signal.SIGTERM)) and handler is not self._handler_after_import:
+            # The function has installed its own SIGTERM handler, so use that instead.
+            signal.raise_signal(signal.SIGTERM)
         else:
             lifecycle.interrupt(lifecycle.overdue(self.wall_seconds))
 
@@ -54,15 +67,22 @@ class TimeLimit:
 def run_child(
     loaded: Mapping[str, TaskFunction[..., Any]], variables: Mapping[str, str], descriptor: int, limit: TimeLimit
 ) -> NoReturn:
-    """Whatever happens, the child does not return into the code of the process that it was forked from."""
-    code, me = CANNOT_RUN, os.getpid()
+    """Run the tasks that the slot sends on the socket `descriptor`, and then exit.
+
+    `loaded` has the functions by reference, and `variables` is the warm process's environment. Whatever happens, this
+    never returns into the code of the process that it was forked from.
+    """
+    code = CANNOT_RUN
+    own_pid = os.getpid()
     try:
         os.setpgid(0, 0)
         os.set_inheritable(descriptor, False)
-        slot, leftovers = socket.socket(fileno=descriptor), Leftovers()
-        slot.setblocking(True)  # the modules may have set a default timeout
-        if (generator := sys.modules.get("numpy.random")) is not None:  # `random` seeds itself after a fork
-            generator.seed()
+        slot = socket.socket(fileno=descriptor)
+        leftovers = Leftovers()
+        slot.setblocking(True)  # The modules may have set a default timeout.
+        # Unlike `random`, NumPy does not seed itself again after a fork.
+        if (numpy_random := sys.modules.get("numpy.random")) is not None:
+            numpy_random.seed()
         while descriptors := _next_task(slot):
             stdin, output, log, *shared = descriptors
             os.set_inheritable(output, False)
@@ -74,19 +94,19 @@ def run_child(
             limit.wall_seconds = job["wall_seconds"]
             outcome = lifecycle.call(loaded[job["function"]], payload, CurrentTask(*job["task"]))
             code, data = encoded(outcome, job["masked"])
-            if os.getpid() != me:  # a process that the function has forked
+            if os.getpid() != own_pid:  # This is a process that the function has forked, which must not answer.
                 break
             while data:
                 data = data[os.write(output, data) :]
             os.close(output)
             del payload, outcome
             if code or not (figures := leftovers.settle(job["cpu_seconds"], job["memory_bytes"])):
-                with suppress(OSError):  # the function may have closed it
+                with suppress(OSError):  # The function may have closed the socket.
                     slot.send(EXIT_NOTICE.pack(code))
                 break
             slot.send(figures)
             code = CANNOT_RUN
-        if os.getpid() == me:
+        if os.getpid() == own_pid:
             end_in_order()
     except Exception:
         code = CANNOT_RUN
@@ -99,31 +119,32 @@ def run_child(
 
 
 def encoded(outcome: lifecycle.CallOutcome, masked: Iterable[str]) -> tuple[int, bytes]:
-    """The exit code and the output."""
+    """Return the exit code and the output for a call's outcome. The `masked` values are hidden in an exception."""
     if (error := outcome.error) is None:
         return 0, outcome.result
     message = "(its message cannot be shown)"
     with suppress(Exception):
         message = str(error)
-    raised = Masker(masked).exception(type_name(error), message, lifecycle.traceback_of(error))
+    exception = Masker(masked).exception(type_name(error), message, lifecycle.traceback_of(error))
     retry = {"is_final": outcome.is_final, "retry_seconds": outcome.retry_seconds}
-    return TRY_AGAIN if isinstance(error, Postpone) else RAISED, as_json({**raised, **retry}, "the exception")
+    return TRY_AGAIN if isinstance(error, Postpone) else RAISED, as_json({**exception, **retry}, "the exception")
 
 
 def _next_task(slot: socket.socket) -> list[int]:
-    """Its descriptors; none if this process is to end."""
-    while (given := socket.recv_fds(slot, 1, 4))[0] == HIDE:
+    """Wait for the next task and return its descriptors, or none if this process is to end. Obey `HIDE` meanwhile."""
+    while (received := socket.recv_fds(slot, 1, 4))[0] == HIDE:
         with own_rollup() as rollups:
             prctl.hide_memory()
             socket.send_fds(slot, [HIDE], rollups)
-    if not given[1]:  # nobody reads the last task's log any more
-        nothing = os.open(os.devnull, os.O_WRONLY)
-        os.dup2(nothing, 1)
-        os.dup2(nothing, 2)
-    return given[1]
+    if not received[1]:  # Nobody reads the last task's log any more.
+        devnull = os.open(os.devnull, os.O_WRONLY)
+        os.dup2(devnull, 1)
+        os.dup2(devnull, 2)
+    return received[1]
 
 
 def _receive(stdin: int, log: int) -> tuple[dict[str, Any], bytes]:
+    """Redirect standard output and error to the task's log, and return its job and payload."""
     os.dup2(log, 1)
     os.dup2(log, 2)
     head, _, payload = b"".join(iter(lambda: os.read(stdin, CHUNK_BYTES), b"")).partition(b"\n")
@@ -133,15 +154,17 @@ def _receive(stdin: int, log: int) -> tuple[dict[str, Any], bytes]:
 
 
 def _enter(directory: str, environment: Mapping[str, str], limits: Iterable[tuple[int, int]]) -> None:
-    prctl.show_memory()  # or the slot could not count its pages
+    """Give this process the working directory, environment and rlimits of the next task."""
+    prctl.show_memory()  # Otherwise the slot could not count this process's pages.
     os.chdir(directory)
-    present = dict(os.environ)
-    for name in present.keys() - environment.keys():
+    current = dict(os.environ)
+    for name in current.keys() - environment.keys():
         del os.environ[name]
-    for name, value in environment.items() - present.items():
+    for name, value in environment.items() - current.items():
         os.environ[name] = value
-    for kind, most in limits:
-        with suppress(ValueError):  # the modules have set a lower one
-            resource.setrlimit(kind, (most, most))
+    for kind, limit in limits:
+        with suppress(ValueError):  # The modules have set a lower limit.
+            resource.setrlimit(kind, (limit, limit))
     if (tempfile := sys.modules.get("tempfile")) is not None:
+        # Make it read the new TMPDIR.
         tempfile.tempdir = None  # type: ignore[attr-defined]

@@ -1,6 +1,7 @@
-"""The worker's second connection to a slot, for as long as that runs tasks that share it.
+"""The worker's second connection to a slot's process, which is open while async tasks share that slot.
 
-It has threads of its own in both directions: a slot reads nothing while it imports, and the worker must not wait.
+`SlotLink` is the worker's end, and `accept` and `receive` are for the slot. The worker's end has a thread for each
+direction, because a slot reads nothing while it imports the application, and the worker must not block.
 """
 
 import os
@@ -14,12 +15,15 @@ from threading import Thread
 from rmqcluster.tasks.protocol.messages import Drop, Offer, Result, Ticket, decode, encode
 from rmqcluster.tasks.worker.live_logs import LiveLogs
 
-SHARE = b"share"  # on the first connection; the second one's descriptor follows
-OFFER, DROP = b"o", b"d"  # before a message to the slot
+SHARE = b"share"  # sent on the first connection, and followed by the descriptor of the second
+OFFER, DROP = b"o", b"d"  # the first byte of a message to the slot
 
 
 class SlotLink:
-    """Calls `on_result` and, when the slot or `close` has ended the connection, `on_end`."""
+    """The worker's end of the connection.
+
+    It calls `on_result` with each result, and `on_end` once the slot or `close` has ended the connection.
+    """
 
     def __init__(
         self,
@@ -28,26 +32,30 @@ class SlotLink:
         on_result: Callable[[Result], None],
         on_end: Callable[["SlotLink"], None],
     ) -> None:
-        self._logs, self._on_result, self._on_end = logs, on_result, on_end
+        self._logs = logs
+        self._on_result = on_result
+        self._on_end = on_end
         self._socket, theirs = socket.socketpair()
         self._socket.setblocking(True)
         self._outbox = queue.SimpleQueue[bytes]()
-        with theirs, suppress(OSError):  # then the connection ends at once
+        with theirs, suppress(OSError):  # If the slot has died, the reading thread sees the end at once.
             slot.send_bytes(SHARE)
-            with socket.fromfd(slot.fileno(), socket.AF_UNIX, socket.SOCK_STREAM) as first:
-                socket.send_fds(first, [b"s"], [theirs.fileno()])
+            with socket.fromfd(slot.fileno(), socket.AF_UNIX, socket.SOCK_STREAM) as first_connection:
+                socket.send_fds(first_connection, [b"s"], [theirs.fileno()])
         for loop in (self._write, self._read):
             Thread(target=loop, args=[Connection(self._socket.dup().detach())], name="shared slot", daemon=True).start()
 
     def start(self, offer: Offer) -> None:
+        """Send the slot a task to run."""
         self._outbox.put(OFFER + encode(offer))
 
     def end(self, ticket: Ticket) -> None:
+        """Order the slot to end one task."""
         self._outbox.put(DROP + encode(Drop(ticket, "")))
 
     def close(self) -> None:
-        """The slot ends what it runs, and listens to its first connection again."""
-        self._outbox.put(b"")
+        """Close the connection. The slot then ends its tasks, and listens to its first connection again."""
+        self._outbox.put(b"")  # This ends the writing thread.
         with self._socket, suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
 
@@ -68,9 +76,12 @@ class SlotLink:
 
 
 def accept(worker: Connection) -> Connection:
-    """In the slot, after `SHARE`. Raises EOFError if the worker has ended."""
-    with socket.fromfd(worker.fileno(), socket.AF_UNIX, socket.SOCK_STREAM) as first:
-        descriptors = socket.recv_fds(first, 1, 1)[1]
+    """Return the slot's end of the second connection, once it has read `SHARE` from the first.
+
+    Raises EOFError if the worker has ended.
+    """
+    with socket.fromfd(worker.fileno(), socket.AF_UNIX, socket.SOCK_STREAM) as first_connection:
+        descriptors = socket.recv_fds(first_connection, 1, 1)[1]
     if not descriptors:
         raise EOFError
     os.set_inheritable(descriptors[0], False)
@@ -78,11 +89,14 @@ def accept(worker: Connection) -> Connection:
 
 
 def receive(worker: Connection) -> Offer | Drop:
-    """In the slot, from the second connection. Raises EOFError once that is closed."""
+    """Wait in the slot for the worker's next order on the second connection.
+
+    Raises EOFError once that connection is closed.
+    """
     try:
-        given = worker.recv_bytes()
-    except OSError:  # also in the middle of a message
+        message = worker.recv_bytes()
+    except OSError:  # It may be closed in the middle of a message.
         raise EOFError from None
-    order = decode(Offer.kind if given.startswith(OFFER) else Drop.kind, given[1:])
+    order = decode(Offer.kind if message.startswith(OFFER) else Drop.kind, message[1:])
     assert isinstance(order, Offer | Drop)
     return order

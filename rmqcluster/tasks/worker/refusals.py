@@ -1,9 +1,12 @@
-"""Why a slot does not start a task."""
+"""The exceptions with which a slot refuses to start a task."""
 
 
 class NotAllowed(Exception):
-    """This worker does not run it."""
+    """This worker refuses to run the task, which counts as a failed try."""
 
 
 class NotHere(NotAllowed):
-    """Another worker may have it: a new image comes to one after the other."""
+    """This worker lacks something that the task needs, so the task is to run again without using up a try.
+
+    Another worker may have it, because a new image reaches the workers one after the other.
+    """

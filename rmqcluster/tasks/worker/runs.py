@@ -1,4 +1,4 @@
-"""What a slot gives to one run, and what it makes of its end."""
+"""Helpers for one run of a task in a slot: its environment, its kernel limits, and the result made from its end."""
 
 import resource
 from contextlib import suppress
@@ -19,96 +19,115 @@ from rmqcluster.tasks.worker.refusals import NotAllowed
 from rmqcluster.tasks.worker.watch import Meter
 
 LOG_CHARACTERS = ERROR_CHARACTERS = 8192
-SPARE_THREADS = 1000  # the kernel counts threads as processes, and those of other containers' slots with the same user
+# RLIMIT_NPROC also counts threads, and those of slots in other containers that have the same user id.
+SPARE_THREADS = 1000
 TASK_ID = "RMQCLUSTER_TASK_ID"
 _NAMES_OF_A_DATABASE = frozenset({*table.DATABASE_URL.names, *table.POSTGRES_PASSWORD.names})
 
 
 @dataclass(slots=True)
 class RunOutcome:
-    """Of one run, as far as it got."""
+    """What is known of a run so far. The slot fills it in step by step; most fields are those of `Result`."""
 
-    error: str = ""
-    again: bool = False
-    code: int = CANNOT_RUN
+    error: str = ""  # empty after a success
+    again: bool = False  # it is to run again without using up a try
+    code: int = CANNOT_RUN  # the exit code
     log: str = ""
     output: bytes = b""
-    raised: bool = False
-    is_final: bool = False
+    raised: bool = False  # `output` describes a function's exception
+    is_final: bool = False  # no retry can help
     retry_seconds: float | None = None
-    was_cut_short: bool = False  # by a limit or an order
-    meter: Meter | None = None  # once it has begun
-    is_shared_failure: bool = False
+    was_cut_short: bool = False  # it was ended by a limit or by an order
+    meter: Meter | None = None  # None until the run has begun
+    is_shared_failure: bool = False  # another task in the same process may be the cause
 
     def result(
         self, worker: str, offer: Offer, masker: Masker, seconds: float, cpu_seconds: float, memory_bytes: int
     ) -> Result:
-        error, log = shortened(masker.clean(self.error), ERROR_CHARACTERS), masker.clean(self.log)[-LOG_CHARACTERS:]
-        how = self.again, self.code, seconds, cpu_seconds, memory_bytes, log, self.output, self.raised
-        retry = self.is_final, self.retry_seconds, self.is_shared_failure
-        return Result(worker, offer.ticket, offer.name, error, *how, (), *retry)
+        """Return the message for the scheduler, with the error and the log masked and shortened."""
+        error = shortened(masker.clean(self.error), ERROR_CHARACTERS)
+        log = masker.clean(self.log)[-LOG_CHARACTERS:]
+        run_fields = self.again, self.code, seconds, cpu_seconds, memory_bytes, log, self.output, self.raised
+        retry_fields = self.is_final, self.retry_seconds, self.is_shared_failure
+        return Result(worker, offer.ticket, offer.name, error, *run_fields, (), *retry_fields)
 
 
 def read_exception(one: RunOutcome, masker: Masker) -> None:
-    """A function's output is its result, its exception, or nothing. The child is not trusted to keep to that."""
+    """Complete the outcome `one` of a function from its output: a result, an exception as JSON, or nothing.
+
+    An exception is masked and becomes the error, and its traceback is added to the log. The function's process is not
+    trusted to keep to this format, so output that cannot be parsed is dropped.
+    """
     if not one.error:
         one.error = "" if one.output else "ended without a result"
         return
-    output, one.output = one.output, b""
+    output = one.output
+    one.output = b""
     if one.code in (RAISED, TRY_AGAIN):
         with suppress(ValueError, TypeError, KeyError):
-            given = parse_json(output)
-            masked = masker.exception(*(str(given[name]) for name in ("type", "message", "traceback")))
-            if not one.again:  # at the time limit, it shows where the function was
+            exception = parse_json(output)
+            masked = masker.exception(*(str(exception[name]) for name in ("type", "message", "traceback")))
+            if not one.again:  # Also after the time limit, when the traceback shows where the function was.
                 line_end = "\n" if one.log and not one.log.endswith("\n") else ""
                 one.log += line_end + shortened(masked["traceback"], 6000)
             if not one.was_cut_short:
                 one.error = f"{masked['type']}: {masked['message']}".removesuffix(": ") or one.error
-                one.output, one.raised = as_json(masked, "an exception"), True
-                one.is_final = given["is_final"] is True
-                if given["retry_seconds"] is not None:
-                    one.retry_seconds = RetryIn(given["retry_seconds"]).seconds
+                one.output = as_json(masked, "an exception")
+                one.raised = True
+                one.is_final = exception["is_final"] is True
+                if exception["retry_seconds"] is not None:
+                    one.retry_seconds = RetryIn(exception["retry_seconds"]).seconds
 
 
 def variables_of(offer: Offer, home: Home, here: Path) -> dict[str, str]:
-    """What all tasks of its definition have in their environment."""
-    pairs = [one.partition("=") for one in offer.environment]
-    if not all(name and sign for name, sign, _ in pairs):
+    """Return the environment that all tasks of the offer's definition have, without their secrets.
+
+    `here` is the temporary directory. Raises NotAllowed if an entry of the definition's environment is malformed.
+    """
+    pairs = [entry.partition("=") for entry in offer.environment]
+    if not all(name and separator for name, separator, _ in pairs):
         raise NotAllowed("its environment has an entry that is not like NAME=value")
-    own = {name: value for name, _, value in pairs}
-    names = {*own, *map(variable_of, offer.secrets)}
-    # The URL that the worker provides would override the database that a definition names.
-    has_database = CONNECT_LATER in home.environment and not names.isdisjoint(_NAMES_OF_A_DATABASE)
-    return home.variables(here) | ({table.DATABASE_URL.name: ""} if has_database else {}) | own
+    defined = {name: value for name, _, value in pairs}
+    names = {*defined, *map(variable_of, offer.secrets)}
+    # If the definition names a database, blank the URL that the worker provides, which would override it.
+    has_own_database = CONNECT_LATER in home.environment and not names.isdisjoint(_NAMES_OF_A_DATABASE)
+    return home.variables(here) | ({table.DATABASE_URL.name: ""} if has_own_database else {}) | defined
 
 
 def environment_of(offer: Offer, home: Home, here: Path, secrets: dict[str, str]) -> dict[str, str]:
+    """Return the whole environment of one run: its definition's variables, its secrets, and its identity."""
     ticket = offer.ticket
-    own = {TASK_ID: ticket.task, "RMQCLUSTER_TASK_ATTEMPT": str(ticket.attempt), "RMQCLUSTER_TASK_KEY": offer.key}
-    return variables_of(offer, home, here) | secrets | own
+    identity = {TASK_ID: ticket.task, "RMQCLUSTER_TASK_ATTEMPT": str(ticket.attempt), "RMQCLUSTER_TASK_KEY": offer.key}
+    return variables_of(offer, home, here) | secrets | identity
 
 
 def kernel_limits(limits: Limits, home: Home, spare_seconds: int | None = 0) -> list[tuple[int, int]]:
-    """What the kernel watches by itself, at most this worker's own limits; `watch` looks at all processes together.
+    """Return the rlimits for a task's process as (resource, limit), none higher than this worker's own.
 
-    None is for memory: the kernel's limits count address space, of which threads and runtimes reserve gigabytes.
-    Without `spare_seconds` none is for processor time, either: the process may run any number of tasks.
+    They are only a backstop: `watch` enforces the limits on all processes of a task together. There is no rlimit for
+    memory, because that would count address space, of which threads and runtimes reserve gigabytes.
+
+    `spare_seconds` is added to the limit on processor time. None means no such limit, for a process that may run any
+    number of tasks.
     """
-    wanted = {resource.RLIMIT_CORE: 0}
+    rlimits = {resource.RLIMIT_CORE: 0}
     if spare_seconds is not None:
-        wanted[resource.RLIMIT_CPU] = round(limits.cpu_seconds) + 2 + spare_seconds  # after `watch`, which says why
-    if home.user is not None:  # a fork bomb would fill the host between two looks
-        wanted[resource.RLIMIT_NPROC] = limits.processes + SPARE_THREADS
-    return [(kind, _clamped(kind, most)) for kind, most in wanted.items()]
+        # Two seconds more let `watch` end the task first, since it can say why.
+        rlimits[resource.RLIMIT_CPU] = round(limits.cpu_seconds) + 2 + spare_seconds
+    if home.user is not None:  # A fork bomb would fill the host between two measurements.
+        rlimits[resource.RLIMIT_NPROC] = limits.processes + SPARE_THREADS
+    return [(kind, _clamped(kind, limit)) for kind, limit in rlimits.items()]
 
 
 def _clamped(kind: int, wanted: int) -> int:
-    _, own = resource.getrlimit(kind)
-    return wanted if own == resource.RLIM_INFINITY else min(wanted, own)
+    """Return the wanted rlimit, or this process's hard limit if that is lower."""
+    _, hard_limit = resource.getrlimit(kind)
+    return wanted if hard_limit == resource.RLIM_INFINITY else min(wanted, hard_limit)
 
 
 def in_words(code: int) -> str:
+    """Describe an exit code, or the signal that a negative one stands for. Return "" for 0."""
     if code < 0:
-        known = {int(one): one.name for one in Signals}
-        return f"ended by {known.get(-code, f'signal {-code}')}"
+        signal_names = {int(signal): signal.name for signal in Signals}
+        return f"ended by {signal_names.get(-code, f'signal {-code}')}"
     return f"exit code {code}" if code else ""

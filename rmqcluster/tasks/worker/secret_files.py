@@ -1,4 +1,4 @@
-"""The secrets of a worker, one in each file of a directory."""
+"""Lists and reads the secrets that a worker gives to tasks. Each is a file in one directory."""
 
 import os
 import stat
@@ -10,20 +10,27 @@ from rmqcluster.tasks.protocol.functions import SECRET
 from rmqcluster.tasks.protocol.messages import LIST_MAX
 from rmqcluster.tasks.worker.refusals import NotAllowed, NotHere
 
-SECRET_BYTES_MAX = 64 * 1024  # the kernel takes 128 KiB for one variable
+SECRET_BYTES_MAX = 64 * 1024  # A secret becomes an environment variable, for which the kernel allows 128 KiB.
 
 
 def secret_names(directory: Path | None) -> tuple[str, ...]:
-    """Of the files that this process can read now. Links count, as Kubernetes mounts secrets through them."""
+    """Return the sorted names of the secrets that this process can read now.
+
+    Symbolic links count, because Kubernetes mounts secrets through them.
+    """
     if directory is not None:
         with suppress(OSError):
-            named = [path for path in directory.iterdir() if SECRET.fullmatch(path.name)]
-            return tuple(sorted(path.name for path in named if os.access(path, os.R_OK) and path.is_file())[:LIST_MAX])
+            paths = [path for path in directory.iterdir() if SECRET.fullmatch(path.name)]
+            return tuple(sorted(path.name for path in paths if os.access(path, os.R_OK) and path.is_file())[:LIST_MAX])
     return ()
 
 
 def read_secret(directory: Path | None, name: str) -> str:
-    """Without what an editor adds: a byte order mark, and one newline at the end. No error shows the value."""
+    """Return a secret's value, without what an editor adds: a byte order mark, and one newline at the end.
+
+    Raises NotHere if this worker lacks the secret, and NotAllowed if its name or content is invalid. No error shows the
+    value.
+    """
     if not SECRET.fullmatch(name):
         raise NotAllowed(f"{printable(name, 100)} is no secret's name")
     if directory is None:

@@ -1,9 +1,11 @@
-"""One slot of a worker, a process of its own: runs one task after the other, and keeps them apart.
+"""One slot of a worker. It is a process of its own, which runs one task after the other and keeps them apart.
 
-A function's process stays for the next task only if that has the same definition, limits and secrets.
-A few are kept, stopped, while tasks of other definitions with the same secrets run.
-It adopts the orphans of what it starts, so no descendant of a task escapes it. When the worker ends in any way, the
-slot sees its connection closed, ends its task and itself.
+An executable runs as a child of the slot. A function runs in a child of the slot's *warm process*, which has imported
+the application (`application.py`). That child is reused only for a task with the same definition, limits and secrets. A
+few such children are kept, stopped, while tasks of other definitions with the same secrets run.
+
+The slot adopts the orphans of whatever it starts, so no descendant of a task escapes it. When the worker ends in any
+way, the slot sees its connection close, ends its task, and exits. The worker's side is in `slots.py`.
 """
 
 import os
@@ -36,14 +38,20 @@ from rmqcluster.tasks.worker.shared_slot import serve_shared
 from rmqcluster.tasks.worker.users import unreadable
 from rmqcluster.tasks.worker.watch import TOO_LONG, Meter, RunLost, Running, watch
 
-SPARE_SECONDS = 10  # of processor time: the kernel's limit is for a process, which ends once its runs have used these
-IDLE_LOOK_SECONDS = 1.0
-END, PREPARE = b"end", b"prepare"
+# Processor seconds that are added to the rlimit of a function's process, since that limit covers all of its runs.
+# The process is not reused once they have used these up.
+SPARE_SECONDS = 10
+IDLE_LOOK_SECONDS = 1.0  # between two checks of an idle child
+END = b"end"  # the worker's order to end the running task
+PREPARE = b"prepare"  # its order to import the application's modules
 
 
 class Slot:
+    """Serves the worker's orders, which arrive on `connection`."""
+
     def __init__(self, connection: Connection, home: Home) -> None:
-        self._connection, self._home = connection, home
+        self._connection = connection
+        self._home = home
         self._application = Application(home, connection.fileno())
         self._masker = Masker(home.secret_values())
 
@@ -52,15 +60,15 @@ class Slot:
         try:
             while True:
                 self._rest()
-                given = self._connection.recv_bytes()
-                if given == PREPARE:
+                message = self._connection.recv_bytes()
+                if message == PREPARE:
                     self._connection.send_bytes(as_json(self._prepare(), "what a slot has"))
-                elif given == END:  # too late for its task
+                elif message == END:  # Its task has already ended.
                     self._application.end_child()
-                elif given == SHARE:
+                elif message == SHARE:
                     serve_shared(self._connection, self._home, self._application)
                 else:
-                    offer = decode(Offer.kind, given)
+                    offer = decode(Offer.kind, message)
                     assert isinstance(offer, Offer)
                     self._connection.send_bytes(encode(self._result(offer)))
         except (EOFError, ConnectionError):
@@ -70,8 +78,12 @@ class Slot:
             self._application.close()
 
     def _rest(self) -> None:
-        """Until the worker says something, or no child waits for another task any more."""
-        application, idle_seconds = self._application, self._home.idle_seconds
+        """Watch the idle children until the worker sends something, or until no child is left.
+
+        A child is ended if it has been idle for too long, or if it is active although it has no task.
+        """
+        application = self._application
+        idle_seconds = self._home.idle_seconds
         events = select.poll()
         events.register(self._connection, select.POLLIN)
         application.dismiss(idle_seconds)
@@ -81,65 +93,94 @@ class Slot:
             application.dismiss(idle_seconds)
 
     def _prepare(self) -> dict[str, object]:
-        home, application, error = self._home, self._application, ""
+        """Import the application's modules, and return the answer to `PREPARE`.
+
+        It has the error, if any, the functions, the secrets whose files every task could read (`exposed`), and the
+        threads and sockets that the imports have left.
+        """
+        home = self._home
+        application = self._application
+        error = ""
         try:
             application.prepare()
-        except (NotHere, OSError) as trouble:
-            error = Masker(home.secret_values()).clean(str(trouble))
+        except (NotHere, OSError) as failure:
+            error = Masker(home.secret_values()).clean(str(failure))
         files = [home.secrets / name for name in secret_names(home.secrets)] if home.secrets else []
         exposed = sorted(path.name for path in set(files) - set(unreadable(files, home.user)))
-        left = {"threads": application.threads, "sockets": application.sockets}
-        return {"error": error, "functions": application.functions, "exposed": exposed, **left}
+        leftovers = {"threads": application.threads, "sockets": application.sockets}
+        return {"error": error, "functions": application.functions, "exposed": exposed, **leftovers}
 
     def _result(self, offer: Offer) -> Result:
-        home, began, here, one, masker = self._home, time.monotonic(), None, RunOutcome(), self._masker
+        """Run one task in a new temporary directory, and return its result. A refusal becomes a result too."""
+        home = self._home
+        began = time.monotonic()
+        directory = None
+        outcome = RunOutcome()
+        masker = self._masker
         try:
             secrets = {variable_of(name): read_secret(home.secrets, name) for name in offer.secrets}
             masker = Masker([*secrets.values(), *home.secret_values()]) if secrets else masker
-            here = Path(tempfile.mkdtemp(dir=home.place))
-            (self._call if offer.function else self._execute)(offer, here, secrets, masker, one)
+            directory = Path(tempfile.mkdtemp(dir=home.place))
             if offer.function:
-                read_exception(one, masker)
+                self._call(offer, directory, secrets, masker, outcome)
+                read_exception(outcome, masker)
+            else:
+                self._execute(offer, directory, secrets, masker, outcome)
         except NotAllowed as refusal:
-            one.error, one.again = str(refusal), isinstance(refusal, NotHere)
+            outcome.error = str(refusal)
+            outcome.again = isinstance(refusal, NotHere)
         except RunLost as loss:
-            one.error = str(loss)
+            outcome.error = str(loss)
             self._application.close()
-        except OSError as trouble:  # a full disk, no more processes: if it has not begun, another worker may run it
-            one.error, one.again = f"this worker has a problem: {trouble}", one.meter is None
-            if one.meter is not None:
+        except OSError as error:
+            # For example a full disk, or no more processes. If the task has not begun, another worker may run it.
+            outcome.error = f"this worker has a problem: {error}"
+            outcome.again = outcome.meter is None
+            if outcome.meter is not None:
                 self._application.close()
         finally:
-            if one.error:
+            if outcome.error:
                 self._application.end_child()
-            if here is not None:
-                remove(here)
-        used = (one.meter.cpu_seconds, one.meter.memory_bytes) if one.meter else (0.0, 0)
-        return one.result(home.worker, offer, masker, time.monotonic() - began, *used)
+            if directory is not None:
+                remove(directory)
+        usage = (outcome.meter.cpu_seconds, outcome.meter.memory_bytes) if outcome.meter else (0.0, 0)
+        return outcome.result(home.worker, offer, masker, time.monotonic() - began, *usage)
 
-    def _execute(self, offer: Offer, here: Path, secrets: dict[str, str], masker: Masker, one: RunOutcome) -> None:
-        home, path = self._home, find(self._home.directory, offer.run)
+    def _execute(
+        self, offer: Offer, directory: Path, secrets: dict[str, str], masker: Masker, outcome: RunOutcome
+    ) -> None:
+        """Run a task that is an executable, and fill in its outcome."""
+        home = self._home
+        path = find(self._home.directory, offer.run)
         self._application.dismiss()
-        environment, limits = environment_of(offer, home, here, secrets), kernel_limits(offer.limits, home)
+        environment = environment_of(offer, home, directory, secrets)
+        limits = kernel_limits(offer.limits, home)
         with Pipes(None, offer.payload, PAYLOAD_BYTES_MAX + 1) as pipes:
-            home.give(here, pipes)
+            home.give(directory, pipes)
             try:
-                pid = home.launch(Program([str(path)], environment, here, home.user, limits=limits), pipes)
+                pid = home.launch(Program([str(path)], environment, directory, home.user, limits=limits), pipes)
             except CommandFailed as error:
                 raise NotAllowed(why_not_started(path) or str(error)) from None
-            self._watch(Executable(pid, self._application.warm), pipes, offer, masker, one)
-        if one.code in NOT_STARTED and (cause := wrong_line_endings(path)):
-            one.error = f"{one.error}: {cause}"
+            self._watch(Executable(pid, self._application.warm), pipes, offer, masker, outcome)
+        if outcome.code in NOT_STARTED and (cause := wrong_line_endings(path)):
+            outcome.error = f"{outcome.error}: {cause}"
 
-    def _call(self, offer: Offer, here: Path, secrets: dict[str, str], masker: Masker, one: RunOutcome) -> None:
-        home, application = self._home, self._application
+    def _call(
+        self, offer: Offer, directory: Path, secrets: dict[str, str], masker: Masker, outcome: RunOutcome
+    ) -> None:
+        """Run a task that is a function, and fill in its outcome.
+
+        If a reused child turns out to have died before it read the task, run the task again in a new child.
+        """
+        home = self._home
+        application = self._application
         application.prepare((offer.name, offer.function, offer.environment, secrets, offer.limits), secrets)
         if offer.function not in application.functions:
             raise NotHere(f"this worker has no function {offer.function}")
         job = {
             "function": offer.function,
-            "directory": str(home.working_directory(here)),
-            "environment": environment_of(offer, home, here, secrets),
+            "directory": str(home.working_directory(directory)),
+            "environment": environment_of(offer, home, directory, secrets),
             "task": [offer.ticket.task, offer.ticket.attempt, offer.key, offer.name, offer.failures + 1],
             "masked": [*secrets.values(), *home.secret_values()],
             "limits": kernel_limits(offer.limits, home, SPARE_SECONDS),
@@ -148,39 +189,47 @@ class Slot:
             "memory_bytes": offer.limits.memory_bytes,
         }
         with Pipes(None, as_json(job, "a task") + b"\n" + offer.payload, PAYLOAD_BYTES_MAX + 1) as pipes:
-            home.give(here, pipes)
+            home.give(directory, pipes)
             had_child = application.has_child
             application.begin(pipes)
-            self._watch(application, pipes, offer, masker, one)
+            self._watch(application, pipes, offer, masker, outcome)
             died_idle = had_child and not application.has_child and pipes.has_unread_input
-        if died_idle and not self._connection.poll():  # or it has the order to end
-            one.error, one.meter = "", None
-            self._call(offer, here, secrets, masker, one)
+        if died_idle and not self._connection.poll():  # A waiting message would be the order to end the task.
+            outcome.error = ""
+            outcome.meter = None
+            self._call(offer, directory, secrets, masker, outcome)
 
-    def _watch(self, running: Running, pipes: Pipes, offer: Offer, masker: Masker, one: RunOutcome) -> None:
+    def _watch(self, running: Running, pipes: Pipes, offer: Offer, masker: Masker, outcome: RunOutcome) -> None:
+        """Enforce the limits of a started task and send its log until it has ended. Record in `outcome` how it
+        ended.
+        """
         forked = self._application if running is self._application else None
-        one.meter = Meter(running, offer.limits, self._home.user, time.monotonic(), forked)
+        outcome.meter = Meter(running, offer.limits, self._home.user, time.monotonic(), forked)
         sender = LogSender(self._connection, offer.ticket, time.monotonic())
         send_log = partial(sender.send_if_due, lambda: pipes.stderr, masker)
         try:
-            why, ending = watch(running, pipes, one.meter, offer.limits, self._connection.fileno(), send_log)
+            reason, ending = watch(running, pipes, outcome.meter, offer.limits, self._connection.fileno(), send_log)
         finally:
             pipes.drain()
-            one.log = pipes.stderr.decode("utf-8", "replace")
-        why = why or (TOO_LONG if pipes.is_stdout_full else "")
-        one.error, one.again = why or in_words(ending.code), ending.code == TRY_AGAIN and not why
-        one.code, one.output, one.was_cut_short = ending.code, pipes.stdout[:PAYLOAD_BYTES_MAX], bool(why)
+            outcome.log = pipes.stderr.decode("utf-8", "replace")
+        reason = reason or (TOO_LONG if pipes.is_stdout_full else "")
+        outcome.error = reason or in_words(ending.code)
+        outcome.again = ending.code == TRY_AGAIN and not reason
+        outcome.code = ending.code
+        outcome.output = pipes.stdout[:PAYLOAD_BYTES_MAX]
+        outcome.was_cut_short = bool(reason)
 
 
 def main(descriptor: str, told: str) -> None:
+    """Run the slot's process. `descriptor` is its connection to the worker, and `told` is from `Home.as_argument`."""
     home = Home.of_argument(told)
-    oom_score()
+    oom_score()  # Open it now, while `hide_memory` does not prevent that yet.
     prctl.adopt_orphans()
-    prctl.forbid_new_privileges()  # what became another user could not be ended
+    prctl.forbid_new_privileges()  # A process that became another user could not be killed.
     prctl.hide_memory()
     if home.user is not None:
         with suppress(PermissionError):
-            os.setgroups([])  # so that `acting_as` can read no more than a task
+            os.setgroups([])  # Without root's groups, `acting_as` can read no more than a task can.
     try:
         Slot(Connection(int(descriptor)), home).serve()
     finally:

@@ -1,4 +1,8 @@
-"""The processes in which a worker runs its tasks, seen from the worker."""
+"""The worker's side of its slots: starts their processes, hands them tasks, and collects the results.
+
+Each slot is a process that runs `slot.py`. It runs one task at a time, or many tasks of one async function while it is
+*shared*. A slot whose process dies is replaced.
+"""
 
 import logging
 import math
@@ -35,29 +39,34 @@ from rmqcluster.tasks.worker.users import claim_user
 
 log = logging.getLogger("rmqcluster.worker")
 
-READY_SECONDS = 60.0  # beyond the time for the imports
-END_SECONDS = 15.0
+READY_SECONDS = 60.0  # how long a slot may take to start, on top of the time for the imports
+END_SECONDS = 15.0  # how long to wait for a slot to end
 START_SECONDS = 1.0  # between two tries to start a process
-INHERITED = ("PATH", "PYTHONPATH", "PYTHONDONTWRITEBYTECODE", "LANG", "TMPDIR")  # no password
+# All that a slot inherits of the worker's environment, which may contain passwords.
+INHERITED = ("PATH", "PYTHONPATH", "PYTHONDONTWRITEBYTECODE", "LANG", "TMPDIR")
 
 
 @dataclass(slots=True, eq=False)
 class _Slot:
+    """The worker's handle on one slot's process."""
+
     connection: Connection
     process: "subprocess.Popen[bytes]"
-    place: Path  # below which its tasks write
-    claim: socket.socket | None  # on its user
-    kind: object = None  # of its last task
-    link: SlotLink | None = None  # from a task that shares it until one that does not
-    sharing: dict[Ticket, Offer] = field(default_factory=dict)
+    place: Path  # the directory below which its tasks write
+    claim: socket.socket | None  # keeps its user id reserved; see `claim_user`
+    kind: object = None  # the `kind_of` its last task
+    link: SlotLink | None = None  # open from a task that shares the slot until one that does not
+    sharing: dict[Ticket, Offer] = field(default_factory=dict)  # the tasks that share it now
 
     def unlink(self) -> None:
-        link, self.link = self.link, None
+        """Close the connection for shared tasks, if there is one."""
+        link = self.link
+        self.link = None
         if link is not None:
             link.close()
 
     def close(self) -> None:
-        """It ends, with whatever it runs."""
+        """Close the connections, which ends the process and its tasks. Then free its directory and its user."""
         if self.link is not None:
             self.link.close()
         self.connection.close()
@@ -69,7 +78,11 @@ class _Slot:
 
 
 class Slots:
-    """Runs a task, or several that share it, in each slot. `on_result` is called on threads of its own."""
+    """All slots of a worker. Each runs one task, or several that share it.
+
+    `on_result` is called on background threads. `functions` lists the functions that the slots have imported, and
+    `logs` has the logs of running tasks.
+    """
 
     def __init__(
         self,
@@ -84,11 +97,15 @@ class Slots:
         environment: Mapping[str, str] | None = None,
         in_place: bool = False,
     ) -> None:
-        """Returns when each slot has imported the modules. Raises ConfigurationError if one cannot."""
-        self._worker, self._on_result = worker, on_result
+        """Start `count` slots, and wait until each has imported the modules.
+
+        Raises ConfigurationError if one cannot.
+        """
+        self._worker = worker
+        self._on_result = on_result
         self._home = Home(worker, directory, Path(), None, tuple(modules), secrets, import_seconds, idle_seconds)
         self._home = replace(self._home, environment=environment or {}, in_place=in_place)
-        self._lock = Condition()  # guards the three below, and the slots' own fields
+        self._lock = Condition()  # guards the three collections below, and the fields of the slots
         self._free: list[_Slot] = []
         self._running: dict[Ticket, _Slot] = {}
         self._shared: dict[SharedSlot, _Slot] = {}
@@ -101,23 +118,25 @@ class Slots:
             undo.pop_all()
 
     def start(self, offer: Offer, shared: SharedSlot | None = None) -> None:
-        """There must be a free slot, unless tasks with the same `shared` run."""
-        with self._lock:  # on the caller's thread, or an order to end it could come first
+        """Start a task. There must be a free slot, unless tasks with the same `shared` are running."""
+        # Send the offer from the caller's thread. Otherwise an order to end the task could overtake it.
+        with self._lock:
             slot = self._running[offer.ticket] = (shared and self._shared.get(shared)) or self._take(offer)
             if shared is not None:
-                self._shared[shared], slot.sharing[offer.ticket] = slot, offer
+                self._shared[shared] = slot
+                slot.sharing[offer.ticket] = offer
                 slot.link = slot.link or SlotLink(
                     slot.connection, self.logs, self._shared_ended, partial(self._link_ended, slot)
                 )
                 slot.link.start(offer)
                 return
             slot.unlink()
-            with suppress(OSError):  # then it has no answer, either
+            with suppress(OSError):  # The slot has died, which `_await_result` will notice.
                 slot.connection.send_bytes(encode(offer))
         self._pool.submit(self._await_result, offer, slot)
 
     def end(self, ticket: Ticket) -> None:
-        """Its result follows within seconds; if it has ended already, nothing happens."""
+        """Order a task to end. Its result follows within seconds. Nothing happens if it has already ended."""
         with self._lock, suppress(OSError):
             if (slot := self._running.get(ticket)) is None:
                 return
@@ -127,21 +146,25 @@ class Slots:
                 slot.connection.send_bytes(END)
 
     def close(self) -> None:
-        """End what still runs, and the processes."""
+        """End the tasks that still run, and then the slots' processes."""
         for ticket in list(self._running):
             self.end(ticket)
         self._pool.shutdown()
         with self._lock:
             self._lock.wait_for(lambda: not self._shared, END_SECONDS)
             slots = [*self._free, *self._shared.values()]
-            for slot in slots:  # all at once
+            for slot in slots:  # Let them all begin to exit before waiting for any.
                 slot.unlink()
                 slot.connection.close()
         for slot in slots:
             slot.close()
 
     def _take(self, offer: Offer) -> _Slot:
-        """If possible one whose process can stay, or else the one that has been free for longest."""
+        """Take a free slot for this task.
+
+        Prefer one that last ran the same kind of task, because its process can be reused. Otherwise take the one that
+        has been free for longest.
+        """
         kind = kind_of(offer)
         slot = next((slot for slot in reversed(self._free) if slot.kind == kind), self._free[0])
         self._free.remove(slot)
@@ -149,7 +172,10 @@ class Slots:
         return slot
 
     def _prepare(self) -> tuple[str, ...]:
-        """The references of the functions. A slot that replaces another imports them with its first function."""
+        """Make all slots import the modules, log their warnings, and return the references of the functions.
+
+        A slot that later replaces a dead one is not prepared: it imports when it gets its first function.
+        """
         answers = []
         try:
             for slot in self._free:
@@ -174,13 +200,14 @@ class Slots:
         return tuple(sorted(answers[0]["functions"]))
 
     def _start(self) -> _Slot:
+        """Start a slot's process with a directory of its own, and with a user of its own if the worker is root."""
         with ExitStack() as undo:
             user, claim = claim_user() if os.geteuid() == 0 and not self._home.in_place else (None, None)
             if claim is not None:
                 undo.enter_context(claim)
             place = Path(tempfile.mkdtemp(prefix="rmqcluster-slot-"))
             undo.callback(remove_all, place)
-            place.chmod(0o711)  # tasks find their own directory in it, and see no other
+            place.chmod(0o711)  # A task can enter its own directory below this one, but cannot list the others.
             ours, theirs = Pipe()
             undo.enter_context(ours)
             with theirs:
@@ -196,16 +223,19 @@ class Slots:
         return _Slot(ours, process, place, claim)
 
     def _await_result(self, offer: Offer, slot: _Slot) -> None:
+        """Wait for the result of a task that has a slot to itself, and free the slot. Replace it if it dies."""
         try:
             result = self.logs.receive_result(slot.connection)
         except (EOFError, OSError):
-            slot, result = self._replace(slot, f"{TASK_ID}={offer.ticket.task}"), self._lost(offer)
+            slot = self._replace(slot, f"{TASK_ID}={offer.ticket.task}")
+            result = self._lost(offer)
         with self._lock:
             del self._running[offer.ticket]
             self._free.append(slot)
         self._on_result(result)
 
     def _shared_ended(self, result: Result) -> None:
+        """Pass on the result of a task in a shared slot, and free the slot if that was its last task."""
         with self._lock:
             slot = self._running.pop(result.ticket)
             del slot.sharing[result.ticket]
@@ -214,10 +244,12 @@ class Slots:
         self._on_result(result)
 
     def _link_ended(self, slot: _Slot, link: SlotLink) -> None:
+        """Handle the end of a shared slot's connection. If tasks were running, fail them and replace the slot."""
         with self._lock:
             if slot.link is not link:
                 return
-            if not (in_doubt := set(slot.sharing)):  # its next task finds out what has become of it
+            if not (in_doubt := set(slot.sharing)):
+                # The slot is idle. If its process has died, its next task will find that out.
                 slot.unlink()
                 return
         successor = self._replace(slot)
@@ -225,23 +257,30 @@ class Slots:
             for ticket in slot.sharing:
                 del self._running[ticket]
             self._unshare(slot, successor)
-        for ticket, offer in slot.sharing.items():  # those that came during the replacement have not begun
+        # Tasks that arrived during the replacement have not begun, so they may run again without using up a try.
+        for ticket, offer in slot.sharing.items():
             self._on_result(replace(self._lost(offer), again=ticket not in in_doubt, is_shared_failure=True))
 
     def _unshare(self, slot: _Slot, free: _Slot) -> None:
+        """Forget that `slot` was shared, and add `free` to the free slots: the same slot, or its replacement."""
         self._shared = {shared: other for shared, other in self._shared.items() if other is not slot}
         self._free.append(free)
         self._lock.notify_all()
 
     def _replace(self, slot: _Slot, *marks: str) -> _Slot:
-        """One whose process has ended. `marks`: what the processes of its tasks have in their environments."""
+        """Clean up after a slot whose process has ended, and start a new one, retrying for ever.
+
+        `marks` are entries like NAME=value by which its tasks' processes can be recognised in their environments.
+        """
         slot.close()
-        # Nobody else ends them now. What a function has forked shows the environment of the warm process.
-        for left in [left for mark in (*marks, f"TMPDIR={slot.place}/") for left in marked(mark)]:
+        # With the slot gone, nobody else would kill its tasks' processes. In /proc, those that a function has
+        # forked show the environment of the slot's warm process, so they are found by its TMPDIR.
+        for orphan in [orphan for mark in (*marks, f"TMPDIR={slot.place}/") for orphan in marked(mark)]:
             with suppress(ProcessLookupError):
-                os.kill(left.pid, signal.SIGKILL)
+                os.kill(orphan.pid, signal.SIGKILL)
         return Retry(math.inf, START_SECONDS, (OSError, ConfigurationError)).call(self._start)
 
     def _lost(self, offer: Offer) -> Result:
+        """Return the result for a task whose slot has died."""
         error = "the process that ran it has ended"
         return Result(self._worker, offer.ticket, offer.name, error, False, CANNOT_RUN, 0.0, 0.0, 0, "", b"")

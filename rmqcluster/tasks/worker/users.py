@@ -1,4 +1,4 @@
-"""The users as whom a worker that is root runs its tasks: one for each slot, shared with no other worker."""
+"""The Unix users as whom a root worker runs its tasks: one for each slot, and shared with no other worker."""
 
 import errno
 import os
@@ -11,22 +11,29 @@ from pathlib import Path
 
 from rmqcluster.errors import ConfigurationError
 
-USERS = range(61_000, 65_000)  # workers up to 0.4 take 60000 to 60999 without a claim; a container may map no more
-NAME = "rmqcluster-task"
+# Workers up to 0.4 use the ids 60000 to 60999 without claiming them, and a container may map no ids much above
+# these.
+USERS = range(61_000, 65_000)
+NAME = "rmqcluster-task"  # the name of a user that has no account
 
 
 def claim_user() -> tuple[int, socket.socket]:
-    """An id that has no account, no process and no other slot. It is ours until the socket is closed."""
-    busy = set()
+    """Reserve a user id that has no account, no process and no other slot.
+
+    Return it with a socket, which holds the reservation until it is closed. Raises ConfigurationError if all ids are
+    taken.
+    """
+    running_users = set()
     for entry in Path("/proc").iterdir():
         with suppress(OSError):
-            busy.add(entry.stat().st_uid)
+            running_users.add(entry.stat().st_uid)
     claim = socket.socket(socket.AF_UNIX)
     for user in USERS:
-        if user in busy or _account_of(user):
+        if user in running_users or _account_of(user):
             continue
         try:
-            claim.bind(f"\0rmqcluster-slot-user-{user}")  # needs no writable directory, and ends with this process
+            # An abstract socket needs no writable directory, and disappears with this process.
+            claim.bind(f"\0rmqcluster-slot-user-{user}")
         except OSError as error:
             if error.errno != errno.EADDRINUSE:
                 claim.close()
@@ -39,13 +46,16 @@ def claim_user() -> tuple[int, socket.socket]:
 
 @cache
 def name_of(user: int | None) -> str:
-    """For USER and LOGNAME. None is this process's own user."""
+    """Return the value of USER and LOGNAME for a task of this user. None stands for this process's own user."""
     return (user is None and _account_of(os.geteuid())) or NAME
 
 
 @contextmanager
 def acting_as(user: int | None) -> Iterator[None]:
-    """Access files as this user. The real id stays root's, so that the user's processes cannot signal this one."""
+    """Access files as this user within the block. With None, nothing changes.
+
+    The real user id stays root's, so that the user's processes cannot signal this one.
+    """
     if user is None:
         yield
         return
@@ -60,13 +70,14 @@ def acting_as(user: int | None) -> Iterator[None]:
 
 
 def unreadable(paths: Iterable[Path], user: int | None) -> list[Path]:
-    """Those that exist, and that this user cannot read."""
-    wanted = {path: os.R_OK | (os.X_OK if os.path.isdir(path) else 0) for path in paths if os.path.exists(path)}  # noqa: PTH110, PTH112 - they never raise
+    """Return the paths that exist, but that this user cannot read or, if they are directories, enter."""
+    modes = {path: os.R_OK | (os.X_OK if os.path.isdir(path) else 0) for path in paths if os.path.exists(path)}  # noqa: PTH110, PTH112 - unlike pathlib, these never raise
     with acting_as(user):
-        return [path for path, mode in wanted.items() if not os.access(path, mode, effective_ids=True)]
+        return [path for path, mode in modes.items() if not os.access(path, mode, effective_ids=True)]
 
 
 def _account_of(user: int) -> str:
+    """Return the name of this user id's account, or "" if it has none."""
     try:
         return pwd.getpwuid(user).pw_name
     except KeyError:

@@ -1,4 +1,11 @@
-"""The worker's loop: takes offers, runs them in its slots, and reports, all on one thread."""
+"""The worker's main loop: it takes offers, runs the tasks in its slots, and reports to the scheduler.
+
+The scheduler *offers* a task, through the queues of a tier or directly to this worker's reply address. The worker
+*claims* it, and starts it when the scheduler has *granted* the claim. A *ticket* identifies one attempt at a task.
+
+`Assignments` decides what to do about each event, and `Worker` carries that out. All of this happens on one thread. The
+other threads (the consumer of offers, the publisher and the slots) hand it their events as callbacks in a queue.
+"""
 
 import logging
 import math
@@ -49,13 +56,17 @@ from rmqcluster.tasks.worker.slots import Slots
 log = logging.getLogger("rmqcluster.worker")
 
 TICK_SECONDS = 0.1
-SECRETS_SECONDS = 0.5  # between two looks at their directory
+SECRETS_SECONDS = 0.5  # how often the directory of secrets is listed
 DRAIN_LOG_SECONDS = 30.0
-CUT_OFF_SECONDS = 60.0  # without a broker, until a worker stops draining: its leases have long ended
-REPORT_SECONDS, REPORT_LIVES_SECONDS = 2.0, 20.0
-CLOSE_SECONDS, REFUSED_SECONDS = 5.0, 5.0
-LAST_WORDS_SECONDS = 5.0  # after a stop, while no broker answers
-OFFERS_HEARTBEAT_SECONDS = 8  # a hung worker's offers return after two to three times as long
+# A draining worker gives up after this long without a broker, because its tasks' leases have long expired by
+# then.
+CUT_OFF_SECONDS = 60.0
+REPORT_SECONDS = 2.0  # between two regular reports
+REPORT_LIVES_SECONDS = 20.0  # the TTL of a report
+CLOSE_SECONDS = 5.0
+REFUSED_SECONDS = 5.0  # the pause before the consumer of offers is started again
+LAST_WORDS_SECONDS = 5.0  # how long after the drain the worker still tries to send results
+OFFERS_HEARTBEAT_SECONDS = 8  # A broker requeues a hung worker's offers after two to three times this AMQP heartbeat.
 PREFETCH = 10
 ABILITIES = (VALUES, CONCURRENCY, RESERVED_OFFERS, IDEMPOTENT)
 DISK_FULL = "takes no tasks while its disk is full"
@@ -63,40 +74,55 @@ DISK_FULL = "takes no tasks while its disk is full"
 
 @dataclass(frozen=True, slots=True)
 class WorkerSettings:
+    """What a worker may run, and how."""
+
     tier: str
     slots: int
-    directory: Path  # of the executables that may be run
-    stop_seconds: float = 8.0  # for what still runs when the worker stops
-    modules: tuple[str, ...] = ()  # whose functions may be run
-    secrets: Path | None = None  # a directory with one file for each
+    directory: Path  # holds the executables that may be run
+    stop_seconds: float = 8.0  # how long running tasks may go on once the worker is stopping
+    modules: tuple[str, ...] = ()  # the modules whose functions may be run
+    secrets: Path | None = None  # a directory with one file for each secret
     scheduler_user: str = "scheduler"  # the account whose direct offers are taken
-    environment: Mapping[str, str] = field(default_factory=dict, repr=False)  # of the imports and the tasks
+    environment: Mapping[str, str] = field(default_factory=dict, repr=False)  # variables for the imports and tasks
     in_place: bool = False  # for development: functions get this process's user, variables and directory
-    on_run: Callable[[Offer | Result], object] = lambda _: None  # at the start and at the end of each
+    on_run: Callable[[Offer | Result], object] = lambda _: None  # called when a task starts, and when it ends
 
 
 class Worker:
-    """Works from `run` until `stop` is called, from any thread or signal handler."""
+    """A worker. `run` works until `stop` is called, which any thread or signal handler may do."""
 
     def __init__(self, settings: WorkerSettings, servers: Servers) -> None:
-        self._settings, self._servers = settings, servers
-        self._me, self._name = uuid.uuid4().hex, socket.gethostname()
-        self._account = servers.listed[0].user  # the broker refuses another one
-        self._assignments = Assignments(self._me, settings.slots)
+        self._settings = settings
+        self._servers = servers
+        self._id = uuid.uuid4().hex
+        self._name = socket.gethostname()
+        self._account = servers.listed[0].user  # The broker refuses a message with any other `user_id`.
+        self._assignments = Assignments(self._id, settings.slots)
         self._events: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
-        self._deliveries: dict[Ticket, Delivery] = {}
-        self._unsent: list[Result | Release] = []
-        self._outbox: list[TaskClaim | Result | Release] = []
-        self._place, self._is_full = Path(tempfile.gettempdir()), False
-        self._secrets, self._secrets_at = secret_names(settings.secrets), 0.0
-        self._told: tuple[object, ...] = ()  # what the last report said that cannot wait for the next
+        self._deliveries: dict[Ticket, Delivery] = {}  # offers from the queues that are not yet acknowledged
+        self._unsent: list[Result | Release] = []  # failed to publish, and sent again with the next regular report
+        self._outbox: list[TaskClaim | Result | Release] = []  # waiting for the next `_flush`
+        self._temp_directory = Path(tempfile.gettempdir())
+        self._is_disk_full = False
+        self._secrets = secret_names(settings.secrets)
+        self._secrets_at = 0.0  # when the directory of secrets is listed next
+        # The parts of the last report that must be reported at once when they change.
+        self._reported_state: tuple[object, ...] = ()
         self._report_at = self._log_at = self._connected_at = 0.0
-        self._ends_at, self._ended_at = math.inf, -math.inf  # the time to drain; the last task
+        self._drain_ends_at = math.inf  # infinite until the drain begins
+        self._last_task_ended_at = -math.inf
         self._is_hurried = self._has_warned = False
-        self._stopping, self._wants = Event(), Event()
-        what = settings.slots, self._me, settings.directory, self._on_result
+        self._stopping = Event()
+        self._wants_offers = Event()  # set while there is room for an offer from the queues
         self._slots = Slots(
-            *what, settings.modules, settings.secrets, environment=settings.environment, in_place=settings.in_place
+            settings.slots,
+            self._id,
+            settings.directory,
+            self._on_result,
+            settings.modules,
+            settings.secrets,
+            environment=settings.environment,
+            in_place=settings.in_place,
         )
         self._publisher = Publisher(servers, name=f"worker {self._name}", on_reply=self._on_reply)
 
@@ -105,34 +131,38 @@ class Worker:
         self._stopping.set()
 
     def stop_now(self) -> None:
-        """End the tasks, and give them back."""
+        """Stop without waiting: end the running tasks, and give them back to the scheduler."""
         self._is_hurried = True
         if not self._stopping.is_set():
             self.stop()
 
     def run(self) -> None:
-        slots, tier = self._settings.slots, self._settings.tier
+        """Take and run tasks on this thread, until the worker has been stopped and has drained."""
+        slots = self._settings.slots
+        tier = self._settings.tier
         log.info("worker %s: %d slots of tier %s; %s", self._name, slots, tier, protections(self._settings.in_place))
         if self._slots.functions:
             log.info("functions: %s", printable(", ".join(self._slots.functions)))
         Thread(target=self._take, name="offers", daemon=True).start()
         try:
             self._work()
-        finally:  # nothing runs on that nobody hears of
+        finally:  # Even after an error, leave no task running whose result nobody would report.
             self._stopping.set()
-            self._wants.set()
+            self._wants_offers.set()
             self._slots.close()
             self._publisher.close(CLOSE_SECONDS)
 
     def _work(self) -> None:
+        """Handle events and tick regularly, until the drain is complete or its time has run out."""
         tick_at = 0.0
         while not self._assignments.is_done:
             with suppress(queue.Empty):
                 self._events.get(timeout=max(0.0, tick_at - time.monotonic()))()
-            for _ in range(self._events.qsize()):  # what they have to say leaves together
+            # Handle all waiting events first, so that their messages are sent together.
+            for _ in range(self._events.qsize()):
                 self._events.get()()
             now = time.monotonic()
-            if now > self._ends_at + LAST_WORDS_SECONDS:
+            if now > self._drain_ends_at + LAST_WORDS_SECONDS:
                 log.warning("the results of some tasks could not be sent: they run again if their definitions allow it")
                 return
             if now >= tick_at or self._stopping.is_set():
@@ -141,61 +171,90 @@ class Worker:
                 self._flush()
             elif not self._may_gather():
                 self._flush()
-            if (wants := self._assignments.has_room(now) and not self._is_full) != self._wants.is_set():
-                (self._wants.set if wants else self._wants.clear)()
+            wants_offers = self._assignments.has_room(now) and not self._is_disk_full
+            if wants_offers != self._wants_offers.is_set():
+                if wants_offers:
+                    self._wants_offers.set()
+                else:
+                    self._wants_offers.clear()
 
     def _tick(self, now: float) -> None:
+        """Do the periodic work: drain, time out waiting tasks, check the disk and secrets, and report if due."""
         if self._stopping.is_set():
             self._drain(now)
         self._do(self._assignments.tick(now))
         self._look_at_disk()
         if now >= self._secrets_at:
-            self._secrets, self._secrets_at = secret_names(self._settings.secrets), now + SECRETS_SECONDS
+            self._secrets = secret_names(self._settings.secrets)
+            self._secrets_at = now + SECRETS_SECONDS
         report = self._report(now)
+        # The scheduler knows of each definition's first shared slot, so only further ones are news to it.
+        extra_slots = len(report.shared_slots) - len(set(report.shared_slots))
         # A new channel has a new address for replies, which the scheduler learns from a report.
-        spread = len(report.shared_slots) - len(set(report.shared_slots))  # it knows of each definition's first slot
-        news = report.slots, report.trusts, report.secrets, report.draining, spread, self._publisher.channels_opened
-        if news != self._told or now >= self._report_at:
-            self._told = news
-            self._flush()  # a claim in the report must not overtake the result that has freed its slot
+        state = (
+            report.slots,
+            report.trusts,
+            report.secrets,
+            report.draining,
+            extra_slots,
+            self._publisher.channels_opened,
+        )
+        if state != self._reported_state or now >= self._report_at:
+            self._reported_state = state
+            self._flush()  # A claim in the report must not overtake the result that has freed its slot.
             self._publish_report(report)
         if now >= self._report_at:
             self._report_at = now + REPORT_SECONDS
-            unsent, self._unsent = self._unsent, []
+            unsent = self._unsent
+            self._unsent = []
             self._do([Send(message) for message in unsent])
 
     def _drain(self, now: float) -> None:
-        if self._ends_at == math.inf:
-            self._ends_at, self._connected_at = now + self._settings.stop_seconds, now
+        """Begin or continue the drain: wait for the running tasks, and end them when the time is up."""
+        if self._drain_ends_at == math.inf:
+            self._drain_ends_at = now + self._settings.stop_seconds
+            self._connected_at = now
             self._do(self._assignments.stop())
         if self._publisher.server is not None:
             self._connected_at = now
-        elif now - self._connected_at > CUT_OFF_SECONDS and now < self._ends_at:
+        elif now - self._connected_at > CUT_OFF_SECONDS and now < self._drain_ends_at:
             log.warning("draining: no broker was reached for %g s", CUT_OFF_SECONDS)
-            self._ends_at = now
+            self._drain_ends_at = now
         if self._is_hurried:
-            self._ends_at = min(self._ends_at, now)
-        if now >= self._ends_at:
+            self._drain_ends_at = min(self._drain_ends_at, now)
+        if now >= self._drain_ends_at:
             if acts := self._assignments.end_all():
-                log.warning("draining is over: ending %s", self._awaited())
+                log.warning("draining is over: ending %s", self._running_tasks_text())
             self._do(acts)
         elif now >= self._log_at and self._assignments.running:
-            self._log_at, left = now + DRAIN_LOG_SECONDS, self._ends_at - now
-            log.info("draining: waiting up to %.0f s for %s; a second signal ends that now", left, self._awaited())
+            self._log_at = now + DRAIN_LOG_SECONDS
+            remaining = self._drain_ends_at - now
+            log.info(
+                "draining: waiting up to %.0f s for %s; a second signal ends that now",
+                remaining,
+                self._running_tasks_text(),
+            )
         elif now >= self._log_at and self._unsent:
             self._log_at = now + DRAIN_LOG_SECONDS
-            log.info("draining: waiting up to %.0f s for a broker to take the last results", self._ends_at - now)
+            log.info("draining: waiting up to %.0f s for a broker to take the last results", self._drain_ends_at - now)
 
-    def _awaited(self) -> str:
-        return printable(", ".join(f"{one.name} {one.ticket.task}" for one in self._assignments.running))
+    def _running_tasks_text(self) -> str:
+        return printable(", ".join(f"{offer.name} {offer.ticket.task}" for offer in self._assignments.running))
 
     def _look_at_disk(self) -> None:
-        """Tasks fail fast on a full disk, so this worker would get most of them, and use up their tries."""
-        was_full, self._is_full = self._is_full, is_full(self._place)
-        if self._is_full != was_full:
-            log.warning("%s: this worker %s", self._place, DISK_FULL if self._is_full else "has room again")
+        """Check whether the temporary directory is full, and log a change.
+
+        Tasks fail fast on a full disk, so this worker would get most of them, and use up their tries.
+        """
+        was_full = self._is_disk_full
+        self._is_disk_full = is_full(self._temp_directory)
+        if self._is_disk_full != was_full:
+            log.warning(
+                "%s: this worker %s", self._temp_directory, DISK_FULL if self._is_disk_full else "has room again"
+            )
 
     def _do(self, acts: Sequence[Act]) -> None:
+        """Carry out what `Assignments` has decided. Messages are only queued; `_flush` publishes them."""
         for act in acts:
             if isinstance(act, Send):
                 self._outbox.append(act.message)
@@ -208,14 +267,21 @@ class Worker:
                 self._slots.end(act.ticket)
 
     def _may_gather(self) -> bool:
-        """Until the next tick at most: results that arrive together cost the brokers one write to their disks."""
+        """Tell whether the outbox may wait for more results, until the next tick at most.
+
+        Results that arrive together cost the brokers a single write to their disks.
+        """
         return self._assignments.can_go_on and all(isinstance(message, Result) for message in self._outbox)
 
     def _flush(self) -> None:
-        """Results leave before the claims for their slots."""
-        messages, self._outbox, bundled = self._outbox, [], list[TaskClaim]()
-        for message in sorted(messages, key=lambda one: isinstance(one, TaskClaim)):
-            # A scheduler that makes direct offers or allows reservations reads bundles.
+        """Publish the outbox. Results are sent before the claims for the slots that they have freed."""
+        messages = self._outbox
+        self._outbox = []
+        bundled = list[TaskClaim]()
+        for message in sorted(messages, key=lambda queued: isinstance(queued, TaskClaim)):
+            # A claim without an unacknowledged delivery is for a direct offer or a reserved task. It can go into
+            # a bundle (one AMQP message with many claims), since a scheduler that has those features also reads
+            # bundles.
             if isinstance(message, TaskClaim) and message.ticket not in self._deliveries:
                 bundled.append(message)
             else:
@@ -228,7 +294,8 @@ class Worker:
 
     def _send(self, message: TaskClaim | Result | Release) -> None:
         properties = BasicProperties(type=message.kind, reply_to=REPLIES, user_id=self._account)
-        if isinstance(message, Result):  # others may read the results, too: the broker routes it by both keys
+        # Others may subscribe to results too, so the CC header adds a second routing key.
+        if isinstance(message, Result):
             outcome = "failed" if message.error else "success"
             properties.headers = {"CC": [f"results.{outcome}.{message.name}"]}
         self._publish(f"scheduler.{message.kind}", encode(message), properties, [message])
@@ -236,12 +303,18 @@ class Worker:
     def _publish(
         self, key: str, body: bytes, properties: BasicProperties, messages: Sequence[TaskClaim | Result | Release]
     ) -> None:
-        sent = self._publisher.publish(WORDS, key, body, properties)
-        sent.add_done_callback(lambda done: self._events.put(partial(self._heard_of, messages, done)))
+        """Publish a body that contains `messages`, and let the main loop handle the confirm or the failure."""
+        confirmation = self._publisher.publish(WORDS, key, body, properties)
+        confirmation.add_done_callback(lambda future: self._events.put(partial(self._handle_confirm, messages, future)))
 
-    def _heard_of(self, messages: Sequence[TaskClaim | Result | Release], sent: "Future[Receipt]") -> None:
-        """What is not safe is sent again; the scheduler recognises it by its ticket. Reports repeat the claims."""
-        error = sent.exception()
+    def _handle_confirm(
+        self, messages: Sequence[TaskClaim | Result | Release], confirmation: "Future[Receipt]"
+    ) -> None:
+        """Pass confirmed messages on to `Assignments`, or keep failed results and releases to send them again.
+
+        The scheduler recognises a duplicate by its ticket. A failed claim is not kept, because reports repeat it.
+        """
+        error = confirmation.exception()
         for message in messages:
             if error is None:
                 self._do(self._assignments.confirmed(message, time.monotonic()))
@@ -250,51 +323,82 @@ class Worker:
                 self._unsent.append(message)
 
     def _settle(self, ticket: Ticket) -> None:
+        """Acknowledge this ticket's offer, if it came from a queue and is still unacknowledged."""
         delivery = self._deliveries.pop(ticket, None)
         if delivery is not None:
-            with suppress(DeliveryLost):  # it comes again, and is settled then
+            with suppress(DeliveryLost):  # The broker redelivers it, and it is acknowledged then.
                 delivery.ack()
 
     def _report(self, now: float) -> WorkerReport:
-        settings, granted, claimed = self._settings, self._assignments.granted, self._assignments.claimed
-        slots, words = (0, DISK_FULL) if self._is_full else (settings.slots, protections(settings.in_place))
-        if draining := self._ends_at < math.inf:
-            slots = self._assignments.load  # a leader counts its tasks against the slots of all workers
-        trusts = "" if draining or self._is_full else settings.scheduler_user
-        what = settings.tier, slots, granted, claimed, now, words, trusts
-        has = self._slots.functions, self._secrets
-        reserved, shared = self._assignments.reserved, self._assignments.shared_slots
-        return WorkerReport(self._me, self._name, *what, *has, draining, reserved, ABILITIES, shared)
+        """Build the report of what this worker can run and which tasks it holds, without their logs."""
+        settings = self._settings
+        granted = self._assignments.granted
+        claimed = self._assignments.claimed
+        if self._is_disk_full:
+            slots = 0
+            description = DISK_FULL
+        else:
+            slots = settings.slots
+            description = protections(settings.in_place)
+        if draining := self._drain_ends_at < math.inf:
+            # Report only the slots in use: the leading scheduler counts all tasks against the slots of all
+            # workers.
+            slots = self._assignments.load
+        trusts = "" if draining or self._is_disk_full else settings.scheduler_user
+        return WorkerReport(
+            worker=self._id,
+            name=self._name,
+            tier=settings.tier,
+            slots=slots,
+            granted=granted,
+            claimed=claimed,
+            at=now,
+            protections=description,
+            trusts=trusts,
+            functions=self._slots.functions,
+            secrets=self._secrets,
+            draining=draining,
+            reserved=self._assignments.reserved,
+            abilities=ABILITIES,
+            shared_slots=self._assignments.shared_slots,
+        )
 
-    def _publish_report(self, one: WorkerReport) -> None:
-        """Only the newest one matters, so none waits for long."""
-        with_logs = replace(one, logs=self._slots.logs.take(set(one.granted), one.at))
+    def _publish_report(self, report: WorkerReport) -> None:
+        """Publish the report to the scheduler with the running tasks' logs, and to the metrics exchange without.
+
+        Only the newest report matters, so each one expires soon, and is dropped if the publisher is full.
+        """
+        with_logs = replace(report, logs=self._slots.logs.take(set(report.granted), report.at))
         expires = str(int(1000 * REPORT_LIVES_SECONDS))
-        routes = (WORDS, "scheduler.report", REPLIES, with_logs), (METRICS, f"metrics.node.{self._name}", None, one)
-        for exchange, key, reply_to, report in routes:
-            properties = BasicProperties(type=one.kind, reply_to=reply_to, user_id=self._account, expiration=expires)
+        routes = (WORDS, "scheduler.report", REPLIES, with_logs), (METRICS, f"metrics.node.{self._name}", None, report)
+        for exchange, key, reply_to, message in routes:
+            properties = BasicProperties(type=report.kind, reply_to=reply_to, user_id=self._account, expiration=expires)
             with suppress(Full):
-                self._publisher.publish(exchange, key, encode(report), properties, timeout=REPORT_SECONDS)
+                self._publisher.publish(exchange, key, encode(message), properties, timeout=REPORT_SECONDS)
 
-    def _ended(self, result: Result) -> None:
+    def _handle_result(self, result: Result) -> None:
         self._settings.on_run(result)
-        self._ended_at = time.monotonic()
+        self._last_task_ended_at = time.monotonic()
         if result.error:
             self._look_at_disk()
-        self._do(self._assignments.ended(result, self._ended_at))
+        self._do(self._assignments.ended(result, self._last_task_ended_at))
 
-    def _replied(self, orders: Sequence[TaskMessage], sender: str | None) -> None:
+    def _handle_reply(self, orders: Sequence[TaskMessage], sender: str | None) -> None:
+        """Handle what has arrived at this worker's reply address: grants, drops and direct offers."""
         for order in orders:
             if isinstance(order, Grant | Drop):
                 self._do(self._assignments.heard(order, time.monotonic()))
             elif isinstance(order, Offer):
-                self._addressed(order, sender)
+                self._handle_direct_offer(order, sender)
 
-    def _addressed(self, offer: Offer, sender: str | None) -> None:
-        """Any account can send a reply, but the broker lets none put another one's name on it."""
+    def _handle_direct_offer(self, offer: Offer, sender: str | None) -> None:
+        """Accept a direct offer if the scheduler's account has sent it.
+
+        Any account can publish to the reply address, but the broker lets none put another's name in `user_id`.
+        """
         trusted = self._settings.scheduler_user
         if sender == trusted:
-            if not self._is_full:  # else the scheduler takes it back after the next report
+            if not self._is_disk_full:  # Otherwise the scheduler takes the offer back after the next report.
                 self._do(self._assignments.offered(offer, time.monotonic()))
         elif not self._has_warned:
             self._has_warned = True
@@ -304,50 +408,62 @@ class Worker:
                 trusted,
             )
 
-    # ---- on other threads ----
+    # ---- the consumer of offers and the callbacks, which run on other threads (except `_offered`) ----
 
     def _take(self) -> None:
-        """Offers come only while there is room, so that they are not kept from other workers."""
-        trouble = ""
+        """Consume offers whenever there is room, until the worker stops.
+
+        A full worker has no consumer, because its prefetch would keep offers from other workers.
+        """
+        last_error = ""
         while not self._stopping.is_set():
-            self._wants.wait()
+            self._wants_offers.wait()
             if self._stopping.is_set():
                 return
             try:
                 self._take_offers()
-            except (Refused, RuntimeError) as error:  # an account may come later, and a thread that cannot start now
-                log.log(logging.DEBUG if str(error) == trouble else logging.WARNING, "%s; trying again", error)
-                trouble = str(error)
+            except (Refused, RuntimeError) as error:
+                # Both may pass: the account may be created later, and a thread may be able to start later.
+                log.log(logging.DEBUG if str(error) == last_error else logging.WARNING, "%s; trying again", error)
+                last_error = str(error)
                 self._stopping.wait(REFUSED_SECONDS)
 
     def _take_offers(self) -> None:
-        """No id is remembered: a database that was restored makes new offers under old ids."""
+        """Connect to the tier's queues, and pass offers to the main loop for as long as there is room.
+
+        The consumer does not filter duplicates (`window=0`): a restored database makes new offers under old ids.
+        """
         queues = queues_of(self._settings.tier)
         servers = self._servers.with_heartbeat(OFFERS_HEARTBEAT_SECONDS)
         with Consumer(queues, servers, prefetch=PREFETCH, window=0, name="offers") as consumer:
-            while not self._stopping.is_set() and (self._wants.is_set() or self._has_room_soon()):
-                if self._wants.wait(TICK_SECONDS):
+            while not self._stopping.is_set() and (self._wants_offers.is_set() or self._has_room_soon()):
+                if self._wants_offers.wait(TICK_SECONDS):
                     with suppress(TimeoutError):
                         delivery = consumer.get(TICK_SECONDS)
                         self._events.put(partial(self._offered, delivery))
 
     def _has_room_soon(self) -> bool:
-        """Among short tasks a worker is full for moments, and a new connection takes longer than they do."""
-        return not self._is_full and time.monotonic() - self._ended_at < WAIT_SECONDS
+        """Tell whether a task has ended so recently that the consumer should stay connected.
+
+        With short tasks a worker is full only for moments, and reconnecting would take longer than they do.
+        """
+        return not self._is_disk_full and time.monotonic() - self._last_task_ended_at < WAIT_SECONDS
 
     def _on_reply(self, properties: BasicProperties, body: bytes) -> None:
         with suppress(ValueError):
-            self._events.put(partial(self._replied, unpacked(properties.type, body), properties.user_id))
+            self._events.put(partial(self._handle_reply, unpacked(properties.type, body), properties.user_id))
 
     def _on_result(self, result: Result) -> None:
-        self._events.put(partial(self._ended, result))
+        self._events.put(partial(self._handle_result, result))
 
     def _offered(self, delivery: Delivery) -> None:
+        """Handle a delivery from the tier's queues, on the main thread. An invalid offer is dead-lettered."""
         try:
             offer = decode(delivery.properties.type, delivery.body)
             if not isinstance(offer, Offer):
                 raise ValueError("no offer")
-            if offer.function or offer.environment or offer.secrets:  # every worker's account may publish there
+            # Every worker's account may publish to these queues, so their offers are not trusted with these fields.
+            if offer.function or offer.environment or offer.secrets:
                 raise ValueError("only the scheduler's direct offers may have a function, an environment or secrets")
             if offer.reserved_at is not None:
                 raise ValueError("only the scheduler's direct offers may bring a reservation")
@@ -356,7 +472,7 @@ class Worker:
             with suppress(DeliveryLost):
                 delivery.reject()
             return
-        if self._is_full:  # it was under way when the disk filled up
+        if self._is_disk_full:  # The offer was already on its way when the disk filled up.
             with suppress(DeliveryLost):
                 delivery.reject(requeue=True)
             return
@@ -365,6 +481,6 @@ class Worker:
 
 
 def protections(in_place: bool = False) -> str:
-    """What keeps tasks within their limits here, in words."""
+    """Return a description, for operators, of what keeps tasks within their limits on this worker."""
     user = "a user for each slot" if os.geteuid() == 0 and not in_place else "the worker's own user"
     return f"{user}; setrlimit and polling; no cgroup or PID namespace for a task"
