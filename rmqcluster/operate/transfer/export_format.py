@@ -1,6 +1,7 @@
-"""The export: JSON Lines, first what it is and then one message a line. Pure.
+"""Writes and reads the file format of `messages export` and `messages import`. Pure.
 
-Text that is not UTF-8, and a number that JSON lacks, is `{"base64": …}`. A header is `[name, type, value]`.
+The file is JSON Lines. The first line names the format, and each further line is one message. A header is written as
+`[name, type, value]`. Text that is not UTF-8, and a number that JSON cannot express, is written as `{"base64": …}`.
 """
 
 import base64
@@ -26,37 +27,41 @@ from rmqcluster.operate.transfer.content import (
     split_properties,
 )
 
-FORMAT, VERSION = "rmqcluster-messages", 1
+FORMAT = "rmqcluster-messages"
+VERSION = 1
 MIB = 1024 * 1024
 LINE_BYTES_MAX = 700 * MIB  # RabbitMQ's largest message, 512 MiB, in base64
-PROPERTIES_BYTES_MAX = 128 * 1024 - 20  # what one frame carries
-TEXT_BYTES_MAX = MIB  # a longer body is always base64, since escapes can make text six times as long
-VALUES_MAX, DEPTH_MAX, SHORT_MAX = 500_000, 40, 255
-EXPIRATION_MAX = 315_360_000_000  # ten years
+PROPERTIES_BYTES_MAX = 128 * 1024 - 20  # what fits into one AMQP frame
+TEXT_BYTES_MAX = MIB  # A longer body is always base64, since escapes can make text six times as long.
+VALUES_MAX = 500_000  # JSON values in one line
+DEPTH_MAX = 40  # how deeply headers may be nested
+SHORT_MAX = 255  # the bytes of an AMQP short string
+EXPIRATION_MAX = 315_360_000_000  # ten years, in milliseconds
 _TAGS = {name: tag for tag, (name, _) in FIELD_TYPES.items()}
 _NO_MEMORY = "there is not enough memory here to read it; a line takes about five times its length"
 _KEYS = {"exchange", "routing_key", "properties", "body"}
 
 
 def first_line(vhost: str, queue: str) -> bytes:
+    """Return the line with which an export of this queue begins."""
     return _line({"format": FORMAT, "version": VERSION, "vhost": vhost, "queue": queue})
 
 
 def message_line(message: RawMessage) -> bytes:
-    """Raises OperationRefused for a message that could not be imported again."""
+    """Return the line for one message. Raises OperationRefused if it could not be imported again."""
     if len(message.properties) > PROPERTIES_BYTES_MAX:
         raise OperationRefused(f"a message has over {PROPERTIES_BYTES_MAX} bytes of properties, and cannot be exported")
-    properties = {
-        name: _fields(raw, 1) if name == "headers" else int.from_bytes(raw) if _is_number(name) else _text(raw)
-        for name, raw in split_properties(message.properties).items()
-    }
+    properties = {name: _property_to_json(name, raw) for name, raw in split_properties(message.properties).items()}
     body = _text(message.body) if len(message.body) <= TEXT_BYTES_MAX else _base64(message.body)
     route = {"exchange": _text(message.exchange), "routing_key": _text(message.routing_key)}
     return _line({**route, "properties": properties, "body": body})
 
 
 def read_export(read_line: Callable[[int], bytes], name: str) -> Iterator[RawMessage]:
-    """`read_line` is a file's `readline`. Raises OperationRefused at the first bad line, with its number."""
+    """Yield the messages of an export. `read_line` is the file's `readline`, and `name` is its name for errors.
+
+    Raises OperationRefused at the first bad line, with that line's number.
+    """
     has_begun = False
     for number in count(1):
         try:
@@ -64,30 +69,37 @@ def read_export(read_line: Callable[[int], bytes], name: str) -> Iterator[RawMes
                 break
             if (document := _document(line)) is None:
                 continue
-            if "format" in document or not has_begun:  # exports may be joined
+            if "format" in document or not has_begun:  # Exports may be concatenated, so a first line may come again.
                 has_begun = _check_format(document)
                 continue
             message = _message(document)
         except (ValueError, MemoryError) as error:
-            words = f"{printable(name)}, line {number}: {printable(str(error), 300) or _NO_MEMORY}"
-            raise OperationRefused(words, code="bad_line") from None
-        del line, document
+            problem = f"{printable(name)}, line {number}: {printable(str(error), 300) or _NO_MEMORY}"
+            raise OperationRefused(problem, code="bad_line") from None
+        del line, document  # They may be huge, so free them before the message is processed.
         yield message
     if not has_begun:
         raise OperationRefused(f"{printable(name)} is empty; give a file that `messages export` wrote", code="bad_line")
 
 
 def _whole_line(read_line: Callable[[int], bytes]) -> bytes:
-    """In parts: one large read takes twice the line's memory. Its length is found even if it cannot be kept."""
+    """Read one line in parts, because a single large read takes twice the line's memory.
+
+    If memory runs out, the rest of the line is still measured. So a line that is too long raises ValueError, and only
+    one of an allowed length raises MemoryError.
+    """
     parts: list[bytes] = []
-    size, is_kept, part = 0, True, b""
+    size = 0
+    is_kept = True
+    part = b""
     while not part.endswith(b"\n"):
         try:
             part = read_line(MIB)
         except MemoryError:
             if not parts:
                 raise
-            parts, is_kept = [], False
+            parts = []
+            is_kept = False
             continue
         if not part:
             break
@@ -104,6 +116,14 @@ def _line(document: object) -> bytes:
     return json.dumps(document, separators=(",", ":")).encode() + b"\n"
 
 
+def _property_to_json(name: str, raw: bytes) -> object:
+    if name == "headers":
+        return _fields_to_json(raw, 1)
+    if _is_number(name):
+        return int.from_bytes(raw)
+    return _text(raw)
+
+
 def _is_number(name: str) -> bool:
     return isinstance(PROPERTIES[name], int)
 
@@ -113,35 +133,38 @@ def _base64(raw: bytes | bytearray) -> dict[str, str]:
 
 
 def _text(raw: bytes | bytearray) -> str | dict[str, str]:
+    """Return the bytes as text if they are UTF-8, and otherwise in base64."""
     try:
         return raw.decode()
     except UnicodeDecodeError:
         return _base64(raw)
 
 
-def _fields(raw: bytes, depth: int, *, named: bool = True) -> list[list[object]]:
+def _fields_to_json(raw: bytes, depth: int, *, named: bool = True) -> list[list[object]]:
+    """Return a raw table as a list of `[name, type, value]`, or a raw array as a list of `[type, value]`."""
     if depth > DEPTH_MAX:
         raise OperationRefused(f"a message has headers nested over {DEPTH_MAX} deep, and cannot be exported")
     return [
-        [*([_text(name)] if named else []), FIELD_TYPES[tag][0], _value(tag, value, depth)]
+        [*([_text(name)] if named else []), FIELD_TYPES[tag][0], _value_to_json(tag, value, depth)]
         for name, tag, value in split_fields(raw, named=named)
     ]
 
 
-def _value(tag: bytes, raw: bytes, depth: int) -> object:
-    kind, form = FIELD_TYPES[tag]
+def _value_to_json(tag: bytes, raw: bytes, depth: int) -> object:
+    """Return the raw value of one field as JSON. A decimal becomes two numbers, and void becomes None."""
+    kind, struct_format = FIELD_TYPES[tag]
     if kind in ("table", "array"):
-        return _fields(raw, depth + 1, named=kind == "table")
-    if form is None:
+        return _fields_to_json(raw, depth + 1, named=kind == "table")
+    if struct_format is None:
         return _text(raw)
-    numbers = struct.unpack(form, raw)
+    numbers = struct.unpack(struct_format, raw)
     if not all(map(math.isfinite, numbers)):
         return _base64(raw)
     return numbers[0] if len(numbers) == 1 else numbers or None
 
 
 def _document(line: bytes) -> dict[str, Any] | None:
-    """None for a blank line."""
+    """Parse a line into a JSON object, or return None if it is blank. Raises ValueError, with advice."""
     try:
         text = line.removeprefix(codecs.BOM_UTF8).decode()
     except UnicodeDecodeError:
@@ -160,6 +183,7 @@ def _document(line: bytes) -> dict[str, Any] | None:
 
 
 def _check_format(document: dict[str, Any]) -> bool:
+    """Return True if this is the first line of an export that this release can read. Raises ValueError otherwise."""
     if document.get("format") != FORMAT:
         raise ValueError(f'an export begins with {{"format":"{FORMAT}","version":{VERSION}}}')
     if type(version := document.get("version")) is not int or version != VERSION:
@@ -168,28 +192,30 @@ def _check_format(document: dict[str, Any]) -> bool:
 
 
 def _message(document: dict[str, Any]) -> RawMessage:
-    given = document.get("properties", {})
-    if not isinstance(given, dict):
+    """Build a message from its line's JSON. Raises ValueError if it is malformed, or if the broker would refuse it."""
+    json_properties = document.get("properties", {})
+    if not isinstance(json_properties, dict):
         raise ValueError("properties must be an object")
-    if unknown := (document.keys() - _KEYS) | (given.keys() - PROPERTIES.keys()):
+    if unknown := (document.keys() - _KEYS) | (json_properties.keys() - PROPERTIES.keys()):
         raise ValueError(f"the key {json.dumps(min(unknown))} is unknown")
     if "body" not in document:
         raise ValueError("it has no body")
-    values = {name: _property(name, value) for name, value in given.items()}
-    expiration = values.get("expiration", b"0").removeprefix(b"+")
+    raw_values = {name: _encode_property(name, value) for name, value in json_properties.items()}
+    expiration = raw_values.get("expiration", b"0").removeprefix(b"+")
     if not expiration.isdigit() or int(expiration) > EXPIRATION_MAX:
         raise ValueError("expiration must be milliseconds, of at most ten years")
-    if any(name in (b"CC", b"BCC") and tag != b"A" for name, tag, _ in split_fields(values.get("headers", b""))):
+    if any(name in (b"CC", b"BCC") and tag != b"A" for name, tag, _ in split_fields(raw_values.get("headers", b""))):
         raise ValueError("the headers CC and BCC must be arrays")
-    if len(properties := join_properties(values)) > PROPERTIES_BYTES_MAX:
+    if len(properties := join_properties(raw_values)) > PROPERTIES_BYTES_MAX:
         raise ValueError(f"its properties take more than {PROPERTIES_BYTES_MAX} bytes")
     exchange, key = (_short(document.get(name, ""), name) for name in ("exchange", "routing_key"))
     return RawMessage(exchange, key, properties, _bytes(document["body"], "body"))
 
 
-def _property(name: str, value: object) -> bytes:
+def _encode_property(name: str, value: object) -> bytes:
+    """Return the raw value of a property from its JSON."""
     if name == "headers":
-        return _joined(value, "headers", 1)
+        return _encode_fields(value, "headers", 1)
     if not isinstance(size := PROPERTIES[name], int):
         return _short(value, name)
     if type(value) is not int or not 0 <= value < 256**size:
@@ -197,45 +223,54 @@ def _property(name: str, value: object) -> bytes:
     return value.to_bytes(size)
 
 
-def _bytes(value: object, what: str) -> bytes:
+def _bytes(value: object, label: str) -> bytes:
+    """Return the bytes that a JSON string or a base64 object stands for. `label` names the value in an error."""
     with suppress(ValueError, TypeError):
         if isinstance(value, str):
             return value.encode()
         if isinstance(value, dict) and value.keys() == {"base64"}:
             return base64.b64decode(value["base64"], validate=True)
-    raise ValueError(f'{what} must be text, or {{"base64": "…"}} with valid base64')
+    raise ValueError(f'{label} must be text, or {{"base64": "…"}} with valid base64')
 
 
-def _short(value: object, what: str) -> bytes:
-    if len(raw := _bytes(value, what)) > SHORT_MAX:
-        raise ValueError(f"{what} is longer than {SHORT_MAX} bytes")
+def _short(value: object, label: str) -> bytes:
+    """Return the bytes of a value that must fit into an AMQP short string."""
+    if len(raw := _bytes(value, label)) > SHORT_MAX:
+        raise ValueError(f"{label} is longer than {SHORT_MAX} bytes")
     return raw
 
 
-def _joined(rows: object, what: str, depth: int, *, named: bool = True) -> bytes:
+def _encode_fields(rows: object, description: str, depth: int, *, named: bool = True) -> bytes:
+    """Return a raw table, or with `named=False` a raw array, from its JSON. `description` names it in an error."""
     if depth > DEPTH_MAX:
         raise ValueError(f"its headers are nested over {DEPTH_MAX} deep")
     if not isinstance(rows, list) or not all(isinstance(row, list) and len(row) == 2 + named for row in rows):
-        raise ValueError(f"{what} must be a list of {'[name, type, value]' if named else '[type, value]'}")
+        raise ValueError(f"{description} must be a list of {'[name, type, value]' if named else '[type, value]'}")
     parts = []
     for *name, kind, value in rows:
-        label = f"the header {json.dumps(name[0])[:80]}" if named else what
+        label = f"the header {json.dumps(name[0])[:80]}" if named else description
         if not isinstance(kind, str) or kind not in _TAGS:
             raise ValueError(f"the type of {label} must be one of {', '.join(_TAGS)}")
-        raw = _packed(kind, value, label, depth)
+        raw = _encode_value(kind, value, label, depth)
         parts.append(join_field(_short(name[0], "a header's name") if named else None, _TAGS[kind], raw))
     return b"".join(parts)
 
 
-def _packed(kind: str, value: Any, what: str, depth: int) -> bytes:
+def _encode_value(kind: str, value: Any, label: str, depth: int) -> bytes:
+    """Return the raw value of a field of the type `kind` from its JSON. Raises ValueError if it does not fit."""
     if kind in ("table", "array"):
-        return _joined(value, what, depth + 1, named=kind == "table")
-    if (form := FIELD_TYPES[_TAGS[kind]][1]) is None:
-        return _bytes(value, what)
-    if isinstance(value, dict) and len(raw := _bytes(value, what)) == struct.calcsize(form):
+        return _encode_fields(value, label, depth + 1, named=kind == "table")
+    if (struct_format := FIELD_TYPES[_TAGS[kind]][1]) is None:
+        return _bytes(value, label)
+    if isinstance(value, dict) and len(raw := _bytes(value, label)) == struct.calcsize(struct_format):
         return raw
-    numbers = value if kind == "decimal" and isinstance(value, list) else [] if value is None else [value]
+    if kind == "decimal" and isinstance(value, list):
+        numbers = value
+    elif value is None:
+        numbers = []
+    else:
+        numbers = [value]
     with suppress(struct.error, OverflowError, TypeError):
         if all(isinstance(number, bool) == (kind == "bool") and math.isfinite(number) for number in numbers):
-            return struct.pack(form, *numbers)
-    raise ValueError(f"the value of {what} does not fit the type {kind}")
+            return struct.pack(struct_format, *numbers)
+    raise ValueError(f"the value of {label} does not fit the type {kind}")

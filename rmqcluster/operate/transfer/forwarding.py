@@ -1,6 +1,10 @@
-"""Keeps emptying the queues of one virtual host into those of the same names on another broker.
+"""Keeps moving the messages of one virtual host's queues into queues of the same names on another broker.
 
-It polls and never stays subscribed, so a queue's own consumers get all of its messages for as long as they are there.
+A migration uses it: the *source* is the old broker, and the *target* is this cluster. The forwarder polls, and never
+stays subscribed, so a queue's own consumers at the source get all of its messages for as long as they are there.
+
+A *return* is a requeue at the source. Each counts towards a quorum queue's delivery limit, so a message that the target
+refuses is *held* unacknowledged instead (`holding.py`).
 """
 
 import math
@@ -22,40 +26,50 @@ from rmqcluster.operate.transfer.room import RoomWatch
 from rmqcluster.operate.transfer.writing import ExchangeCheck, QueueWriter
 
 CONNECTION_NAME = "rmqcluster migration"
-LOCK_QUEUE = "rmqcluster.migration"  # exclusive, at the source
-TURN_MESSAGES = 5 * BATCH  # of one queue; then the others have their turn, and its consumers are counted again
-BUSY_SECONDS, IDLE_SECONDS, FAILED_SECONDS, PING_SECONDS = 0.05, 1.0, 10.0, 10.0
-REFUSED_SECONDS = 3600.0  # a message that is refused would be again
+LOCK_QUEUE = "rmqcluster.migration"  # an exclusive queue at the source, which admits one forwarder at a time
+# The most messages to move from one queue in one turn. Then the others have theirs, and its consumers are counted
+# again.
+TURN_MESSAGES = 5 * BATCH
+BUSY_SECONDS = 0.05  # the pause before polling a queue that has recently had messages
+IDLE_SECONDS = 1.0  # the pause before polling an idle queue
+FAILED_SECONDS = 10.0  # the pause after a failure
+PING_SECONDS = 10.0  # between two checks of the lock and the connections
+REFUSED_SECONDS = 3600.0  # the pause after a refusal that would only be repeated
 LASTING = ("refused", "too_large", "shared")  # the codes of such refusals
-EMPTY_SECONDS = 60.0  # then a queue is taken for empty: one without a leader says so too
-BATCH_DELIVERIES = 3  # with a lower delivery limit, messages go one by one: a batch that fails is returned
-SINGLE_MESSAGES = 100  # a turn of those
-POLLS_PER_SECOND = 200  # of idle queues
+EMPTY_SECONDS = 60.0  # A queue must report 0 for this long to count as empty, since one without a leader does too.
+# With a lower delivery limit than this, messages go one by one, because a batch that fails is returned as a
+# whole.
+BATCH_DELIVERIES = 3
+SINGLE_MESSAGES = 100  # the most messages to move one by one in one turn
+POLLS_PER_SECOND = 200  # the most polls of all idle queues together
 
 
 @dataclass(frozen=True, slots=True)
 class ForwardedQueue:
-    """What forwarding has to know of a queue."""
+    """What the forwarder has to know about a queue."""
 
-    max_length: int | None = None
-    is_bounded: bool = False  # by a number of messages, or of bytes
-    feeds: Collection[str] | None = ()  # the queues that get its dead letters; None: any
-    deliveries: int | None = DEFAULT_DELIVERY_LIMIT  # how many returns a message survives at the source; None: any
+    max_length: int | None = None  # the most messages that the target's queue may be filled to
+    is_bounded: bool = False  # whether its length is limited, by messages or by bytes
+    feeds: Collection[str] | None = ()  # the queues that get its dead letters; None if that may be any
+    deliveries: int | None = DEFAULT_DELIVERY_LIMIT  # how many returns a message survives at the source; None: no limit
 
 
 @dataclass(frozen=True, slots=True)
 class Backlog:
+    """A queue's numbers of ready messages and of consumers."""
+
     ready: int
     consumers: int
 
 
 def allowance(route: ForwardedQueue, target: Backlog, is_feeding: bool, full_at: float) -> int:
-    """How many messages of a queue without consumers to forward now. Pure.
+    """Return how many messages to forward now from a queue that has no consumers at the source. Pure.
 
-    `is_feeding`: its dead letters have consumers at the source, or may, as a delay queue's do. They would miss them.
-    `full_at`: the length at which the target has refused a message.
+    `is_feeding` says that the queue's dead letters have consumers at the source, or may have, as with a delay queue.
+    Those consumers would miss the messages, so nothing is forwarded unless the target's queue has a consumer. `full_at`
+    is the length at which the target has last refused a message.
     """
-    if route.deliveries == 0:  # any interruption would drop what is in hand
+    if route.deliveries == 0:  # Any interruption would drop the message that is being moved.
         return 0
     if (is_feeding and not target.consumers) or (route.is_bounded and 0 < full_at <= target.ready):
         return 0
@@ -63,25 +77,35 @@ def allowance(route: ForwardedQueue, target: Backlog, is_feeding: bool, full_at:
 
 
 class Counts:
-    """Asks queues themselves, on one channel. Raises TransferFailed for a queue that is absent or down."""
+    """Asks queues for their backlog by declaring them, on one channel.
+
+    Methods raise TransferFailed for a queue that is absent or down.
+    """
 
     def __init__(self, link: RawLink) -> None:
-        self._link, self._channel = link, 0
+        self._link = link
+        self._channel = 0
 
     def of(self, queue: str) -> Backlog:
+        """Return the backlog of an existing queue."""
         return self.declare(spec.Queue.Declare(0, queue, passive=True))
 
     def declare(self, method: spec.Queue.Declare) -> Backlog:
-        channel, self._channel = self._channel or self._link.open_channel(), 0  # a refusal closes it
+        """Send this `queue.declare`, and return the queue's backlog."""
+        channel = self._channel or self._link.open_channel()
+        self._channel = 0  # A refusal closes the channel, so keep it only after a success.
         answer = self._link.call(channel, method)
         self._channel = channel
         return Backlog(answer.message_count, answer.consumer_count)
 
 
 class Forwarder(Mover):
-    """`forwarded` counts by queue. `troubles` has the queues that are down or cannot be forwarded, with why.
+    """Forwards one virtual host's queues. Call `step` in a loop.
 
-    Whoever gives it `held` closes that: refused messages then stay in hand from one forwarder to the next.
+    `forwarded` counts the messages by queue. `troubles` has the queues that are down or cannot be forwarded, each with
+    the reason.
+
+    A caller that passes `held` has to close it. Refused messages then stay held from one forwarder to the next.
     """
 
     def __init__(
@@ -94,16 +118,19 @@ class Forwarder(Mover):
         room: RoomWatch | None = None,
     ) -> None:
         super().__init__(source, target, name=CONNECTION_NAME, check=check, room=room)
-        self._servers, self._owns_held = source, held is None
+        self._servers = source
+        self._owns_held = held is None
         self._held = HeldMessages(CONNECTION_NAME) if held is None else held
         self.forwarded = forwarded
         self.troubles: dict[str, str] = {}
-        self._there, self._here = Counts(self._source), Counts(self._target)
+        self._source_counts = Counts(self._source)
+        self._target_counts = Counts(self._target)
         self._writer: QueueWriter | None = None
-        self._consumers: dict[str, int | None] = {}  # at the source, when each queue was last asked; None: unknown
-        self._full_at: dict[str, int] = {}
-        self._due_at: dict[str, float] = {}
-        self._busy_at: dict[str, float] = {}
+        # Each queue's consumers at the source when it was last asked; None if that failed.
+        self._consumers: dict[str, int | None] = {}
+        self._full_at: dict[str, int] = {}  # the length at which the target has refused each queue's message
+        self._due_at: dict[str, float] = {}  # when each queue is to be served next
+        self._busy_at: dict[str, float] = {}  # when each was last forwarded
         self._seen_at: dict[str, float] = {}  # when each last had messages at the source
         self._pinged_at = -math.inf
 
@@ -114,17 +141,22 @@ class Forwarder(Mover):
         self.close()
 
     def step(self, routes: Mapping[str, ForwardedQueue]) -> float:
-        """Serves the queue that is due longest, and returns the seconds until the next is. Raises as a mover does."""
+        """Serve the queue that has been due for longest, if any, and return the seconds to wait before the next
+        step.
+
+        `routes` has the queues to forward, by name. A failure of one queue is recorded in `troubles`. One of a whole
+        connection is raised, as by `Mover`.
+        """
         if time.monotonic() > self._pinged_at + PING_SECONDS:
             self._ping()
-            self.troubles = {name: words for name, words in self.troubles.items() if name in routes}
+            self.troubles = {name: reason for name, reason in self.troubles.items() if name in routes}
         for name in routes.keys() - self._consumers.keys():
-            with suppress(TransferFailed):  # reported when it is served
+            with suppress(TransferFailed):  # The failure is reported when that queue is served.
                 self._backlog(name)
         name = min(routes, key=lambda name: self._due_at.get(name, 0.0), default="")
-        wait = self._due_at.get(name, 0.0) - time.monotonic() if routes else IDLE_SECONDS
-        if wait > 0:
-            return min(wait, IDLE_SECONDS)
+        wait_seconds = self._due_at.get(name, 0.0) - time.monotonic() if routes else IDLE_SECONDS
+        if wait_seconds > 0:
+            return min(wait_seconds, IDLE_SECONDS)
         try:
             pause = self._serve(name, routes)
             self.troubles.pop(name, None)
@@ -132,15 +164,20 @@ class Forwarder(Mover):
             if error.code == "silent" or not (self._source.is_usable and self._target.is_usable):
                 raise
             self._close_writer()
-            self.troubles[name], pause = str(error), REFUSED_SECONDS if error.code in LASTING else FAILED_SECONDS
+            self.troubles[name] = str(error)
+            pause = REFUSED_SECONDS if error.code in LASTING else FAILED_SECONDS
         self._due_at[name] = time.monotonic() + pause
         return 0.0
 
     def _ping(self) -> None:
-        """The lock ends with its connection, which is when the source takes back what an earlier forwarder held."""
+        """Take or renew the lock at the source, and check that the target still answers.
+
+        The lock ends with its connection, which is also when the source requeues what an earlier forwarder had taken.
+        Raises TransferFailed while another forwarder has the lock.
+        """
         lock = spec.Queue.Declare(0, LOCK_QUEUE, exclusive=True, arguments={"x-queue-type": "classic"})
         try:
-            self._there.declare(lock)
+            self._source_counts.declare(lock)
         except TransferFailed as error:
             if error.code == "locked":
                 raise TransferFailed("the source still has the connection of another forwarder", "locked") from error
@@ -149,21 +186,25 @@ class Forwarder(Mover):
         self._pinged_at = time.monotonic()
 
     def _backlog(self, name: str) -> Backlog | None:
-        """None if the source no longer has the queue. Raises TransferFailed if it is down."""
+        """Return the queue's backlog at the source, and remember its consumers. Return None if it no longer exists.
+
+        Raises TransferFailed if the queue is down.
+        """
         self._consumers[name] = None
         try:
-            backlog = self._there.of(name)
+            backlog = self._source_counts.of(name)
         except NoSuchQueue:
             backlog = None
-        if backlog and name in self._held:  # a quorum queue counts whoever holds a message as a consumer
+        if backlog and name in self._held:  # A quorum queue counts us as a consumer while we hold a message.
             backlog = Backlog(backlog.ready, max(0, backlog.consumers - 1))
         self._consumers[name] = backlog.consumers if backlog else 0
         return backlog
 
     def _serve(self, name: str, routes: Mapping[str, ForwardedQueue]) -> float:
-        """Returns the seconds until it is due again."""
-        source, route = self._backlog(name), routes[name]
-        idle = max(IDLE_SECONDS, len(routes) / POLLS_PER_SECOND)
+        """Forward what may be forwarded of one queue now, and return the seconds until it is due again."""
+        source = self._backlog(name)
+        route = routes[name]
+        idle_pause = max(IDLE_SECONDS, len(routes) / POLLS_PER_SECOND)
         if source is None:
             return FAILED_SECONDS
         self._held.check(name, route.deliveries, is_wanted_there=bool(source.consumers))
@@ -172,28 +213,34 @@ class Forwarder(Mover):
         elif time.monotonic() > self._seen_at.setdefault(name, time.monotonic()) + EMPTY_SECONDS:
             self._held.forget(name)
         if name not in self._held and (source.consumers or not source.ready):
-            return BUSY_SECONDS if time.monotonic() < self._busy_at.get(name, -math.inf) + idle else idle
-        target = self._here.of(name)
-        feeds = routes if route.feeds is None else route.feeds
-        is_feeding = any(self._consumers[other] != 0 for other in feeds if other in routes)
+            return BUSY_SECONDS if time.monotonic() < self._busy_at.get(name, -math.inf) + idle_pause else idle_pause
+        target = self._target_counts.of(name)
+        fed_queues = routes if route.feeds is None else route.feeds
+        is_feeding = any(self._consumers[other] != 0 for other in fed_queues if other in routes)
         limit = allowance(route, target, is_feeding, self._full_at.get(name, math.inf))
         if not limit:
-            return idle
+            return idle_pause
         self._check_returns(name, route, target)
         self._move(name, route, limit, target)
         self._busy_at[name] = time.monotonic()
         return 0.0 if source.ready > limit else BUSY_SECONDS
 
     def _check_returns(self, name: str, route: ForwardedQueue, target: Backlog) -> None:
-        returns, is_promising = self._held.returns.get(name, 0), target.ready < self._full_at.get(name, math.inf)
+        """Raise TransferFailed if the queue's next message has been returned too often to risk taking it again."""
+        returns = self._held.returns.get(name, 0)
+        is_promising = target.ready < self._full_at.get(name, math.inf)
         if name in self._held or route.deliveries is None or may_take(returns, route.deliveries, is_promising):
             return
-        words = f"a message has used {returns} of its {route.deliveries} redeliveries at the source, and stays there"
+        problem = f"a message has used {returns} of its {route.deliveries} redeliveries at the source, and stays there"
         fix = "make room here" if returns < route.deliveries else "consume it there"
-        raise TransferFailed(f"{words}: {fix}, or raise that delivery-limit and run migrate again", "full")
+        raise TransferFailed(f"{problem}: {fix}, or raise that delivery-limit and run migrate again", "full")
 
     def _move(self, name: str, route: ForwardedQueue, limit: int, target: Backlog) -> None:
-        moved, writer = MovedMessages(), self._writer or self.writer()
+        """Forward up to `limit` messages of a queue: singly while its delivery limit calls for that, then in
+        batches.
+        """
+        moved = MovedMessages()
+        writer = self._writer or self.writer()
         self._writer = writer
         self._full_at.pop(name, None)
         try:
@@ -205,7 +252,7 @@ class Forwarder(Mover):
             if error.code == "full":
                 self._full_at[name] = target.ready + moved.messages
             elif error.code in LASTING:
-                self._full_at[name] = 0  # no length promises more
+                self._full_at[name] = 0  # A shorter queue would not make another attempt more promising.
             raise
         finally:
             self.forwarded[name] += moved.messages
@@ -213,11 +260,15 @@ class Forwarder(Mover):
                 self._held.note_risk(name, route.deliveries)
 
     def _move_singly(self, name: str, deliveries: int, limit: int, writer: QueueWriter, moved: MovedMessages) -> bool:
-        """True if batches may follow. Messages that were returned come first, so the rest can afford a return."""
-        size = 0
+        """Forward messages one by one, and return True once the rest may follow in batches.
+
+        Messages that were returned before come first in the queue. So from the first new one on, all can afford a
+        return.
+        """
+        last_size = 0
         for _ in range(min(limit, SINGLE_MESSAGES)):
             if self._room is not None:
-                self._room.before_batch(min(moved.messages, 1), size)
+                self._room.before_batch(min(moved.messages, 1), last_size)
             if (held := self._held.take(self._servers, name, deliveries)) is None:
                 break
             if objection := writer.objection(name, held.message):
@@ -225,7 +276,8 @@ class Forwarder(Mover):
             writer.publish(name, held.message)
             if failure := writer.settle()[1]:
                 raise failure
-            moved.messages, size = moved.messages + 1, len(held.message.body)
+            moved.messages += 1
+            last_size = len(held.message.body)
             self._held.acknowledge(name)
             if not held.is_redelivered and deliveries >= BATCH_DELIVERIES:
                 return True

@@ -1,8 +1,9 @@
-"""Takes single messages from quorum queues, and keeps each in hand until another broker has it.
+"""Takes single messages from quorum queues, and holds each unacknowledged until another broker has confirmed it.
 
-Each return counts towards the queue's delivery limit, and the one past that limit drops the message. So a message that
-is refused is not given back. Only a restart, a lost connection or the source's consumer timeout returns it; those are
-counted, and it is not taken again unless it would survive one more.
+A migration's forwarder uses this for queues with a delivery limit. Each *return* (requeue) of a message counts towards
+that limit, and the return beyond it drops the message. So a message that the target refuses is held, not requeued. Only
+a restart, a lost connection or the source's consumer timeout returns it. Those returns are counted, and the message is
+not taken again unless it would survive one more.
 """
 
 from collections.abc import Callable
@@ -18,41 +19,52 @@ from rmqcluster.operate.transfer.reading import QueueReader, as_published
 
 @dataclass(frozen=True, slots=True)
 class HeldMessage:
-    """It has a connection to itself: the source ends a channel that holds a message for too long."""
+    """An unacknowledged message.
+
+    It has a connection to itself, because the source closes a channel that holds a message for too long.
+    """
 
     link: RawLink
     reader: QueueReader
     tag: int
     message: RawMessage
     is_redelivered: bool
-    returns: int  # so far
+    returns: int  # how often it has been returned so far
 
 
 def may_take(returns: int, limit: int, is_promising: bool) -> bool:
-    """A message that was returned so often? Half of its limit is saved for attempts that are promising. Pure."""
+    """Tell whether a message that was returned this often may be taken again. Pure.
+
+    Half of its delivery limit is saved for attempts that are likely to succeed (`is_promising`).
+    """
     return returns < limit and (is_promising or 2 * returns < limit)
 
 
 class HeldMessages:
-    """At most one of each queue of a virtual host. Methods raise as those of a link do.
+    """The messages that are held from one virtual host: at most one from each queue.
 
-    `returns` has, by queue, how often its message will have been returned if it does not get through.
-    `save` makes that outlive this process. It is called before a kill could leave a message without a return to spare.
+    `name` is the name of their connections. Methods raise the same errors as those of `RawLink`.
+
+    `returns` has, by queue, how often its message will have been returned if it does not get through. `save` must make
+    `returns` outlive this process. It is called before a kill of this process could leave a message without a return to
+    spare.
     """
 
     def __init__(
         self, name: str, returns: dict[str, int] | None = None, save: Callable[[], object] = lambda: None
     ) -> None:
-        self._name, self._save = name, save
+        self._name = name
+        self._save = save
         self.returns = {} if returns is None else returns
         self._held: dict[str, HeldMessage] = {}
-        self._saved = set(self.returns)
-        self._spare_link: RawLink | None = None
+        self._saved = set(self.returns)  # the queues whose counts `save` has stored
+        self._spare_link: RawLink | None = None  # an idle connection, kept for the next message
 
     def __contains__(self, queue: str) -> bool:
         return queue in self._held
 
     def close(self) -> None:
+        """Return all held messages to their queues, and close the connections."""
         for queue in list(self._held):
             self._give_back(queue)
         if self._spare_link is not None:
@@ -60,7 +72,11 @@ class HeldMessages:
         self._spare_link = None
 
     def check(self, queue: str, limit: int | None, *, is_wanted_there: bool) -> None:
-        """Lets go of its message if the source has taken it back, or has consumers for it that it would live to see."""
+        """Let go of the queue's held message, if any, when there is no reason to hold it any longer.
+
+        That is so if the source has taken it back, or if the queue has no delivery `limit`. It is also so if the source
+        has consumers (`is_wanted_there`), and the message would survive its return.
+        """
         if (held := self._held.get(queue)) is None:
             return
         try:
@@ -72,20 +88,23 @@ class HeldMessages:
                 self._give_back(queue)
 
     def take(self, source: Servers, queue: str, limit: int) -> HeldMessage | None:
-        """The one in hand, or else the next. None if the queue is empty."""
+        """Return the message that is held from this queue, or else fetch the next. Return None if the queue is
+        empty.
+        """
         held = self._held.get(queue) or self._next(source, queue)
-        if held is not None and held.returns:  # it may be what kills the process
+        if held is not None and held.returns:  # This very message may be what keeps killing the process.
             self.note_risk(queue, limit)
         return held
 
     def note_risk(self, queue: str, limit: int) -> None:
-        """The message in hand may be returned."""
+        """Count in advance that the held message may be returned, and save the counts if that would reach its limit."""
         self.returns[queue] = self._held[queue].returns + 1
         if self.returns[queue] >= limit:
             self._saved.add(queue)
             self._save()
 
     def acknowledge(self, queue: str) -> None:
+        """Acknowledge the queue's held message, and keep its connection for the next one."""
         held = self._held.pop(queue)
         if self._spare_link is not None:
             self._spare_link.close()
@@ -95,14 +114,16 @@ class HeldMessages:
         self.forget(queue)
 
     def forget(self, queue: str) -> None:
-        """Its message has left the source."""
+        """Forget the queue's count of returns, because its message has left the source."""
         self.returns.pop(queue, None)
         if queue in self._saved:
             self._saved.remove(queue)
             self._save()
 
     def _next(self, source: Servers, queue: str) -> HeldMessage | None:
-        link, self._spare_link = self._spare_link or RawLink(source, self._name), None
+        """Fetch and hold the queue's first message, on a connection of its own. Return None if there is none."""
+        link = self._spare_link or RawLink(source, self._name)
+        self._spare_link = None
         try:
             reader = QueueReader(link, queue)
             delivery = next((delivery for batch in reader.batches(1) for delivery in batch), None)
@@ -119,16 +140,18 @@ class HeldMessages:
         return held
 
     def _give_back(self, queue: str) -> None:
+        """Return the queue's held message by closing its connection, and count that return."""
         held = self._held.pop(queue)
         self.returns[queue] = held.returns + 1
         held.link.close()
 
 
 def _returns(delivery: Arrival) -> int:
-    """On a first delivery, such a header is the publisher's.
+    """Return how many returns of this message have counted towards the delivery limit, by its count header.
 
-    A quorum queue sets it on every message with a return that counts towards the limit, so its absence means none.
-    RabbitMQ 4.3 redelivers without it after returns that do not count, such as `basic.nack`.
+    On a first delivery, such a header can only be the publisher's, and is ignored. A quorum queue sets it on every
+    message with a return that counts, so its absence means none. RabbitMQ 4.3 redelivers without it after returns that
+    do not count, such as `basic.nack`.
     """
     if not delivery.is_redelivered:
         return 0

@@ -1,6 +1,7 @@
-"""The one mover: from a queue to a queue, to a file, or back from one. It changes no byte but for `NOT_KEPT`.
+"""Moves messages over AMQP: from a queue to another queue, to a file, or back from a file.
 
-A message leaves its source only after the target has confirmed it, so a crash duplicates at most one batch (1,000).
+Nothing in a message changes, except for what `NOT_KEPT` lists. A message leaves its source only after the target has
+confirmed it, so a crash duplicates at most one batch (1,000 messages).
 
 Commands get their `Servers` for any virtual host from `rmqcluster.operate.vhost_access.vhost_access`.
 """
@@ -23,7 +24,7 @@ from rmqcluster.operate.transfer.room import RoomWatch
 from rmqcluster.operate.transfer.writing import ExchangeCheck, QueueWriter
 
 CONNECTION_NAME = "rmqcluster mover"
-PASSES = 4  # over a source that is still being published to
+PASSES = 4  # how often to go over a source that is still being published to
 NOT_KEPT = (
     "the name of the exchange that it was published to, unless that is the default one and its key names the queue",
     "the time that it has spent of a TTL, which starts again",
@@ -31,24 +32,31 @@ NOT_KEPT = (
     "its BCC keys and, from RabbitMQ 4 on, the count in x-death, which starts again when it next dies",
     "what AMQP 0-9-1 cannot express of a message from AMQP 1.0 or MQTT 5",
 )
-Progress = Callable[[int], object]  # gets the number of messages so far, after each batch
+Progress = Callable[[int], object]  # is called after each batch, with the number of messages so far
 
 
 @dataclass(slots=True)
 class MovedMessages:
+    """The tally of a transfer."""
+
     messages: int = 0
-    bytes: int = 0  # of their bodies
-    is_empty: bool = False  # nothing waited in the source at the end; its consumers may still hold messages
-    kept: int = 0  # were read, and stay in the source
-    targets: Counter[str] = field(default_factory=Counter)
+    bytes: int = 0  # the total size of their bodies
+    is_empty: bool = False  # No message was ready in the source at the end. Its consumers may still hold some.
+    kept: int = 0  # how many messages were read, but stay in the source
+    targets: Counter[str] = field(default_factory=Counter)  # how many messages went to each queue
 
 
 class Mover:
-    """Connects at once, twice, both times as `name`: an alarm that blocks publishing must not hold up acknowledgements.
+    """Transfers messages from the virtual host of `servers` to that of `target`, which is the same by default.
 
-    Methods raise BrokerUnavailable if a connection is lost, and TransferFailed; use a new mover after the first, and
-    after an alarm. What was in hand then goes back to the source, which counts towards a delivery limit: the caller
-    checks that (`limits.py`), and says if the source is `auto_delete`.
+    It connects at once, with one connection for reading and one for publishing, both called `name`. That way an alarm
+    that blocks publishing does not hold up acknowledgements. `check` approves each return exchange (see
+    `returning.py`), and `room` keeps the brokers away from their alarms.
+
+    Methods raise BrokerUnavailable if a connection is lost, and TransferFailed if the broker refuses something. After a
+    lost connection or an alarm, use a new mover. Unacknowledged messages then go back to the source, which counts
+    towards a delivery limit. The caller has to check that limit (`limits.py`), and to say whether the source is
+    `auto_delete`.
     """
 
     def __init__(
@@ -60,7 +68,8 @@ class Mover:
         check: ExchangeCheck | None = None,
         room: RoomWatch | None = None,
     ) -> None:
-        self._check, self._room = check, room
+        self._check = check
+        self._room = room
         self._is_one_vhost = target is None or target.listed == servers.listed
         with ExitStack() as stack:
             self._source = stack.enter_context(closing(RawLink(servers, name)))
@@ -74,14 +83,19 @@ class Mover:
         self.close()
 
     def writer(self) -> QueueWriter:
+        """Open a writer on the target's connection. The caller closes it."""
         return QueueWriter(self._target, self._check)
 
     def count(self, queue: str, *, at_target: bool = False) -> int:
-        """Of the messages that wait there. A 0 is no proof; `MovedMessages.is_empty` is."""
+        """Return the number of ready messages in a queue at the source, or at the target.
+
+        A 0 does not prove that the queue is empty, whereas `MovedMessages.is_empty` does.
+        """
         with closing(QueueReader(self._target if at_target else self._source, queue)) as reader:
             return reader.count()
 
     def consumers(self, queue: str, *, at_target: bool = False) -> int:
+        """Return the number of consumers of a queue at the source, or at the target."""
         with closing(QueueReader(self._target if at_target else self._source, queue)) as reader:
             return reader.consumers()
 
@@ -95,9 +109,10 @@ class Mover:
         auto_delete: bool = False,
         passes: int = PASSES,
     ) -> MovedMessages:
-        """Empty the source in order, or move its first `limit` messages.
+        """Move all messages of the source in order, or only its first `limit` messages.
 
-        Each of the `passes` moves what waits at its start, so it ends even if more keep arriving; see `is_empty`.
+        Each of the `passes` moves what is ready at its start, so the move ends even if messages keep arriving. The
+        result's `is_empty` tells whether the source was found empty.
         """
         if self._is_one_vhost and source_queue == target_queue:
             raise OperationRefused(f"{printable(source_queue)} cannot be moved into itself", code="same_queue")
@@ -119,17 +134,19 @@ class Mover:
         *,
         auto_delete: bool = False,
     ) -> MovedMessages:
-        """Move each dead letter to the queue that it last died in, if that `accepts` it, with its routing key of then.
+        """Move each dead letter back to the queue in which it last died, if `accepts(queue, message)` agrees.
 
-        Its exchange of then decides the one that it is published to. Other messages stay. `limit` counts those too.
+        It gets back the routing key that it had then, and the exchange that it had then decides which exchange it is
+        published to. Other messages stay in the source, and count towards `limit` too.
         """
 
         def target_of(message: RawMessage) -> str | None:
+            """Return the queue for a dead letter, and restore its route in place. Return None if it stays."""
             queue, key, death = origin(text_headers(message.properties))
             if not isinstance(queue, str) or queue == source_queue or not accepts(queue, message):
                 return None
-            if isinstance(key, str) and len(raw := key.encode(errors="surrogateescape")) < 256:
-                message.routing_key = raw
+            if isinstance(key, str) and len(raw_key := key.encode(errors="surrogateescape")) < 256:
+                message.routing_key = raw_key
             if isinstance(exchange := death.get("exchange"), str):
                 message.exchange = exchange.encode(errors="surrogateescape")
             message.properties = without_headers(message.properties, DROPPED_HEADERS)
@@ -140,9 +157,8 @@ class Mover:
             closing(self.writer()) as writer,
             closing(QueueReader(self._source, source_queue, auto_delete=auto_delete)) as reader,
         ):
-            pump(
-                reader, writer, target_of, limit, 1, moved, progress, self._room
-            )  # a second pass would meet them again
+            # Make only one pass: a second one would meet the letters that have died again in the meantime.
+            pump(reader, writer, target_of, limit, 1, moved, progress, self._room)
         return moved
 
     def browse(
@@ -154,7 +170,11 @@ class Mover:
         auto_delete: bool = False,
         mean_bytes: int = 0,
     ) -> Generator[RawMessage, None, None]:
-        """The first messages. They stay in the queue, but its consumers do not get them until this is closed."""
+        """Yield the first messages of a queue without removing them.
+
+        The queue's consumers do not get those messages until the generator is closed. `mean_bytes` is the expected size
+        of a body, if that is known.
+        """
         with closing(QueueReader(self._source, queue, auto_delete=auto_delete)) as reader:
             yield from reader.stream(limit) if is_stream else reader.browse(limit, mean_bytes, self._room)
 
@@ -167,7 +187,10 @@ class Mover:
         *,
         auto_delete: bool = False,
     ) -> MovedMessages:
-        """Remove what waits now. A batch is acknowledged when `secure` has returned."""
+        """Remove the messages that are ready now, and pass each to `write`.
+
+        `secure` is called after each batch and must make what was written durable. Only then is the batch acknowledged.
+        """
         with (
             counted(f"taking the messages of {queue}") as moved,
             closing(QueueReader(self._source, queue, auto_delete=auto_delete)) as reader,
@@ -190,25 +213,31 @@ class Mover:
         progress: Progress | None = None,
         moved: MovedMessages | None = None,
     ) -> MovedMessages:
-        """Publish them in order. `moved`, and an error, count only those before the first that is not confirmed."""
-        rest = iter(messages)
+        """Publish these messages to a queue, in order. The first is sent alone, and the rest in batches.
+
+        `moved`, and the text of an error, count only the messages before the first one that was not confirmed.
+        """
+        remaining = iter(messages)
         with counted(f"publishing to {queue}", moved) as moved, closing(self.writer()) as writer:
             writer.route_to(queue)
-            sizes: dict[int, int] = {}
-            for first in rest:
+            sizes: dict[int, int] = {}  # the body sizes of the current batch, by sequence number
+            for first in remaining:
                 if self._room is not None:
                     self._room.before_batch(len(sizes), sum(sizes.values()))
-                sizes, size, objection = {}, 0, None
-                for message in chain([first], islice(rest, BATCH - 1 if moved.messages else 0)):
+                sizes = {}
+                batch_bytes = 0
+                objection = None
+                for message in chain([first], islice(remaining, BATCH - 1 if moved.messages else 0)):
                     if objection := writer.objection(queue, message):
                         break
                     sizes[writer.publish(queue, message)] = len(message.body)
-                    if (size := size + len(message.body)) >= BATCH_BYTES:
+                    if (batch_bytes := batch_bytes + len(message.body)) >= BATCH_BYTES:
                         break
-                safe, unsettled = writer.settle()
-                for number in takewhile(safe.__contains__, sizes):
-                    moved.messages, moved.bytes = moved.messages + 1, moved.bytes + sizes[number]
-                if failure := unsettled or objection:
+                confirmed, confirm_failure = writer.settle()
+                for number in takewhile(confirmed.__contains__, sizes):
+                    moved.messages += 1
+                    moved.bytes += sizes[number]
+                if failure := confirm_failure or objection:
                     raise failure
                 if progress is not None:
                     progress(moved.messages)
@@ -225,28 +254,34 @@ def pump(
     progress: Progress | None,
     room: RoomWatch | None = None,
 ) -> None:
-    """Each message is passed on as it arrives, so only one body is in memory. `room` is asked between batches."""
+    """Move messages from `reader` to `writer`, acknowledge those that are confirmed, and count them in `moved`.
+
+    `target_of` returns the queue for a message, or None if it is to stay. Each message is passed on as it arrives, so
+    only one body is in memory. `room` is consulted between batches.
+    """
     sizes: list[int] = []
     if room is not None:
         room.before_batch()
     for batch in reader.batches(limit, passes):
         if room is not None and sizes:
             room.before_batch(len(sizes), sum(sizes))
-        sent: dict[int, tuple[int, str, int]] = {}
-        failure, sizes = None, []
+        published: dict[int, tuple[int, str, int]] = {}  # sequence number -> delivery tag, target queue, body size
+        failure = None
+        sizes = []
         for delivery in batch:
             message = as_published(delivery)
             sizes.append(len(message.body))
             if (queue := target_of(message)) is None:
                 moved.kept += 1
             elif not (failure := failure or writer.objection(queue, message)):
-                sent[writer.publish(queue, message)] = delivery.tag, queue, len(message.body)
-        safe, unsettled = writer.settle()
-        done = [row for number, row in sent.items() if number in safe]
-        reader.acknowledge([tag for tag, _, _ in done])
-        moved.messages, moved.bytes = moved.messages + len(done), moved.bytes + sum(size for _, _, size in done)
-        moved.targets.update(queue for _, queue, _ in done)
-        if failure := unsettled or failure:
+                published[writer.publish(queue, message)] = delivery.tag, queue, len(message.body)
+        confirmed, confirm_failure = writer.settle()
+        arrived = [row for number, row in published.items() if number in confirmed]
+        reader.acknowledge([tag for tag, _, _ in arrived])
+        moved.messages += len(arrived)
+        moved.bytes += sum(size for _, _, size in arrived)
+        moved.targets.update(queue for _, queue, _ in arrived)
+        if failure := confirm_failure or failure:
             raise failure
         if progress is not None:
             progress(moved.messages)
@@ -255,11 +290,14 @@ def pump(
 
 @contextmanager
 def counted(doing: str, moved: MovedMessages | None = None) -> Iterator[MovedMessages]:
-    """Adds to an error what was being done, and how far it came."""
+    """Yield the tally for a transfer. If the transfer fails, add to the error what it was `doing` and how far it
+    got.
+    """
     moved = moved or MovedMessages()
     try:
         yield moved
     except (TransferFailed, BrokerUnavailable) as error:
+        # After these failures, no message can have arrived without being counted.
         is_exact = isinstance(error, TransferFailed) and error.code in (
             "full",
             "locked",
@@ -267,6 +305,7 @@ def counted(doing: str, moved: MovedMessages | None = None) -> Iterator[MovedMes
             "shared",
             "no_room",
         )
-        doubt = "" if is_exact else f", but up to {BATCH if moved.messages else 1:,} more may have arrived too"
+        in_flight = BATCH if moved.messages else 1  # The first batch has a single message.
+        doubt = "" if is_exact else f", but up to {in_flight:,} more may have arrived too"
         error.args = (f"{printable(doing)} stopped after {moved.messages:,} messages: {error}. None is lost{doubt}",)
         raise

@@ -1,8 +1,11 @@
-"""The exchange through which a message is written to a queue, and what that changes for applications. Pure.
+"""Chooses the exchange through which a message is written to a queue, and says what that changes for applications.
 
 A delivery names the exchange that the message was last published to, and some consumers publish to that again, as
 Celery does to retry. AMQP cannot address one queue through an exchange that has, or may get, other bindings. So the
-message goes through a return exchange: a fanout that is bound only to that queue, and stays.
+message goes through a *return exchange*: a fanout that is bound only to that queue, and that remains afterwards. Its
+name is like `shop.return-1c168adb00d2`: the original exchange, and a digest of the queue's name.
+
+All functions here are pure.
 """
 
 import hashlib
@@ -17,16 +20,21 @@ from rmqcluster.cluster.core.queues.helpers import MOVER_ACCOUNT, MOVER_EXCHANGE
 from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.operate.transfer.content import RawMessage, split_fields, split_properties
 
-DEFAULT_EXCHANGE = "amq.default"  # as permissions call it
+DEFAULT_EXCHANGE = "amq.default"  # the name by which permissions refer to the default exchange
 _RETURN_NAME = re.compile(r"(.*)\.(default-)?return-([0-9a-f]{12})", re.DOTALL)
-_RESERVED = ("amq.", MOVER_EXCHANGE)  # the first cannot be declared, and the second is swept
-_STEM_BYTES = 220  # of 255
-_NAMED_MAX = 10
+# Prefixes that a return exchange must not have: RabbitMQ refuses to declare the first, and rmqcluster removes
+# exchanges with the second as temporary ones.
+_RESERVED = ("amq.", MOVER_EXCHANGE)
+_STEM_BYTES = 220  # A name has up to 255 bytes, and the rest is needed for the suffix.
+_NAMED_MAX = 10  # how many accounts a note lists
 
 
 @dataclass(frozen=True, slots=True)
 class ExchangeChange:
-    """Messages of the exchange `original` are delivered from `queue` with the name `exchange`."""
+    """What a return exchange changes: `queue` delivers the messages of `original` with the name `exchange`.
+
+    Its `str` is the note for the operator.
+    """
 
     queue: str
     original: str  # empty for the default exchange
@@ -36,22 +44,26 @@ class ExchangeChange:
 
     def __str__(self) -> str:
         original = f"the exchange {self.original}" if self.original else "the default exchange"
-        words = (
+        note = (
             f"{self.queue} delivers the messages of {original} with the exchange name {self.exchange}. "
             "That exchange stays, and leads only to this queue"
         )
         if self.locked_out:
-            words += (
+            note += (
                 f". A retry that is published to it is refused for {listed(self.locked_out, _NAMED_MAX)}: "
                 "add it to the write permission first, if such a consumer retries that way (Celery does)"
             )
         if self.admitted:
-            words += f". Its name fits the write permission of {listed(self.admitted, _NAMED_MAX)}"
-        return printable(words)
+            note += f". Its name fits the write permission of {listed(self.admitted, _NAMED_MAX)}"
+        return printable(note)
 
 
 def exchange_for(queue: str, message: RawMessage) -> str:
-    """The default exchange, "", if the message came from there and would reach only `queue`; else a return exchange."""
+    """Return the exchange to publish this message to, so that it reaches only `queue`.
+
+    That is the default exchange, "", if the message came from there and would be routed to no other queue. Otherwise it
+    is a return exchange.
+    """
     original = message.exchange.decode(errors="replace")
     if message.routing_key == queue.encode() and _origin(original) == "" and not _has_copies(message):
         return ""
@@ -59,9 +71,10 @@ def exchange_for(queue: str, message: RawMessage) -> str:
 
 
 def return_exchange(queue: str, original: str) -> str:
-    """It begins as `original` does, or else as the queue, so that a permission for a prefix covers it.
+    """Return the name of the queue's return exchange for messages that came from the exchange `original`.
 
-    `original` may be a return exchange itself: the name does not grow.
+    The name begins with `original`, so that a permission for a prefix covers it. If that is the default or a reserved
+    exchange, the name begins with the queue's. `original` may itself be a return exchange: the name does not grow.
     """
     origin = _origin(original)
     stem = _stem(origin or queue)
@@ -77,42 +90,58 @@ def is_return_exchange(name: str) -> bool:
 def exchange_changes(
     queue: str, originals: Iterable[str], permissions: Iterable[Mapping[str, Any]]
 ) -> list[ExchangeChange]:
-    """What remains of writing messages of these exchanges to `queue` through return exchanges.
+    """Return the lasting changes from writing messages of the exchanges `originals` to `queue` via return exchanges.
 
-    `permissions` are the rows of the queue's virtual host. A pattern that cannot be read here counts against us.
-    Leave out "" if those messages have the queue's name as their only key: they keep the default exchange.
+    `permissions` are the rows of the queue's virtual host. Where a pattern cannot be evaluated here, the worse case is
+    assumed. Leave "" out of `originals` if those messages have the queue's name as their only key, because they keep
+    the default exchange.
     """
-    rows, names = list(permissions), {original: return_exchange(queue, original) for original in originals}
+    rows = list(permissions)
+    names = {original: return_exchange(queue, original) for original in originals}
     return [exchange_change(queue, old, new, rows) for old, new in sorted(names.items()) if new != old]
 
 
 def exchange_change(
     queue: str, original: str, exchange: str, permissions: Iterable[Mapping[str, Any]]
 ) -> ExchangeChange:
-    before, is_unknown = original or DEFAULT_EXCHANGE, original.startswith(MOVER_EXCHANGE)
-    locked_out, admitted = [], []
+    """Work out which accounts lose or gain access when the return exchange `exchange` stands in for `original`."""
+    original_name = original or DEFAULT_EXCHANGE
+    is_unknown = original.startswith(MOVER_EXCHANGE)  # A mover's temporary exchange hides the application's.
+    locked_out = []
+    admitted = []
     for row in permissions:
         if row["user"].startswith(MOVER_ACCOUNT):
             continue
-        could, can = _may(row, "write", before), _may(row, "write", exchange)
-        if not can and (is_unknown or could is not False) and _may(row, "read", queue) is not False:
+        may_write_original = _may(row, "write", original_name)
+        may_write_new = _may(row, "write", exchange)
+        if (
+            not may_write_new
+            and (is_unknown or may_write_original is not False)
+            and _may(row, "read", queue) is not False
+        ):
             locked_out.append(row["user"])
-        if can is not False and not could and not _may(row, "write", DEFAULT_EXCHANGE):
+        if may_write_new is not False and not may_write_original and not _may(row, "write", DEFAULT_EXCHANGE):
             admitted.append(row["user"])
     return ExchangeChange(queue, original, exchange, tuple(sorted(locked_out)), tuple(sorted(admitted)))
 
 
 def _origin(exchange: str) -> str | None:
-    """The application's exchange behind this name: "" for the default one, None if its name is of no use."""
-    if parts := _RETURN_NAME.fullmatch(exchange):
-        exchange, default, digest = parts.groups()
-        if default or digest == _digest(exchange):  # named after its queue
-            return "" if default else None
+    """Return the application's exchange that this name stands for, looking through the name of a return exchange.
+
+    Return "" for the default exchange, and None if the exchange is reserved or its name is not known.
+    """
+    if match := _RETURN_NAME.fullmatch(exchange):
+        exchange, default_marker, digest = match.groups()
+        if default_marker or digest == _digest(exchange):  # This return exchange is named after its queue.
+            return "" if default_marker else None
     return None if exchange.startswith(_RESERVED) else exchange
 
 
 def _stem(name: str) -> str:
-    """RabbitMQ drops line ends from a name that is declared, but not from one that is published to."""
+    """Return the name, shortened and without line ends, as the first part of a return exchange's name.
+
+    RabbitMQ drops line ends from a name that is declared, but not from one that is published to.
+    """
     return re.sub("[\r\n]", "", name).encode()[:_STEM_BYTES].decode(errors="ignore")
 
 
@@ -121,7 +150,7 @@ def _digest(queue: str) -> str:
 
 
 def _has_copies(message: RawMessage) -> bool:
-    """Do its headers CC and BCC have a key other than its own?"""
+    """Tell whether the headers CC or BCC have a routing key other than the message's own."""
     if b"CC" not in message.properties:
         return False
     return any(
@@ -132,4 +161,5 @@ def _has_copies(message: RawMessage) -> bool:
 
 
 def _may(permission: Mapping[str, Any], right: str, name: str) -> bool | None:
+    """Tell whether a permission grants this right on this name. Return None if its pattern cannot be evaluated."""
     return pattern_matches(permission[right] or "^$", name)

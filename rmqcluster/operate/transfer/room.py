@@ -1,6 +1,7 @@
-"""How much a transfer may hold or write before a member raises an alarm, which would block every publisher.
+"""Keeps a transfer from driving a member to its memory or disk alarm, which would block every publisher.
 
-Memory is read live. Free disk space is a statistic, so what was written lately is taken off it.
+A member's *room* is how far it is from those alarms, less a safety margin. Memory is measured live. Free disk space is
+a statistic that lags, so what the transfer has written recently is subtracted from it.
 """
 
 import math
@@ -15,18 +16,21 @@ from rmqcluster.cluster.core.queues.room import MESSAGE_OVERHEAD_BYTES, RESERVE,
 from rmqcluster.operate.transfer.link import TransferFailed
 
 MIB = 1024 * 1024
-MESSAGE_MEMORY = 8 * 1024  # besides the body. One held from a classic queue takes 5.5 KiB
-COPIES = 3  # of a body: in buffers, a log and its segments
-DISK_LAG_SECONDS = 20.0  # RabbitMQ looks at its disk every 10 s, and publishes that every 5 s
-READING_SECONDS, WAIT_SECONDS, POLL_SECONDS = 1.0, 30.0, 1.0
-STEPS = 4  # one step may take this part of the room that was last read
+# the memory for a message besides its body; one that is held from a classic queue takes 5.5 KiB
+MESSAGE_MEMORY = 8 * 1024
+COPIES = 3  # how many copies of a body the broker may have: in buffers, in a log, and in its segments
+DISK_LAG_SECONDS = 20.0  # RabbitMQ checks its disk every 10 s, and publishes the result every 5 s.
+READING_SECONDS = 1.0  # how long a reading of the members is relied on
+WAIT_SECONDS = 30.0  # how long to wait for room
+POLL_SECONDS = 1.0
+STEPS = 4  # One step may use up a quarter of the room that was last read.
 STEP_BYTES_MIN = MIB
-UNKNOWN_BYTES = 128 * MIB  # what may be held on a member whose room is unknown
+UNKNOWN_BYTES = 128 * MIB  # how much may be held on a member whose room is unknown
 
 
 @dataclass(frozen=True, slots=True)
 class MemberRoom:
-    """In bytes. None: the member does not say."""
+    """One member's memory and disk figures in bytes, with its alarms' limits. None if it does not report one."""
 
     node: str
     memory_used: float | None
@@ -36,78 +40,102 @@ class MemberRoom:
 
     @property
     def spare_memory(self) -> float | None:
+        """The memory that may still be used, keeping a margin from the alarm. None if it is unknown."""
         if self.memory_used is None or self.memory_limit is None:
             return None
         return self.memory_limit * (1 - RESERVE) - self.memory_used
 
     @property
     def spare_disk(self) -> float | None:
+        """The disk space that may still be used, keeping a margin from the alarm. None if it is unknown."""
         if self.disk_free is None or self.disk_limit is None:
             return None
         return self.disk_free - self.disk_limit * (1 + RESERVE)
 
 
 def memory_cost(messages: int, size: int) -> int:
+    """Estimate the broker's memory, in bytes, for this many messages whose bodies have `size` bytes in total."""
     return messages * MESSAGE_MEMORY + size * COPIES
 
 
 def shortage(members: Sequence[MemberRoom], memory: float, disk: float | None) -> str | None:
-    """Why so many more bytes do not fit. Pure."""
+    """Return why this many more bytes of memory or disk do not fit on some member, or None if they do. Pure."""
     for member in members:
         node = printable(member.node)
         if member.spare_memory is not None and member.spare_memory < memory:
-            used, limit = _mib(member.memory_used), _mib(member.memory_limit)
+            used = _mib(member.memory_used)
+            limit = _mib(member.memory_limit)
             return f"{node} uses {used} of memory, too close to its alarm at {limit}"
         if disk is not None and member.spare_disk is not None and member.spare_disk < disk:
-            free, limit = _mib(member.disk_free), _mib(member.disk_limit)
+            free = _mib(member.disk_free)
+            limit = _mib(member.disk_limit)
             return f"{node} has {free} of disk free, too close to its alarm at {limit}"
     return None
 
 
 class RoomWatch:
-    """Methods raise TransferFailed with the code `no_room`. `read` gives the members that run."""
+    """Checks the members' room during a transfer. `read` returns the figures of the running members.
+
+    Methods raise TransferFailed with the code `no_room` if there is too little.
+    """
 
     def __init__(self, read: Callable[[], Sequence[MemberRoom]]) -> None:
         self._read = read
-        self._recent: deque[tuple[float, int]] = deque()  # when, and how many bytes of disk
-        self._written = 0
-        self._budget, self._read_at = 0.0, -math.inf  # bytes that may be spent without another reading
+        self._recent: deque[tuple[float, int]] = deque()  # the time and the estimated disk bytes of each recent batch
+        self._written = 0  # the bytes of all bodies so far
+        self._budget = 0.0  # how many bytes may be spent without another reading
+        self._read_at = -math.inf
 
     def may_hold(self, messages: int, size: int) -> float:
-        """The bytes of memory for the next step of a reader that holds so many messages, of `size` bytes in all."""
+        """Return how many bytes of memory a reader may use for its next step.
+
+        It already holds this many `messages` unacknowledged, whose bodies have `size` bytes in total.
+        """
         members = self._read()
-        unknown = UNKNOWN_BYTES - memory_cost(messages, size)
-        spare = min((unknown if row.spare_memory is None else row.spare_memory for row in members), default=unknown)
+        assumed_spare = UNKNOWN_BYTES - memory_cost(messages, size)
+        spare = min(
+            (assumed_spare if member.spare_memory is None else member.spare_memory for member in members),
+            default=assumed_spare,
+        )
         if spare < STEPS * STEP_BYTES_MIN:
-            why = shortage(members, STEPS * STEP_BYTES_MIN, None) or "a member does not say how much memory it has left"
-            raise TransferFailed(why, "no_room")
+            reason = (
+                shortage(members, STEPS * STEP_BYTES_MIN, None) or "a member does not say how much memory it has left"
+            )
+            raise TransferFailed(reason, "no_room")
         return spare / STEPS
 
     def before_batch(self, messages: int = 0, size: int = 0) -> None:
-        """The last batch had so many messages and bytes, and the next is taken to be alike. It may wait for room."""
-        memory, disk = memory_cost(messages, size), messages * MESSAGE_OVERHEAD_BYTES + size * COPIES
+        """Check that there is room for another batch like the last one, which had this many messages and bytes.
+
+        If there is none, wait for it for up to `WAIT_SECONDS`; but before the first batch, fail at once.
+        """
+        memory = memory_cost(messages, size)
+        disk = messages * MESSAGE_OVERHEAD_BYTES + size * COPIES
         self._recent.append((time.monotonic(), disk))
         self._written += size
         self._budget -= memory
         if self._budget >= memory and time.monotonic() < self._read_at + READING_SECONDS:
             return
         # Our own writes may still be on their way to the disk, to the statistics or to consumers.
-        patience = Retry(WAIT_SECONDS if messages else 0.0, POLL_SECONDS)
-        if why := patience.until(lambda: self._shortage(memory, disk), lambda why: why is None):
-            raise TransferFailed(f"{why}; let consumers catch up, or give it more room", "no_room")
+        retry = Retry(WAIT_SECONDS if messages else 0.0, POLL_SECONDS)
+        if reason := retry.until(lambda: self._shortage(memory, disk), lambda reason: reason is None):
+            raise TransferFailed(f"{reason}; let consumers catch up, or give it more room", "no_room")
 
     def _shortage(self, memory: int, disk: int) -> str | None:
-        members, self._read_at = self._read(), time.monotonic()
+        """Read the members and renew the budget. Return why this much memory and disk does not fit, or None."""
+        members = self._read()
+        self._read_at = time.monotonic()
         while self._recent and self._recent[0][0] < self._read_at - DISK_LAG_SECONDS:
             self._recent.popleft()
-        # The log of quorum queues is copied to their segments long after it was written.
-        unseen = sum(size for _, size in self._recent) + min(self._written, WAL_BYTES)
-        spares = [row.spare_memory for row in members if row.spare_memory is not None]
-        spares += [row.spare_disk - unseen for row in members if row.spare_disk is not None]
+        # Recent writes are not in the statistic yet. Also, the write-ahead log of quorum queues is copied to
+        # their segments long after it was written.
+        unreported_disk = sum(size for _, size in self._recent) + min(self._written, WAL_BYTES)
+        spares = [member.spare_memory for member in members if member.spare_memory is not None]
+        spares += [member.spare_disk - unreported_disk for member in members if member.spare_disk is not None]
         self._budget = min(spares, default=math.inf) / STEPS
-        why = shortage(members, memory, disk + unseen)
-        self._budget = -math.inf if why else self._budget
-        return why
+        reason = shortage(members, memory, disk + unreported_disk)
+        self._budget = -math.inf if reason else self._budget
+        return reason
 
 
 def _mib(size: float | None) -> str:

@@ -1,4 +1,7 @@
-"""What a queue does to its messages, and what that means for those that are held from it or written to it. Pure."""
+"""Finds the hazards of a transfer: what a queue may do to messages that are held from it or written to it. Pure.
+
+The command `messages` shows each hazard as a note, or refuses to go on if messages are likely to be lost.
+"""
 
 import math
 from collections.abc import Iterator, Sequence
@@ -7,8 +10,8 @@ from dataclasses import dataclass
 from rmqcluster.base.text import printable
 from rmqcluster.operate.transfer.limits import DropLimits, Row, drop_limits, possible_values
 
-SHORT_TTL_SECONDS = 600  # it may run out during a command, or before anyone looks at the result
-UNREACHED_DELIVERIES = 1_000_000  # a limit so high is meant as none
+SHORT_TTL_SECONDS = 600  # Such a TTL may run out during a command, or before anyone looks at the result.
+UNREACHED_DELIVERIES = 1_000_000  # A delivery limit this high is meant as no limit.
 _KNOWN_ARGUMENTS = frozenset(
     f"x-{key}"
     for key in (
@@ -24,7 +27,10 @@ _KNOWN_ARGUMENTS = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class QueueTraits:
-    """Where several policies may be in force, the shortest time, and every dead-letter route."""
+    """The settings of a queue that affect its messages.
+
+    If several policies may be in force, it has the shortest times and all of their dead-letter routes.
+    """
 
     name: str
     type: str
@@ -33,7 +39,7 @@ class QueueTraits:
     expires_seconds: float = math.inf
     dead_letter_exchanges: frozenset[str] = frozenset()
     dead_letter_keys: frozenset[str] = frozenset()
-    priorities: int = 0
+    priorities: int = 0  # its x-max-priority
     is_durable: bool = True
     auto_delete: bool = False
     unknown_arguments: tuple[str, ...] = ()
@@ -41,12 +47,14 @@ class QueueTraits:
 
 @dataclass(frozen=True, slots=True)
 class Hazard:
-    words: str
-    is_loss: bool = False  # one that is to be expected, and so refused
+    """Something that may happen to the messages of a transfer."""
+
+    words: str  # the note for the operator
+    is_loss: bool = False  # Messages are likely to be lost, so the command refuses unless it is forced.
 
 
 def queue_traits(queue: Row, policies: Sequence[Sequence[Row]], version: str) -> QueueTraits:
-    """The arguments are those of `drop_limits`."""
+    """Return the traits of a queue. The parameters are those of `drop_limits`."""
     keys = ("message-ttl", "expires", "dead-letter-exchange", "dead-letter-routing-key")
     values = [[]] * len(keys) if queue["type"] == "stream" else possible_values(queue, policies, version, keys)
     ttls, expiries, exchanges, routing_keys = values
@@ -67,15 +75,18 @@ def queue_traits(queue: Row, policies: Sequence[Sequence[Row]], version: str) ->
 
 
 def holding_hazards(source: QueueTraits, consumers: int) -> Iterator[Hazard]:
-    """Of keeping its messages unacknowledged. Without consumers, they meet the same fate as if they had waited."""
+    """Yield the hazards of keeping this queue's messages unacknowledged for a while.
+
+    There are none without consumers, because the messages then meet the same fate as if they had stayed ready.
+    """
     if not consumers or source.type == "stream":
         return
     if source.ttl_seconds < math.inf:
-        words = (
+        note = (
             f"{source.name} has consumers and a TTL of {source.ttl_seconds:g} s: "
             f"a message that reaches it while this command holds it is {_fate(source)} instead of consumed"
         )
-        yield Hazard(words, source.ttl_seconds <= SHORT_TTL_SECONDS)
+        yield Hazard(note, source.ttl_seconds <= SHORT_TTL_SECONDS)
     if min(source.limits.messages, source.limits.bytes) < math.inf:
         yield Hazard(
             f"{source.name} has consumers and a length limit: "
@@ -84,16 +95,20 @@ def holding_hazards(source: QueueTraits, consumers: int) -> Iterator[Hazard]:
 
 
 def arrival_hazards(target: QueueTraits, consumers: int, source: QueueTraits | None = None) -> Iterator[Hazard]:
-    """Of writing to it: what it does to messages that their `source`, if that is a queue, would not have done."""
-    name, ttl = target.name, target.ttl_seconds
+    """Yield the hazards of writing to `target`, which has this many `consumers`.
+
+    If the messages come from the queue `source`, this includes the ways in which `target` treats them worse.
+    """
+    name = target.name
+    ttl = target.ttl_seconds
     is_doomed = not target.dead_letter_exchanges and (ttl == 0 or (ttl <= SHORT_TTL_SECONDS and not consumers))
     if is_doomed or ttl < (source.ttl_seconds if source else math.inf):
-        nobody = "" if consumers else ", and no consumer"
-        words = f"{name} has a TTL of {ttl:g} s{nobody}: messages that wait longer are {_fate(target)}"
-        yield Hazard(words, is_doomed)
+        no_consumer = "" if consumers else ", and no consumer"
+        note = f"{name} has a TTL of {ttl:g} s{no_consumer}: messages that wait longer are {_fate(target)}"
+        yield Hazard(note, is_doomed)
     if target.expires_seconds < math.inf:
-        words = f"{name} is deleted with its messages when it has not been used for {target.expires_seconds:g} s"
-        yield Hazard(words, target.expires_seconds <= SHORT_TTL_SECONDS and not consumers)
+        note = f"{name} is deleted with its messages when it has not been used for {target.expires_seconds:g} s"
+        yield Hazard(note, target.expires_seconds <= SHORT_TTL_SECONDS and not consumers)
     if target.auto_delete:
         yield Hazard(f"{name} is deleted with its messages when its last consumer leaves")
     if not target.is_durable:
@@ -108,6 +123,7 @@ def arrival_hazards(target: QueueTraits, consumers: int, source: QueueTraits | N
 
 
 def _differences(source: QueueTraits, target: QueueTraits) -> Iterator[str]:
+    """Yield a note for each relevant difference in dead-lettering, delivery limit, priorities and replication."""
     routes = [(queue.dead_letter_exchanges, queue.dead_letter_keys) for queue in (source, target)]
     if source.dead_letter_exchanges and routes[0] != routes[1]:
         yield (
@@ -123,6 +139,7 @@ def _differences(source: QueueTraits, target: QueueTraits) -> Iterator[str]:
 
 
 def _fate(queue: QueueTraits) -> str:
+    """Describe what happens to a message that dies in this queue: "dropped", or "dead-lettered to …"."""
     if not queue.dead_letter_exchanges:
         return "dropped"
     exchanges = " or ".join(sorted(name or "the default exchange" for name in queue.dead_letter_exchanges))
