@@ -1,1 +1,1 @@
-"""Looks at, moves, exports and imports the messages of any queue."""
+"""The work behind `rmqcluster messages`: peeks at, moves, exports and imports the messages of any queue."""

@@ -1,4 +1,8 @@
-"""Moves messages within a virtual host inside the brokers, where they keep the name of their exchange."""
+"""Moves messages between two queues of one virtual host inside the broker, instead of over AMQP.
+
+That way they keep the name of their exchange. The Erlang code of `broker/node/mover.py` does the work, in *slices* of a
+few seconds each.
+"""
 
 from collections.abc import Callable
 
@@ -13,17 +17,23 @@ from rmqcluster.operate.session import Session
 from rmqcluster.operate.transfer.link import TransferFailed
 from rmqcluster.operate.transfer.mover import MovedMessages, Progress, counted
 
-NextSlice = Callable[[int | None], MoveSlice]  # gets the limit
+# moves one slice, given how many messages are still to be moved, or None for all
+NextSlice = Callable[[int | None], MoveSlice]
 
 
 class CannotMoveInside(Exception):
-    """Says why. Nothing was moved, and AMQP may still work."""
+    """The messages cannot be moved inside the broker, for the reason given. None was moved, and AMQP may still work."""
 
 
 def connect(session: Session, version: str, node: str, vhost: str, source: str, target: str) -> NextSlice:
-    """Tries it on `node`, without a message. Raises CannotMoveInside."""
-    numbers, cookie = series(version), session.settings.cookie
-    if numbers is None or numbers > NEWEST or is_older(version, OLDEST):  # it calls RabbitMQ's internal functions
+    """Return a function that moves one slice on `node`, after trying it out with no messages.
+
+    Raises CannotMoveInside if this RabbitMQ `version` is not supported, the cookie is missing, or the trial fails.
+    """
+    release_series = series(version)
+    cookie = session.settings.cookie
+    # The Erlang code calls RabbitMQ's internal functions, so it runs only on versions that it is known to fit.
+    if release_series is None or release_series > NEWEST or is_older(version, OLDEST):
         raise CannotMoveInside(f"rmqcluster cannot do that on RabbitMQ {printable(version)}")
     if not cookie:
         raise CannotMoveInside("RABBITMQ_ERLANG_COOKIE is not set")
@@ -41,16 +51,18 @@ def connect(session: Session, version: str, node: str, vhost: str, source: str, 
 
 
 def move(next_slice: NextSlice, source: str, target: str, limit: int | None, progress: Progress) -> MovedMessages:
-    """What waits now, or its first `limit` messages. Raises as a `Mover` does."""
+    """Move the messages that are ready now, or the first `limit` of them. Raises the same errors as a `Mover`."""
     with counted(f"moving {source} to {target}") as moved:
         while limit != 0:
             progress(moved.messages)
             try:
-                part = next_slice(limit)
+                move_slice = next_slice(limit)
             except CommandFailed as error:
                 raise BrokerUnavailable(f"{error}; the broker may have gone on for a few seconds") from error
-            moved.messages, moved.bytes, limit = moved.messages + part.messages, moved.bytes + part.bytes, part.left
-            moved.targets.update({target: part.messages} if part.messages else {})
-            if part.stop_code:
-                raise TransferFailed(part.stop_words, part.stop_code)
+            moved.messages = moved.messages + move_slice.messages
+            moved.bytes = moved.bytes + move_slice.bytes
+            limit = move_slice.left
+            moved.targets.update({target: move_slice.messages} if move_slice.messages else {})
+            if move_slice.stop_code:
+                raise TransferFailed(move_slice.stop_words, move_slice.stop_code)
     return moved

@@ -1,4 +1,8 @@
-"""The operator's side of `messages`: the file that is written or read, and what is shown."""
+"""The side of `rmqcluster messages` that runs on the operator's host: it writes or reads the file, and shows
+messages.
+
+The other side, in `requests.py`, talks to the brokers. On Swarm, that runs in a member's container.
+"""
 
 import os
 import secrets
@@ -19,14 +23,23 @@ from rmqcluster.operate.messages.requests import MessageRequest, Operator
 from rmqcluster.operate.transfer.export_format import read_export
 from rmqcluster.operate.transfer.mover import Progress
 
+# Has a request carried out where the brokers can be reached, and returns the answer.
 Ask = Callable[[MessageRequest, Operator], dict[str, Any]]
 
 
 class LocalOperator:
+    """Implements `Operator` with a local file. `report` gets the progress, and `say` the notes.
+
+    With `syncs`, the file is synced to disk at each progress report. `secured_bytes` is its length at the last sync.
+    """
+
     def __init__(
         self, report: Progress, file: IO[bytes] | None = None, *, syncs: bool = False, say: Say | None = None
     ) -> None:
-        self._report, self._file, self._syncs, self._say = report, file, syncs, say
+        self._report = report
+        self._file = file
+        self._syncs = syncs
+        self._say = say
         self.secured_bytes = 0
 
     def note(self, text: str) -> None:
@@ -54,16 +67,18 @@ class LocalOperator:
 
 
 class _Viewer(LocalOperator):
-    """Passes on each message of an export, as its JSON."""
+    """Takes an export in place of a file, and passes each message's JSON to `show`."""
 
     def __init__(self, show: Callable[[dict[str, Any]], object], say: Say | None) -> None:
         super().__init__(lambda _: None, say=say)
-        self._show, self._line = show, bytearray()
+        self._show = show
+        self._line = bytearray()
 
     def write(self, data: bytes) -> None:
         self._line += data
-        if data.endswith(b"\n"):  # no write spans two lines
-            document, self._line = parse_json(bytes(self._line)), bytearray()
+        if data.endswith(b"\n"):  # A single write never has parts of two lines.
+            document = parse_json(bytes(self._line))
+            self._line = bytearray()
             if "body" in document:
                 self._show(document)
 
@@ -71,16 +86,21 @@ class _Viewer(LocalOperator):
 def peek(
     ask: Ask, request: MessageRequest, show: Callable[[dict[str, Any]], object], say: Say | None = None
 ) -> dict[str, Any]:
+    """Run an export, but pass each message to `show` instead of writing a file. Return the request's answer."""
     return ask(request, _Viewer(show, say))
 
 
 def export(ask: Ask, request: MessageRequest, path: Path, report: Progress, say: Say | None = None) -> dict[str, Any]:
-    """A copy appears whole or not at all. Messages that are removed are in `path` at once, and stay after a failure."""
+    """Export messages to the new file `path`, and return the request's answer.
+
+    A copy is written under a temporary name, so it appears whole or not at all. With `request.remove`, messages go
+    straight into `path`, and those that were synced stay there after a failure.
+    """
     if os.path.lexists(path):
         raise OperationRefused(f"{printable(str(path))} exists; remove it, or give another name", code="exists")
-    written = path if request.remove else path.with_name(f".rmqcluster-export-{secrets.token_hex(4)}")
+    output_path = path if request.remove else path.with_name(f".rmqcluster-export-{secrets.token_hex(4)}")
     with _explained(path, "written"):
-        descriptor = os.open(written, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        descriptor = os.open(output_path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         with os.fdopen(descriptor, "wb", closefd=False) as file:
             operator = LocalOperator(report, file, syncs=request.remove, say=say)
             try:
@@ -88,35 +108,41 @@ def export(ask: Ask, request: MessageRequest, path: Path, report: Progress, say:
                 result = ask(request, operator)
                 operator.sync()
                 if not request.remove:
-                    os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))  # it may have appeared since
-                    written.replace(path)
+                    # Reserve the name first: `replace` would overwrite a file that has appeared in the meantime.
+                    os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
+                    output_path.replace(path)
                     sync_directory(path.parent)
             finally:
-                file.raw.close()  # drops what is not written yet
-                os.ftruncate(descriptor, operator.secured_bytes)  # the rest is still in the queue
+                file.raw.close()  # This drops what is still buffered.
+                os.ftruncate(descriptor, operator.secured_bytes)  # What was not synced is still in the queue.
                 os.close(descriptor)
                 if not (request.remove and operator.secured_bytes):
-                    written.unlink(missing_ok=True)
+                    output_path.unlink(missing_ok=True)
     return result
 
 
 def import_file(
     ask: Ask, request: MessageRequest, path: Path, report: Progress, say: Say | None = None
 ) -> dict[str, Any]:
-    """Reads all of it before anything is published."""
+    """Publish the messages of an export, and return the request's answer.
+
+    The whole file is checked and measured before anything is published.
+    """
     with _explained(path, "read"):
         if not stat.S_ISREG(path.stat().st_mode):
             raise OperationRefused(f"{printable(str(path))} is no regular file; an import reads its file twice")
         with path.open("rb") as file:
             messages = size = 0
             for message in islice(read_export(file.readline, str(path)), request.skip, None):
-                messages, size = messages + 1, size + len(message.body)
+                messages = messages + 1
+                size = size + len(message.body)
             file.seek(0)
             return ask(replace(request, size=(messages, size)), LocalOperator(report, file, say=say))
 
 
 @contextmanager
 def _explained(path: Path, verb: str) -> Iterator[None]:
+    """Turn an OSError into a CommandFailed which says that the file cannot be read or written."""
     try:
         yield
     except OSError as error:

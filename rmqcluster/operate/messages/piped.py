@@ -1,4 +1,7 @@
-"""`python3 -m rmqcluster.operate.messages.piped`: the command line of a release up to 0.10 runs it by this name."""
+"""Serves a `messages` request over standard input and output, for the command line of a release up to 0.10.
+
+Those releases run this module in a member's container, with `python3 -m`.
+"""
 
 from rmqcluster.operate import framing
 from rmqcluster.operate.messages.requests import MessageRequest, answer

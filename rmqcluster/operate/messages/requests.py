@@ -1,6 +1,7 @@
-"""What `messages` asks of the brokers, with the checks that keep it from costing a message.
+"""The side of `rmqcluster messages` that talks to the brokers, with the checks that keep it from losing a message.
 
-It runs where the brokers can be reached, which on Swarm is not where the file is: requests and answers are JSON.
+`answer` carries out one request. It runs where the brokers can be reached. On Swarm that is not where the operator's
+file is, so requests and answers are JSON, and the file is reached through an `Operator`.
 """
 
 import io
@@ -40,37 +41,40 @@ _QUEUES = "/api/queues?disable_stats=true&columns=vhost,name,type,durable,auto_d
 
 @dataclass(frozen=True, slots=True)
 class MessageRequest:
+    """What a `messages` command asks for. `peek` is an export that is shown instead of written."""
+
     verb: str  # move, export or import
     queue: str
-    vhost: str | None = None  # None: the only one that has this queue
-    limit: int | None = None
+    vhost: str | None = None  # None for the only virtual host that has this queue
+    limit: int | None = None  # the most messages to take
     force: bool = False  # go on although a limit of a queue may drop messages
-    target: str | None = None
-    target_vhost: str | None = None
-    back: bool = False
-    remove: bool = False
-    skip: int = 0
-    size: tuple[int, int] = (0, 0)  # the messages to import, and their bytes
-    return_exchange: bool = False  # move through one even where the exchange's name could be kept
+    target: str | None = None  # the queue to move to
+    target_vhost: str | None = None  # None for the source's
+    back: bool = False  # move dead letters back to the queues in which they died
+    remove: bool = False  # an export removes the messages from the queue
+    skip: int = 0  # how many of the file's messages an import leaves out
+    size: tuple[int, int] = (0, 0)  # the number of messages to import, and the bytes of their bodies
+    return_exchange: bool = False  # move through a return exchange, even if the original's name could be kept
 
 
 class Operator(Protocol):
-    """The side of the terminal and the file."""
+    """The operator's terminal and file, which may be on another host."""
 
-    def write(self, data: bytes) -> None: ...
+    def write(self, data: bytes) -> None:
+        """Append to the file."""
 
     def read(self) -> bytes:
-        """The next part of the file; empty at its end."""
+        """Return the next part of the file, or no bytes at its end."""
 
     def progress(self, messages: int) -> None:
-        """Returns when all that was written is safe."""
+        """Report the number of messages so far. If they are being removed, return only once the file is synced."""
 
     def note(self, text: str) -> None:
-        """Tells the operator what is about to change."""
+        """Tell the operator what is about to change."""
 
 
 class _Queues:
-    """As the management API has them now."""
+    """The cluster's queues, policies and RabbitMQ version, read once from the management API."""
 
     def __init__(self, admin: ManagementClient) -> None:
         self._admin = admin
@@ -80,6 +84,10 @@ class _Queues:
         self.version = str(version)
 
     def find(self, name: str, vhost: str | None) -> Row:
+        """Return the row of the queue with this name, in `vhost` or else in any virtual host.
+
+        Raises WrongArgument unless there is exactly one, and OperationRefused if it is exclusive.
+        """
         rows = [row for key, row in self.rows.items() if key[1] == name and vhost in (None, key[0])]
         if not rows:
             where = "any virtual host" if vhost is None else f"virtual host {printable(vhost)}"
@@ -97,11 +105,14 @@ class _Queues:
         return queue_traits(queue, self._policies, self.version)
 
     def awaited_body_bytes(self, queue: Row, messages: int) -> float:
-        """As `body_bytes`, after giving the statistics time to catch up."""
+        """Return `body_bytes`, after giving the statistics time to catch up."""
         return Retry(STATISTICS_SECONDS, POLL_SECONDS).until(lambda: self.body_bytes(queue, messages), math.isfinite)
 
     def body_bytes(self, queue: Row, messages: int) -> float:
-        """Of the so many messages that wait there. Infinite while the statistics are not up to date."""
+        """Return the total size of the queue's ready bodies, according to the management statistics.
+
+        `messages` is how many are known to be ready. The result is infinite while the statistics show fewer.
+        """
         with suppress(RmqclusterError, KeyError):
             row = self._admin.get(api_path("queues", queue["vhost"], queue["name"]))
             if row["messages_ready"] >= messages:
@@ -109,19 +120,24 @@ class _Queues:
         return math.inf if messages else 0
 
     def room(self, queue: Row, count: Callable[[str], int]) -> tuple[float, float]:
-        """How many more messages and bytes it takes without dropping its oldest."""
+        """Return how many more messages and bytes the queue takes without dropping its oldest.
+
+        `count` returns the number of ready messages in a queue.
+        """
         limits = self.limits(queue)
         if limits.messages == limits.bytes == math.inf:
             return math.inf, math.inf
-        waiting = count(queue["name"])
-        used = 0 if limits.bytes == math.inf else self.awaited_body_bytes(queue, waiting)
-        return limits.messages - waiting, limits.bytes - used
+        ready = count(queue["name"])
+        used_bytes = 0 if limits.bytes == math.inf else self.awaited_body_bytes(queue, ready)
+        return limits.messages - ready, limits.bytes - used_bytes
 
 
 def answer(session: Session, request: MessageRequest, operator: Operator) -> dict[str, Any]:
+    """Check and carry out a move, export or import, and return its counts and notes as JSON."""
     queues = _Queues(administrator(session))
     queue = queues.find(request.queue, request.vhost)
-    target, notes = queue, Notes(operator.note)
+    target = queue
+    notes = Notes(operator.note)
     if request.target is not None:
         target = queues.find(request.target, request.target_vhost or queue["vhost"])
         if target is queue:
@@ -146,17 +162,24 @@ def answer(session: Session, request: MessageRequest, operator: Operator) -> dic
             limit = _checked_limit(mover, queues, (queue, target), request)
             if next_slice := _inside_broker(session, queues, (queue, target), request, notes):
                 moved = broker_mover.move(next_slice, queue["name"], target["name"], limit, operator.progress)
-            else:  # one pass: what fails again in the target may come back at once
-                how = {"auto_delete": queue["auto_delete"], "passes": 1}
-                moved = mover.move(queue["name"], target["name"], limit, operator.progress, **how)
-        left = mover.count(request.queue) if request.verb == "move" else 0
+            else:  # Make one pass only: a message that fails again in the target may come back at once.
+                options = {"auto_delete": queue["auto_delete"], "passes": 1}
+                moved = mover.move(queue["name"], target["name"], limit, operator.progress, **options)
+        remaining = mover.count(request.queue) if request.verb == "move" else 0
     counts = {"messages": moved.messages, "bytes": moved.bytes, **notes.as_json()}
-    of_move = {"targets": dict(moved.targets), "kept": moved.kept, "left": max(left, moved.kept)}
-    return {"vhost": queue["vhost"], "queue": request.queue, **counts, **(of_move if request.verb == "move" else {})}
+    move_counts = {"targets": dict(moved.targets), "kept": moved.kept, "left": max(remaining, moved.kept)}
+    return {
+        "vhost": queue["vhost"],
+        "queue": request.queue,
+        **counts,
+        **(move_counts if request.verb == "move" else {}),
+    }
 
 
 def _check_source(queue: Row, limits: DropLimits, request: MessageRequest) -> None:
-    name, consumes = printable(request.queue), request.verb == "move" or request.remove
+    """Raise OperationRefused if the request would consume a stream, or could drop messages at a delivery limit."""
+    name = printable(request.queue)
+    consumes = request.verb == "move" or request.remove
     if consumes and queue["type"] == "stream":
         raise OperationRefused(f"{name} is a stream, and keeps its messages; export and import them", code="stream")
     if limits.deliveries >= UNREACHED_LIMIT or (consumes and request.force):
@@ -169,12 +192,17 @@ def _check_source(queue: Row, limits: DropLimits, request: MessageRequest) -> No
             f"-p {shell_word(queue['vhost'])} --apply-to queues --priority=-1 rmqcluster '.*' "
             f"""'{{"delivery-limit": {DELIVERY_LIMIT}}}'"""
         )
-    other = "--force accepts that" if consumes else "`messages move --force` takes them to another queue"
-    words = f"{name} drops a message after {limits.deliveries:g} returns, and {risk}; {other}. {fix}"
-    raise OperationRefused(words, code="delivery_limit")
+    alternative = "--force accepts that" if consumes else "`messages move --force` takes them to another queue"
+    message = f"{name} drops a message after {limits.deliveries:g} returns, and {risk}; {alternative}. {fix}"
+    raise OperationRefused(message, code="delivery_limit")
 
 
 def _check_hazards(mover: Mover, queues: _Queues, ends: tuple[Row, Row], request: MessageRequest, notes: Notes) -> None:
+    """Refuse a request that is likely to lose messages, unless it is forced, and note all other hazards.
+
+    `ends` are the source and the target. A request that holds messages is checked against the source, and one that
+    writes them against the target. Holding only a few messages is always allowed.
+    """
     source, target = map(queues.traits, ends)
     if request.back or (request.verb == "export" and not request.remove):
         hazards = list(holding_hazards(source, mover.consumers(request.queue)))
@@ -183,7 +211,8 @@ def _check_hazards(mover: Mover, queues: _Queues, ends: tuple[Row, Row], request
     elif request.verb != "export":
         consumers = mover.consumers(ends[1]["name"], at_target=True)
         hazards = list(arrival_hazards(target, consumers, source if request.verb == "move" else None))
-        is_accepted, advice = request.force, "Change that, choose another queue, or add --force"
+        is_accepted = request.force
+        advice = "Change that, choose another queue, or add --force"
     else:
         return
     if losses := [hazard.words for hazard in hazards if hazard.is_loss and not is_accepted]:
@@ -192,6 +221,7 @@ def _check_hazards(mover: Mover, queues: _Queues, ends: tuple[Row, Row], request
 
 
 def _check_room(queue: Row, room: tuple[float, float], size: tuple[float, float], request: MessageRequest) -> None:
+    """Raise OperationRefused if `size` exceeds `room`, unless the request is forced. Both are (messages, bytes)."""
     if not request.force and size[0] and (size[0] > room[0] or size[1] > room[1]):
         raise OperationRefused(
             f"{printable(queue['name'])} has a length limit, and may drop its oldest messages for these {size[0]:,}. "
@@ -201,13 +231,14 @@ def _check_room(queue: Row, room: tuple[float, float], size: tuple[float, float]
 
 
 def _checked_limit(mover: Mover, queues: _Queues, ends: tuple[Row, Row], request: MessageRequest) -> int | None:
-    """How many messages to move, once they are known to fit."""
-    (source, target), limit = ends, request.limit
+    """Return how many messages to move, or None for all, after checking that they fit into the target."""
+    source, target = ends
+    limit = request.limit
     room = queues.room(target, lambda name: mover.count(name, at_target=True))
     if room != (math.inf, math.inf) and not request.force:
-        waiting = mover.count(source["name"])
-        limit = min(waiting, limit or waiting)  # later arrivals are not checked
-        size = 0 if room[1] == math.inf else queues.awaited_body_bytes(source, waiting)
+        ready = mover.count(source["name"])
+        limit = min(ready, limit or ready)  # Messages that arrive later were not checked, so leave them.
+        size = 0 if room[1] == math.inf else queues.awaited_body_bytes(source, ready)
         _check_room(target, room, (limit, size), request)
     return limit
 
@@ -215,11 +246,16 @@ def _checked_limit(mover: Mover, queues: _Queues, ends: tuple[Row, Row], request
 def _inside_broker(
     session: Session, queues: _Queues, ends: tuple[Row, Row], request: MessageRequest, notes: Notes
 ) -> broker_mover.NextSlice | None:
-    """None if the messages have to go over AMQP. In another virtual host, their exchanges may not exist."""
+    """Return a function that moves the messages inside the broker, or None if they have to go over AMQP.
+
+    That is so if the request asks for a return exchange, if the broker cannot do it, or if the target is in another
+    virtual host, where the messages' exchanges may not exist.
+    """
     source, target = ends
     if request.return_exchange or source["vhost"] != target["vhost"]:
         return None
-    node, names = source.get("leader") or source["node"], (source["name"], target["name"])
+    node = source.get("leader") or source["node"]
+    names = (source["name"], target["name"])
     try:
         next_slice = broker_mover.connect(session, queues.version, node, source["vhost"], *names)
     except broker_mover.CannotMoveInside as error:
@@ -235,10 +271,11 @@ def _inside_broker(
 def _send_back(
     mover: Mover, queues: _Queues, source: Row, request: MessageRequest, operator: Operator, notes: Notes
 ) -> MovedMessages:
-    rooms: dict[str, tuple[float, float]] = {}
+    """Move dead letters back to their queues, as far as those exist, have room, and would not let them expire."""
+    rooms: dict[str, tuple[float, float]] = {}  # the messages and bytes that each queue can still take
 
     def room_of(row: Row) -> tuple[float, float]:
-        """There is none where letters would expire."""
+        """Return the queue's room, and note its hazards. A queue in which the letters would expire has none."""
         hazards = list(arrival_hazards(queues.traits(row), mover.consumers(row["name"], at_target=True)))
         notes.add(*(hazard.words for hazard in hazards))
         if any(hazard.is_loss for hazard in hazards):
@@ -257,6 +294,7 @@ def _send_back(
 
 
 def _import(mover: Mover, queues: _Queues, queue: Row, request: MessageRequest, operator: Operator) -> MovedMessages:
+    """Publish the file's messages. An error says which `--skip` continues the import."""
     _check_room(queue, queues.room(queue, mover.count), request.size, request)
     lines = io.BufferedReader(_Upload(operator))
     messages = islice(export_format.read_export(lines.readline, "the file"), request.skip, None)
@@ -271,19 +309,28 @@ def _import(mover: Mover, queues: _Queues, queue: Row, request: MessageRequest, 
 def _export(
     mover: Mover, queues: _Queues, queue: Row, request: MessageRequest, operator: Operator, notes: Notes
 ) -> MovedMessages:
+    """Write the queue's messages to the file, and remove them from the queue if the request says so."""
+
     def write(message: RawMessage) -> None:
         operator.write(export_format.message_line(message))
 
-    name, auto_delete, moved = queue["name"], queue["auto_delete"], MovedMessages()
+    name = queue["name"]
+    auto_delete = queue["auto_delete"]
+    moved = MovedMessages()
     operator.write(export_format.first_line(queue["vhost"], name))
     if request.remove:
         return mover.take(name, write, operator.progress, request.limit, auto_delete=auto_delete)
-    waiting, is_stream = mover.count(name), queue["type"] == "stream"
-    mean = queues.body_bytes(queue, waiting) / (waiting or 1)
-    how = {"is_stream": is_stream, "auto_delete": auto_delete, "mean_bytes": 0 if mean == math.inf else int(mean)}
+    ready = mover.count(name)
+    is_stream = queue["type"] == "stream"
+    mean_bytes = queues.body_bytes(queue, ready) / (ready or 1)
+    options = {
+        "is_stream": is_stream,
+        "auto_delete": auto_delete,
+        "mean_bytes": 0 if mean_bytes == math.inf else int(mean_bytes),
+    }
     has_consumers = not is_stream and mover.consumers(name) > 0
     try:
-        with closing(mover.browse(name, request.limit, **how)) as messages:
+        with closing(mover.browse(name, request.limit, **options)) as messages:
             for moved.messages, message in enumerate(messages, 1):
                 if has_consumers and "expiration" in split_properties(message.properties):
                     notes.add(
@@ -295,17 +342,19 @@ def _export(
                     operator.progress(moved.messages)
     except TransferFailed as error:
         if error.code == "no_room":
-            words = (
-                f"reading {printable(name)} stopped after {moved.messages:,} of {waiting:,} messages, because a copy "
+            explanation = (
+                f"reading {printable(name)} stopped after {moved.messages:,} of {ready:,} messages, because a copy "
                 f"holds them all in the broker's memory: {error}. They stay there, and an export writes no file. "
                 f"Give --limit {max(GLANCE, moved.messages // 2)}, or export with --remove and import the file again"
             )
-            error.args = (words,)
+            error.args = (explanation,)
         raise
     return moved
 
 
 class _Upload(io.RawIOBase):
+    """The operator's file as a binary stream, so that a buffered reader can split it into lines."""
+
     def __init__(self, operator: Operator) -> None:
         self._parts: Iterator[bytes] = iter(operator.read, b"")
         self._part = memoryview(b"")
@@ -316,5 +365,6 @@ class _Upload(io.RawIOBase):
     def readinto(self, buffer: Any) -> int:
         self._part = self._part or memoryview(next(self._parts, b""))
         size = min(len(buffer), len(self._part))
-        buffer[:size], self._part = self._part[:size], self._part[size:]
+        buffer[:size] = self._part[:size]
+        self._part = self._part[size:]
         return size

@@ -1,4 +1,4 @@
-"""Reads how far each running member is from its alarms."""
+"""Reads from the management API how far each running member is from its memory and disk alarms."""
 
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -13,11 +13,16 @@ _NODES = "/api/nodes?columns=name,running,mem_limit,disk_free,disk_free_limit"
 
 
 class MemberRooms:
-    """For a `RoomWatch`. `say` is told of a member whose room is unknown."""
+    """Returns the figures of all running members when it is called, as a `RoomWatch` needs them.
+
+    `say` gets a note for each member that does not report them.
+    """
 
     def __init__(self, admin: ManagementClient, say: Callable[[str], object] = lambda _: None) -> None:
-        self._admin, self._say = admin, say
-        self._patience = STATISTICS_SECONDS  # a member that has just started has no statistics yet
+        self._admin = admin
+        self._say = say
+        # The first call waits this long, because a member that has just started has no statistics yet.
+        self._patience = STATISTICS_SECONDS
 
     def __call__(self) -> list[MemberRoom]:
         rows = Retry(self._patience, POLL_SECONDS).until(
@@ -41,7 +46,7 @@ class MemberRooms:
         return [row for row in self._admin.rows(_NODES) if row.get("running")]
 
     def _used(self, node: str) -> float | None:
-        """Measured for this request, in the way that the alarm measures it."""
+        """Return the node's memory use, measured for this request in the way that its alarm measures it, or None."""
         memory = self._admin.get(api_path("nodes", node, "memory")).get("memory")
         if not isinstance(memory, dict) or not isinstance(memory.get("total"), dict):
             return None
@@ -50,6 +55,6 @@ class MemberRooms:
 
 
 def _number(row: Mapping[str, Any], key: str) -> float | None:
-    """RabbitMQ has a word in its place where it does not monitor it."""
+    """Return the number under this key, or None. RabbitMQ puts text there for what it does not monitor."""
     value = row.get(key)
     return value if isinstance(value, int | float) else None
