@@ -1,9 +1,11 @@
-"""The definitions that were applied last, as the cluster's own record keeps them. Pure.
+"""The definitions that were applied last, as the cluster stores them in its *record*, a global parameter. Pure.
 
-They outrank the files that members were started with, so a restart does not undo them. The record is exported with
-every backup and policy makers can read it, so it holds digests in place of passwords and of parameters' values.
-They can write it too, so it is signed. Earlier releases did not sign: such a record is read, and nothing is imported
-on its word alone.
+They take precedence over the files that members were started with, so that a restart does not undo them. Each file is
+recognised by its *fingerprint*.
+
+The record is exported with every backup, and any policymaker can read it. So it is *sealed*: it holds digests in place
+of passwords and of the values of parameters. Policymakers can write it too, so it is signed. A record without a
+signature, as earlier releases wrote it, is still read, but is never the only reason for an import.
 """
 
 import base64
@@ -21,14 +23,16 @@ from rmqcluster.broker.definitions import rows
 from rmqcluster.broker.definitions.reading import Definitions
 from rmqcluster.cluster.core.differences import MemberFiles
 
-FILES_MAX = 16
-_BYTES_MAX = 32 * 1024 * 1024  # unpacked; a definitions file has at most 1 MiB
-PASSWORD_DIGEST = "password_digest"  # noqa: S105 - a field: "COOKIE:PASSWORD", both hashed under the cookie
+FILES_MAX = 16  # how many fingerprints the record keeps
+_BYTES_MAX = 32 * 1024 * 1024  # the limit for the decompressed record; a definitions file has at most 1 MiB
+# The field that replaces a plain password. It has two hashes that are keyed with the cookie, joined by a colon: one
+# of nothing, which identifies the cookie, and one of the password.
+PASSWORD_DIGEST = "password_digest"  # noqa: S105 - the name of a field
 
 
 @dataclass(frozen=True, slots=True)
 class DefinitionsSource:
-    """What an operator edits: the file's content, and RMQCLUSTER_QUORUM_VHOSTS."""
+    """What an operator edits: the content of the definitions file, and RMQCLUSTER_QUORUM_VHOSTS."""
 
     definitions: Definitions | None = field(repr=False)
     quorum_vhosts: tuple[str, ...] = ()
@@ -38,51 +42,62 @@ class DefinitionsSource:
         return rows.digest([self.definitions, self.quorum_vhosts], slow=True)
 
     def sealed(self, cookie: Secret) -> "DefinitionsSource":
+        """Return a copy with digests in place of all secrets."""
         sections = (self.definitions or {}).items()
-        kept = {section: [sealed(section, row, cookie) for row in listed] for section, listed in sections}
-        return DefinitionsSource(None if self.definitions is None else kept, self.quorum_vhosts)
+        sealed_sections = {
+            section: [sealed(section, row, cookie) for row in section_rows] for section, section_rows in sections
+        }
+        return DefinitionsSource(None if self.definitions is None else sealed_sections, self.quorum_vhosts)
 
 
 @dataclass(frozen=True, slots=True)
 class Applied:
-    """`digests`, `pending` and `left` name rows by their key."""
+    """The last applied definitions, with their history. `digests`, `pending` and `left` name rows by their key."""
 
-    source: DefinitionsSource  # sealed
-    files: tuple[str, ...]  # its fingerprint, then those of the files that it supersedes
-    held: tuple[str, ...] = ()  # those of them that members have had ever since
-    digests: Mapping[str, str] = field(default_factory=dict)  # a wanted row with another one was edited
+    source: DefinitionsSource  # with its secrets sealed
+    files: tuple[str, ...]  # its fingerprint, followed by those of the files that it supersedes
+    held: tuple[str, ...] = ()  # those fingerprints whose files some members have had ever since
+    digests: Mapping[str, str] = field(default_factory=dict)  # A wanted row with another digest has been edited.
     pending: tuple[str, ...] = ()  # edits that have not taken effect, such as a conversion
-    left: tuple[str, ...] = ()  # applied once, no longer wanted, and still there
+    left: tuple[str, ...] = ()  # leftovers: rows that were applied once, are no longer wanted, and still exist
 
     def as_text(self) -> str:
+        """Return this as compressed JSON in base64."""
         return base64.b64encode(zlib.compress(json.dumps(asdict(self)).encode())).decode()
 
     def as_fields(self, signer: Signer | None) -> dict[str, str]:
-        """Its part of the record."""
+        """Return the fields that store this in the record, with a signature if there is a `signer`."""
         text = self.as_text()
         return {"applied": text, **({SIGNATURE: signer.sign(text)} if signer else {})}
 
     def outranks(self, fingerprint: str, members: MemberFiles) -> bool:
-        """Do these definitions hold for a member with that file? Not once all members have gone back to it."""
+        """Tell whether these definitions take precedence over a member's file with this fingerprint.
+
+        They do if they have superseded that file, unless all members have since gone back to it.
+        """
         went_back = members.are_all and members.files == {fingerprint} and fingerprint not in self.held
         return fingerprint in self.files[1:] and not went_back
 
     def still_held(self, members: MemberFiles) -> tuple[str, ...]:
+        """Return those of `held` that some member still has. While any member's file is unknown, return them all."""
         return tuple(file for file in self.held if file in members.files or not members.are_all)
 
 
 def read(record: Mapping[str, Any]) -> Applied | None:
-    """None if an earlier release wrote the record, or it is malformed. See also `is_signed`."""
+    """Return the applied definitions in the record, or None if an earlier release wrote it or it is malformed.
+
+    The signature is not checked; see `is_signed`.
+    """
     try:
-        kept = parse_json(zlib.decompressobj().decompress(base64.b64decode(record["applied"]), _BYTES_MAX))
-        source = DefinitionsSource(kept["source"]["definitions"], tuple(kept["source"]["quorum_vhosts"]))
-        files, held, pending, left = (tuple(kept[name]) for name in ("files", "held", "pending", "left"))
-        digests = dict(kept["digests"])
+        stored = parse_json(zlib.decompressobj().decompress(base64.b64decode(record["applied"]), _BYTES_MAX))
+        source = DefinitionsSource(stored["source"]["definitions"], tuple(stored["source"]["quorum_vhosts"]))
+        files, held, pending, leftover_keys = (tuple(stored[name]) for name in ("files", "held", "pending", "left"))
+        digests = dict(stored["digests"])
     except (KeyError, TypeError, ValueError, zlib.error):
         return None
-    texts = (*files, *held, *pending, *left, *digests, *digests.values(), *source.quorum_vhosts)
+    texts = (*files, *held, *pending, *leftover_keys, *digests, *digests.values(), *source.quorum_vhosts)
     is_well_formed = bool(files) and all(isinstance(text, str) for text in texts)
-    return Applied(source, files, held, digests, pending, left) if is_well_formed else None
+    return Applied(source, files, held, digests, pending, leftover_keys) if is_well_formed else None
 
 
 def is_signed(record: Mapping[str, Any], signer: Signer) -> bool:
@@ -90,22 +105,32 @@ def is_signed(record: Mapping[str, Any], signer: Signer) -> bool:
 
 
 def stamp_in(record: object) -> tuple[str, tuple[str, ...]]:
-    """The stamp, and the origins that it covers. Any administrator may have set the record."""
+    """Return the record's stamp, and the origins that it covers. Either is empty if the record lacks it.
+
+    An *origin* identifies the settings and the file that a member was started with. Any administrator may have
+    overwritten the record, so it may have any shape.
+    """
     fields = record if isinstance(record, Mapping) else {}
-    stamp, covers = fields.get("stamp"), fields.get("covers")
+    stamp = fields.get("stamp")
+    covers = fields.get("covers")
     origins = tuple(map(str, covers[:FILES_MAX])) if isinstance(covers, list) else ()
     return stamp if isinstance(stamp, str) else "", origins
 
 
 def lineage(fingerprint: str, before: Applied | None, held: tuple[str, ...]) -> tuple[str, ...]:
-    """`Applied.files` after that file was applied. The oldest that no member has are forgotten first."""
+    """Return `Applied.files` for after the file with this fingerprint has been applied.
+
+    If there are too many, the oldest fingerprints that no member has (`held`) are forgotten first.
+    """
     return tuple(dict.fromkeys((fingerprint, *held, *(before.files if before else ()))))[:FILES_MAX]
 
 
 def sealed(section: str, row: rows.Row, cookie: Secret) -> dict[str, Any]:
-    """`rows.sealed`, also for an account that is given with its plain password."""
-    kept = rows.sealed(section, row)
-    if section == "users" and "password" in kept:
-        password = str(kept.pop("password")).encode(errors="surrogatepass")
-        kept[PASSWORD_DIGEST] = ":".join(keyed_hash(cookie, "applied password", part)[:12] for part in (b"", password))
-    return kept
+    """Seal a row as `rows.sealed` does, and also replace an account's plain password by a digest."""
+    sealed_row = rows.sealed(section, row)
+    if section == "users" and "password" in sealed_row:
+        password = str(sealed_row.pop("password")).encode(errors="surrogatepass")
+        sealed_row[PASSWORD_DIGEST] = ":".join(
+            keyed_hash(cookie, "applied password", part)[:12] for part in (b"", password)
+        )
+    return sealed_row

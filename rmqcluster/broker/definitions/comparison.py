@@ -1,6 +1,8 @@
-"""Wanted definitions against a broker's, row by row. Pure.
+"""Compares the wanted definitions with a broker's, row by row. Pure.
 
-What was applied before tells why a row differs: the operator has edited it, or the broker was changed by other means.
+The history of what was applied before tells why a row differs: either the operator has edited it, or the broker was
+changed by other means (drift). An edit is imported without asking, whereas correcting drift needs the operator's
+*consent*. Rows are matched by their *key* (`rows.key`).
 """
 
 import base64
@@ -24,47 +26,53 @@ from rmqcluster.broker.definitions.translation import quorum_arguments
 from rmqcluster.broker.definitions.wanted_rows import DEFAULT_TYPE, QUORUM_VHOSTS, History, Wanted, is_ours
 
 _TOPOLOGY = ("exchanges", "queues", "bindings")
-_VALUE_CHARACTERS = 60
+_VALUE_CHARACTERS = 60  # how much of a value a message shows
 
 
 class Action(StrEnum):
+    """What it takes to make a row as it is wanted."""
+
     ADD = "add"
     CHANGE = "change"
     CONVERT = "convert"
-    CONFLICT = "conflict"  # only deleting it could make it as it is wanted
+    CONFLICT = "conflict"  # It cannot be changed, except by deleting it.
     REMOVE = "remove"
     KEEP = "keep"  # a leftover that is never removed
 
 
 class Cause(StrEnum):
+    """Why a row differs."""
+
     EDIT = "edit"
-    LOST = "lost"  # deleted, and nobody can mean that: it comes back by itself
-    DRIFT = "drift"  # may be deliberate; also a mismatch that earlier releases passed over
+    LOST = "lost"  # It was deleted from the broker, which cannot be intended, so it is restored without consent.
+    DRIFT = "drift"  # It may be deliberate. This includes a mismatch that earlier releases ignored.
     LEFTOVER = "leftover"
 
 
 @dataclass(frozen=True, slots=True)
 class RowDifference:
-    """`row` is the one to import or to convert to; of a leftover, the broker's."""
+    """One row that differs. `row` is the one to import or to convert to; for a leftover, it is the broker's."""
 
     action: Action
     cause: Cause
     section: str
     key: str
-    row: Row = field(repr=False)  # it may hold a password hash, or a URI with a password
+    row: Row = field(repr=False)  # It may hold a password hash, or a URI with a password.
     detail: str = ""
 
     @property
     def subject(self) -> str:
+        """The row's kind and name, for a message."""
         return rows.in_words("vhosts" if self.section == QUORUM_VHOSTS else self.section, self.row)
 
     @property
     def is_importable(self) -> bool:
+        """Whether importing `row` would remove the difference. A row whose secret was sealed cannot be imported."""
         return self.action in (Action.ADD, Action.CHANGE) and SEALED not in self.row
 
     @property
     def is_due(self) -> bool:
-        """Is it imported without consent?"""
+        """Whether the row is to be imported without consent."""
         return self.is_importable and self.cause is not Cause.DRIFT
 
     def as_json(self) -> dict[str, str]:
@@ -72,42 +80,51 @@ class RowDifference:
         return {"action": self.action, "cause": self.cause, "section": self.section, "name": name, "text": str(self)}
 
     def __str__(self) -> str:
-        what = printable(f"{self.subject}: {self.detail}" if self.detail else self.subject)
+        description = printable(f"{self.subject}: {self.detail}" if self.detail else self.subject)
         if self.cause is Cause.DRIFT:
-            return f"drift: {what}{': missing' if self.action is Action.ADD and not self.detail else ''}"
+            return f"drift: {description}{': missing' if self.action is Action.ADD and not self.detail else ''}"
         if self.cause is Cause.LEFTOVER:
-            return f"leftover: {what}"
-        return f"{'cannot change' if self.action is Action.CONFLICT else self.action} {what}"
+            return f"leftover: {description}"
+        return f"{'cannot change' if self.action is Action.CONFLICT else self.action} {description}"
 
 
 def compare(wanted: Wanted, live: Live, history: History) -> list[RowDifference]:
-    """In the order in which they can be imported; the leftovers come last."""
+    """Return all differences, in an order in which they can be imported. The leftovers come last."""
     comparison = _Comparison(wanted, live, history)
     return [*comparison.of_rows(), *comparison.of_copies(), *comparison.of_quorum_vhosts(), *comparison.leftovers()]
 
 
 def is_lasting(row: Row) -> bool:
-    """Others are meant to go away when they are not used."""
+    """Tell whether a row is meant to stay, unlike a transient, auto-delete or expiring queue or exchange."""
     return not row.get("auto_delete") and row.get("durable", True) and "x-expires" not in (row.get("arguments") or {})
 
 
 class _Comparison:
+    """The state of one comparison. `of_rows` must run first, because it works out which rows are about to exist."""
+
     def __init__(self, wanted: Wanted, live: Live, history: History) -> None:
-        self._wanted, self._history, self._live = wanted, history, live
-        self._there = {rows.key(section, row): row for section, listed in live.definitions.items() for row in listed}
+        self._wanted = wanted
+        self._history = history
+        self._live = live
+        self._live_rows = {
+            rows.key(section, row): row for section, section_rows in live.definitions.items() for row in section_rows
+        }
         self._converting = live.converting
-        self._coming: set[str] = set()  # rows that are imported without consent
+        self._coming: set[str] = set()  # the keys of the rows that are about to be imported without consent
 
     def of_rows(self) -> Iterator[RowDifference]:
+        """Yield the difference for each wanted row that the broker lacks or has in another form."""
         for key, (section, row) in self._wanted.rows.items():
-            now, is_edit = self._there.get(key), self._history.is_edit(key, self._wanted.digests[key])
-            if now is None and self._history.is_only_rekeyed(key, self._wanted.digests[key]):
-                is_edit = False  # a revoked account stays so
+            live_row = self._live_rows.get(key)
+            is_edit = self._history.is_edit(key, self._wanted.digests[key])
+            if live_row is None and self._history.is_only_rekeyed(key, self._wanted.digests[key]):
+                is_edit = False  # A new cookie must not bring back an account that was deleted.
             cause = Cause.EDIT if is_edit or MONITOR_USER in (row.get("name"), row.get("user")) else Cause.DRIFT
-            same = RowDifference(Action.ADD, cause, section, key, row)
-            difference = self._missing(same) if now is None else self._present(same, now)
+            template = RowDifference(Action.ADD, cause, section, key, row)
+            difference = self._missing(template) if live_row is None else self._present(template, live_row)
             if difference is None or key in self._converting:
                 continue
+            # Without digests, this may be an old mismatch that an earlier release ignored, and not an edit.
             if difference.action in (Action.CONVERT, Action.CONFLICT) and self._history.digests is None:
                 difference = replace(difference, cause=Cause.DRIFT)
             if difference.is_due:
@@ -115,58 +132,83 @@ class _Comparison:
             yield difference
 
     def of_copies(self) -> Iterator[RowDifference]:
-        """Of the policies that conversions have added."""
+        """Yield the differences in the policies that conversions have added for quorum queues."""
         for change in policy_copies.changes(self._wanted, self._live, self._history):
-            section, row = change.section, change.wanted or change.present or {}
+            section = change.section
+            row = change.wanted or change.present or {}
             if change.present and change.wanted:
-                action, detail = Action.CHANGE, _changes(section, row, change.present)
+                action = Action.CHANGE
+                detail = _changes(section, row, change.present)
             elif change.wanted:
-                action, detail = Action.ADD, "converted queues need it"
+                action = Action.ADD
+                detail = "converted queues need it"
             else:
-                action, detail = Action.REMOVE, "the policy that it stands for has changed, or is gone"
+                action = Action.REMOVE
+                detail = "the policy that it stands for has changed, or is gone"
             cause = Cause.EDIT if change.is_edit else Cause.DRIFT
             yield RowDifference(action, cause, section, rows.key(section, row), row, detail)
 
     def of_quorum_vhosts(self) -> Iterator[RowDifference]:
-        """Their default changes last in a conversion: before it, clients could not declare their classic queues."""
-        present = [str(row["name"]) for row in self._live.definitions["vhosts"]]
+        """Yield a difference for each vhost of RMQCLUSTER_QUORUM_VHOSTS that has yet to be converted, or does not
+        exist.
+
+        A conversion changes a vhost's default queue type last, because otherwise clients could not declare their
+        classic queues in the meantime. So a quorum default shows that the vhost is done, unless its entry is new.
+        """
+        live_vhosts = [str(row["name"]) for row in self._live.definitions["vhosts"]]
         queues = self._live.definitions["queues"]
-        with_classic = {row["vhost"] for row in queues if row["type"] == CLASSIC and is_lasting(row)}
+        vhosts_with_classic = {row["vhost"] for row in queues if row["type"] == CLASSIC and is_lasting(row)}
         for key, entry in self._wanted.quorum_entries.items():
             cause = Cause.EDIT if self._history.is_edit(key, self._wanted.digests[key]) else Cause.DRIFT
             is_new = key not in (self._history.digests or ())
-            for name in present if entry == "all" else [entry]:
-                about = RowDifference(Action.CONVERT, cause, QUORUM_VHOSTS, key, {"name": name})
+            for name in live_vhosts if entry == "all" else [entry]:
+                template = RowDifference(Action.CONVERT, cause, QUORUM_VHOSTS, key, {"name": name})
                 if not self._will_exist("vhosts", name=name):
-                    yield replace(about, action=Action.CONFLICT, detail="RMQCLUSTER_QUORUM_VHOSTS names no such vhost")
-                elif name in present and (self._default(name) != QUORUM or (is_new and name in with_classic)):
-                    yield replace(about, detail="its durable queues and its default become quorum")
+                    yield replace(
+                        template, action=Action.CONFLICT, detail="RMQCLUSTER_QUORUM_VHOSTS names no such vhost"
+                    )
+                elif name in live_vhosts and (
+                    self._default(name) != QUORUM or (is_new and name in vhosts_with_classic)
+                ):
+                    yield replace(template, detail="its durable queues and its default become quorum")
 
     def leftovers(self) -> Iterator[RowDifference]:
-        left = {key for key in self._history.ever - self._wanted.rows.keys() if key in self._there}
-        left = {key for key in left if not key.startswith("users ") or TAG in rows.tags(self._there[key])}
-        foreign = Counter(
+        """Yield the rows that were applied once and still exist, but are no longer wanted."""
+        leftover_keys = {key for key in self._history.ever - self._wanted.rows.keys() if key in self._live_rows}
+        # An account without our tag is one that somebody has since created under the same name.
+        leftover_keys = {
+            key for key in leftover_keys if not key.startswith("users ") or TAG in rows.tags(self._live_rows[key])
+        }
+        # For each exchange, count the bindings from or to it that are not leftovers themselves.
+        other_bindings = Counter(
             (row["vhost"], name)
             for row in self._live.definitions["bindings"]
-            if rows.key("bindings", row) not in left
+            if rows.key("bindings", row) not in leftover_keys
             for name in (row["source"], row["destination"] if row["destination_type"] == "exchange" else None)
         )
-        for key in sorted(left):
-            section, row = key.partition(" ")[0], self._there[key]
-            if is_ours(section, row) or ("user" in row and rows.key("users", {"name": row["user"]}) in left):
-                continue  # the queues that stay need our policies, and permissions go with their account
+        for key in sorted(leftover_keys):
+            section = key.partition(" ")[0]
+            row = self._live_rows[key]
+            if is_ours(section, row) or ("user" in row and rows.key("users", {"name": row["user"]}) in leftover_keys):
+                continue  # The queues that stay need our policies, and permissions are removed with their account.
             if policy_copies.is_copy(section, row):
-                continue  # it goes with the policy that it stands for
+                continue  # A copy is removed with the policy that it stands for.
             leftover = RowDifference(Action.REMOVE, Cause.LEFTOVER, section, key, row)
             if section == "vhosts":
                 yield replace(leftover, action=Action.KEEP, detail="a vhost is never removed; delete it by hand")
-            elif section == "exchanges" and foreign[row["vhost"], row["name"]]:
+            elif section == "exchanges" and other_bindings[row["vhost"], row["name"]]:
                 yield replace(leftover, action=Action.KEEP, detail="stays, since it has bindings that are no leftovers")
             else:
                 yield leftover
 
     def _missing(self, add: RowDifference) -> RowDifference | None:
-        section, row = add.section, add.row
+        """Return the difference for a wanted row that the broker lacks, or None if it is not to be added now.
+
+        `add` is that difference so far. Its cause is refined here, and a vhost's or queue's row is adapted to quorum
+        defaults.
+        """
+        section = add.section
+        row = add.row
         if section == "bindings" and not self._can_bind(row):
             return None
         if add.cause is Cause.DRIFT and section in _TOPOLOGY:
@@ -175,21 +217,24 @@ class _Comparison:
             add = replace(add, cause=Cause.LOST)
         elif add.cause is Cause.DRIFT and self._comes_with_topology(add):
             add = replace(add, cause=Cause.LOST)
-        needs = [(kind, row[name]) for kind, name in (("users", "user"), ("vhosts", "vhost")) if name in row]
-        if not all(self._will_exist(kind, name=name) for kind, name in needs):
-            add = replace(add, cause=Cause.DRIFT)  # it waits for the same consent
+        prerequisites = [(kind, row[name]) for kind, name in (("users", "user"), ("vhosts", "vhost")) if name in row]
+        if not all(self._will_exist(kind, name=name) for kind, name in prerequisites):
+            add = replace(add, cause=Cause.DRIFT)  # It needs an account or vhost that itself waits for consent.
         if section == "vhosts":
-            is_safe = self._wanted.is_quorum(row["name"])
-            return replace(add, row=_vhost_row(row, {}, QUORUM if is_safe else None))
+            is_quorum = self._wanted.is_quorum(row["name"])
+            return replace(add, row=_vhost_row(row, {}, QUORUM if is_quorum else None))
         arguments = row.get("arguments") or {}
         if section == "queues" and TYPE not in arguments and not row.get("auto_delete") and self._gets_quorum(row):
             return replace(add, row={**row, "arguments": quorum_arguments(arguments)})
         return add
 
     def _comes_with_topology(self, add: RowDifference) -> bool:
-        """A deleted vhost comes back if something in it has to, and then with all that went with it."""
+        """Tell whether a missing row is restored as part of its deleted vhost.
+
+        A deleted vhost comes back if a queue or exchange in it has to, and then with all else that was deleted with it.
+        """
         vhost = add.row["name"] if add.section == "vhosts" else add.row.get("vhost")
-        if SEALED in add.row or vhost is None or rows.key("vhosts", {"name": vhost}) in self._there:
+        if SEALED in add.row or vhost is None or rows.key("vhosts", {"name": vhost}) in self._live_rows:
             return False
         return any(
             row["vhost"] == vhost and is_lasting(row)
@@ -197,114 +242,147 @@ class _Comparison:
             for row in self._wanted.of(kind)
         )
 
-    def _present(self, same: RowDifference, now: Row) -> RowDifference | None:
-        section, row = same.section, same.row
+    def _present(self, template: RowDifference, live_row: Row) -> RowDifference | None:
+        """Return how the broker's row differs from the wanted one in `template`, or None if it does not."""
+        section = template.section
+        row = template.row
         if section == "queues":
-            return _queue(same, now)
+            return _queue_difference(template, live_row)
         if section == "vhosts":
             default = self._default(row["name"]) if self._wanted.is_quorum(row["name"]) else None
-            row = _vhost_row(row, now, default)
-        changes = _account_changes(same, now) if section == "users" else _changes(section, row, now)
+            row = _vhost_row(row, live_row, default)
+        changes = _account_changes(template, live_row) if section == "users" else _changes(section, row, live_row)
         if not changes:
             return None
         if section == "exchanges":
             detail = f"{changes}; RabbitMQ cannot change an exchange, so give it another name"
-            return replace(same, action=Action.CONFLICT, detail=detail)
-        return replace(same, action=Action.CHANGE, row=row, detail=changes)
+            return replace(template, action=Action.CONFLICT, detail=detail)
+        return replace(template, action=Action.CHANGE, row=row, detail=changes)
 
     def _will_exist(self, section: str, **identity: object) -> bool:
+        """Tell whether the broker has this row, or is about to get it without consent."""
         key = rows.key(section, identity)
-        return key in self._there or key in self._coming
+        return key in self._live_rows or key in self._coming
 
     def _can_bind(self, row: Row) -> bool:
-        """With Mnesia, the bindings of a queue that is down are not listed."""
+        """Tell whether a missing binding can be added: its wanted ends will exist, and none is down or being
+        converted.
+
+        With Mnesia, the bindings of a queue that is down are not listed, so they only seem to be missing.
+        """
         ends = _end_keys(row)
-        is_down = any(self._there.get(key, {}).get("down") or key in self._converting for key in ends)
-        return not is_down and all(key in self._there or key in self._coming for key in ends & self._wanted.rows.keys())
+        is_down = any(self._live_rows.get(key, {}).get("down") or key in self._converting for key in ends)
+        return not is_down and all(
+            key in self._live_rows or key in self._coming for key in ends & self._wanted.rows.keys()
+        )
 
     def _ends(self, section: str, row: Row) -> list[Row]:
+        """Return the wanted rows of a binding's source and destination. A row of another section has none."""
         keys = _end_keys(row) if section == "bindings" else ()
         return [self._wanted.rows[key][1] for key in keys if key in self._wanted.rows]
 
     def _default(self, vhost: str) -> str:
-        row = self._there.get(rows.key("vhosts", {"name": vhost}), {})
+        """Return the default queue type that the vhost has on the broker now."""
+        row = self._live_rows.get(rows.key("vhosts", {"name": vhost}), {})
         return rows.essence("vhosts", row)[DEFAULT_TYPE] or CLASSIC
 
     def _gets_quorum(self, queue: Row) -> bool:
+        """Tell whether this queue's vhost will have quorum as its default type when the queue is created."""
         key = rows.key("vhosts", {"name": queue["vhost"]})
-        if key in self._there and key not in self._coming:
+        if key in self._live_rows and key not in self._coming:
             return self._default(queue["vhost"]) == QUORUM
-        if key not in self._there and self._wanted.is_quorum(queue["vhost"]):
+        if key not in self._live_rows and self._wanted.is_quorum(queue["vhost"]):
             return True
         default = rows.essence("vhosts", self._wanted.rows[key][1])[DEFAULT_TYPE]
         return (default or self._default(queue["vhost"])) == QUORUM
 
 
 def _end_keys(binding: Row) -> set[str]:
+    """Return the keys of a binding's source and destination."""
     ends = (("exchanges", binding["source"]), (f"{binding['destination_type']}s", binding["destination"]))
     return {rows.key(section, {"vhost": binding["vhost"], "name": name}) for section, name in ends}
 
 
-def _vhost_row(row: Row, now: Row, default: str | None) -> Row:
-    """An import empties what a row leaves out, so that is taken from the broker."""
-    given, present = {**(row.get("metadata") or {}), **row}, dict(now.get("metadata") or {})
-    metadata = present | dict(row.get("metadata") or {})
-    metadata |= {"description": given["description"]} if "description" in given else {}
-    metadata |= {"tags": sorted(rows.tags(given))} if "tags" in given else {}
-    defaults = (default, given.get(DEFAULT_TYPE), present.get(DEFAULT_TYPE))
+def _vhost_row(row: Row, live_row: Row, default: str | None) -> Row:
+    """Return the row to import for a vhost, with the queue type `default` if that is given.
+
+    An import clears the metadata that a row leaves out, so that is filled in from the broker's row.
+    """
+    wanted_fields = {**(row.get("metadata") or {}), **row}
+    live_metadata = dict(live_row.get("metadata") or {})
+    metadata = live_metadata | dict(row.get("metadata") or {})
+    metadata |= {"description": wanted_fields["description"]} if "description" in wanted_fields else {}
+    metadata |= {"tags": sorted(rows.tags(wanted_fields))} if "tags" in wanted_fields else {}
+    defaults = (default, wanted_fields.get(DEFAULT_TYPE), live_metadata.get(DEFAULT_TYPE))
     metadata[DEFAULT_TYPE] = next((kind for kind in defaults if kind not in (None, "undefined")), None)
-    kept = {name: value for name, value in metadata.items() if value is not None}
-    return {**{name: value for name, value in row.items() if name != DEFAULT_TYPE}, "metadata": kept}
+    set_metadata = {name: value for name, value in metadata.items() if value is not None}
+    return {**{name: value for name, value in row.items() if name != DEFAULT_TYPE}, "metadata": set_metadata}
 
 
-def _queue(same: RowDifference, now: Row) -> RowDifference | None:
-    wanted, present = dict(same.row.get("arguments") or {}), dict(now.get("arguments") or {})
-    kind, present_kind = wanted.setdefault(TYPE, now["type"]), now["type"]
+def _queue_difference(template: RowDifference, live_row: Row) -> RowDifference | None:
+    """Return the conversion that gives a queue its wanted arguments, or a conflict if none can. None if it has them.
+
+    A wanted row that names no type accepts the type that the queue has.
+    """
+    wanted = dict(template.row.get("arguments") or {})
+    present = dict(live_row.get("arguments") or {})
+    kind = wanted.setdefault(TYPE, live_row["type"])
+    present_kind = live_row["type"]
     present[TYPE] = present_kind
-    if TYPE not in (same.row.get("arguments") or {}) and kind == QUORUM and wanted != present:
+    if TYPE not in (template.row.get("arguments") or {}) and kind == QUORUM and wanted != present:
         wanted = quorum_arguments(wanted)
-    fields = {"auto_delete": bool(same.row.get("auto_delete")), "durable": True}
-    fixed = _in_words(fields, {name: now[name] for name in fields})
-    changes = ", ".join(filter(None, (fixed, _in_words(wanted, present))))
+    fields = {"auto_delete": bool(template.row.get("auto_delete")), "durable": True}
+    fixed_changes = _in_words(fields, {name: live_row[name] for name in fields})
+    changes = ", ".join(filter(None, (fixed_changes, _in_words(wanted, present))))
     if not changes:
         return None
-    if fixed or not {kind, present_kind} <= {CLASSIC, QUORUM}:
-        return replace(same, action=Action.CONFLICT, detail=f"{changes}; no conversion does that, so rename the queue")
+    if fixed_changes or not {kind, present_kind} <= {CLASSIC, QUORUM}:
+        return replace(
+            template, action=Action.CONFLICT, detail=f"{changes}; no conversion does that, so rename the queue"
+        )
     if (present_kind, kind) == (QUORUM, CLASSIC):
         detail = f"nothing is converted to classic; remove {TYPE} from its row, or make it quorum"
-        return replace(same, action=Action.CONFLICT, detail=detail)
-    return replace(same, action=Action.CONVERT, row={**same.row, "arguments": wanted}, detail=changes)
+        return replace(template, action=Action.CONFLICT, detail=detail)
+    return replace(template, action=Action.CONVERT, row={**template.row, "arguments": wanted}, detail=changes)
 
 
-def _account_changes(same: RowDifference, now: Row) -> str:
-    """An import adds limits, and never takes one away."""
-    row, limits = same.row, now.get("limits") or {}
-    wanted, present = rows.essence("users", row), rows.essence("users", now)
+def _account_changes(template: RowDifference, live_row: Row) -> str:
+    """Describe how an account differs from the wanted one, or return "".
+
+    An import adds limits but never removes one, so further limits on the broker are no difference.
+    """
+    row = template.row
+    limits = live_row.get("limits") or {}
+    wanted = rows.essence("users", row)
+    present = rows.essence("users", live_row)
     changes = _in_words(
         {"tags": wanted["tags"], **limits, **(row.get("limits") or {})}, {"tags": present["tags"], **limits}
     )
-    stored = str(now.get("password_hash") or "")
-    if "password" in row and now.get("hashing_algorithm") == HASHING_ALGORITHM:
-        is_same = password_hash(Secret(str(row["password"])), base64.b64decode(stored)[:4]) == stored
+    stored_hash = str(live_row.get("password_hash") or "")
+    if "password" in row and live_row.get("hashing_algorithm") == HASHING_ALGORITHM:
+        is_same_password = password_hash(Secret(str(row["password"])), base64.b64decode(stored_hash)[:4]) == stored_hash
     elif "password" in row or PASSWORD_DIGEST in row:
-        is_same = same.cause is not Cause.EDIT  # all that can be told
+        is_same_password = template.cause is not Cause.EDIT  # The hashes cannot be compared, so go by the history.
     else:
-        is_same = _has_secret("users", row, now)
-    is_unmarked = same.cause is Cause.EDIT and TAG not in rows.tags(now)
-    return ", ".join(filter(None, (changes, "" if is_same else "password"))) or ("taken over" if is_unmarked else "")
+        is_same_password = _has_same_secret("users", row, live_row)
+    is_unmarked = template.cause is Cause.EDIT and TAG not in rows.tags(live_row)
+    description = ", ".join(filter(None, (changes, "" if is_same_password else "password")))
+    return description or ("taken over" if is_unmarked else "")
 
 
-def _changes(section: str, row: Row, now: Row) -> str:
+def _changes(section: str, row: Row, live_row: Row) -> str:
+    """Describe how the broker's row differs from the wanted one, or return "". Of a secret, name only its field."""
     if secret := rows.secret_field(section, row):
-        return "" if _has_secret(section, row, now) else secret
-    return _in_words(_flat(rows.essence(section, row)), _flat(rows.essence(section, now)))
+        return "" if _has_same_secret(section, row, live_row) else secret
+    return _in_words(_flat(rows.essence(section, row)), _flat(rows.essence(section, live_row)))
 
 
-def _has_secret(section: str, row: Row, now: Row) -> bool:
-    return bool(rows.sealed(section, row)[SEALED] == rows.sealed(section, now)[SEALED])
+def _has_same_secret(section: str, row: Row, live_row: Row) -> bool:
+    return bool(rows.sealed(section, row)[SEALED] == rows.sealed(section, live_row)[SEALED])
 
 
 def _flat(fields: Mapping[str, Any], path: str = "") -> dict[str, Any]:
+    """Flatten nested objects into one, with keys like `definition.message-ttl`."""
     flat: dict[str, Any] = {}
     for name, value in fields.items():
         flat |= _flat(value, f"{path}{name}.") if isinstance(value, dict) else {f"{path}{name}": value}
@@ -312,10 +390,16 @@ def _flat(fields: Mapping[str, Any], path: str = "") -> dict[str, Any]:
 
 
 def _in_words(wanted: Mapping[str, Any], present: Mapping[str, Any]) -> str:
+    """Describe each differing field as `name old -> new`."""
     differing = sorted(name for name in wanted.keys() | present.keys() if wanted.get(name) != present.get(name))
     return ", ".join(f"{name} {_shown(present.get(name))} -> {_shown(wanted.get(name))}" for name in differing)
 
 
 def _shown(value: object) -> str:
-    text = "not set" if value is None else value if isinstance(value, str) and value else json.dumps(value)
+    if value is None:
+        text = "not set"
+    elif isinstance(value, str) and value:
+        text = value
+    else:
+        text = json.dumps(value)
     return printable(text, _VALUE_CHARACTERS)

@@ -1,4 +1,4 @@
-"""What a conversion is asked to do, and its plan: as records, as JSON and as text. Pure."""
+"""The records that describe a conversion of queues: what is asked for, and the plan, also as JSON and as text. Pure."""
 
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -10,14 +10,17 @@ from typing import Any
 
 from rmqcluster.base.text import printable
 
-Row = Mapping[str, Any]  # as in a definitions file
+Row = Mapping[str, Any]  # an entry of a definitions file, or a part of one
 TYPE = "x-queue-type"
-CLASSIC, QUORUM = "classic", "quorum"
-_LINE_CHARACTERS = 110  # of a list of names
+CLASSIC = "classic"
+QUORUM = "quorum"
+_LINE_CHARACTERS = 110  # where a list of queue names is wrapped
 
 
 class ConcernKind(StrEnum):
-    # Of a queue
+    """What a `Concern` is about. Programs read this instead of its text."""
+
+    # About a queue
     MISSING = "missing"
     TYPE = "type"
     TEMPORARY = "temporary"
@@ -50,15 +53,15 @@ class ConcernKind(StrEnum):
     ROUTING = "routing"
     UNFENCED = "unfenced"
     PLUGIN = "plugin"
-    # Of a vhost
+    # About a vhost
     POLICY = "policy"
     MIRRORING = "mirroring"
     LINK = "link"
     NEW_DEFAULT = "new_default"
     QUEUE_LIMIT = "queue_limit"
-    # Of a migration
+    # About a migration
     CLASH = "clash"
-    # Of the cluster
+    # About the cluster
     VERSION = "version"
     MEMBER = "member"
     OLDER_RELEASE = "older_release"
@@ -69,16 +72,20 @@ class ConcernKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Concern:
-    """A caveat, a refusal, or why a queue stays classic: of a queue, a vhost or the whole cluster."""
+    """Something that a plan tells the operator: a caveat, a refusal, or the reason why a queue stays classic.
+
+    It is about a queue, about a vhost if `queue` is empty, or about the whole cluster if both are.
+    """
 
     kind: ConcernKind
-    what: str
-    fix: str = ""
+    what: str  # the finding
+    fix: str = ""  # what the operator can do about it
     vhost: str = ""
     queue: str = ""
 
     @property
     def advice(self) -> str:
+        """The finding and its fix as one sentence, without the name of the queue."""
         return printable(f"{self.what}; {self.fix}" if self.fix else self.what)
 
     def __str__(self) -> str:
@@ -88,9 +95,10 @@ class Concern:
 
 @dataclass(frozen=True, slots=True)
 class WantedQueue:
-    """Without `arguments`, its present ones as a quorum queue.
+    """A request to convert one queue.
 
-    Arguments that name no type keep the queue's type, unless its whole vhost is converted.
+    Without `arguments`, it is to become a quorum queue with its present ones. Arguments that name no type keep the
+    queue's type, unless its whole vhost is converted.
     """
 
     vhost: str
@@ -100,16 +108,17 @@ class WantedQueue:
 
 @dataclass(frozen=True, slots=True)
 class QueueConversion:
-    """`arguments` are all of the new queue, with its type: one more would fail its clients' declarations.
+    """The planned conversion of one queue.
 
-    The type is classic only where a classic queue gets other arguments.
+    `arguments` are exactly those of the new queue, including its type: any further one would make its clients'
+    declarations fail. The type is classic only if a classic queue just gets other arguments.
     """
 
     vhost: str
     name: str
     arguments: Row
     messages: int = 0  # ready and unacknowledged
-    bytes: int = 0  # of their bodies
+    bytes: int = 0  # the total size of their bodies
     caveats: tuple[Concern, ...] = ()
     old_type: str = CLASSIC
     old_arguments: Row = field(default_factory=dict)
@@ -117,20 +126,24 @@ class QueueConversion:
 
 @dataclass(frozen=True, slots=True)
 class ConversionPlan:
-    """Policies and `pinned_defaults` are written before a queue is converted, `make_default` after the last one."""
+    """All that a conversion would do, with its caveats and refusals.
+
+    The policies and `pinned_defaults` are written before any queue is converted, and `make_default` after the last one.
+    """
 
     queues: tuple[QueueConversion, ...] = ()
-    # Both are new rows shaped like a file's "policies": vhost, name, pattern, apply-to, priority, definition.
+    # Both are new rows, shaped like a file's "policies": vhost, name, pattern, apply-to, priority and definition.
     policies: tuple[Row, ...] = ()
     operator_policies: tuple[Row, ...] = ()
     make_default: tuple[str, ...] = ()  # vhosts whose default queue type becomes quorum
-    # Vhost -> the default that it has in effect, to be stored in it. Relaxed checks need a declaration that says
-    # "classic", and before RabbitMQ 4.0 only a stored default adds that to one without a type.
+    # By vhost, the default queue type that it has in effect, which is to be stored in it. RabbitMQ's relaxed
+    # check of a redeclared quorum queue needs a declaration that says "classic". Before 4.0, only a stored
+    # default adds that to a declaration without a type.
     pinned_defaults: Mapping[str, str] = field(default_factory=dict)
-    grants: tuple[str, ...] = ()  # always empty, and kept for readers of the JSON: no account is needed
+    grants: tuple[str, ...] = ()  # always empty, since no account is needed; kept for readers of the JSON
     stays_classic: tuple[Concern, ...] = ()
-    caveats: tuple[Concern, ...] = ()  # besides those of `queues`
-    refusals: tuple[Concern, ...] = ()  # with any, nothing may be carried out
+    caveats: tuple[Concern, ...] = ()  # in addition to those in `queues`
+    refusals: tuple[Concern, ...] = ()  # If there is any, nothing may be carried out.
     pause_seconds: float = 0.0  # estimated, for the vhost whose clients wait longest
 
     @property
@@ -139,7 +152,7 @@ class ConversionPlan:
 
     @property
     def changes(self) -> object:
-        """Equal for two plans that do the same, whatever the backlogs."""
+        """A value that is equal for two plans that do the same, whatever the queues' backlogs."""
         queues = [(queue.vhost, queue.name, queue.arguments) for queue in self.queues]
         return queues, self.policies, self.operator_policies, self.make_default, self.pinned_defaults, self.grants
 
@@ -147,6 +160,7 @@ class ConversionPlan:
         return asdict(self)
 
     def lines(self) -> list[str]:
+        """Return the plan as text for the operator."""
         defaults = [f"{vhost}: quorum" for vhost in self.make_default]
         defaults += [f"{vhost}: {kind}, as now, but stored" for vhost, kind in self.pinned_defaults.items()]
         pause = f"Clients of {', '.join(sorted({queue.vhost for queue in self.queues}))} are disconnected"
@@ -167,25 +181,30 @@ class ConversionPlan:
 
 
 def section(title: str, lines: Iterable[str]) -> list[str]:
+    """Return a title with these lines indented below it, or nothing if there are no lines."""
     indented = [f"  {printable(line)}" for line in lines]
     return [f"{title}:", *indented] if indented else []
 
 
 def grouped(concerns: Iterable[Concern]) -> Iterator[str]:
-    """Each sentence once, below the names of all queues that it is about. The largest group comes first."""
-    subjects: dict[str, dict[tuple[str, str], None]] = {}
+    """Yield lines that give each concern's text once, below the names of all queues that it is about.
+
+    The largest group of queues comes first.
+    """
+    queues_by_advice: dict[str, dict[tuple[str, str], None]] = {}  # The inner dict serves as an ordered set.
     for concern in concerns:
-        subjects.setdefault(concern.advice, {})[concern.vhost, concern.queue] = None
-    sentences: dict[tuple[tuple[str, str], ...], list[str]] = {}
-    for advice, queues in subjects.items():
-        sentences.setdefault(tuple(queues), []).append(advice)
-    for group in sorted(sentences, key=len, reverse=True):
+        queues_by_advice.setdefault(concern.advice, {})[concern.vhost, concern.queue] = None
+    advice_by_group: dict[tuple[tuple[str, str], ...], list[str]] = {}
+    for advice, queues in queues_by_advice.items():
+        advice_by_group.setdefault(tuple(queues), []).append(advice)
+    for group in sorted(advice_by_group, key=len, reverse=True):
         for vhost, in_vhost in groupby(group, key=itemgetter(0)):
             yield from _name_lines(vhost, [name for _, name in in_vhost])
-        yield from (f"  {advice}" for advice in sentences[group])
+        yield from (f"  {advice}" for advice in advice_by_group[group])
 
 
 def _name_lines(vhost: str, names: Sequence[str]) -> Iterator[str]:
+    """Yield the queues' names as wrapped lines, each beginning with the vhost."""
     line = f"{vhost} {names[0]}"
     for name in names[1:]:
         if len(line) + len(name) > _LINE_CHARACTERS:
@@ -197,7 +216,8 @@ def _name_lines(vhost: str, names: Sequence[str]) -> Iterator[str]:
 
 
 def _queue_line(queue: QueueConversion) -> str:
-    old, new = queue.old_arguments, queue.arguments
+    old = queue.old_arguments
+    new = queue.arguments
     changes = [f"{queue.old_type} -> {new[TYPE]}" if new[TYPE] != queue.old_type else f"stays {queue.old_type}"]
     changes += [f"set {key}={as_text(value)}" for key, value in new.items() if key != TYPE and old.get(key) != value]
     changes += [f"remove {key}" for key in old if key not in new]
@@ -211,4 +231,5 @@ def _policy_line(row: Row) -> str:
 
 
 def as_text(value: object) -> str:
+    """Return a value as JSON, for a message."""
     return json.dumps(value, ensure_ascii=False)

@@ -1,6 +1,7 @@
-"""What RABBITMQ_DEFAULT_USER adds to a new cluster. Pure.
+"""The rows that RABBITMQ_DEFAULT_USER adds to a new cluster: its account, its vhost and its permissions. Pure.
 
-As with the official image, it is the operator's from then on: it is in no stamp or record, and never a leftover.
+As with the official image, they are created once, and belong to the operator from then on. They are in no stamp or
+record, and never count as leftovers.
 """
 
 from collections.abc import Iterator
@@ -13,13 +14,17 @@ from rmqcluster.broker.definitions.wanted_rows import Wanted
 
 
 def default_rows(account: Account, wanted: Wanted) -> Iterator[tuple[str, Row]]:
-    """Sections and rows to import after `wanted`, which wins where it has the same name."""
+    """Yield the section and row of all that this account needs, to be imported after `wanted`.
+
+    If `wanted` has an account of the same name, that one wins, and nothing is yielded.
+    """
     if any(row["name"] == account.name for row in wanted.of("users")):
         return
     vhosts = [row["name"] for row in wanted.of("vhosts")]
     if account.vhost not in vhosts:
         metadata = {wanted_rows.DEFAULT_TYPE: "quorum"} if wanted.is_quorum(account.vhost) else {}
         yield "vhosts", {"name": account.vhost, "metadata": metadata}
+        # Give the new vhost what every vhost gets, by copying it from the first one.
         for section, row in wanted.rows.values():
             is_in_every_vhost = wanted_rows.is_ours(section, row) or row.get("user") == MONITOR_USER
             if is_in_every_vhost and row["vhost"] == vhosts[0]:

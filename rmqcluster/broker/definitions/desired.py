@@ -1,4 +1,8 @@
-"""The desired state of the cluster: the definitions file, and the accounts from the settings with their rights."""
+"""Builds the desired state of the cluster: the definitions file, plus what rmqcluster adds to it.
+
+It adds the accounts from the settings with their permissions, the monitoring account, and its own policies in every
+virtual host. The *stamp* is a hash of the desired state, which the cluster records to tell whether it is provisioned.
+"""
 
 import hashlib
 import json
@@ -15,28 +19,31 @@ from rmqcluster.broker.definitions.reading import SHIPPED_VHOST, Definitions
 from rmqcluster.broker.version import as_numbers
 from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT as DELIVERY_LIMIT
 
-PARAMETER = "rmqcluster"  # our global parameter: "cluster_id", "stamp", "made", "covers" and "applied"
+# The name of our policies, and of our global parameter, the cluster's record of its provisioning. That has the
+# fields "cluster_id", "stamp", "made", "covers" and "applied".
+PARAMETER = "rmqcluster"
 _NOTHING = "^$"
 _EVERYTHING = ".*"
-# Permissions to configure, write and read for each kind of account. NAME is the account's name.
+# The permissions to configure, write and read, for each kind of account. NAME stands for the account's name.
 _PATTERNS = {
     Rights.ADMINISTRATOR: (_EVERYTHING, _EVERYTHING, _EVERYTHING),
-    # The default exchange is where direct replies go.
+    # The scheduler needs the default exchange for direct replies.
     Rights.SCHEDULER: (
-        r"^scheduler\.database$",  # an exchange, by which the cluster remembers that it had a task database
+        r"^scheduler\.database$",  # an exchange that records that the cluster has had a task database
         r"^(tasks\.direct|amq\.default)$",
         r"^(scheduler\.inbox|results\.(success|failed)|metrics\.node|dlq)$",
     ),
     Rights.WORKER: (
         _NOTHING,
         r"^(results|metrics)\.topic$",
-        r"^tasks\.(?!direct$)",  # reading the exchange would allow binding it to one that workers write
+        r"^tasks\.(?!direct$)",  # Not the exchange: with read access, a worker could bind it to one that it writes to.
     ),
     Rights.APPLICATION: (r"^(bus\.)?NAME\.", *[r"^((bus\.)?NAME\.|system\.fanout$)"] * 2),
 }
 DISCONNECTED_MILLISECONDS = 1000
-# What a dead member's consumers held goes to others after a second, not a minute (measured on 4.3.6). Older versions
-# refuse this policy. Any policy of the operator's for the same queues overrides it.
+# With this policy, the messages that a dead member's consumers held go to others after a second instead of a
+# minute (measured on 4.3.6). Releases before 4.3 refuse it. Any policy of the operator's for the same queues
+# overrides it.
 _DISCONNECTED_TIMEOUT: dict[str, object] = {
     "name": PARAMETER,
     "pattern": _EVERYTHING,
@@ -44,52 +51,61 @@ _DISCONNECTED_TIMEOUT: dict[str, object] = {
     "priority": -1,
     "definition": {"consumer-disconnected-timeout": DISCONNECTED_MILLISECONDS},
 }
-CONNECTIONS_MAX = 256  # the default of earlier releases
-_NO_LIMIT = -1  # an import cannot remove a limit, but RabbitMQ ignores a negative one
+CONNECTIONS_MAX = 256  # the connection limit that earlier releases of rmqcluster set by default
+_NO_LIMIT = -1  # An import cannot remove a limit, but RabbitMQ ignores a negative one.
 
 
 def vhosts(definitions: Definitions | None) -> list[str]:
-    """The virtual hosts that accounts may use."""
+    """Return the virtual hosts that the definitions list, or the default one if they list none."""
     return [str(row["name"]) for row in (definitions or {}).get("vhosts", [])] or [SHIPPED_VHOST]
 
 
 def with_own_vhosts(definitions: Definitions | None, accounts: Collection[Account]) -> Definitions | None:
-    """The definitions, plus the applications' own virtual hosts that they do not list."""
-    missing = sorted({one.vhost for one in accounts if one.vhost} - set(vhosts(definitions)))
+    """Return the definitions, plus the applications' own virtual hosts that they do not list."""
+    missing = sorted({account.vhost for account in accounts if account.vhost} - set(vhosts(definitions)))
     if not missing:
         return definitions
-    given = definitions or {}
+    sections = definitions or {}
     added: list[dict[str, object]] = [{"name": name} for name in missing]
-    return {**given, "vhosts": [*(given.get("vhosts") or [{"name": SHIPPED_VHOST}]), *added]}
+    return {**sections, "vhosts": [*(sections.get("vhosts") or [{"name": SHIPPED_VHOST}]), *added]}
 
 
 def admitted(accounts: Collection[Account], vhost: str) -> list[Account]:
-    """Who has rights in a virtual host: all accounts, or in an application's own only it and the administrator."""
-    is_shared = all(one.vhost != vhost for one in accounts)
-    return [one for one in accounts if is_shared or one.vhost == vhost or one.rights is Rights.ADMINISTRATOR]
+    """Return the accounts that get permissions in a virtual host.
+
+    Those are all accounts, except in an application's own virtual host, which admits only it and the administrator.
+    """
+    is_shared = all(account.vhost != vhost for account in accounts)
+    return [
+        account for account in accounts if is_shared or account.vhost == vhost or account.rights is Rights.ADMINISTRATOR
+    ]
 
 
 def with_policies(definitions: Definitions | None, version: str | None) -> Definitions:
-    """The definitions, plus our policies for this version of RabbitMQ in each virtual host."""
-    numbers = as_numbers(version)
-    ours = {"parameters": _delivery_limit(numbers)}
-    if numbers is not None and numbers >= (4, 3):
-        ours["policies"] = _DISCONNECTED_TIMEOUT
+    """Return the definitions, plus our policies for this version of RabbitMQ in each virtual host."""
+    release = as_numbers(version)
+    our_rows = {"parameters": _delivery_limit(release)}
+    if release is not None and release >= (4, 3):
+        our_rows["policies"] = _DISCONNECTED_TIMEOUT
     filled = dict(definitions or {})
-    for section, row in ours.items():
-        # A file that was exported from a cluster has our rows already.
-        same = (row["name"], row.get("component"))
-        given = [one for one in filled.get(section, []) if (one.get("name"), one.get("component")) != same]
-        filled[section] = [*given, *({**row, "vhost": vhost} for vhost in vhosts(definitions))]
+    for section, row in our_rows.items():
+        # A file that was exported from a cluster already has our rows, so replace those.
+        our_identity = (row["name"], row.get("component"))
+        other_rows = [
+            other for other in filled.get(section, []) if (other.get("name"), other.get("component")) != our_identity
+        ]
+        filled[section] = [*other_rows, *({**row, "vhost": vhost} for vhost in vhosts(definitions))]
     return filled
 
 
 def _delivery_limit(version: tuple[int, ...] | None) -> dict[str, object]:
-    """Lifts RabbitMQ 4's default limit of 20 deliveries, after which a quorum queue drops a message.
+    """Return the operator policy that lifts RabbitMQ 4's default limit of 20 deliveries, beyond which messages are
+    dropped.
 
-    An operator policy is merged with a queue's arguments and its policy, and the lowest limit wins. It is not -1, at
-    which 3.x drops on the first return. 3.13 gets it to be ready for an upgrade. Older versions need it only for
-    slices: without any limit a returned message goes to the back of its queue.
+    An operator policy is merged with a queue's arguments and its policy, and the lowest limit wins. The value is not
+    -1, at which 3.x drops a message on its first requeue. 3.13 gets the policy in order to be ready for an upgrade.
+    Older versions need it only for the queues of the client library's slices: without any limit, a requeued message
+    goes to the back of its queue.
     """
     pattern = _EVERYTHING if version is None or version >= (3, 13) else r"\.(slice\.\d\d|slices\.dead)$"
     value = {"pattern": pattern, "apply-to": "queues", "priority": -1, "definition": {"delivery-limit": DELIVERY_LIMIT}}
@@ -97,40 +113,53 @@ def _delivery_limit(version: tuple[int, ...] | None) -> dict[str, object]:
 
 
 def document(settings: Settings, definitions: Definitions | None, *, hashed: bool = True) -> dict[str, object]:
-    """The definitions file plus our accounts and permissions. Only plain passwords can be compared with a broker's."""
-    given: Definitions = definitions or {}
-    ours = {MONITOR_USER, "guest", *(account.name for account in settings.accounts)}
-    users = [{**row, "tags": _with_ours(row.get("tags"))} for row in given.get("users", []) if row["name"] not in ours]
-    permissions = [row for row in given.get("permissions", []) if row.get("user") not in ours]
-    own = [_user(MONITOR_USER, monitor_password(settings.cookie), MONITOR_TAGS, {})]
-    for one in settings.accounts:
-        limits = {} if one.rights is Rights.ADMINISTRATOR else _limits(settings.connections_max)
-        own.append(_user(one.name, one.password, (str(one.rights),), limits))
-    users += map(with_hash, own) if hashed else own
+    """Return the document to import: the definitions, with our accounts and their permissions.
+
+    Our rows replace any of the same names, and `guest` and our global parameter are left out. With `hashed=False`, our
+    accounts keep their plain passwords, because only those can be compared with a broker's salted hashes.
+    """
+    sections: Definitions = definitions or {}
+    reserved_users = {MONITOR_USER, "guest", *(account.name for account in settings.accounts)}
+    users = [
+        {**row, "tags": _with_our_tag(row.get("tags"))}
+        for row in sections.get("users", [])
+        if row["name"] not in reserved_users
+    ]
+    permissions = [row for row in sections.get("permissions", []) if row.get("user") not in reserved_users]
+    our_users = [_user(MONITOR_USER, monitor_password(settings.cookie), MONITOR_TAGS, {})]
+    for account in settings.accounts:
+        limits = {} if account.rights is Rights.ADMINISTRATOR else _limits(settings.connections_max)
+        our_users.append(_user(account.name, account.password, (str(account.rights),), limits))
+    users += map(with_hash, our_users) if hashed else our_users
     permissions += _permissions(settings.accounts, definitions)
-    filled: dict[str, object] = {name: rows for name, rows in given.items() if name != "global_parameters"}
-    filled["global_parameters"] = [row for row in given.get("global_parameters", []) if row.get("name") != PARAMETER]
-    filled |= {"vhosts": given.get("vhosts") or [{"name": SHIPPED_VHOST}], "users": users, "permissions": permissions}
+    filled: dict[str, object] = {name: rows for name, rows in sections.items() if name != "global_parameters"}
+    filled["global_parameters"] = [row for row in sections.get("global_parameters", []) if row.get("name") != PARAMETER]
+    filled |= {
+        "vhosts": sections.get("vhosts") or [{"name": SHIPPED_VHOST}],
+        "users": users,
+        "permissions": permissions,
+    }
     return filled
 
 
 def _limits(connections_max: int | None) -> dict[str, int]:
-    """Return an account's limits for an import, which keeps those that it does not name."""
+    """Return an account's limits for an import. An import leaves unchanged the limits that it does not name."""
     return {} if connections_max is None else {"max-connections": connections_max or _NO_LIMIT}
 
 
 def as_recorded(settings: Settings) -> Settings:
-    """Return the settings from which the stamp and the digests of rows are made. Never import these.
+    """Return the settings from which the stamp and the digests of rows are computed. Never import these.
 
-    An unset connection limit is recorded as earlier releases record it, so that an update is no edit. A limit that
-    is set to their default needs another number then, or setting it would provision nothing.
+    An unset connection limit is recorded as the default of earlier releases, so that updating rmqcluster does not look
+    like an edit. A limit that is explicitly set to that default must then be recorded as another number, or setting it
+    would provision nothing.
     """
     stand_ins = {None: CONNECTIONS_MAX, CONNECTIONS_MAX: -CONNECTIONS_MAX}
     return replace(settings, connections_max=stand_ins.get(settings.connections_max, settings.connections_max))
 
 
 def wanted_stamp(settings: Settings, definitions: Definitions | None) -> str:
-    """Hash of what should be provisioned. It changes with any password, and reveals nothing."""
+    """Return a hash of all that should be provisioned. It changes with any password, but reveals none."""
     accounts = [
         [account.name, account.rights, keyed_hash(settings.cookie, "account password", _as_in_its_file(account))]
         for account in settings.accounts
@@ -143,12 +172,16 @@ def wanted_stamp(settings: Settings, definitions: Definitions | None) -> str:
 
 
 def _as_in_its_file(account: Account) -> bytes:
-    """Earlier releases stamp the same, and saving the file without its carriage return provisions again."""
+    """Return the account's password as its file has it, with any carriage return.
+
+    Earlier releases compute the stamp from the same bytes. And if the file is saved without that carriage return, the
+    stamp changes, so the cluster is provisioned again.
+    """
     return verbatim(account.password.value).encode()
 
 
 def with_hash(user: Mapping[str, object]) -> dict[str, object]:
-    """An account's row as it is imported."""
+    """Return an account's row for an import, with its plain password replaced by a hash."""
     row = dict(user)
     if "password" in row:
         row |= {
@@ -162,17 +195,18 @@ def _user(name: str, password: Secret, tags: tuple[str, ...], limits: Mapping[st
     return {"name": name, "password": password.value, "tags": [*tags, leftovers.TAG], "limits": limits}
 
 
-def _with_ours(tags: object) -> list[str]:
-    """Tags of a user in a definitions file, which may be a comma-separated text, plus ours."""
-    given = tags if isinstance(tags, list) else str(tags or "").split(",")
-    return [*(str(tag) for tag in given if tag), leftovers.TAG]
+def _with_our_tag(tags: object) -> list[str]:
+    """Return the tags of a user in a definitions file, which may be comma-separated text, plus our own tag."""
+    tag_list = tags if isinstance(tags, list) else str(tags or "").split(",")
+    return [*(str(tag) for tag in tag_list if tag), leftovers.TAG]
 
 
 def _permissions(accounts: Collection[Account], definitions: Definitions | None) -> list[dict[str, object]]:
+    """Return the permission rows of our accounts, the monitoring account included, in all virtual hosts."""
     rows = []
     for vhost in vhosts(definitions):
         rows.append(_permission(MONITOR_USER, vhost, (_NOTHING, _NOTHING, _NOTHING)))
-        rows += [_permission(one.name, vhost, _patterns(one, vhost)) for one in admitted(accounts, vhost)]
+        rows += [_permission(account.name, vhost, _patterns(account, vhost)) for account in admitted(accounts, vhost)]
     return rows
 
 
@@ -182,7 +216,8 @@ def _permission(user: str, vhost: str, patterns: tuple[str, str, str]) -> dict[s
 
 
 def _patterns(account: Account, vhost: str) -> tuple[str, str, str]:
+    """Return an account's patterns to configure, write and read. In its own virtual host, it may do everything."""
     if vhost == account.vhost:
         return _EVERYTHING, _EVERYTHING, _EVERYTHING
-    configure, write, read = (one.replace("NAME", re.escape(account.name)) for one in _PATTERNS[account.rights])
+    configure, write, read = (pattern.replace("NAME", re.escape(account.name)) for pattern in _PATTERNS[account.rights])
     return configure, write, read

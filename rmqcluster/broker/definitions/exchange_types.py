@@ -1,23 +1,26 @@
-"""The exchange types and plugins that RabbitMQ 3.13 to 4.3 ship, and what a type's routing depends on. Pure."""
+"""The exchange types and plugins that RabbitMQ 3.13 to 4.3 ship, and what each type's routing depends on. Pure.
+
+A conversion binds a queue anew, and uses this to tell whether that changes where messages go.
+"""
 
 from collections.abc import Iterable, Mapping
 from enum import Enum, auto
 
 from rmqcluster.cluster.core.versions import is_older
 
-DELAYED = "x-delayed-message"  # not shipped, but common: it holds messages back, and then routes like another type
-# RabbitMQ publishes to these by itself.
+DELAYED = "x-delayed-message"  # Not shipped, but common. It holds messages back, and then routes like another type.
+# RabbitMQ itself publishes to these exchanges.
 OF_THE_BROKER = frozenset({"amq.rabbitmq.event", "amq.rabbitmq.log", "amq.rabbitmq.trace"})
 
 
 class Routing(Enum):
-    """What decides where a message goes, besides the message."""
+    """What decides where an exchange routes a message, apart from the message itself."""
 
-    BINDINGS = auto()  # they alone, in whatever order they were made
+    BINDINGS = auto()  # only the bindings, in whatever order they were made
     RING = auto()  # a stored ring, to which each destination was appended when it was first bound
     POSITION = auto()  # a destination's position among the bindings; see `sorts_destinations`
-    HISTORY = auto()  # the bindings, and a new one is also sent the last messages, which the exchange stores
-    SELECTORS = auto()  # of several bindings with one key and destination, the selector that was bound last
+    HISTORY = auto()  # the bindings; a new one is also sent the last messages, which the exchange stores
+    SELECTORS = auto()  # the selector that was bound last, among bindings with the same key and destination
     LOCAL_CLASSIC = auto()  # the publisher's member; only classic queues can be bound
     UNKNOWN = auto()
 
@@ -47,15 +50,19 @@ _SHIPPED_PLUGINS = frozenset(
 
 
 def routing(exchange_type: str, arguments: Mapping[str, object]) -> Routing:
+    """Return how an exchange of this type routes. A delayed exchange routes like the type in its arguments."""
     routes_like = str(arguments.get("x-delayed-type")) if exchange_type == DELAYED else exchange_type
     return _ROUTING.get(routes_like, Routing.UNKNOWN)
 
 
 def sorts_destinations(version: str, has_khepri: bool | None) -> bool:
-    """Does an x-modulus-hash exchange? If not, it counts them in the order in which each member learnt of them."""
+    """Tell whether an x-modulus-hash exchange sorts its destinations.
+
+    If it does not, each member numbers them in the order in which it learnt of them.
+    """
     return not is_older(version, "4.3.0") or has_khepri is False
 
 
 def unknown_plugins(enabled: Iterable[str]) -> list[str]:
-    """Those that RabbitMQ does not ship."""
+    """Return those of the enabled plugins that RabbitMQ does not ship."""
     return sorted(set(enabled) - _SHIPPED_PLUGINS)

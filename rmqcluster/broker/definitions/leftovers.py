@@ -1,7 +1,8 @@
-"""What rmqcluster once provisioned and is no longer configured: distinguished from what operators created, and removed.
+"""Finds and removes leftovers: what rmqcluster once provisioned, but is no longer configured.
 
-The cluster's own record of the provisioning lists the accounts, permissions and queues that came from it. An account
-has the tag `rmqcluster` as well, so that one which an operator created later under the same name is left alone.
+They have to be told apart from what operators created themselves. So the cluster's record of its provisioning lists the
+accounts, permissions and queues that were made, each as a `Thing`. An account also has the tag `rmqcluster`, so that
+one which an operator later creates under the same name is left alone.
 """
 
 from collections.abc import Mapping
@@ -11,14 +12,17 @@ from rmqcluster.broker.erlang import function
 
 TAG = "rmqcluster"
 REMOVE_SECONDS = 60.0
-Thing = tuple[str, str, str]  # account, permission or queue; its virtual host; the name of the account or queue
+# The kind ("account", "permission" or "queue"), the virtual host ("" for an account), and the account's or
+# queue's name.
+Thing = tuple[str, str, str]
 
+# Erlang functions. The first returns the stamp and the provisioned things that still exist; the second removes things.
 EXPRESSION = function("definitions/provisioned")
 REMOVE = function("definitions/remove_leftovers")
 
 
 def configured(document: Mapping[str, Any]) -> frozenset[Thing]:
-    """What an import of these definitions creates."""
+    """Return the things that an import of these definitions creates."""
     return frozenset(
         [("account", "", str(row["name"])) for row in document["users"]]
         + [("permission", str(row["vhost"]), str(row["user"])) for row in document["permissions"]]
@@ -27,17 +31,21 @@ def configured(document: Mapping[str, Any]) -> frozenset[Thing]:
 
 
 def read(rows: Any) -> frozenset[Thing]:
-    """Things from the broker's JSON. Raises ValueError or TypeError for another shape."""
+    """Parse things from the broker's JSON. Raises ValueError or TypeError if it has another shape."""
     return frozenset((str(kind), str(vhost), str(name)) for kind, vhost, name in rows)
 
 
 def beyond(there: frozenset[Thing], wanted: frozenset[Thing]) -> list[Thing]:
-    """What exists and is not wanted; an account's permissions go with it and are not listed."""
-    left = there - wanted
-    return sorted(one for one in left if one[0] != "permission" or ("account", "", one[2]) not in left)
+    """Return the things that exist (`there`) but are not wanted.
+
+    The permissions of an unwanted account are not listed, because they are removed with it.
+    """
+    unwanted = there - wanted
+    return sorted(thing for thing in unwanted if thing[0] != "permission" or ("account", "", thing[2]) not in unwanted)
 
 
 def in_words(thing: Thing) -> str:
+    """Name a thing for a message."""
     kind, vhost, name = thing
     return {"account": f"account {name}", "permission": f"permissions of {name} in {vhost}"}.get(
         kind, f"queue {vhost} {name}"

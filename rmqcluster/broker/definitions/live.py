@@ -1,4 +1,7 @@
-"""What a broker has now, and the removal of rows that an import cannot remove: the expressions, and their answers."""
+"""The definitions that a broker has now, and the Erlang expressions that read them and remove rows.
+
+An import can add and change rows, but never removes one. The expressions are evaluated inside a broker.
+"""
 
 import base64
 from collections.abc import Mapping, Sequence
@@ -12,27 +15,30 @@ from rmqcluster.broker.erlang import as_json, called, function, inlined, json_ca
 from rmqcluster.cluster.core.queues.helpers import JOURNAL
 from rmqcluster.errors import CommandFailed
 
-SECONDS = 30.0
+SECONDS = 30.0  # the deadline for one expression
 
-EXPRESSION = inlined(function("definitions/export"), BINDINGS) + "."
+EXPRESSION = inlined(function("definitions/export"), BINDINGS) + "."  # `parse` reads its answer.
 REMOVE = function("definitions/remove_rows")
 HAND_OVER = function("definitions/hand_over")
+# Returns the request that `handing_over` has left, and erases it on all brokers.
 TAKE_OVER = called(function("definitions/take_over")) + "."
 
 
 @dataclass(frozen=True, slots=True)
 class Live:
+    """A broker's present definitions, and its version of RabbitMQ."""
+
     definitions: Definitions = field(repr=False)
     version: str
 
     def parameter(self, name: str) -> Mapping[str, Any]:
-        """A global one; empty if there is none, or an administrator has set it to something else than an object."""
+        """Return the value of a global parameter. It is empty if there is none, or if it is not a JSON object."""
         value = next((row.get("value") for row in self.definitions["global_parameters"] if row["name"] == name), None)
         return value if isinstance(value, dict) else {}
 
     @property
     def converting(self) -> frozenset[str]:
-        """The keys of the queues whose conversion has begun: only its end may declare and bind them."""
+        """The keys of the queues whose conversion has begun. Only that conversion may declare and bind them."""
         queues = self.parameter(JOURNAL).get("queues")
         return (
             frozenset(key("queues", row) for row in queues if isinstance(row, dict))
@@ -42,17 +48,20 @@ class Live:
 
 
 def removal(rows: Sequence[Sequence[object]]) -> str:
-    """The expression that removes these [section, row] pairs."""
+    """Return the expression that removes these rows, each given as [section, row]."""
     return json_call(REMOVE, SHOWN, as_json(rows))
 
 
 def handing_over(request: str) -> str:
-    """The expression that leaves this JSON for `TAKE_OVER`."""
+    """Return the expression that leaves this JSON in every broker's memory, for `TAKE_OVER` to fetch.
+
+    A request contains the secrets of the definitions file, and this way it reaches no disk or export.
+    """
     return json_call(HAND_OVER, f'<<"{base64.b64encode(request.encode()).decode()}">>')
 
 
 def parse(answer: Any) -> Live:
-    """Raises CommandFailed for another shape."""
+    """Parse the answer to `EXPRESSION`. Raises CommandFailed if it has another shape."""
     try:
         return Live({section: [dict(row) for row in answer[section]] for section in SECTIONS}, answer["version"])
     except (KeyError, TypeError, ValueError) as error:

@@ -1,4 +1,4 @@
-"""Typos and wrong values in definitions, which a broker would ignore in silence, or refuse half-way through an import.
+"""Finds typos and wrong values in definitions, which a broker would ignore or refuse half-way through an import.
 
 Plugins add arguments and policy keys of their own, so an unknown name is a mistake only if it is close to a known one.
 """
@@ -17,31 +17,38 @@ from rmqcluster.broker.version import as_numbers
 from rmqcluster.cluster.core.queues import on_purpose
 from rmqcluster.cluster.core.workload import intended
 
-_CLOSE = 0.8  # how alike two names are if one is a typo of the other
-_NAME_BYTES_MAX = 255  # of AMQP's short strings
+_CLOSE = 0.8  # how similar two names must be for one to count as a typo of the other
+_NAME_BYTES_MAX = 255  # the limit of AMQP's short strings
 
 
 @dataclass(frozen=True, slots=True)
 class _Shape:
-    words: str
+    """What a value must be like: a description for the operator, and a test."""
+
+    description: str
     fits: Callable[[object], bool]
 
 
-def _one_of(*words: str) -> _Shape:
-    return _Shape(f"{', '.join(words[:-1])} or {words[-1]}", lambda value: value in words)
+def _one_of(*choices: str) -> _Shape:
+    return _Shape(f"{', '.join(choices[:-1])} or {choices[-1]}", lambda value: value in choices)
 
 
-def _from(least: int) -> _Shape:
+def _at_least(least: int) -> _Shape:
     return _Shape(f"a whole number from {least}", lambda value: type(value) is int and value >= least)
 
 
 def _is_pattern(value: object) -> bool:
-    """Only what is wrong in RabbitMQ's dialect too, which has more escapes and groups than Python's."""
+    """Tell whether the value could be a regular expression.
+
+    RabbitMQ's dialect has more escapes and groups than Python's, so this rejects only what is wrong in both: unbalanced
+    brackets, and a quantifier at the start.
+    """
     if not isinstance(value, str):
         return False
-    # A class that is never closed takes the rest, so that no text is scanned twice.
-    parts = r"\\Q.*?(?:\\E|$)|\\.|\[\^?\]?(?:\[:\w+:\]|\\.|[^\]])*+(?:\]|(?P<open>\Z))"
-    plain = re.sub(parts, lambda part: "x" if part["open"] is None else "[", value)
+    # Replace each quotation, escape and character class by a plain letter. A class that is never closed takes the
+    # rest of the pattern, so that no text is scanned twice.
+    atoms = r"\\Q.*?(?:\\E|$)|\\.|\[\^?\]?(?:\[:\w+:\]|\\.|[^\]])*+(?:\]|(?P<open>\Z))"
+    plain = re.sub(atoms, lambda atom: "x" if atom["open"] is None else "[", value)
     return "[" not in plain and plain.count("(") == plain.count(")") and not plain.startswith(("*", "+", "?"))
 
 
@@ -63,6 +70,7 @@ _EXCHANGE_TYPE = _Shape(
     lambda value: value in ("direct", "fanout", "topic", "headers") or str(value).startswith("x-"),
 )
 _APPLY_TO = _one_of("all", "exchanges", "queues", "classic_queues", "quorum_queues", "streams")
+# The fields that both kinds of permissions have, and those that queues and exchanges have.
 _RIGHTS = {"user": _TEXT, "vhost": _ANY, "write": _PATTERN, "read": _PATTERN}
 _LASTING = {"name": _NAME, "vhost": _ANY, "durable": _FLAG, "auto_delete": _FLAG, "arguments": _ANY}
 # All fields that RabbitMQ 3.10 to 4.3 export.
@@ -90,16 +98,16 @@ _REQUIRED = {
     "policies": ("pattern", "definition"),
     "exchanges": ("type",),
 }
-# Keys of a policy; with `x-` in front, arguments of a queue.
+# The policy keys for queues. With `x-` in front, each is also a queue argument.
 _OF_QUEUES = {
-    **dict.fromkeys(("max-length", "max-length-bytes", "message-ttl"), _from(0)),
-    **dict.fromkeys(("max-in-memory-length", "max-in-memory-bytes", "stream-max-segment-size-bytes"), _from(0)),
-    **dict.fromkeys(("consumer-timeout", "consumer-disconnected-timeout", "stream-filter-size-bytes"), _from(0)),
+    **dict.fromkeys(("max-length", "max-length-bytes", "message-ttl"), _at_least(0)),
+    **dict.fromkeys(("max-in-memory-length", "max-in-memory-bytes", "stream-max-segment-size-bytes"), _at_least(0)),
+    **dict.fromkeys(("consumer-timeout", "consumer-disconnected-timeout", "stream-filter-size-bytes"), _at_least(0)),
     **dict.fromkeys(("dead-letter-exchange", "dead-letter-routing-key"), _NAME),
     **dict.fromkeys(("delayed-retry-type", "delayed-retry-min", "delayed-retry-max"), _ANY),
     **dict.fromkeys(("queue-mode", "queue-version", "queue-master-locator", "queue-leader-locator"), _ANY),
-    "expires": _from(1),
-    "initial-cluster-size": _from(1),
+    "expires": _at_least(1),
+    "initial-cluster-size": _at_least(1),
     "delivery-limit": _NUMBER,
     "max-age": _AGE,
     "overflow": _one_of("drop-head", "reject-publish", "reject-publish-dlx"),
@@ -107,8 +115,8 @@ _OF_QUEUES = {
 }
 _ARGUMENTS = {
     "queues": {f"x-{name}": shape for name, shape in _OF_QUEUES.items()}
-    | {"x-queue-type": _one_of(*_QUEUE_TYPES), "x-single-active-consumer": _FLAG, "x-max-priority": _from(0)}
-    | dict.fromkeys(("x-quorum-initial-group-size", "x-quorum-target-group-size"), _from(1)),
+    | {"x-queue-type": _one_of(*_QUEUE_TYPES), "x-single-active-consumer": _FLAG, "x-max-priority": _at_least(0)}
+    | dict.fromkeys(("x-quorum-initial-group-size", "x-quorum-target-group-size"), _at_least(1)),
     "exchanges": {"alternate-exchange": _NAME},
     "bindings": {"x-match": _one_of("all", "any", "all-with-x", "any-with-x")},
 }
@@ -122,20 +130,23 @@ Row = Mapping[str, object]
 
 
 def mistakes(definitions: Definitions, version: str | None = None) -> Iterator[str]:
-    """Each with its place. With a version, also what only that RabbitMQ refuses."""
+    """Yield each mistake in the definitions, beginning with its place in the file.
+
+    With a `version`, this includes what only that release of RabbitMQ refuses.
+    """
     series = as_numbers(version)
     for section, rows in definitions.items():
-        first: dict[str, int] = {}
+        first_index: dict[str, int] = {}
         for index, row in enumerate(rows):
-            found = [*_of_fields(section, row), *_of_arguments(section, row)]
+            problems = [*_field_mistakes(section, row), *_mistakes_in_arguments(section, row)]
             if section == "policies":
-                found += _of_policy(row, series)
+                problems += _policy_mistakes(row, series)
             if section == "queues":
-                found += _of_queue(row)
-            earlier = first.setdefault(identity(section, row), index)
-            if rows[earlier] != row:
-                found.append(f"is also defined in {section}[{earlier}], differently; keep one")
-            yield from (f"{_place(section, index, row)}: {words}" for words in found)
+                problems += _queue_mistakes(row)
+            earlier_index = first_index.setdefault(identity(section, row), index)
+            if rows[earlier_index] != row:
+                problems.append(f"is also defined in {section}[{earlier_index}], differently; keep one")
+            yield from (f"{_place(section, index, row)}: {problem}" for problem in problems)
 
 
 def is_queue_argument(name: str) -> bool:
@@ -143,78 +154,89 @@ def is_queue_argument(name: str) -> bool:
 
 
 def argument_mistakes(arguments: Row) -> list[str]:
-    """Of one queue."""
-    return [*_of_values(arguments, _ARGUMENTS["queues"]), *_of_queue({"arguments": arguments})]
+    """Return the mistakes in the arguments of one queue."""
+    return [*_value_mistakes(arguments, _ARGUMENTS["queues"]), *_queue_mistakes({"arguments": arguments})]
 
 
 def unused(definitions: Definitions) -> Iterator[str]:
-    """Fields and policy keys that are unknown, and no typo of a known one."""
+    """Yield a note for each field and policy key that is unknown, but is not a typo of a known one."""
     for section, rows in definitions.items():
         for index, row in enumerate(rows):
-            place, policy = _place(section, index, row), row.get("definition")
-            for name in _strange(row, _FIELDS[section]):
+            place = _place(section, index, row)
+            policy = row.get("definition")
+            for name in _unknown_names(row, _FIELDS[section]):
                 yield f"{place}: RabbitMQ does not read {_shown(name)}; remove it"
-            for name in _strange(policy, _POLICY) if section == "policies" and isinstance(policy, dict) else ():
+            for name in _unknown_names(policy, _POLICY) if section == "policies" and isinstance(policy, dict) else ():
                 yield f"{place}: the import fails unless a plugin knows the policy key {_shown(name)}"
 
 
-def _strange(given: Row, known: Collection[str]) -> list[str]:
-    return [name for name in given if name not in known and not _meant(name, known)]
+def _unknown_names(fields: Row, known_names: Collection[str]) -> list[str]:
+    """Return the keys that are neither known nor close to a known name."""
+    return [name for name in fields if name not in known_names and not _closest_name(name, known_names)]
 
 
 def _place(section: str, index: int, row: Row) -> str:
+    """Return where a row is in the file, such as `queues[3] (orders)`."""
     name = row.get("name")
     return f"{section}[{index}]" + (f" ({printable(name, 80)})" if isinstance(name, str) else "")
 
 
-def _of_fields(section: str, row: Row) -> Iterator[str]:
-    yield from _of_values(row, _FIELDS[section])
+def _field_mistakes(section: str, row: Row) -> Iterator[str]:
+    """Yield the mistakes in a row's own fields, and in the global parameters that rmqcluster itself reads."""
+    yield from _value_mistakes(row, _FIELDS[section])
     yield from (f'has no "{name}"; add it' for name in _REQUIRED.get(section, ()) if name not in row)
     if section == "global_parameters" and row.get("name") == on_purpose.PARAMETER:
-        yield from _of_values(row, {"value": _Shape(on_purpose.FORM, on_purpose.is_well_formed)})
+        yield from _value_mistakes(row, {"value": _Shape(on_purpose.FORM, on_purpose.is_well_formed)})
     if section == "global_parameters" and row.get("name") == intended.PARAMETER:
-        yield from _of_intended(row)
+        yield from _intended_mistakes(row)
     if section == "queues":
         for name in row:
             if name in _ARGUMENTS[section]:
                 yield f'"{name}" has no effect here; move it into "arguments"'
 
 
-def _of_intended(row: Row) -> Iterator[str]:
+def _intended_mistakes(row: Row) -> Iterator[str]:
+    """Yield the mistakes in the global parameter that marks workload warnings as intended."""
     mark = row.get("value")
     if isinstance(mark, dict) and (unknown := [kind for kind in mark if kind not in intended.KINDS]):
         yield f"{_shown(unknown[0])} is no kind of warning that can be marked; give one of {', '.join(intended.KINDS)}"
     else:
-        yield from _of_values(row, {"value": _Shape(intended.FORM, intended.is_well_formed)})
+        yield from _value_mistakes(row, {"value": _Shape(intended.FORM, intended.is_well_formed)})
 
 
-def _of_arguments(section: str, row: Row) -> Iterator[str]:
+def _mistakes_in_arguments(section: str, row: Row) -> Iterator[str]:
+    """Yield the mistakes in the arguments of a queue, an exchange or a binding."""
     arguments = row.get("arguments")
     if section in _ARGUMENTS and isinstance(arguments, dict):
-        # The arguments of a binding are the operator's own headers.
-        named = {name: value for name, value in arguments.items() if section != "bindings" or name == "x-match"}
-        yield from _of_values(named, _ARGUMENTS[section])
+        # Apart from x-match, the arguments of a binding are the application's own headers.
+        checked = {name: value for name, value in arguments.items() if section != "bindings" or name == "x-match"}
+        yield from _value_mistakes(checked, _ARGUMENTS[section])
         for name, value in arguments.items():
-            is_void = value is None and section == "bindings"  # it asks only that the header exists
+            is_void = value is None and section == "bindings"  # In a binding, null means that the header must exist.
             if not is_void and name not in _ARGUMENTS[section] and _has_null(value):
                 yield f"{_shown(name)} has a null, which RabbitMQ does not import; give a value, or remove it"
 
 
 def _has_null(value: object) -> bool:
-    inner = value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
-    return value is None or any(map(_has_null, inner))
+    if isinstance(value, dict):
+        return any(map(_has_null, value.values()))
+    if isinstance(value, list):
+        return any(map(_has_null, value))
+    return value is None
 
 
-def _of_values(given: Row, shapes: Mapping[str, _Shape]) -> Iterator[str]:
-    for name, value in given.items():
+def _value_mistakes(values: Row, shapes: Mapping[str, _Shape]) -> Iterator[str]:
+    """Yield a mistake for each value that does not fit its shape, and for each name that looks like a typo."""
+    for name, value in values.items():
         if name not in shapes:
-            if meant := _meant(name, shapes):
-                yield f'{_shown(name)} is unknown; did you mean "{meant}"?'
+            if suggestion := _closest_name(name, shapes):
+                yield f'{_shown(name)} is unknown; did you mean "{suggestion}"?'
         elif not shapes[name].fits(value):
-            yield f'"{name}" is {_shown(value)}; give {shapes[name].words}'
+            yield f'"{name}" is {_shown(value)}; give {shapes[name].description}'
 
 
-def _of_queue(row: Row) -> Iterator[str]:
+def _queue_mistakes(row: Row) -> Iterator[str]:
+    """Yield the mistakes in how a queue's fields and arguments are combined."""
     arguments = row.get("arguments", {})
     assert isinstance(arguments, dict)
     kind = arguments.get("x-queue-type")
@@ -226,33 +248,37 @@ def _of_queue(row: Row) -> Iterator[str]:
         yield f'"type" does not choose the type of a queue; add "x-queue-type": "{row["type"]}" to its "arguments"'
 
 
-def _of_policy(row: Row, series: tuple[int, ...] | None) -> Iterator[str]:
+def _policy_mistakes(row: Row, series: tuple[int, ...] | None) -> Iterator[str]:
+    """Yield the mistakes in a policy's definition, including what this release `series` of RabbitMQ refuses."""
     policy = row.get("definition")
     if not isinstance(policy, dict):
         return
-    yield from _of_values(policy, _POLICY)
+    yield from _value_mistakes(policy, _POLICY)
     if not policy:
         yield '"definition" is empty; add a key, or remove the policy'
     if series is None:
         return
-    # An edit that leaves the policy empty would be refused in turn.
-    gone = [name for name in policy if name in MIRRORING and series >= (4, 0)]
+    mirroring = [name for name in policy if name in MIRRORING and series >= (4, 0)]
     locator = ["queue-master-locator"] if "queue-master-locator" in policy and series >= (4, 3) else []
-    edit = ", ".join(gone + locator) + (", and so the whole policy" if len(gone + locator) == len(policy) else "")
-    if gone:
-        yield f"RabbitMQ 4 has no mirrored queues; remove {edit}. For quorum queues, run: {CONVERT_ALL}"
+    # An edit that leaves the policy empty would be refused in turn.
+    to_remove = ", ".join(mirroring + locator) + (
+        ", and so the whole policy" if len(mirroring + locator) == len(policy) else ""
+    )
+    if mirroring:
+        yield f"RabbitMQ 4 has no mirrored queues; remove {to_remove}. For quorum queues, run: {CONVERT_ALL}"
     elif locator:
-        yield f"RabbitMQ 4.3 has no queue-master-locator; remove {edit}"
+        yield f"RabbitMQ 4.3 has no queue-master-locator; remove {to_remove}"
     if series < (3, 12) and row.get("apply-to") in ("classic_queues", "quorum_queues", "streams"):
         yield f'"apply-to": "{row["apply-to"]}" needs RabbitMQ 3.12; give "queues"'
 
 
-def _meant(name: str, known: Collection[str]) -> str | None:
-    return next(iter(difflib.get_close_matches(name[:100].lower().replace("_", "-"), known, 1, _CLOSE)), None)
+def _closest_name(name: str, known_names: Collection[str]) -> str | None:
+    """Return the known name of which this one is probably a typo, or None."""
+    return next(iter(difflib.get_close_matches(name[:100].lower().replace("_", "-"), known_names, 1, _CLOSE)), None)
 
 
 def _shown(value: object) -> str:
-    """Never the content of a list or an object, which may hold a password."""
+    """Return a value for a message. The content of a list or an object is left out, as it may hold a password."""
     if isinstance(value, list | dict):
         return "a list" if isinstance(value, list) else "an object"
     return printable(json.dumps(value, ensure_ascii=False), 80)

@@ -1,7 +1,11 @@
 """Matches a name against the regular expression of a policy or a permission, in bounded time. Pure.
 
 Python's `re` backtracks, and no thread can interrupt it: `^([a-z]+\\.?)+$` takes hours for a name of 38 characters.
-Here each part of a pattern advances all positions in the name at once, which are the bits of one integer.
+So this module parses the pattern itself, and matches it without backtracking. It keeps all positions in the name that
+the match can have reached as the bits of one integer, and each part of the pattern advances them all at once.
+
+It understands the common part of RabbitMQ's dialect (Erlang's PCRE). For the rest, such as backreferences, the answer
+is that it cannot decide.
 """
 
 import re
@@ -9,12 +13,15 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Literal
 
-_BYTES_MAX = 65536  # RabbitMQ compiles no pattern that is larger
-_DEPTH_MAX = 40
-_STEPS_MAX = 2500  # for one name: some milliseconds. A list of 1,000 names needs about 1,000
-_ESCAPE = rb"\\(?:[dDsSwWfnrt]|x[0-9a-fA-F]{2}|[^0-9A-Za-z])"  # those that mean the same to Python and to Erlang
+_BYTES_MAX = 65536  # RabbitMQ compiles no larger pattern.
+_DEPTH_MAX = 40  # how deeply groups may be nested
+# The most steps for one name, which take a few milliseconds. A pattern that lists 1,000 names needs about 1,000.
+_STEPS_MAX = 2500
+_ESCAPE = rb"\\(?:[dDsSwWfnrt]|x[0-9a-fA-F]{2}|[^0-9A-Za-z])"  # the escapes that Python and Erlang agree on
 _REPEAT = rb"(?:[*+?]|\{\d{1,5}(?:,\d{0,5})?\})"
-_PLAIN = rb"(?:[^\\\[(){|.^$*+?]|\\[^0-9A-Za-z])"
+_PLAIN = rb"(?:[^\\\[(){|.^$*+?]|\\[^0-9A-Za-z])"  # a byte that stands for itself
+# One token of a pattern: literal text, something that matches a single byte, an anchor, a quantifier, inline flags,
+# the start or end of a group, or the bar between alternatives.
 _TOKEN = re.compile(
     rb"(?P<text>(?:%b(?![*+?{]))+)" % _PLAIN
     + rb"|(?P<byte>%b|%b|\.|\{(?![\d,\s])|\[\^?+\]?+(?:%b|\[(?![:.=])|[^\\\[\]])*\])" % (_PLAIN, _ESCAPE, _ESCAPE)
@@ -22,28 +29,35 @@ _TOKEN = re.compile(
     + rb"|(?P<open>\((?:\?(?:(?P<look><?[=!])|(?P<scoped>[is]*):|P?<\w+>)|(?![?*])))|(?P<close>\))|(?P<bar>\|)"
 )
 _IN_CLASS = re.compile(rb"(\\.)|([\[&~|])", re.DOTALL)
-_BY_LOCALE = re.compile(rb"\\[wWsSbB]|\(\?s*i")  # Erlang takes bytes above 127 for Latin-1
+# What depends on the locale for a name that is not ASCII, since Erlang reads bytes above 127 as Latin-1.
+_BY_LOCALE = re.compile(rb"\\[wWsSbB]|\(\?s*i")
 _ALL_BYTES = bytes(range(256))
 
 
 class _Undecided(Exception):
-    """Only Erlang can read the pattern, or it takes too many steps."""
+    """The match cannot be decided here: only Erlang can read the pattern, or it takes too many steps."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Simple:
+    """A part of a pattern that contains no other: literal text, one byte out of a set, or an anchor."""
+
     kind: Literal["text", "byte", "anchor"]
-    value: bytes  # of a byte: the table that translates those that fit to "1", and the others to "0"
+    value: bytes  # for "byte", a table for `bytes.translate` that gives "1" for a match and "0" otherwise
 
 
 @dataclass(frozen=True, slots=True)
 class _Group:
+    """A group in parentheses, or the whole pattern. Each alternative is a sequence of parts."""
+
     alternatives: list[list["_Part"]]
-    look: bytes = b""  # =, !, <= or <!
+    look: bytes = b""  # for a lookahead or lookbehind: =, !, <= or <!
 
 
 @dataclass(frozen=True, slots=True)
 class _Repeat:
+    """A part with a quantifier. `most` is None if there is no upper bound."""
+
     part: "_Part"
     least: int
     most: int | None
@@ -53,9 +67,13 @@ _Part = _Simple | _Group | _Repeat
 
 
 def pattern_matches(pattern: str, name: str) -> bool | None:
-    """As RabbitMQ matches a policy or a permission, byte by byte. None if that cannot be decided here."""
+    """Tell whether the pattern matches anywhere in the name, byte by byte, as RabbitMQ would decide.
+
+    Return None if that cannot be decided here.
+    """
     try:
-        parsed, subject = _parsed(pattern), name.encode()
+        parsed = _parsed(pattern)
+        subject = name.encode()
         if parsed is None or (not subject.isascii() and _BY_LOCALE.search(pattern.encode())):
             return None
         return _Search(subject).finds(parsed)
@@ -65,30 +83,37 @@ def pattern_matches(pattern: str, name: str) -> bool | None:
 
 @lru_cache(maxsize=1024)
 def _parsed(pattern: str) -> _Group | None:
+    """Parse a pattern. Return None if it is invalid, too large, or uses syntax that is not understood here."""
     source = pattern.encode()
+    if len(source) > _BYTES_MAX:
+        return None
     try:
-        whole, end = _group(source + b")", 0, b"", 0) if len(source) <= _BYTES_MAX else (None, 0)
+        group, end = _group(source + b")", 0, b"", 0)  # Read the whole pattern as one group.
     except (_Undecided, re.error):
         return None
-    return whole if end == len(source) + 1 else None
+    return group if end == len(source) + 1 else None
 
 
-def _group(source: bytes, at: int, flags: bytes, depth: int, look: bytes = b"") -> tuple[_Group, int]:
-    """Reads up to its closing parenthesis, and returns the position after that."""
+def _group(source: bytes, position: int, flags: bytes, depth: int, look: bytes = b"") -> tuple[_Group, int]:
+    """Parse a group from `position` up to its closing parenthesis. Return it, and the position after that."""
     alternatives: list[list[_Part]] = [[]]
-    while depth <= _DEPTH_MAX and (token := _TOKEN.match(source, at)):
-        parts, at = alternatives[-1], token.end()
+    while depth <= _DEPTH_MAX and (token := _TOKEN.match(source, position)):
+        parts = alternatives[-1]
+        position = token.end()
         if token["close"]:
-            return _Group(alternatives, look), at
+            return _Group(alternatives, look), position
         if token["open"]:
-            inner, at = _group(source, at, flags + (token["scoped"] or b""), depth + 1, token["look"] or b"")
+            inner, position = _group(
+                source, position, flags + (token["scoped"] or b""), depth + 1, token["look"] or b""
+            )
             parts.append(inner)
         elif token["bar"]:
             alternatives.append([])
         elif token["flags"]:
             flags = bytes({*flags, *token["flags"]})
         elif token["repeat"]:
-            if not parts or isinstance(parts[-1], _Repeat):  # possessive, which depends on the order of trying
+            # A second quantifier makes the first possessive, and the result then depends on the order of trying.
+            if not parts or isinstance(parts[-1], _Repeat):
                 raise _Undecided
             parts[-1] = _Repeat(parts[-1], *_bounds(token["repeat"]))
         else:
@@ -97,11 +122,17 @@ def _group(source: bytes, at: int, flags: bytes, depth: int, look: bytes = b"") 
 
 
 def _bounds(repeat: bytes) -> tuple[int, int | None]:
+    """Return the least and the most repetitions that a quantifier allows. None means no upper bound."""
     least, comma, most = {b"*": b"0,", b"+": b"1,", b"?": b"0,1"}.get(repeat, repeat[1:-1]).partition(b",")
-    return int(least), int(most) if most else None if comma else int(least)
+    if most:
+        return int(least), int(most)
+    if comma:
+        return int(least), None
+    return int(least), int(least)
 
 
 def _simple(token: re.Match[bytes], flags: bytes) -> list[_Simple]:
+    """Return the parts for an anchor, a single byte or literal text. Case-insensitive text gives one for each byte."""
     if token["anchor"]:
         return [_Simple("anchor", token["anchor"])]
     if token["byte"]:
@@ -114,29 +145,38 @@ def _simple(token: re.Match[bytes], flags: bytes) -> list[_Simple]:
 
 @lru_cache(maxsize=1024)
 def _table(atom: bytes, flags: bytes) -> bytes:
-    """`re` is safe for what matches a single byte."""
+    """Return the translation table for something that matches a single byte, such as a character class.
+
+    `re` is safe to use for that, because it cannot backtrack there.
+    """
     if atom.startswith(b"["):
         if b"--" in atom:
             raise _Undecided
-        atom = b"[" + _IN_CLASS.sub(lambda part: part[1] or b"\\" + part[2], atom[1:])  # Python reserves these
-    fitting = set(re.findall(b"(?%b:%b)" % (flags, atom), _ALL_BYTES))
-    return b"".join(b"1" if bytes([byte]) in fitting else b"0" for byte in _ALL_BYTES)
+        # Escape the characters that Python reserves for set operations within a class.
+        atom = b"[" + _IN_CLASS.sub(lambda match: match[1] or b"\\" + match[2], atom[1:])
+    matching_bytes = set(re.findall(b"(?%b:%b)" % (flags, atom), _ALL_BYTES))
+    return b"".join(b"1" if bytes([byte]) in matching_bytes else b"0" for byte in _ALL_BYTES)
 
 
 class _Search:
-    """Bit n of a set of positions stands for the place before byte n of the name."""
+    """Matches parsed patterns against one name, within a budget of steps.
+
+    A set of positions is an integer, in which bit n stands for the position before byte n of the name.
+    """
 
     def __init__(self, name: bytes) -> None:
-        self._name, self._steps = name, 0
-        self._end = 1 << len(name)
-        self._everywhere = 2 * self._end - 1
+        self._name = name
+        self._steps = 0
+        self._end = 1 << len(name)  # the position after the last byte
+        self._everywhere = 2 * self._end - 1  # all positions
         self._masks: dict[bytes, int] = {}
 
     def finds(self, pattern: _Group) -> bool:
+        """Tell whether the pattern matches, beginning at any position."""
         return bool(self._advance(pattern, self._everywhere))
 
     def _advance(self, part: _Part, starts: int) -> int:
-        """Where the part can end if it begins at any of `starts`."""
+        """Return the positions at which the part can end, if it begins at any of `starts`."""
         self._spend()
         if isinstance(part, _Repeat):
             return self._repeat(part, starts)
@@ -146,19 +186,23 @@ class _Search:
             return (starts & self._mask(part.value)) << 1
         if part.kind == "anchor":
             return starts & self._anchor(part.value)
-        ends, last = 0, starts.bit_length() - 1 + len(part.value)
-        at = (starts & -starts).bit_length() - 2
-        while (at := self._name.find(part.value, at + 1, last)) >= 0:
+        # For literal text, find each occurrence that begins between the lowest and the highest start.
+        ends = 0
+        search_end = starts.bit_length() - 1 + len(part.value)
+        position = (starts & -starts).bit_length() - 2
+        while (position := self._name.find(part.value, position + 1, search_end)) >= 0:
             self._spend()
-            ends |= starts & (1 << at)
+            ends |= starts & (1 << position)
         return ends << len(part.value)
 
     def _spend(self) -> None:
+        """Count one step. Raises _Undecided once the budget is used up."""
         self._steps += 1
         if self._steps > _STEPS_MAX:
             raise _Undecided
 
     def _any(self, group: _Group, starts: int) -> int:
+        """Return the positions at which any of the group's alternatives can end."""
         ends = 0
         for parts in group.alternatives:
             if not parts:
@@ -171,39 +215,46 @@ class _Search:
         return ends
 
     def _look(self, group: _Group, starts: int) -> int:
+        """Return those of `starts` at which a lookahead or lookbehind holds."""
         if group.look.startswith(b"<"):
-            fitting = self._any(group, self._everywhere)
+            matching = self._any(group, self._everywhere)
         else:
-            fitting, left = 0, starts
-            while start := left & -left:
-                fitting |= start if self._any(group, start) else 0
-                left ^= start
-        return starts & (fitting if group.look.endswith(b"=") else ~fitting)
+            matching = 0
+            untried = starts
+            while start := untried & -untried:  # the lowest set bit
+                matching |= start if self._any(group, start) else 0
+                untried ^= start
+        return starts & (matching if group.look.endswith(b"=") else ~matching)
 
     def _repeat(self, repeat: _Repeat, starts: int) -> int:
+        """Return the positions at which a repeated part can end."""
         part = repeat.part
         for _ in range(repeat.least):
             if not (starts := self._advance(part, starts)):
                 return 0
         if repeat.most is None and isinstance(part, _Simple) and part.kind == "byte":
             mask = self._mask(part.value)
-            return starts | (((starts & mask) + mask) ^ mask)  # the carry runs to the end of each run of such bytes
-        ends = new = starts
+            # In this addition, the carry runs from each start to the end of its run of matching bytes.
+            return starts | (((starts & mask) + mask) ^ mask)
+        ends = new_ends = starts
         for _ in range(len(self._name) if repeat.most is None else repeat.most - repeat.least):
-            if not (new := self._advance(part, new) & ~ends):
+            if not (new_ends := self._advance(part, new_ends) & ~ends):
                 break
-            ends |= new
+            ends |= new_ends
         return ends
 
     def _mask(self, table: bytes) -> int:
+        """Return the positions that come before a byte which this translation table matches."""
         if table not in self._masks:
             self._masks[table] = int(self._name.translate(table)[::-1] or b"0", 2)
         return self._masks[table]
 
     def _anchor(self, anchor: bytes) -> int:
+        """Return the positions at which an anchor holds."""
         if anchor in (b"^", rb"\A"):
             return 1
         if anchor in (rb"\b", rb"\B"):
             word = self._mask(_table(rb"\w", b""))
             return word ^ (word << 1) if anchor == rb"\b" else ~(word ^ (word << 1))
+        # `$` and `\Z` also hold before a final newline.
         return self._end | (self._end >> 1 if anchor != rb"\z" and self._name.endswith(b"\n") else 0)

@@ -1,7 +1,8 @@
-"""The operator's definitions file: read, checked before anything starts, and never trusted further.
+"""Reads the operator's definitions file, and checks it before anything starts.
 
-A file that a broker would refuse half-way leaves a half-provisioned cluster, so everything that 3.10 to 4.3
-refuse is refused here, with its place in the file.
+A file that a broker refuses half-way through the import leaves a half-provisioned cluster. So whatever RabbitMQ 3.10 to
+4.3 would refuse is refused here, with its *place* in the file, such as `queues[3]`. `mistakes.py` has further checks,
+for typos and wrong values.
 """
 
 import json
@@ -16,32 +17,35 @@ from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.upkeep import listed as listed_names
 from rmqcluster.errors import ConfigurationError
 
-SHIPPED_VHOST = "/fog"  # in the shipped files; it stands for the one that RMQCLUSTER_VHOST names
-PROBLEMS_MAX = 200  # of one kind: a generated file may repeat its mistake in every row
-_STOCK_VHOST = "/"  # a stock broker has it, so files that were written for one do not list it
+SHIPPED_VHOST = "/fog"  # In the files that rmqcluster ships, this stands for the one that RMQCLUSTER_VHOST names.
+PROBLEMS_MAX = 200  # the most to report of one kind, since a generated file may repeat its mistake in every row
+_STOCK_VHOST = "/"  # Every stock broker has it, so files that were written for one do not list it.
 _SECTIONS = ("vhosts", "users", "permissions", "topic_permissions", "parameters", "global_parameters", "policies")
 _TOPOLOGY = ("queues", "exchanges", "bindings")
-_NAMED = ("vhosts", "users", "policies", "queues", "exchanges")
+_NAMED = ("vhosts", "users", "policies", "queues", "exchanges")  # sections whose rows need a name
 _IN_VHOST = ("permissions", "topic_permissions", "parameters", "policies", "queues", "exchanges", "bindings")
+# Top-level keys of an export that are not sections, and are allowed in the file.
 _PLAIN = frozenset(
     {"rabbit_version", "rabbitmq_version", "product_name", "product_version", "rabbitmq_definition_format"}
     | {"explanation", "original_cluster_name", "original_vhost_name", "metadata", "default_queue_type", "description"}
     | {"limits"}
 )
+# The fields that identify a row, for sections where those are not just its vhost and name.
 _IDENTITY = {
     "permissions": ("vhost", "user"),
     "topic_permissions": ("vhost", "user", "exchange"),
     "parameters": ("vhost", "component", "name"),
     "bindings": ("vhost", "source", "destination_type", "destination", "routing_key", "arguments"),
 }
-# Without them an import ends half-way, with an obscure message (measured on 3.10.8).
+# Without these fields, an import stops half-way with an obscure message (measured on 3.10.8).
 _DEFAULTS: dict[str, dict[str, object]] = {
     "queues": {"auto_delete": False},
     "exchanges": {"durable": True, "auto_delete": False},
 }
-# What RabbitMQ creates in every virtual host.
+# The exchanges that RabbitMQ creates in every virtual host.
 BUILT_IN = frozenset(f"amq.{name}" for name in ("direct", "fanout", "headers", "match", "topic", "rabbitmq.trace"))
-# Components, exchange types and policy keys that need a plugin, and the part that its name has in all versions.
+# Components, exchange types and policy keys that need a plugin, each with the part of that plugin's name which is
+# the same in all versions.
 _OF_PLUGINS = {
     "federation-upstream": "federation",
     "federation-upstream-set": "federation",
@@ -54,13 +58,14 @@ _OF_PLUGINS = {
     "x-recent-history": "recent_history_exchange",
 }
 
-Definitions = dict[str, list[dict[str, object]]]
+Definitions = dict[str, list[dict[str, object]]]  # the rows of each section
 
 
 def load(path: Path, vhost: str = SHIPPED_VHOST) -> Definitions | None:
-    """The checked content; None if the default file does not exist (nothing to provision).
+    """Return the checked definitions, or None if `path` is the default one and does not exist.
 
-    `vhost` is the configured one. Raises ConfigurationError with a line for each problem, naming file and place.
+    `vhost` is the configured virtual host (RMQCLUSTER_VHOST). Raises ConfigurationError with a line for each problem,
+    which names the file and the place.
     """
     definitions, problems = read(path, vhost)
     _refuse(path, problems)
@@ -68,7 +73,10 @@ def load(path: Path, vhost: str = SHIPPED_VHOST) -> Definitions | None:
 
 
 def read(path: Path, vhost: str = SHIPPED_VHOST) -> tuple[Definitions | None, list[str]]:
-    """As `load`, but if the rows are well-formed it returns them with their problems, for further checks."""
+    """Return the definitions together with their problems, so that the caller can run further checks.
+
+    Unlike `load`, this raises ConfigurationError only if the file is unreadable or its rows are malformed.
+    """
     try:
         path.stat()
     except FileNotFoundError:
@@ -85,26 +93,31 @@ def read(path: Path, vhost: str = SHIPPED_VHOST) -> tuple[Definitions | None, li
             f"{path}: not JSON, line {error.lineno} column {error.colno}: {error.msg}. Correct it."
         ) from error
     except ValueError as error:
-        definitions, problems = None, [str(error)]
+        definitions = None
+        problems = [str(error)]
     if definitions is None:
         _refuse(path, problems)
     return definitions, problems
 
 
 def in_file(path: Path, problems: Iterable[str]) -> list[str]:
-    """One printable line for each."""
-    rest = iter(problems)
-    lines = [f"{path}: {printable(problem, 600)}" for problem in islice(rest, PROBLEMS_MAX)]
-    return lines if next(rest, None) is None else [*lines, f"{path}: there are more; correct these first"]
+    """Return one printable line for each problem, beginning with the file's path. The list is cut at `PROBLEMS_MAX`."""
+    remaining = iter(problems)
+    lines = [f"{path}: {printable(problem, 600)}" for problem in islice(remaining, PROBLEMS_MAX)]
+    return lines if next(remaining, None) is None else [*lines, f"{path}: there are more; correct these first"]
 
 
 def _refuse(path: Path, problems: Iterable[str]) -> None:
+    """Raise ConfigurationError if there are any problems."""
     if lines := in_file(path, problems):
         raise ConfigurationError("\n".join(lines))
 
 
 def repeated_key(path: Path) -> str | None:
-    """For a file that `load` accepts: a message if one object has a key twice, of which only the last counts."""
+    """Return a message if an object in the file has a key twice, of which only the last counts. Otherwise None.
+
+    Call it only for a file that `load` accepts.
+    """
     try:
         parse_json(files.read_text(path), unique_keys=True)
     except ValueError as error:
@@ -113,18 +126,19 @@ def repeated_key(path: Path) -> str | None:
 
 
 def identity(section: str, row: Mapping[str, object]) -> str:
-    """Equal for two rows that define the same thing."""
+    """Return a text that is equal for two rows of a section exactly if they define the same thing."""
     return json.dumps([row.get(key) or None for key in _IDENTITY.get(section, ("vhost", "name"))], sort_keys=True)
 
 
 def with_vhost(definitions: Definitions, vhost: str) -> Definitions:
-    """A copy that lists this virtual host."""
-    listed = definitions.get("vhosts", [])
-    return {**definitions, "vhosts": listed if any(x["name"] == vhost for x in listed) else [*listed, {"name": vhost}]}
+    """Return a copy of the definitions that lists this virtual host."""
+    vhost_rows = definitions.get("vhosts", [])
+    is_listed = any(row["name"] == vhost for row in vhost_rows)
+    return {**definitions, "vhosts": vhost_rows if is_listed else [*vhost_rows, {"name": vhost}]}
 
 
 def check(document: object, vhost: str = SHIPPED_VHOST) -> Definitions:
-    """Raises ValueError with a line for each problem: its place, and what is wrong."""
+    """Return the checked definitions in this parsed JSON. Raises ValueError with a line for each problem."""
     definitions, problems = _examined(document, vhost)
     if definitions is None or problems:
         raise ValueError("\n".join(problems))
@@ -132,7 +146,10 @@ def check(document: object, vhost: str = SHIPPED_VHOST) -> Definitions:
 
 
 def _examined(document: object, vhost: str) -> tuple[Definitions | None, list[str]]:
-    """Without definitions if their shape is wrong: any further problem might only follow from that."""
+    """Return the definitions, with defaults and virtual hosts filled in, and their problems.
+
+    If the document has the wrong shape, return None and only those problems, since others might just follow from them.
+    """
     if not isinstance(document, dict):
         return None, ["the file must be a JSON object"]
     sections = [name for name in (*_SECTIONS, *_TOPOLOGY) if name in document]
@@ -140,63 +157,79 @@ def _examined(document: object, vhost: str) -> tuple[Definitions | None, list[st
     malformed = [
         f"unknown section {name!r}; {parse.meant(name, _SECTIONS + _TOPOLOGY) or 'remove it'}" for name in unknown
     ]
-    malformed += [problem for name in sections for problem in _of_section(name, document[name])]
+    malformed += [problem for name in sections for problem in _section_problems(name, document[name])]
     if malformed:
         return None, malformed
     definitions = {name: [{**_DEFAULTS.get(name, {}), **row} for row in document[name]] for name in sections}
     definitions = _placed(definitions, document, vhost)
     if _STOCK_VHOST in _named_vhosts(definitions):
         definitions = with_vhost(definitions, _STOCK_VHOST)
-    problems = list(_of_vhosts(definitions))
+    problems = list(_vhost_problems(definitions))
     for index, row in enumerate(definitions.get("queues", [])):
-        problems += [f"queues[{index}] ({row['name']}): {words}" for words in _of_queue(row)]
-    return definitions, [*problems, *_of_bindings(definitions)]
+        problems += [f"queues[{index}] ({row['name']}): {problem}" for problem in _queue_problems(row)]
+    return definitions, [*problems, *_binding_problems(definitions)]
 
 
-def _of_vhosts(definitions: Definitions) -> Iterator[str]:
+def _vhost_problems(definitions: Definitions) -> Iterator[str]:
+    """Yield a problem for rows that name no virtual host, or one that the file does not list."""
     vhosts = {row["name"] for row in definitions.get("vhosts", [])}
-    places: dict[object, list[str]] = {}
+    places_by_vhost: dict[object, list[str]] = {}
     for section in _IN_VHOST:
         for index, row in enumerate(definitions.get(section, [])):
             if row.get("vhost") is None:
                 yield f'{section}[{index}]: has no "vhost"; name one of those that the file lists'
             elif row["vhost"] not in vhosts:
-                places.setdefault(row["vhost"], []).append(f"{section}[{index}]")
-    for name, rows in places.items():
-        yield f"{_several(rows)}: vhost {name!r} is not among the file's vhosts; add it there, or correct it"
+                places_by_vhost.setdefault(row["vhost"], []).append(f"{section}[{index}]")
+    for name, places in places_by_vhost.items():
+        yield f"{_join_places(places)}: vhost {name!r} is not among the file's vhosts; add it there, or correct it"
 
 
-def _several(places: list[str]) -> str:
+def _join_places(places: list[str]) -> str:
     return listed_names(tuple(places), 20)
 
 
 def _placed(definitions: Definitions, document: Mapping[str, object], vhost: str) -> Definitions:
-    """With every row in a virtual host. The configured one gets the rows that name none, and the shipped topology."""
-    listed = [row["name"] for row in definitions.get("vhosts", [])]
-    named = _named_vhosts(definitions)
-    # The export of one virtual host lists none, though its policies may name the one that they came from.
-    in_topology = {row.get("vhost") for section in _TOPOLOGY for row in definitions.get(section, [])}
-    is_export = not listed and in_topology == {None} and len(named) <= 2
-    moved = named if is_export else {None} if vhost in listed else {None, SHIPPED_VHOST}
-    about = listed or (list(named) if _STOCK_VHOST in named and not is_export else [])
-    if about and {vhost, SHIPPED_VHOST}.isdisjoint(about):
-        return definitions  # the file is about other virtual hosts: a row that names none has forgotten it
+    """Return the definitions with the rows that belong to the configured `vhost` assigned to it.
+
+    Those are the rows that name no virtual host, those of `SHIPPED_VHOST` unless the file lists `vhost` too, and all
+    rows of the export of a single virtual host.
+    """
+    listed_vhosts = [row["name"] for row in definitions.get("vhosts", [])]
+    named_vhosts = _named_vhosts(definitions)
+    # The export of a single virtual host lists none, though its policies may name the one that they came from.
+    topology_vhosts = {row.get("vhost") for section in _TOPOLOGY for row in definitions.get(section, [])}
+    is_export = not listed_vhosts and topology_vhosts == {None} and len(named_vhosts) <= 2
+    if is_export:
+        replaced_vhosts = named_vhosts
+    elif vhost in listed_vhosts:
+        replaced_vhosts = {None}
+    else:
+        replaced_vhosts = {None, SHIPPED_VHOST}
+    file_vhosts = listed_vhosts or (list(named_vhosts) if _STOCK_VHOST in named_vhosts and not is_export else [])
+    if file_vhosts and {vhost, SHIPPED_VHOST}.isdisjoint(file_vhosts):
+        return definitions  # The file is about other virtual hosts, so a row that names none is a mistake.
     placed = dict(definitions)
     for section in placed.keys() & _IN_VHOST:
-        placed[section] = [{**row, "vhost": vhost} if row.get("vhost") in moved else row for row in placed[section]]
-    if listed:
-        placed["vhosts"] = [{**row, "name": vhost} if row["name"] in moved else row for row in placed["vhosts"]]
-    elif named & {vhost, *moved}:
-        metadata = document.get("metadata")  # with its default queue type
+        placed[section] = [
+            {**row, "vhost": vhost} if row.get("vhost") in replaced_vhosts else row for row in placed[section]
+        ]
+    if listed_vhosts:
+        placed["vhosts"] = [
+            {**row, "name": vhost} if row["name"] in replaced_vhosts else row for row in placed["vhosts"]
+        ]
+    elif named_vhosts & {vhost, *replaced_vhosts}:
+        metadata = document.get("metadata")  # It has the exported virtual host's default queue type.
         placed["vhosts"] = [{"name": vhost, **({"metadata": metadata} if isinstance(metadata, dict) else {})}]
     return placed
 
 
 def _named_vhosts(definitions: Definitions) -> set[object]:
+    """Return the virtual hosts that rows refer to, including None if a row names none."""
     return {row.get("vhost") for section in _IN_VHOST for row in definitions.get(section, [])}
 
 
-def _of_section(name: str, rows: object) -> Iterator[str]:
+def _section_problems(name: str, rows: object) -> Iterator[str]:
+    """Yield what is wrong with the shape of one section and of its rows."""
     if not isinstance(rows, list):
         yield f"{name}: must be a list"
         return
@@ -213,7 +246,8 @@ def _of_section(name: str, rows: object) -> Iterator[str]:
             yield f"{name}[{index}]: arguments must be an object"
 
 
-def _of_queue(row: Mapping[str, object]) -> Iterator[str]:
+def _queue_problems(row: Mapping[str, object]) -> Iterator[str]:
+    """Yield what some supported release of RabbitMQ would refuse in a queue's row."""
     arguments = row.get("arguments", {})
     assert isinstance(arguments, dict)
     if row.get("durable") is not True:
@@ -228,34 +262,38 @@ def _of_queue(row: Mapping[str, object]) -> Iterator[str]:
             yield f"{name} must be a whole number, not {value!r}"
 
 
-def _of_bindings(definitions: Definitions) -> Iterator[str]:
-    known = {
+def _binding_problems(definitions: Definitions) -> Iterator[str]:
+    """Yield the problems of bindings that are incomplete, or whose source or destination is not defined."""
+    defined = {
         kind: {(row.get("vhost"), row["name"]) for row in definitions.get(section, [])}
         for kind, section in (("queue", "queues"), ("exchange", "exchanges"))
     }
-    places: dict[str, list[str]] = {}
+    places_by_problem: dict[str, list[str]] = {}
     for index, row in enumerate(definitions.get("bindings", [])):
-        place, vhost, kind = f"bindings[{index}]", row.get("vhost"), row.get("destination_type")
+        place = f"bindings[{index}]"
+        vhost = row.get("vhost")
+        kind = row.get("destination_type")
         ends = [("exchange", row.get("source"))]
-        if isinstance(kind, str) and kind in known:
+        if isinstance(kind, str) and kind in defined:
             ends.insert(0, (kind, row.get("destination")))
         else:
             yield f"{place}: destination_type must be queue or exchange, not {kind!r}"
         for end, name in ends:
-            if (vhost, name) not in known[end] and not (end == "exchange" and name in BUILT_IN):
-                places.setdefault(_undefined(end, name, vhost), []).append(place)
+            if (vhost, name) not in defined[end] and not (end == "exchange" and name in BUILT_IN):
+                places_by_problem.setdefault(_undefined(end, name, vhost), []).append(place)
         if not isinstance(row.get("routing_key"), str):
             yield f"{place}: has no routing_key"
-    yield from (f"{_several(rows)}: {words}" for words, rows in places.items())
+    yield from (f"{_join_places(places)}: {problem}" for problem, places in places_by_problem.items())
 
 
 def _undefined(kind: object, name: object, vhost: object) -> str:
-    why = " (RabbitMQ's export may leave out internal ones)" if kind == "exchange" else ""
-    return f"there is no {kind} named {name!r} in {vhost!r}{why}; define it, or remove its bindings"
+    """Return the message for a queue or exchange that a binding needs and the file lacks."""
+    hint = " (RabbitMQ's export may leave out internal ones)" if kind == "exchange" else ""
+    return f"there is no {kind} named {name!r} in {vhost!r}{hint}; define it, or remove its bindings"
 
 
 def check_users(file: Path, definitions: Definitions, accounts: Collection[str]) -> None:
-    """Raises ConfigurationError for a user that the definitions need and that is not configured."""
+    """Raise ConfigurationError if a permission is for a user that is neither in the file nor among `accounts`."""
     users = {row["name"] for row in definitions.get("users", [])}.union(accounts)
     problems = (
         f"{section}[{index}]: there is no user {row.get('user')!r}. Add it to the file's users, or remove the row."
@@ -267,7 +305,7 @@ def check_users(file: Path, definitions: Definitions, accounts: Collection[str])
 
 
 def check_plugins(file: Path, definitions: Definitions, plugins: Collection[str]) -> None:
-    """Raises ConfigurationError for the plugins that the definitions need and that are not enabled."""
+    """Raise ConfigurationError if the definitions need a plugin that is not among the enabled `plugins`."""
     problems: dict[str, str] = {}
     for place, feature in _features(definitions):
         if plugin := lacking_plugin(feature, plugins):
@@ -278,13 +316,13 @@ def check_plugins(file: Path, definitions: Definitions, plugins: Collection[str]
 
 
 def lacking_plugin(feature: str, plugins: Collection[str]) -> str | None:
-    """The plugin that a component, an exchange type or a policy key needs, if it is not among these."""
-    wanted = _OF_PLUGINS.get(feature)
-    return None if wanted is None or any(wanted in name for name in plugins) else f"rabbitmq_{wanted}"
+    """Return the plugin that a component, an exchange type or a policy key needs, if it is not among `plugins`."""
+    name_part = _OF_PLUGINS.get(feature)
+    return None if name_part is None or any(name_part in name for name in plugins) else f"rabbitmq_{name_part}"
 
 
 def _features(definitions: Definitions) -> Iterator[tuple[str, str]]:
-    """Features that may need a plugin, with their place."""
+    """Yield the place and the name of each component, exchange type and policy key, which may need a plugin."""
     for section, key in (("parameters", "component"), ("exchanges", "type")):
         for index, row in enumerate(definitions.get(section, [])):
             yield f"{section}[{index}]", str(row.get(key))

@@ -1,4 +1,8 @@
-"""One row of definitions in a form that is the same in a file and in what any broker reports. Pure."""
+"""Identifies, compares and names the rows of definitions, alike for a file and for any broker's report. Pure.
+
+A *section* is a list in the definitions, such as `queues`, and a *row* is one entry of it. A row is *sealed* if its
+secret was replaced by a digest, so that it can be stored.
+"""
 
 import hashlib
 import json
@@ -11,12 +15,12 @@ from rmqcluster.broker.definitions.leftovers import TAG
 from rmqcluster.broker.definitions.reading import identity
 
 Row = Mapping[str, Any]
-SECTIONS = (  # each may refer to those before it
+SECTIONS = (  # in the order of an import: each may refer to those before it
     *("users", "vhosts", "permissions", "global_parameters", "policies"),
     *("exchanges", "topic_permissions", "queues", "bindings", "parameters"),
 )
-SEALED = "sealed"  # a row's field with the digest of the secret that was taken out of it
-_COMPARED = {  # the other fields identify a row, or differ between versions of RabbitMQ
+SEALED = "sealed"  # the field of a sealed row that has the digest of its secret
+_COMPARED = {  # The other fields only identify a row, or differ between versions of RabbitMQ.
     "permissions": ("configure", "write", "read"),
     "topic_permissions": ("write", "read"),
     "global_parameters": ("value",),
@@ -25,33 +29,46 @@ _COMPARED = {  # the other fields identify a row, or differ between versions of 
     "queues": ("auto_delete", "arguments"),
     "parameters": ("value",),
 }
-_WITHOUT_SECRETS = ("operator_policy", "vhost-limits")  # components; any other may hold a URI with a password
-_ROUNDS = 2000  # against guessing a password in a value whose rest is known; a file may have thousands of values
+# The components of parameters that have no secret. Any other may hold a URI with a password.
+_WITHOUT_SECRETS = ("operator_policy", "vhost-limits")
+# PBKDF2 rounds, against guessing a password in a value whose rest is known. They are few because a file may have
+# thousands of values.
+_ROUNDS = 2000
 
 
 def key(section: str, row: Row) -> str:
+    """Return a text that identifies the row among those of all sections. It begins with the section and a space."""
     return f"{section} {identity(section, row)}"
 
 
 def essence(section: str, row: Row) -> dict[str, Any]:
-    """The fields that make two rows with one key differ; None for each that is empty."""
+    """Return the fields by which two rows with the same key are compared, normalised. An empty field is None."""
     if section == "users":
-        return {"password_hash": row.get("password_hash"), "tags": sorted(tags(row) - {TAG}), **_of(row, "limits")}
+        return {
+            "password_hash": row.get("password_hash"),
+            "tags": sorted(tags(row) - {TAG}),
+            **_normalized_fields(row, "limits"),
+        }
     if section == "vhosts":
-        about = {**(row.get("metadata") or {}), **row}
-        kind = about.get("default_queue_type")
-        default = None if kind in ("undefined", "classic") else kind
-        return {**_of(about, "description"), "tags": sorted(tags(about)), "default_queue_type": default}
-    return _of({"apply-to": "all", **row}, *_COMPARED.get(section, ()))
+        fields = {**(row.get("metadata") or {}), **row}
+        queue_type = fields.get("default_queue_type")
+        default = None if queue_type in ("undefined", "classic") else queue_type
+        return {
+            **_normalized_fields(fields, "description"),
+            "tags": sorted(tags(fields)),
+            "default_queue_type": default,
+        }
+    return _normalized_fields({"apply-to": "all", **row}, *_COMPARED.get(section, ()))
 
 
 def tags(row: Row) -> set[str]:
-    given = row.get("tags") or ""
-    return {str(tag).strip() for tag in (given if isinstance(given, list) else str(given).split(",")) if tag}
+    """Return the tags of an account or a virtual host, which may be a list or comma-separated text."""
+    value = row.get("tags") or ""
+    return {str(tag).strip() for tag in (value if isinstance(value, list) else str(value).split(",")) if tag}
 
 
 def secret_field(section: str, row: Row) -> str | None:
-    """The field that is neither shown nor stored."""
+    """Return the name of the row's field that must be neither shown nor stored, or None."""
     if section == "users":
         return "password_hash"
     is_secret = section in ("parameters", "global_parameters") and row.get("component") not in _WITHOUT_SECRETS
@@ -59,42 +76,44 @@ def secret_field(section: str, row: Row) -> str | None:
 
 
 def sealed(section: str, row: Row) -> dict[str, Any]:
-    """With a digest in place of its secret: it can still be compared, but no longer imported."""
+    """Return a copy of the row with a digest in place of its secret. It can still be compared, but not imported."""
     field = secret_field(section, row)
     if field is None or SEALED in row:
         return dict(row)
-    rest = {name: value for name, value in row.items() if name != field}
-    return {**rest, SEALED: digest(_emptied(row.get(field)) or None, slow=True)}
+    public_fields = {name: value for name, value in row.items() if name != field}
+    return {**public_fields, SEALED: digest(_with_empty_lists(row.get(field)) or None, slow=True)}
 
 
 def digest(value: object, *, slow: bool = False) -> str:
+    """Return a short hash of a JSON value. Use `slow` if the value may contain a password."""
     quick = hashlib.sha256(json.dumps(value, sort_keys=True).encode()).digest()
     return (_stretched(quick) if slow else quick).hex()[:16]
 
 
 def label(section: str, row: Row) -> str:
+    """Return the names that identify a row for an operator, such as `/fog ttl`."""
     if section == "bindings":
         return f"{row.get('vhost')} {row.get('source')} -> {row.get('destination')}"
     return " ".join(str(row[name]) for name in ("vhost", "component", "user", "exchange", "name") if name in row)
 
 
 def in_words(section: str, row: Row) -> str:
-    """`policy /fog ttl`."""
+    """Return the row's kind and label for a message, such as `policy /fog ttl`."""
     kinds = {"users": "account", "policies": "policy", "permissions": "permissions"}
     kind = kinds.get(section) or section.removesuffix("s").replace("_", " ")
     routing_key = f" ({row['routing_key']})" if row.get("routing_key") else ""
     return printable(f"{kind} {label(section, row)}{routing_key}")
 
 
-def _of(row: Row, *names: str) -> dict[str, Any]:
-    return {name: _emptied(row.get(name)) or None for name in names}
+def _normalized_fields(row: Row, *names: str) -> dict[str, Any]:
+    return {name: _with_empty_lists(row.get(name)) or None for name in names}
 
 
-def _emptied(value: Any) -> Any:
-    """Erlang writes an empty object as an empty list."""
+def _with_empty_lists(value: Any) -> Any:
+    """Replace every empty object in the value by an empty list, which is how Erlang writes one."""
     if isinstance(value, dict):
-        return {name: _emptied(inner) for name, inner in value.items()} or []
-    return [_emptied(inner) for inner in value] if isinstance(value, list) else value
+        return {name: _with_empty_lists(inner) for name, inner in value.items()} or []
+    return [_with_empty_lists(inner) for inner in value] if isinstance(value, list) else value
 
 
 @lru_cache(maxsize=8192)

@@ -7,6 +7,7 @@ from rmqcluster.broker.definitions.reading import SHIPPED_VHOST, Definitions, id
 from rmqcluster.errors import ConfigurationError
 
 _EXCHANGES = {"tasks.direct": "direct", "results.topic": "topic", "metrics.topic": "topic", "dlx": "topic"}
+# The routing keys of the queues through which the scheduler offers tasks to workers, by tier and priority.
 _OFFERS = (
     *("high_priority", "normal", "low_priority"),
     *(f"{tier}.{priority}" for tier in ("medium", "large") for priority in ("high", "normal", "low")),
@@ -15,11 +16,11 @@ _INBOX = {"x-single-active-consumer": True, "x-delivery-limit": 1_000_000}
 
 
 def _queues() -> Iterator[tuple[str, str, str, Mapping[str, object]]]:
-    """Name, the exchange and routing key that lead to it, and its arguments."""
+    """Yield each queue's name, the exchange and routing key that lead to it, and its arguments."""
     for key in _OFFERS:
-        failed = {"x-delivery-limit": 3, "x-dead-letter-exchange": "dlx"}
-        failed["x-dead-letter-routing-key"] = f"tasks.{key}.failed"
-        yield f"tasks.{key}", "tasks.direct", key, _bounded(10_000, "reject-publish") | failed
+        dead_lettering = {"x-delivery-limit": 3, "x-dead-letter-exchange": "dlx"}
+        dead_lettering["x-dead-letter-routing-key"] = f"tasks.{key}.failed"
+        yield f"tasks.{key}", "tasks.direct", key, _bounded(10_000, "reject-publish") | dead_lettering
     yield "scheduler.inbox", "results.topic", "scheduler.#", _bounded(100_000, "reject-publish") | _INBOX
     for name in ("results.success", "results.failed"):
         yield name, "results.topic", f"{name}.#", _bounded(50_000, "drop-head")
@@ -32,51 +33,53 @@ def _bounded(length: int, overflow: str) -> dict[str, object]:
 
 
 def topology(vhost: str) -> Definitions:
-    """As in the shipped definitions file."""
-    lasting = {"vhost": vhost, "durable": True, "auto_delete": False}
-    bound = {"vhost": vhost, "destination_type": "queue"}
+    """Return the exchanges, queues and bindings of tasks in this vhost, as the shipped definitions file has them."""
+    durable_fields = {"vhost": vhost, "durable": True, "auto_delete": False}
+    binding_fields = {"vhost": vhost, "destination_type": "queue"}
     return {
         "exchanges": [
-            {"name": name, **lasting, "type": kind, "internal": False, "arguments": {}}
+            {"name": name, **durable_fields, "type": kind, "internal": False, "arguments": {}}
             for name, kind in _EXCHANGES.items()
         ],
         "queues": [
-            {"name": name, **lasting, "arguments": {"x-queue-type": "quorum", **arguments}}
+            {"name": name, **durable_fields, "arguments": {"x-queue-type": "quorum", **arguments}}
             for name, _, _, arguments in _queues()
         ],
         "bindings": [
-            {"source": source, **bound, "destination": name, "routing_key": key, "arguments": {}}
+            {"source": source, **binding_fields, "destination": name, "routing_key": key, "arguments": {}}
             for name, source, key, _ in _queues()
         ],
     }
 
 
 def with_tasks(definitions: Definitions | None, vhost: str) -> Definitions:
-    """The definitions, plus what they lack for tasks. The operator's own version of a queue wins."""
+    """Return the definitions, plus what they lack for tasks. The operator's own version of a row wins."""
     filled = with_vhost(definitions or {}, vhost)
     for section, rows in topology(vhost).items():
-        given = filled.get(section, [])
-        there = {identity(section, row) for row in given}
-        filled[section] = [*given, *(row for row in rows if identity(section, row) not in there)]
+        own_rows = filled.get(section, [])
+        defined = {identity(section, row) for row in own_rows}
+        filled[section] = [*own_rows, *(row for row in rows if identity(section, row) not in defined)]
     return filled
 
 
 def conflicts(definitions: Definitions | None, vhost: str) -> Iterator[str]:
-    """The operator's exchanges that have a name which tasks need, and another type."""
+    """Yield a problem for each of the operator's exchanges that has a name which tasks need, but another type."""
     for index, row in enumerate((definitions or {}).get("exchanges", [])):
-        wanted = _EXCHANGES.get(str(row["name"]))
-        if row["vhost"] == vhost and wanted not in (None, row.get("type")):
+        needed_type = _EXCHANGES.get(str(row["name"]))
+        if row["vhost"] == vhost and needed_type not in (None, row.get("type")):
             yield (
-                f"exchanges[{index}] ({row['name']}): tasks need this name for a {wanted} exchange; rename yours, "
+                f"exchanges[{index}] ({row['name']}): tasks need this name for a {needed_type} exchange; rename yours, "
                 "or move the tasks with RMQCLUSTER_VHOST"
             )
 
 
 def is_missing(definitions: Path, vhost: str | None = None) -> bool:
-    """Would members with this file need RMQCLUSTER_TASKS to run tasks? Also if the file is invalid."""
+    """Tell whether this file lacks something for tasks, so that members need RMQCLUSTER_TASKS. True if it is
+    invalid.
+    """
     vhost = vhost or SHIPPED_VHOST
     try:
-        given = load(definitions, vhost)
+        loaded = load(definitions, vhost)
     except ConfigurationError:
         return True
-    return with_tasks(given, vhost) != given
+    return with_tasks(loaded, vhost) != loaded

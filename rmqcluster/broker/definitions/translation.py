@@ -1,6 +1,7 @@
-"""A classic queue's arguments as those of a quorum queue, and what does not carry over. Pure.
+"""Translates a classic queue's arguments into those of a quorum queue, and says what does not carry over. Pure.
 
-From `capabilities/0` of the two queue types in RabbitMQ 3.13 to 4.3.
+The facts are from `capabilities/0` of the two queue types in RabbitMQ 3.13 to 4.3. In all functions, `arguments` are
+the classic queue's, `policy` is its effective policy's definition, and `version` is RabbitMQ's.
 """
 
 from collections.abc import Iterator
@@ -8,52 +9,58 @@ from collections.abc import Iterator
 from rmqcluster.broker.definitions.conversion import QUORUM, TYPE, Concern, ConcernKind, Row
 from rmqcluster.cluster.core.versions import is_older
 
-OLDEST = "3.13.0"  # before it, no client can declare a quorum queue as the classic queue that it was
-REJECT, REJECT_DLX = "reject-publish", "reject-publish-dlx"
-# A quorum queue refuses these. No declaration of an existing one compares them.
+# The oldest RabbitMQ that can convert. Before it, a client cannot redeclare a quorum queue as the classic queue
+# that it was.
+OLDEST = "3.13.0"
+REJECT = "reject-publish"
+REJECT_DLX = "reject-publish-dlx"
+# A quorum queue refuses these arguments. They are not compared when an existing one is declared again.
 CLASSIC_ARGUMENTS = ("x-max-priority", "x-queue-mode", "x-queue-version", "x-queue-master-locator")
-_PRIORITY_MAX = 31  # from RabbitMQ 4.3 on
+_PRIORITY_MAX = 31  # the highest priority of a quorum queue, from RabbitMQ 4.3 on
 
 
 def quorum_arguments(arguments: Row) -> dict[str, object]:
-    """Every other argument stays, also an unknown one: declarations have to match them."""
-    kept = {key: value for key, value in arguments.items() if key not in CLASSIC_ARGUMENTS}
-    if kept.get("x-overflow") == REJECT_DLX:  # a quorum queue would take it for drop-head
-        kept["x-overflow"] = REJECT
-    return kept | {TYPE: QUORUM}
+    """Return the arguments for the quorum queue that replaces a classic one.
+
+    All that it accepts are kept, even unknown ones, because clients' declarations have to match them.
+    """
+    new_arguments = {key: value for key, value in arguments.items() if key not in CLASSIC_ARGUMENTS}
+    if new_arguments.get("x-overflow") == REJECT_DLX:  # A quorum queue would treat it as drop-head.
+        new_arguments["x-overflow"] = REJECT
+    return new_arguments | {TYPE: QUORUM}
 
 
 def setting(arguments: Row, policy: Row, key: str) -> object:
-    """Of a classic queue, for a key where the argument wins over the policy."""
+    """Return a classic queue's effective value for a policy key where the queue's argument wins over the policy."""
     return arguments.get(f"x-{key}", policy.get(key))
 
 
 def limit(arguments: Row, policy: Row, key: str) -> int | None:
-    """For a key where the lower value wins."""
+    """Return a queue's effective value for a policy key where the lower number wins, or None if it has none."""
     return min((value for value in (arguments.get(f"x-{key}"), policy.get(key)) if type(value) is int), default=None)
 
 
 def lost_features(arguments: Row, policy: Row, version: str) -> Iterator[Concern]:
-    """What an application may rely on, and a quorum queue cannot do. `policy` is the classic queue's effective one."""
-    highest = arguments.get("x-max-priority")
-    if isinstance(highest, int) and highest > 0:
+    """Yield the features of this queue that an application may rely on, and that a quorum queue lacks."""
+    max_priority = arguments.get("x-max-priority")
+    if isinstance(max_priority, int) and max_priority > 0:
         if is_older(version, "4.0.0"):
             yield Concern(ConcernKind.PRIORITIES, "a quorum queue ignores priorities before RabbitMQ 4.0")
         elif is_older(version, "4.3.0"):
-            words = "a quorum queue has two priorities before RabbitMQ 4.3: 0 to 4 and above 4, served 1:2"
-            yield Concern(ConcernKind.PRIORITIES, words)
-        elif highest > _PRIORITY_MAX:
+            text = "a quorum queue has two priorities before RabbitMQ 4.3: 0 to 4 and above 4, served 1:2"
+            yield Concern(ConcernKind.PRIORITIES, text)
+        elif max_priority > _PRIORITY_MAX:
             yield Concern(ConcernKind.PRIORITIES, f"a quorum queue treats priorities above {_PRIORITY_MAX} alike")
     if setting(arguments, policy, "overflow") == REJECT_DLX:
-        words = f"a quorum queue has no {REJECT_DLX}: when full, it rejects a message without dead-lettering it"
-        yield Concern(ConcernKind.OVERFLOW, words)
+        text = f"a quorum queue has no {REJECT_DLX}: when full, it rejects a message without dead-lettering it"
+        yield Concern(ConcernKind.OVERFLOW, text)
 
 
 def differences(arguments: Row, policy: Row, version: str) -> Iterator[Concern]:
-    """What a quorum queue does differently, at little risk."""
+    """Yield what a quorum queue does differently with this queue's settings, at little risk."""
     if arguments.get("x-max-priority") and not is_older(version, "4.3.0"):
-        words = "priorities are no longer capped at x-max-priority, and a message without one counts as 4, not 0"
-        yield Concern(ConcernKind.PRIORITIES, words)
+        text = "priorities are no longer capped at x-max-priority, and a message without one counts as 4, not 0"
+        yield Concern(ConcernKind.PRIORITIES, text)
     if setting(arguments, policy, "queue-mode") == "lazy":
         yield Concern(ConcernKind.LAZY, "lazy mode is dropped: a quorum queue keeps its messages on disk anyway")
     if limit(arguments, policy, "max-length-bytes") is not None and counts_properties(version):
@@ -61,48 +68,54 @@ def differences(arguments: Row, policy: Row, version: str) -> Iterator[Concern]:
 
 
 def observed(arguments: Row, policy: Row, version: str) -> Iterator[Concern]:
-    """What else an application sees once its classic queue is a quorum queue. No broker can tell who relies on it."""
-    words = "deleting it with if-empty or if-unused is refused, and closes the client's connection (540)"
-    yield Concern(ConcernKind.CONDITIONAL_DELETE, words, "delete it without them")
+    """Yield the other changes that an application can see once its queue is a quorum queue.
+
+    No broker can tell whether an application relies on the old behaviour.
+    """
+    text = "deleting it with if-empty or if-unused is refused, and closes the client's connection (540)"
+    yield Concern(ConcernKind.CONDITIONAL_DELETE, text, "delete it without them")
     headers = "the header x-delivery-count" + ("" if is_older(version, "4.3.0") else " or x-acquired-count")
-    words = f"a redelivered message gains {headers}"
+    text = f"a redelivered message gains {headers}"
     if is_older(version, "4.0"):
-        words += ", and so does any from basic.get"
+        text += ", and so does any from basic.get"
     else:
-        words += ". A rejected one counts as redelivered in a quorum queue to which it is dead-lettered"
-    yield Concern(ConcernKind.DELIVERY_COUNT, words)
-    words = "requeued messages are delivered in the order in which they came back, not in their original order"
-    yield Concern(ConcernKind.REQUEUE_ORDER, words)
+        text += ". A rejected one counts as redelivered in a quorum queue to which it is dead-lettered"
+    yield Concern(ConcernKind.DELIVERY_COUNT, text)
+    text = "requeued messages are delivered in the order in which they came back, not in their original order"
+    yield Concern(ConcernKind.REQUEUE_ORDER, text)
     yield Concern(ConcernKind.TRANSIENT, "transient messages are written to disk too, and outlast a restart")
     yield Concern(ConcernKind.PREFETCH, "a consumer without a prefetch limit holds at most 2,000 messages")
-    words = "a consumer that asks to be exclusive no longer keeps others out"
-    yield Concern(ConcernKind.EXCLUSIVE_CONSUMER, words, "x-single-active-consumer does that job")
+    text = "a consumer that asks to be exclusive no longer keeps others out"
+    yield Concern(ConcernKind.EXCLUSIVE_CONSUMER, text, "x-single-active-consumer does that job")
     if is_older(version, "4.3.0"):
-        words = "a consumer with global QoS loses its connection (540); only those connected now were checked"
-        yield Concern(ConcernKind.GLOBAL_QOS, words)
+        text = "a consumer with global QoS loses its connection (540); only those connected now were checked"
+        yield Concern(ConcernKind.GLOBAL_QOS, text)
     else:
-        words = "a message that stays unacknowledged for too long is taken back"
-        yield Concern(ConcernKind.CONSUMER_TIMEOUT, words, "the policy key consumer-timeout sets how long")
+        text = "a message that stays unacknowledged for too long is taken back"
+        yield Concern(ConcernKind.CONSUMER_TIMEOUT, text, "the policy key consumer-timeout sets how long")
     if not arguments.get("x-max-priority") and not is_older(version, "4.0.0"):
-        ahead = "above 4" if is_older(version, "4.3.0") else "higher (none counts as 4)"
-        words = f"priorities are no longer ignored: a message overtakes others if its priority is {ahead}"
-        yield Concern(ConcernKind.PRIORITIES, words)
-    yield from _of_settings(arguments, policy, version)
+        overtaking_priority = "above 4" if is_older(version, "4.3.0") else "higher (none counts as 4)"
+        text = f"priorities are no longer ignored: a message overtakes others if its priority is {overtaking_priority}"
+        yield Concern(ConcernKind.PRIORITIES, text)
+    yield from _observed_with_settings(arguments, policy, version)
 
 
-def _of_settings(arguments: Row, policy: Row, version: str) -> Iterator[Concern]:
+def _observed_with_settings(arguments: Row, policy: Row, version: str) -> Iterator[Concern]:
+    """Yield the visible changes for a queue that rejects publishers, expires, or has a single active consumer."""
     is_limited = any(limit(arguments, policy, key) is not None for key in ("max-length", "max-length-bytes"))
     if is_limited and setting(arguments, policy, "overflow") in (REJECT, REJECT_DLX):
-        words = "when full, it accepts a few messages beyond its limit, and then rejects until it is a fifth below it"
-        yield Concern(ConcernKind.OVERFLOW, words)
+        text = "when full, it accepts a few messages beyond its limit, and then rejects until it is a fifth below it"
+        yield Concern(ConcernKind.OVERFLOW, text)
     if limit(arguments, policy, "expires") is not None:
-        words = "declaring it again no longer postpones its expiry, which deletes it with its messages"
-        yield Concern(ConcernKind.EXPIRES, words, "only consuming does")
+        text = "declaring it again no longer postpones its expiry, which deletes it with its messages"
+        yield Concern(ConcernKind.EXPIRES, text, "only consuming does")
     if arguments.get("x-single-active-consumer"):
         takes_over = "" if is_older(version, "4.0.0") else ", and a consumer with a higher x-priority takes over"
         yield Concern(ConcernKind.SINGLE_ACTIVE_CONSUMER, f"basic.get is refused (405){takes_over}")
 
 
 def counts_properties(version: str) -> bool:
-    """Does a quorum queue count them towards a message's size? A classic queue counts only the body."""
+    """Tell whether a quorum queue counts a message's properties towards its size. A classic one counts only the
+    body.
+    """
     return not is_older(version, "4.3.0")
