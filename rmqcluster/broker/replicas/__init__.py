@@ -1,1 +1,1 @@
-"""Erlang expressions that inspect and change the replicas of queues and metadata, and their answers."""
+"""Inspects and changes the replicas of queues, streams and metadata, with Erlang expressions that brokers evaluate."""

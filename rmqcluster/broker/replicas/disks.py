@@ -1,7 +1,8 @@
-"""Measures, on every running member, the free disk space and the files of each replica.
+"""Measures the free disk space of every running member, and the size of each replica's files.
 
-RabbitMQ's own figure of free space is up to ten seconds old, in which a copy may have taken gigabytes, so `df` is asked
-first. It is asked after the files are counted: what arrives in between then counts twice rather than not at all.
+RabbitMQ's own figure for the free space is up to ten seconds old, in which a copy may have taken gigabytes. So `df` is
+preferred. It runs after the files were counted, so that data which arrives in between counts twice rather than not at
+all.
 """
 
 import re
@@ -12,26 +13,30 @@ from rmqcluster.broker.erlang import asking, called, function, json_answer
 from rmqcluster.cluster.core.queues.facts import MemberDisk
 from rmqcluster.errors import CommandFailed
 
-DEADLINE_SECONDS = 25.0  # 15 s for a member that hangs, and the tool itself
-_AVAILABLE_KIB = re.compile(r"\s(\d+)\s+\d+%\s")
+DEADLINE_SECONDS = 25.0  # 15 s for a member that hangs, plus the time of the tool that evaluates the expression
+_AVAILABLE_KIB = re.compile(r"\s(\d+)\s+\d+%\s")  # in the output of `df`, the column before the percentage
 
 EXPRESSION = json_answer(called(asking(function("replicas/measure_disk"), seconds=15), "[node() | nodes()]"))
 
 
 def parse(answer: object, node: str) -> dict[str, MemberDisk]:
-    """The disks whose room is known. Raises CommandFailed when the answer has another shape."""
+    """Parse the answer of the broker `node` to `EXPRESSION`: the disks whose free space is known, by member.
+
+    Raises CommandFailed if the answer has another shape.
+    """
     try:
         if not isinstance(answer, Mapping):
             raise TypeError("no object")
-        return {member: disk for member, said in answer.items() if (disk := _disk(said)) is not None}
+        return {member: disk for member, measurement in answer.items() if (disk := _disk(measurement)) is not None}
     except (KeyError, TypeError, ValueError) as error:
         raise CommandFailed(f"the broker of {node} reported the disks in an unknown form: {error}") from error
 
 
-def _disk(said: Mapping[str, Any]) -> MemberDisk | None:
-    available = _AVAILABLE_KIB.search(said["df"])
-    free = int(available[1]) * 1024 if available else said["free"]
-    if free is None or said["limit"] is None:
+def _disk(measurement: Mapping[str, Any]) -> MemberDisk | None:
+    """Return one member's disk, with the space that is left above its alarm's limit, or None if that is unknown."""
+    available = _AVAILABLE_KIB.search(measurement["df"])
+    free = int(available[1]) * 1024 if available else measurement["free"]
+    if free is None or measurement["limit"] is None:
         return None
-    replicas = {(vhost, name): int(size) for vhost, name, size in said["replicas"]}
-    return MemberDisk(free - said["limit"], said["machine"].strip(), replicas)
+    replicas = {(vhost, name): int(size) for vhost, name, size in measurement["replicas"]}
+    return MemberDisk(free - measurement["limit"], measurement["machine"].strip(), replicas)

@@ -1,29 +1,38 @@
-"""One inspection of all queues with one `eval` on this member's broker: the expression, and the parser of its answer.
+"""Inspects all queues with a single Erlang expression on this member's broker, and parses its answer.
 
-Whether a replica has caught up is measured: first every running node reports what its replicas have
-applied, then every node reports it again; a follower that has reached by then what its leader had applied before has
-caught up. All nodes are asked in parallel, each for all its replicas at once, so thousands of queues cost two
-calls per node. Code is sent to a node as parsed expressions, never as functions: those only run on nodes
-with the very same code.
+Whether a replica has caught up is measured in two rounds. In each, every running node reports what its replicas have
+applied. A follower has caught up if it has reached, by the second round, what its leader had applied in the first. All
+nodes are asked in parallel, each for all its replicas at once, so thousands of queues cost two calls per node. Code is
+sent to a node as parsed expressions, never as functions, which run only on nodes with the very same code.
 
-- Replicas of quorum queues: from 4.x `ra:key_metrics`, current counters; before, a local query of each replica
-  (the metrics of 3.10 are up to 5 s old).
-- A replica that was killed, or failed to start, leaves its row in `ra_state`.
+How the Erlang code (`erlang/replicas/inspect.erl`) gets its facts:
+
+- For replicas of quorum queues, it reads the current counters of `ra:key_metrics` from RabbitMQ 4 on. Before that, it
+  queries each replica locally, because the metrics of 3.10 are up to 5 s old.
+- A replica that was killed, or failed to start, leaves its row in `ra_state`, so a row does not prove that it runs.
 - A follower applies entries before they are on its disk, so only what it has also written counts.
-- A follower that seems to lag is asked itself. On an idle queue it may not apply its last entry, or count a snapshot,
+- A follower that seems to lag is asked directly. On an idle queue it may not apply its last entry, or count a snapshot,
   until the next entry arrives. If it has written that far in the leader's term, its log equals the leader's.
 - Counters also look right when nothing moves. So in the second round each replica has to answer a ping, and a leader
-  with uncommitted entries has to commit one, within two seconds. A replica that loads its log or a snapshot is exempt.
-- Replicas of streams: the counters of the `osiris` processes that run. The writer of the latest epoch leads, and a
-  process of an earlier epoch is no replica of it. One that loads its log is online, and neither lags nor has caught up.
-  So is a replica that its node's stream coordinator does not know yet, since that node refuses its consumers.
-- Messages: the counters of the queue's leader, up to 5 s old; `limit` only where publishers are refused beyond it.
-- Dead letters: a queue with a message TTL and a dead-letter exchange is taken for a delay queue, as Celery's are.
-  One that only such queues feed, and that dead-letters itself, is the working queue of a retry loop.
-- Mirrors: only synchronised ones hold all messages. RabbitMQ 4 has none, nor the function that lists them.
-- Queues: `list` and `list_down` together have those of nodes that are down as well, some of them twice (3.10 to
-  4.3). Exclusive queues are left out.
-- Ids: a quorum queue that is declared again has the same record, but Ra gives each replica a new id. A stream has one.
+  with uncommitted entries has to commit one, within two seconds. A replica that is loading its log or a snapshot is
+  exempt.
+- For replicas of streams, it reads the counters of the running `osiris` processes. The writer of the latest epoch is
+  the leader, and a process of an earlier epoch does not count as a replica. A replica that is loading its log is
+  online, but neither lags nor has caught up. The same holds for one that its node's stream coordinator does not know
+  yet, since that node refuses its consumers.
+- Message counts come from the counters of the queue's leader, which are up to 5 s old. A `limit` is reported only if
+  publishers are refused beyond it.
+- A queue with a message TTL and a dead-letter exchange is taken to be a delay queue, as Celery's are. A queue that only
+  delay queues feed, and that dead-letters too, is taken to be the working queue of a retry loop.
+- Of a classic queue's mirrors, only the synchronised ones count, since only they hold all messages. RabbitMQ 4 has
+  neither mirrors nor the function that lists them.
+- The queues come from both `list` and `list_down`. Together these include the queues of nodes that are down, some of
+  them twice (3.10 to 4.3). Exclusive queues are left out.
+- A quorum queue that is declared again has the same record as before, but Ra gives each replica a new id, so ids tell
+  the two apart. A stream has a single id.
+
+The same expression also fetches other facts for the report, such as the parts of brokers that are down, the tables of
+plugins, and what was provisioned.
 """
 
 from collections.abc import Mapping, Sequence
@@ -39,7 +48,8 @@ from rmqcluster.cluster.core.queues.migration import MigrationFacts
 from rmqcluster.cluster.core.queues.temporary import StrandedQueues
 from rmqcluster.errors import CommandFailed
 
-DEADLINE_SECONDS = 40.0  # two rounds of 10 s for nodes that hang, the tool itself, a long list on a slow machine
+# This allows for two rounds of 10 s with nodes that hang, the tool itself, and a long list on a slow machine.
+DEADLINE_SECONDS = 40.0
 
 _ON_NODE = inlined(function("replicas/inspect_node"), called(function("streams/local_replicas")), "Leading", "Probes")
 
@@ -58,17 +68,19 @@ EXPRESSION = json_call(
 
 
 def parse(answer: object, node: str) -> QueueReport:
-    """The report in the broker's answer. Raises CommandFailed when it has another shape."""
+    """Parse the answer of the broker `node` to `EXPRESSION`. Raises CommandFailed if it has another shape."""
     try:
         if not isinstance(answer, Mapping):
             raise TypeError("no object")
         rows = answer["queues"]
         if not isinstance(rows, Sequence):
             raise TypeError("no list of queues")
-        mark = answer.get("on_purpose")
-        queues = {(facts.vhost, facts.name): facts for facts in (_facts(row, mark) for row in rows)}
-        rooms = {
-            f"{kind} {node}": (now, limit) for node, kind, now, limit in answer["room"] if None not in (now, limit)
+        classic_mark = answer.get("on_purpose")
+        queues = {(facts.vhost, facts.name): facts for facts in (_facts(row, classic_mark) for row in rows)}
+        usage = {
+            f"{kind} {member}": (used, limit)
+            for member, kind, used, limit in answer["room"]
+            if None not in (used, limit)
         }
         members, running, drained = (_names(answer[name]) for name in ("members", "running", "drained"))
         stamp, things = answer["provisioned"]
@@ -78,7 +90,7 @@ def parse(answer: object, node: str) -> QueueReport:
             members,
             running,
             drained,
-            rooms,
+            usage,
             provisioned=(str(stamp), leftovers.read(things)),
             backup_at=answer.get("backup_at"),
             migration=_migration(*answer["migration"]) if answer.get("migration") else None,
@@ -94,15 +106,19 @@ def parse(answer: object, node: str) -> QueueReport:
         raise CommandFailed(f"the broker of {node} reported its queues in an unknown form: {error}") from error
 
 
-def _facts(row: Sequence[Any], mark: object) -> QueueFacts:
-    """A row has the first fields of `QueueFacts` in their order, the replicas that lag, and more fields by name."""
-    vhost, name, kind, durable, leader, members, online, caught_up, *more, lagging, by_name = row
+def _facts(row: Sequence[Any], classic_mark: object) -> QueueFacts:
+    """Build one queue's facts from its row. `classic_mark` is the parameter that marks queues as classic on purpose.
+
+    A row has the first fields of `QueueFacts` in their order, then the replicas that lag, and then more fields by name.
+    """
+    vhost, name, kind, durable, leader, members, online, caught_up, *more_fields, lagging, by_name = row
     replicas = _names(members), _names(online), _names(caught_up)
-    more.append(frozenset((node, index) for node, index, _ in lagging if node in members))
-    more.append(frozenset(node for node, _, live in lagging if node in members and not live))
-    named = {**by_name, "on_purpose": on_purpose.is_classic_on_purpose(mark, vhost, name)}
-    named["ids"] = frozenset(by_name.get("ids", ()))
-    return QueueFacts(vhost, name, QueueKind(kind), durable, leader, *replicas, *more, **named)
+    # The next two fields are `behind` and `unresponsive`.
+    more_fields.append(frozenset((node, index) for node, index, _ in lagging if node in members))
+    more_fields.append(frozenset(node for node, _, is_responsive in lagging if node in members and not is_responsive))
+    named_fields = {**by_name, "on_purpose": on_purpose.is_classic_on_purpose(classic_mark, vhost, name)}
+    named_fields["ids"] = frozenset(by_name.get("ids", ()))
+    return QueueFacts(vhost, name, QueueKind(kind), durable, leader, *replicas, *more_fields, **named_fields)
 
 
 def _migration(source: str, vhosts: list[str], forwarded: int, troubles: list[str], silent: int) -> MigrationFacts:
@@ -110,6 +126,7 @@ def _migration(source: str, vhosts: list[str], forwarded: int, troubles: list[st
 
 
 def _names(value: object) -> frozenset[str]:
+    """Return a JSON list of node names as a set. Raises TypeError for anything else."""
     if not isinstance(value, list):
         raise TypeError(f"{value!r} is not a list of nodes")
     return frozenset(map(str, value))

@@ -1,4 +1,7 @@
-"""Loads the Mnesia tables of a booting member from its own disk, when a majority waits for an absent one."""
+"""Makes a booting member load its Mnesia tables from its own disk, when a majority waits for an absent member.
+
+After all members have crashed together, Mnesia would otherwise wait until every one of them is back.
+"""
 
 from rmqcluster.broker.erlang import function, json_call
 from rmqcluster.broker.replicas.commands import Tools
@@ -12,36 +15,41 @@ _LOAD = json_call(function("recovery/load_tables"))
 
 
 class Tables:
-    """For a worker thread; raises CommandFailed."""
+    """The Mnesia tables of the broker `node`. Call it on a worker thread. It raises CommandFailed."""
 
     def __init__(self, tools: Tools, node: str) -> None:
-        self._tools, self._node = tools, node
+        self._tools = tools
+        self._node = node
 
     def load(self, missed: Missed) -> str:
-        """Load them if this member should. Returns why it should not, "" when they were loaded."""
-        found = self._tools.read_json(_FACTS, deadline_seconds=FACTS_SECONDS)
-        why_not = why_not_load(parse(found), missed, self._node)
+        """Force the tables to load if this member is the one to do so. Return why it is not, or "" if they were
+        loaded.
+
+        `missed` has, for each member, the peers that it saw as down when it last ran with a majority.
+        """
+        answer = self._tools.read_json(_FACTS, deadline_seconds=FACTS_SECONDS)
+        why_not = why_not_load(parse(answer), missed, self._node)
         if not why_not:
             self._tools.eval_json(_LOAD, deadline_seconds=LOAD_SECONDS)
         return why_not
 
 
 def parse(found: object) -> TableFacts:
-    """The broker's answer; missing parts are unknown."""
+    """Parse `found`, the broker's answer about its waiting tables. Parts that are missing count as unknown."""
     row = found if isinstance(found, dict) else {}
     waiting = row.get("waiting")
     return TableFacts(
         _names(row.get("members")),
         _names(row.get("connected")),
-        {str(n): count if isinstance(count, int) else None for n, count in _items(waiting)},
+        {str(member): count if isinstance(count, int) else None for member, count in _items(waiting)},
         row.get("stands") is True,
         row.get("partitioned") is True,
     )
 
 
-def _items(found: object) -> list[tuple[object, object]]:
-    return list(found.items()) if isinstance(found, dict) else []
+def _items(value: object) -> list[tuple[object, object]]:
+    return list(value.items()) if isinstance(value, dict) else []
 
 
-def _names(found: object) -> frozenset[str]:
-    return frozenset(map(str, found)) if isinstance(found, list) else frozenset()
+def _names(value: object) -> frozenset[str]:
+    return frozenset(map(str, value)) if isinstance(value, list) else frozenset()

@@ -1,4 +1,7 @@
-"""Restarts and rebuilds the parts of running brokers, and checks the result."""
+"""Restarts and rebuilds the parts of running brokers that are down, and checks the result.
+
+A *part* is something within a broker that can fail by itself, such as a virtual host or a queue's replica.
+"""
 
 import time
 from collections.abc import Callable, Sequence
@@ -11,11 +14,15 @@ from rmqcluster.cluster.core.repairs import Diagnosis
 from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed
 
-STAYS_UP_SECONDS = 3.0  # a part that crashes again usually does so at once
+STAYS_UP_SECONDS = 3.0  # the pause before the check: a part that crashes again usually does so at once
 
 
 class PartRepairs:
-    """The part of port `Commands` that repairs; slow, for a worker. Every method raises CommandFailed."""
+    """Carries out repairs through the broker `node`. `inspect` returns a fresh inspection of the queues.
+
+    This is the part of the supervisor's `Commands` interface that repairs. The methods are slow, so call them on a
+    worker thread. All of them raise CommandFailed.
+    """
 
     def __init__(
         self, tools: Tools, node: str, inspect: Callable[[], QueueReport], sleep: Callable[[float], None] = time.sleep
@@ -26,14 +33,16 @@ class PartRepairs:
         self._sleep = sleep
 
     def count_try(self, diagnosis: Diagnosis, nodes: frozenset[str]) -> None:
-        """Make the brokers of `nodes` remember that this repair begins; my own at least."""
+        """Make the brokers of `nodes` remember that this repair is being tried. Fail unless this member's broker
+        does.
+        """
         repair = diagnosis.repair
         expression = broker_parts.count_try(nodes, repair.kind, diagnosis.labels, repair.counted_seconds)
         if self._answer_of(self._node, expression, broker_parts.CALL_SECONDS) is None:
             raise CommandFailed(f"the broker of {self._node} did not record the try")
 
     def restart_parts(self, parts: Sequence[DownPart]) -> None:
-        """Start these parts; returns if they then run, or are still loading their data."""
+        """Start these parts. Fail unless they are then running, or still loading their data."""
         for node in sorted({part.node for part in parts}):
             expression = broker_parts.start(node, (part for part in parts if part.node == node))
             if self._answer_of(node, expression, broker_parts.CALL_SECONDS) is None:
@@ -41,7 +50,7 @@ class PartRepairs:
         self._check_started(parts)
 
     def rebuild_replica(self, replica: DownPart) -> str | None:
-        """Replace a replica of a quorum queue or a stream. Returns the directory of its old files, if it had any."""
+        """Replace a replica of a quorum queue or a stream. Return the directory that keeps its old files, if any."""
         if replica.kind is PartKind.STREAM:
             self._check_other_replicas(replica)
         answer = self._answer_of(replica.node, broker_parts.rebuild(replica), broker_parts.REBUILD_SECONDS)
@@ -53,6 +62,7 @@ class PartRepairs:
         return str(answer["kept"]) if answer["kept"] else None
 
     def _check_other_replicas(self, replica: DownPart) -> None:
+        """Raise CommandFailed unless the stream has other replicas, and none of them has a gap."""
         streams = (
             queue for queue in self._inspect().queues if (queue.vhost, queue.name) == (replica.vhost, replica.name)
         )
@@ -62,17 +72,27 @@ class PartRepairs:
         expression = broker_parts.is_unbroken(others, replica.vhost, replica.name)
         seconds = broker_parts.FOLLOW_SECONDS + broker_parts.TOOL_SECONDS
         by_node = self._tools.eval_json(expression, deadline_seconds=seconds)
-        if doubted := tuple(node for node in others if not isinstance(by_node, dict) or by_node.get(node) is not True):
-            raise CommandFailed(f"{replica.label} was left as it is: the copy on {listed(doubted)} may have a gap too")
+        if doubtful_nodes := tuple(
+            node for node in others if not isinstance(by_node, dict) or by_node.get(node) is not True
+        ):
+            raise CommandFailed(
+                f"{replica.label} was left as it is: the copy on {listed(doubtful_nodes)} may have a gap too"
+            )
 
     def _answer_of(self, node: str, expression: str, seconds: float) -> object:
+        """Evaluate an expression that answers by node, and return this node's answer, or None if it gave none."""
         by_node = self._tools.eval_json(expression, deadline_seconds=seconds + broker_parts.TOOL_SECONDS)
         return by_node.get(node) if isinstance(by_node, dict) else None
 
     def _check_started(self, parts: Sequence[DownPart]) -> None:
+        """Wait a moment, and raise CommandFailed unless an inspection shows these parts running or starting."""
         self._sleep(STAYS_UP_SECONDS)
         report = self._inspect()
-        read = report.running - {part.node for part in report.down_parts if part.state is PartState.UNKNOWN}
-        down = {part.label for part in report.down_parts if part.state is not PartState.STARTING or part.has_crashed}
-        if left := tuple(part.label for part in parts if part.label in down or part.node not in read):
-            raise CommandFailed(f"not seen to run after the repair: {listed(left)}")
+        inspected_nodes = report.running - {part.node for part in report.down_parts if part.state is PartState.UNKNOWN}
+        down_labels = {
+            part.label for part in report.down_parts if part.state is not PartState.STARTING or part.has_crashed
+        }
+        if failed_labels := tuple(
+            part.label for part in parts if part.label in down_labels or part.node not in inspected_nodes
+        ):
+            raise CommandFailed(f"not seen to run after the repair: {listed(failed_labels)}")

@@ -1,4 +1,4 @@
-"""Commands that move replicas between running members, and that take this member out of its cluster."""
+"""Moves replicas between running members, and takes this member out of its cluster when it is retired."""
 
 import time
 from collections.abc import Callable
@@ -11,13 +11,13 @@ from rmqcluster.broker.replicas.commands import DRAIN_SECONDS, RESTART_REPLICAS,
 from rmqcluster.cluster.core import placement
 from rmqcluster.cluster.core.operations import RELOCATE_SECONDS
 from rmqcluster.cluster.core.placement import Steps
-from rmqcluster.cluster.core.queues import facts as q
+from rmqcluster.cluster.core.queues import facts
 from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed
 
-STALL_SECONDS = 90.0  # without any change in the queues that have to move
-LATE_SECONDS = 30.0  # for queues that were declared while the others moved
+STALL_SECONDS = 90.0  # Give up after this long without any change in the queues that have to move.
+LATE_SECONDS = 30.0  # the time for moving queues that were declared while the others moved
 COORDINATOR_SECONDS = 60.0
 STOP_SECONDS = 60.0
 _POLL_SECONDS = 0.5
@@ -31,7 +31,7 @@ _COORDINATOR_NEEDS = function("streams/coordinator_needs")
 
 
 class NodeTools(Protocol):
-    """The part of `Ctl` that is needed; `node` is another member's broker instead of this one."""
+    """What is needed of `Ctl`: as `commands.Tools`, but `node` can name another member's broker to run on."""
 
     def run(self, tool: str, *arguments: str, deadline_seconds: float, node: str = "") -> str: ...
 
@@ -40,11 +40,12 @@ class NodeTools(Protocol):
     def read_json(self, expression: str, *, deadline_seconds: float, node: str = "") -> object: ...
 
 
-class _On:
-    """The same tools, on another member's broker."""
+class _ToolsOnNode:
+    """Implements `commands.Tools` on another member's broker."""
 
     def __init__(self, tools: NodeTools, node: str) -> None:
-        self._tools, self._node = tools, node
+        self._tools = tools
+        self._node = node
 
     def run(self, tool: str, *arguments: str, deadline_seconds: float) -> str:
         return self._tools.run(tool, *arguments, deadline_seconds=deadline_seconds, node=self._node)
@@ -57,7 +58,10 @@ class _On:
 
 
 class Relocation:
-    """Port `Relocating`; slow, for a worker. Every method raises CommandFailed."""
+    """Implements the supervisor's `Relocating` interface for the member `node`.
+
+    The methods are slow, so call them on a worker thread. All of them raise CommandFailed.
+    """
 
     def __init__(
         self,
@@ -68,18 +72,22 @@ class Relocation:
         sleep: Callable[[float], None] = time.sleep,
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._tools, self._replicas, self._node = tools, replicas, node
-        self._sleep, self._monotonic = sleep, monotonic
+        self._tools = tools
+        self._replicas = replicas
+        self._node = node
+        self._sleep = sleep
+        self._monotonic = monotonic
 
     def spread(self) -> Steps:
-        """Even out the replicas, and put the stream coordinator on all members. Returns what is left to do."""
+        """Spread the replicas evenly, and put the stream coordinator on all members. Return what is left to do."""
         self._place_coordinator(self._replicas.queues().members)
         return self._follow(placement.spreading, RELOCATE_SECONDS)
 
     def evacuate(self, staying: frozenset[str]) -> bool:
-        """Move all replicas to `staying` members, then disconnect the clients. False: time ran out before the end.
+        """Move all of this member's replicas to the `staying` members, and then disconnect its clients.
 
-        This member is in maintenance from the start, so that it gets no new queue, until it is revived or leaves.
+        Return False if time ran out before the end. The member is in maintenance mode from the start, so that it gets
+        no new queue, and stays so until it is revived or leaves.
         """
 
         def plan(report: QueueReport) -> Steps:
@@ -89,7 +97,8 @@ class Relocation:
             return steps
 
         self._tools.eval_json(_MARK, deadline_seconds=DRAIN_SECONDS)
-        self._tools.eval_json(RESTART_REPLICAS, deadline_seconds=DRAIN_SECONDS)  # an earlier drain has stopped them
+        # An earlier drain may have stopped the replicas.
+        self._tools.eval_json(RESTART_REPLICAS, deadline_seconds=DRAIN_SECONDS)
         self._place_coordinator(staying)
         if self._follow(plan, RELOCATE_SECONDS).labels:
             return False
@@ -97,49 +106,60 @@ class Relocation:
         return not self._follow(plan, LATE_SECONDS).labels
 
     def leave(self, staying: frozenset[str]) -> None:
-        """Stop this broker's application, and let a staying member forget it; its application stays stopped.
+        """Stop the RabbitMQ application on this member for good, and have a staying member forget it.
 
-        The virtual machine has to run meanwhile: Khepri needs its vote to go from two members to one.
+        The Erlang VM has to keep running meanwhile, because Khepri needs its vote to go from two members to one.
         """
         coordinator = called(_FIND_COORDINATOR, as_json(sorted(staying)))
-        heir = min(staying)
+        staying_node = min(staying)
         self._tools.eval_json(json_call(_STOP, coordinator), deadline_seconds=STOP_SECONDS)
-        theirs = _On(self._tools, heir)
-        replicas = Replicas(theirs, heir, placement.DEFAULT_TARGET, sleep=self._sleep, monotonic=self._monotonic)
+        remote_tools = _ToolsOnNode(self._tools, staying_node)
+        replicas = Replicas(
+            remote_tools, staying_node, placement.DEFAULT_TARGET, sleep=self._sleep, monotonic=self._monotonic
+        )
         report = replicas.queues()
-        if late := (*q.dies_with(report, self._node), *q.replicas_on(report, self._node)):
-            raise CommandFailed(f"{listed(tuple(dict.fromkeys(late)))} came to {self._node} at the last moment")
-        question = json_call(_COORDINATOR_NEEDS, coordinator, as_json(self._node))
-        if theirs.read_json(question, deadline_seconds=inspection.DEADLINE_SECONDS) is not False:
+        if late_queues := (*facts.dies_with(report, self._node), *facts.replicas_on(report, self._node)):
+            raise CommandFailed(f"{listed(tuple(dict.fromkeys(late_queues)))} came to {self._node} at the last moment")
+        expression = json_call(_COORDINATOR_NEEDS, coordinator, as_json(self._node))
+        if remote_tools.read_json(expression, deadline_seconds=inspection.DEADLINE_SECONDS) is not False:
             raise CommandFailed(f"the stream coordinator still needs {self._node}")
         replicas.forget(self._node)
 
     def _follow(self, plan: Callable[[QueueReport], Steps], seconds: float) -> Steps:
-        """Inspect, plan and act until nothing can be done, or for so many seconds. Returns the last plan."""
-        planned, last, changed_at = Steps(), Steps(), self._monotonic()
+        """Inspect, plan and act in rounds, until nothing more can be done or `seconds` have passed. Return the last
+        plan.
+
+        Raises CommandFailed if moving is unsafe, or if nothing changes for `STALL_SECONDS`.
+        """
+        planned = Steps()
+        previous = Steps()
+        changed_at = self._monotonic()
 
         def act(steps: Steps | None) -> None:
-            nonlocal last, changed_at
+            nonlocal previous, changed_at
             assert steps is not None, "only what is left is acted on"
-            if _progress(steps) != _progress(last):
-                last, changed_at = steps, self._monotonic()
+            if _progress(steps) != _progress(previous):
+                previous = steps
+                changed_at = self._monotonic()
             elif self._monotonic() - changed_at >= STALL_SECONDS:
                 raise CommandFailed(f"the replicas of {listed(steps.labels)} do not move: see rmqcluster queues")
             self._replicas.take(steps)
 
-        def left() -> Steps | None:
+        def remaining_steps() -> Steps | None:
             nonlocal planned
             report = self._replicas.queues(with_disks=True)
-            if words := placement.why_not_move(report, report.drained - {self._node}):
-                raise CommandFailed(words)
+            if reason := placement.why_not_move(report, report.drained - {self._node}):
+                raise CommandFailed(reason)
             planned = plan(report)
             return planned if planned.labels else None
 
-        self._within(seconds).until_gone(left, act)
+        self._within(seconds).until_gone(remaining_steps, act)
         return planned
 
     def _place_coordinator(self, staying: frozenset[str]) -> None:
-        """Until the stream coordinator has a replica on each of these members, and its leader on one of them."""
+        """Give the stream coordinator a replica on each of these members and its leader on one, and wait until it
+        has.
+        """
         expression = json_call(_PLACE_COORDINATOR, called(_FIND_COORDINATOR, as_json(sorted(staying))))
         placed = self._within(COORDINATOR_SECONDS).until(
             lambda: self._tools.read_json(expression, deadline_seconds=inspection.DEADLINE_SECONDS) is True
@@ -152,6 +172,6 @@ class Relocation:
 
 
 def _progress(steps: Steps) -> object:
-    """What changes while a move gets on. Counts of messages change without that."""
+    """Return a value that changes when a move advances. It leaves out message counts, which change anyway."""
     changed = [(queue.label, node) for queue, node in (*steps.add, *steps.remove)]
     return changed, steps.lead, [(queue.label, queue.members, queue.behind) for queue in steps.waiting]

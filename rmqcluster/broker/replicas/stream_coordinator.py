@@ -1,4 +1,8 @@
-"""Expressions for RabbitMQ's stream coordinator, and the parser of its answer."""
+"""Builds the Erlang expressions that inspect and move RabbitMQ's stream coordinator, and parses its answer.
+
+The coordinator starts and stops the replicas of all streams. A *lost action* is such a start or stop for which it waits
+although no process is working on it, so that the replica stays down. Moving the coordinator's leader repairs that.
+"""
 
 from collections import defaultdict
 from dataclasses import replace
@@ -15,22 +19,31 @@ _MOVE = function("streams/move_coordinator")
 
 
 def lost_actions(running: frozenset[str]) -> str:
-    """The expression that lists what the coordinator waits for in vain. It gives null if that cannot be read."""
+    """Return the expression that lists the coordinator's lost actions. It answers null if they cannot be read."""
     return json_answer(f"try {_LOST_ACTIONS}({as_json(sorted(running))}) catch _:_ -> null end")
 
 
 def move_leader(heirs: frozenset[str]) -> str:
-    """The expression that hands the coordinator's leadership to one of `heirs`. It gives true if that has begun."""
+    """Return the expression that hands the coordinator's leadership to one of the members `heirs`.
+
+    It answers true if the transfer has begun.
+    """
     return json_call(_MOVE, as_json(sorted(heirs)))
 
 
 def drain() -> str:
-    """The expression that moves stream leaders and stream clients off this broker. It gives the streams that stay."""
+    """Return the expression that moves stream leaders and stream clients off this broker.
+
+    It answers with the streams whose leaders have stayed.
+    """
     return json_call(_DRAIN, round(DEADLINE_SECONDS))
 
 
 def with_lost_actions(report: QueueReport, answer: Any) -> QueueReport:
-    """Adds the answer to `lost_actions` to the interrupted streams. Raises CommandFailed if it has another shape."""
+    """Return the report with the answer to `lost_actions` added to the streams that lack a writer or a replica.
+
+    Raises CommandFailed if the answer has another shape.
+    """
     by_stream = defaultdict(set)
     try:
         for vhost, name, node, index in answer:
