@@ -1,1 +1,1 @@
-"""Samples what applications do to the brokers."""
+"""Samples what applications do to the brokers, for the workload warnings of `status`."""

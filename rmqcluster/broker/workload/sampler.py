@@ -1,4 +1,7 @@
-"""Takes a sample of the workload through this member's broker, with the Erlang modules in `erlang/meter/`."""
+"""Takes a sample of the whole cluster's workload through this member's broker.
+
+The measuring is done by the *meter*: the Erlang modules in `erlang/meter/`, which are loaded into every broker.
+"""
 
 import hashlib
 from collections.abc import Callable
@@ -10,11 +13,12 @@ from rmqcluster.cluster.core.workload import intended
 from rmqcluster.cluster.core.workload.sample import Sample
 from rmqcluster.errors import CommandFailed
 
-SAMPLE_SECONDS = 20.0  # 13 s for members that hang, and the tool itself
+SAMPLE_SECONDS = 20.0  # 13 s for members that hang, plus the time of the tool that evaluates the expression
 LOAD_SECONDS = 60.0
 _MODULES = "rmqcluster_meter"
 _SOURCES = modules_in("meter")
-# Each release has modules of its own: replacing code would kill a queue that is running the old one.
+# The modules are named after a hash of their source, so that each release has its own. Replacing a module's code
+# would kill a queue that is running the old one.
 _PREFIX = f"{_MODULES}_{hashlib.sha256(''.join(_SOURCES).encode()).hexdigest()[:8]}"
 
 _TAKE = function("meter/take")
@@ -22,13 +26,20 @@ _LOAD = function("meter/load")
 
 
 class Sampler:
+    """Takes samples through the broker `node`, on which `read_json` evaluates an Erlang expression."""
+
     def __init__(self, read_json: Callable[..., Any], node: str) -> None:
-        self._read_json, self._node = read_json, node
+        self._read_json = read_json
+        self._node = node
 
     def take(self, weigh_queues: bool) -> Sample:
-        """`weigh_queues` also measures the files of every queue. Raises CommandFailed."""
+        """Take a sample, after loading the meter if a broker lacks it. Raises CommandFailed.
+
+        With `weigh_queues`, the size of every queue's files is measured too.
+        """
         options = as_json({"weigh_queues": weigh_queues, "mark": intended.PARAMETER})
-        # A member that has restarted gets the code first, or it would count as silent.
+        # If a member has restarted, load the meter first, or that member would count as silent. After that, take
+        # the sample even if another member still lacks it.
         answer = self._take_if_loaded("[node() | nodes()]", options)
         if answer is None:
             self._load()
@@ -36,16 +47,18 @@ class Sampler:
         try:
             return parse(answer)
         except (AttributeError, KeyError, TypeError, ValueError) as error:
-            why = type(error).__name__  # its text may quote the name of an account
+            error_type = type(error).__name__  # Only the type: the error's text may quote the name of an account.
             raise CommandFailed(
-                f"the broker of {self._node} reported its workload in an unknown form ({why})"
+                f"the broker of {self._node} reported its workload in an unknown form ({error_type})"
             ) from error
 
     def _take_if_loaded(self, nodes: str, options: str) -> Any:
+        """Take a sample, or return None if any of `nodes`, an Erlang expression, has not loaded the meter."""
         expression = json_call(_TAKE, f"{_PREFIX}_sample", nodes, options)
         return self._read_json(expression, deadline_seconds=SAMPLE_SECONDS)
 
     def _load(self) -> None:
+        """Compile the meter under this release's module names, and load it into the brokers."""
         sources = [source.replace(_MODULES, _PREFIX) for source in _SOURCES]
         expression = json_call(_LOAD, COMPILE, _PREFIX, as_json(sources))
         self._read_json(expression, deadline_seconds=LOAD_SECONDS)
