@@ -1,4 +1,7 @@
-"""Keeps applications connected to the cluster. Loads nothing of the supervisor."""
+"""The client library for applications: publishers, consumers and a bus that stay connected when members fail.
+
+Importing it loads none of the supervisor's code. `docs/applications.md` is its guide.
+"""
 
 from importlib import import_module
 from typing import TYPE_CHECKING
@@ -74,7 +77,7 @@ if TYPE_CHECKING:
 else:
 
     def __getattr__(name: str) -> type:
-        """On demand: workers and the command line import this package, and have no event loop."""
+        """Import the asyncio classes on first use, because workers and the command line do not need asyncio."""
         if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         module = "async_publisher" if name == "AsyncPublisher" else "async_consumer"

@@ -1,4 +1,7 @@
-"""What connects an event loop to a client whose connection has a thread of its own."""
+"""What `AsyncPublisher` and `AsyncConsumer` share: the link between an event loop and a threaded client.
+
+The *core* is the threaded `Publisher` or `Consumer` that does the actual work.
+"""
 
 import asyncio
 import os
@@ -26,7 +29,10 @@ C = TypeVar("C", bound=_Core)
 
 
 def in_thread(name: str, function: Callable[[], T]) -> "Future[T]":
-    """Start a blocking call that cannot be cancelled. It neither waits for the loop's executor nor occupies it."""
+    """Run a blocking function on a new thread, and return its future, which cannot be cancelled.
+
+    A thread of its own neither has to wait for the event loop's executor nor occupies it.
+    """
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()
 
@@ -41,47 +47,60 @@ def in_thread(name: str, function: Callable[[], T]) -> "Future[T]":
 
 
 class LoopWaker:
-    """Has a callback run on the running loop, once for any number of calls that come before it does."""
+    """Lets other threads schedule a callback on the event loop that created this object.
+
+    All calls of `wake` that come before the callback starts are merged into one run.
+    """
 
     def __init__(self, callback: Callable[[], None]) -> None:
-        self._loop, self._callback, self._is_due = asyncio.get_running_loop(), callback, False
+        self._loop = asyncio.get_running_loop()
+        self._callback = callback
+        self._is_due = False
 
     def wake(self) -> None:
-        """For any thread, also after the loop was closed."""
+        """Schedule the callback, unless it is already scheduled.
+
+        Any thread may call this, even after the loop has been closed.
+        """
         if not self._is_due:
             self._is_due = True
             with suppress(RuntimeError):
                 self._loop.call_soon_threadsafe(self._run)
 
     def _run(self) -> None:
-        self._is_due = False  # first, or what arrives during the callback could be missed
+        self._is_due = False  # Reset this first, or a `wake` during the callback could be missed.
         self._callback()
 
 
 class AsyncClient(Generic[C]):
-    """Opens and closes the threaded client that does the work, and keeps its use to one event loop."""
+    """The base of the asyncio clients. It opens and closes the core, and restricts its use to one event loop."""
 
     def __init__(self, servers: Servers | None, name: str, create: Callable[[Servers], C]) -> None:
-        self._servers, self._name, self._create = servers, name, create
+        self._servers = servers
+        self._name = name
+        self._create = create
         self._core: C | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._closing: Future[None] | None = None
-        self._is_closed, self._pid = False, 0
+        self._is_closed = False
+        self._pid = 0
 
     @property
     def server(self) -> Server | None:
-        """Where it is connected to now."""
+        """The server that it is connected to, or None while it has no connection."""
         return None if self._core is None else self._core.server
 
     async def open(self) -> None:
-        """Read the settings and start connecting, as `async with` does. It then belongs to the running event loop.
+        """Read the settings and start connecting, as `async with` does. This does not wait for a server.
 
-        Does not wait for a server. Raises ConfigurationError.
+        The client then belongs to the running event loop. Raises ConfigurationError if a setting is invalid.
         """
         if self._servers is None:
             self._servers = await asyncio.wrap_future(in_thread(f"{self._name} settings", configured))
-        if self._core is None and not self._is_closed:  # no await from here on: a cancellation would leak it
-            self._loop, self._pid = asyncio.get_running_loop(), os.getpid()
+        # There must be no `await` from here on, because a cancellation would leak the core.
+        if self._core is None and not self._is_closed:
+            self._loop = asyncio.get_running_loop()
+            self._pid = os.getpid()
             self._core = self._create(self._servers)
         self._opened()
 
@@ -90,6 +109,7 @@ class AsyncClient(Generic[C]):
         return self
 
     def _opened(self) -> C:
+        """Return the core, after checking that it is open and belongs to the running event loop."""
         if self._is_closed:
             raise Closed(f"this {self._name} is closed")
         if self._core is None:
@@ -101,6 +121,7 @@ class AsyncClient(Generic[C]):
         return self._core
 
     async def _close(self, timeout: float) -> None:
+        """Close the core on another thread, and wait for that. Later calls wait for the same thread."""
         self._is_closed = True
         if (core := self._core) is not None:
             self._closing = self._closing or in_thread(f"{self._name} closing", lambda: core.close(timeout))

@@ -1,4 +1,8 @@
-"""`Publisher` for asyncio."""
+"""`Publisher` for asyncio. It wraps a threaded `Publisher`, called the *core*.
+
+*Room* is the number of further messages that may be in flight. The core would block when it has none, so this wrapper
+counts the room itself, and lets its callers wait on the event loop.
+"""
 
 import asyncio
 import logging
@@ -20,7 +24,10 @@ log = logging.getLogger("rmqcluster.client")
 
 
 class _LoopPublisher(Publisher):
-    """Wakes its connection once for each turn of the loop. Waking it for each message would send them in dribbles."""
+    """The core of an `AsyncPublisher`, which wakes its connection only once in each iteration of the event loop.
+
+    Waking it for every message would send the messages in many small writes.
+    """
 
     _is_due = False
 
@@ -45,18 +52,22 @@ class AsyncPublisher(AsyncClient[Publisher]):
         unsent_seconds: float = math.inf,
         name: str = "publisher",
     ) -> None:
-        def create(found: Servers) -> Publisher:
+        """Store the arguments, which are those of `Publisher`. It connects only in `async with` or `open`."""
+
+        def create(chosen_servers: Servers) -> Publisher:
             self._waker = LoopWaker(self._report)
-            return _LoopPublisher(found, in_flight=in_flight, unsent_seconds=unsent_seconds, name=name)
+            return _LoopPublisher(chosen_servers, in_flight=in_flight, unsent_seconds=unsent_seconds, name=name)
 
         super().__init__(servers, name, create)
-        self._room = in_flight  # freed later than the publisher's own, so that one never blocks
-        self._waiting: OrderedDict[asyncio.Future[Receipt], Callable[[], Future[Receipt]]] = OrderedDict()  # for room
-        self._ended: deque[tuple[asyncio.Future[Receipt], Future[Receipt]]] = deque()  # all that threads share
+        self._room = in_flight  # This is freed later than the core's own room, so the core never blocks.
+        # The calls that are waiting for room: each one's future, and the function that sends its message.
+        self._waiting: OrderedDict[asyncio.Future[Receipt], Callable[[], Future[Receipt]]] = OrderedDict()
+        # Finished publishes, as the caller's future and the core's. Only this is shared between threads.
+        self._ended: deque[tuple[asyncio.Future[Receipt], Future[Receipt]]] = deque()
 
     @property
     def is_ready(self) -> bool:
-        """Is it connected, and does that server take messages now?"""
+        """Whether it is connected to a server that accepts messages now. This is false during an alarm."""
         return self._core is not None and self._core.is_ready
 
     async def publish(
@@ -69,12 +80,16 @@ class AsyncPublisher(AsyncClient[Publisher]):
         timeout: float = TIMEOUT_SECONDS,
         mandatory: bool = True,
     ) -> Receipt:
-        """Returns once it is confirmed. Raises what `Publisher.publish` and its future raise.
+        """Publish a message, and return its `Receipt` once it is confirmed.
 
-        Concurrent calls are sent in the order in which they began. A call that is cancelled while it waits for room
-        sends nothing. After that its message is still tried until `timeout`, and a failure is logged.
+        Raises the exceptions of `Publisher.publish` and of its future. Concurrent calls send their messages in the
+        order in which they began.
+
+        A call that is cancelled while it waits for earlier confirms (`in_flight`) sends nothing. If it is cancelled
+        later, its message is still tried until `timeout`, and a failure is logged.
         """
-        core, loop = self._opened(), asyncio.get_running_loop()
+        core = self._opened()
+        loop = asyncio.get_running_loop()
         outcome: asyncio.Future[Receipt] = loop.create_future()
         if self._room > 0:
             self._watch(
@@ -96,7 +111,10 @@ class AsyncPublisher(AsyncClient[Publisher]):
             self._waiting.pop(outcome, None)
 
     async def close(self, timeout: float = TIMEOUT_SECONDS) -> None:
-        """As `Publisher.close`. It goes on if it is cancelled, and a second call waits for the first."""
+        """Stop accepting messages, wait for the pending confirms and disconnect, as `Publisher.close` does.
+
+        Closing continues if the call is cancelled, and a second call waits for the first.
+        """
         for outcome in list(self._waiting):
             self._turn_away(outcome, Closed(f"this {self._name} is closed"))
         await self._close(timeout)
@@ -105,30 +123,32 @@ class AsyncPublisher(AsyncClient[Publisher]):
         await self.close()
 
     def _turn_away(self, outcome: asyncio.Future[Receipt], error: Exception) -> None:
+        """Fail a call with `error`, if it is still waiting for room."""
         if self._waiting.pop(outcome, None) and not outcome.done() and not outcome.get_loop().is_closed():
             outcome.set_exception(error)
 
-    def _watch(self, outcome: asyncio.Future[Receipt], sent: Future[Receipt]) -> None:
+    def _watch(self, outcome: asyncio.Future[Receipt], core_future: Future[Receipt]) -> None:
+        """Take room for a message that the core has accepted, and have its result passed on to `outcome`."""
         self._room -= 1
-        sent.add_done_callback(partial(self._on_end, outcome))
+        core_future.add_done_callback(partial(self._on_end, outcome))
 
-    def _on_end(self, outcome: asyncio.Future[Receipt], sent: Future[Receipt]) -> None:
-        """On the connection's thread."""
-        self._ended.append((outcome, sent))
+    def _on_end(self, outcome: asyncio.Future[Receipt], core_future: Future[Receipt]) -> None:
+        """Hand a finished publish to the event loop. This runs on the connection's thread."""
+        self._ended.append((outcome, core_future))
         self._waker.wake()
 
     def _report(self) -> None:
-        """Pass the outcomes on, and give their room to those who have waited longest."""
+        """Pass the results of finished publishes to their callers, and give the room to the longest-waiting calls."""
         for _ in range(len(self._ended)):
-            outcome, sent = self._ended.popleft()
+            outcome, core_future = self._ended.popleft()
             self._room += 1
             if outcome.cancelled():
-                if error := sent.exception():
+                if error := core_future.exception():
                     log.warning("%s: a publish failed after it was cancelled: %s", self._name, error)
-            elif error := sent.exception():
+            elif error := core_future.exception():
                 outcome.set_exception(error)
             else:
-                outcome.set_result(sent.result())
+                outcome.set_result(core_future.result())
         while self._waiting and self._room > 0:
             outcome, send = self._waiting.popitem(last=False)
             if not outcome.cancelled():

@@ -1,4 +1,4 @@
-"""When a message whose handler failed is retried, and when it is given up."""
+"""Decides when a message whose handler has failed is retried, and when it is given up."""
 
 import math
 from collections import OrderedDict
@@ -7,15 +7,16 @@ from dataclasses import dataclass
 
 from rmqcluster.errors import ConfigurationError
 
-DOUBLINGS_MAX = 100  # a float overflows after about a thousand
-REMEMBERED = 100_000
+DOUBLINGS_MAX = 100  # A float would overflow after about a thousand doublings.
+REMEMBERED = 100_000  # the number of messages for which `Failures` keeps a count
 
 
 @dataclass(frozen=True, slots=True)
 class Backoff:
-    """The delay starts at `first_seconds` and doubles up to `max_seconds`. The defaults add up to 2.5 minutes.
+    """The schedule by which `Consumer.run` retries a message whose handler has failed.
 
-    A message that still fails after so many `retries` is dead-lettered; with None it is retried for ever.
+    The delay starts at `first_seconds`, and doubles up to `max_seconds`. A message that still fails after `retries`
+    retries is dead-lettered; with `retries=None` it is retried for ever. The default delays add up to 2.5 minutes.
     """
 
     retries: int | None = 10
@@ -32,21 +33,28 @@ class Backoff:
             )
 
     def delay(self, failures: int) -> float:
-        """Seconds until the next attempt."""
+        """Return the seconds to wait before retrying a message that has failed `failures` times."""
         return min(self.max_seconds, math.ldexp(self.first_seconds, min(failures - 1, DOUBLINGS_MAX)))
 
     def is_exhausted(self, failures: int) -> bool:
+        """Tell whether a message that has failed `failures` times has no retry left."""
         return self.retries is not None and failures > self.retries
 
 
 class Failures:
-    """How often each recent message failed here. The broker's count also includes deliveries that nobody touched."""
+    """Counts how often each recent message has failed in this consumer.
+
+    The broker's delivery count cannot be used for that, because it includes deliveries that no handler has seen.
+    """
 
     def __init__(self) -> None:
         self._counts: OrderedDict[Hashable, int] = OrderedDict()
 
     def add(self, message: Hashable, attempts_max: float) -> int:
-        """The new count. It never exceeds `attempts_max`, so a message that is published again starts afresh."""
+        """Count one more failure of `message`, and return the new count.
+
+        The count is capped at `attempts_max`, so that a message that was published again starts afresh.
+        """
         count = self._counts[message] = int(min(self._counts.pop(message, 0) + 1, attempts_max))
         if len(self._counts) > REMEMBERED:
             self._counts.popitem(last=False)

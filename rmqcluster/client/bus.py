@@ -1,4 +1,8 @@
-"""The running instances of applications know each other: one exchange, on which everybody hears everybody."""
+"""`Bus`: lets the running instances of applications find each other and exchange messages.
+
+An *instance* is one process with a `Bus`, and its *peers* are the other instances. All share one fanout exchange, so
+every instance receives every *letter*, which is a message on that exchange. `post.py` has the connection.
+"""
 
 import logging
 import queue
@@ -28,8 +32,8 @@ from rmqcluster.errors import ConfigurationError
 
 log = logging.getLogger("rmqcluster.client")
 
-WAITING_OF_EACH = 1000  # messages of one sender that wait to be handled here
-PRESENCE = ""  # news of peers have room of their own
+WAITING_OF_EACH = 1000  # how many messages of one sender may wait here for their callbacks
+PRESENCE = ""  # The sender under which `on_joined` and `on_left` are queued, so that messages cannot crowd them out.
 ANSWER_SECONDS = 5.0
 CLOSE_SECONDS = 5.0
 HAND_OVER_SECONDS = 30.0
@@ -37,7 +41,7 @@ HAND_OVER_SECONDS = 30.0
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """What an instance published, sent or asked."""
+    """A message that a peer has sent with `Bus.publish`, `Bus.send` or `Bus.ask`."""
 
     sender: Peer
     topic: str
@@ -46,7 +50,7 @@ class Message:
 
 @dataclass(slots=True)
 class Answers:
-    """What each peer answered, or why it did not."""
+    """The result of `Bus.ask`: `values` has each peer's answer, and `failures` says why the others gave none."""
 
     values: dict[Peer, Any] = field(default_factory=dict)
     failures: dict[Peer, str] = field(default_factory=dict)
@@ -54,17 +58,18 @@ class Answers:
 
 @dataclass(slots=True)
 class _Question:
-    waiting: dict[str, Peer]  # those that have not answered yet, by instance
+    """A call of `Bus.ask` that is still collecting answers."""
+
+    waiting: dict[str, Peer]  # the peers that have not answered yet, by instance id
     answers: Answers = field(default_factory=Answers)
     is_answered: threading.Event = field(default_factory=threading.Event)
 
 
 class Bus:
-    """Connects this instance of an application to its peers, until `close`. Thread-safe.
+    """Connects this instance of an application to the other running instances, its peers, until `close`.
 
-    Choose a `name` that stays the same across restarts; the default is the host name. Callbacks run one at a time, on a
-    thread of the bus. If you pass a `configuration` (any text), this instance warns of peers that passed a different
-    one. Only a part of its hash is sent.
+    All methods may be called from any thread. Callbacks run one at a time, on a thread of the bus. The attribute `me`
+    is the `Peer` that describes this instance.
     """
 
     def __init__(
@@ -78,6 +83,16 @@ class Bus:
         capabilities: tuple[str, ...] = (),
         info: Mapping[str, Any] | None = None,
     ) -> None:
+        """Start connecting in the background.
+
+        - `name` should stay the same across restarts. The default is the host name.
+        - `settings` defaults to `configured_bus()`.
+        - `configuration` is any text. This instance logs a warning about each peer that has passed a different one.
+          Only a part of its hash is sent.
+        - `version`, `console` (a URL), `capabilities` and `info` describe this instance to its peers; see `Peer`.
+
+        Raises ConfigurationError if the name or a setting is invalid.
+        """
         host = socket.gethostname()
         name = host if name is None else name
         if not NAME.fullmatch(name):
@@ -86,7 +101,7 @@ class Bus:
             )
         settings = settings or configured_bus()
         digest = sha256(configuration.encode()).hexdigest()[:12] if configuration else ""
-        about = (
+        description = (
             host,
             version,
             datetime.now(UTC).timestamp(),
@@ -95,18 +110,22 @@ class Bus:
             tuple(capabilities),
             dict(info or {}),
         )
-        self.me = Peer(uuid.uuid4().hex, name, "", *about, interval_seconds=settings.interval_seconds, is_self=True)
-        self._functions: dict[str, Callable[[Message], object]] = {}
+        self.me = Peer(
+            uuid.uuid4().hex, name, "", *description, interval_seconds=settings.interval_seconds, is_self=True
+        )
+        self._functions: dict[str, Callable[[Message], object]] = {}  # by topic
         self._on_joined: Callable[[Peer], object] | None = None
         self._on_left: Callable[[Peer], object] | None = None
         self._watchers: dict[str, list[Callable[[], None]]] = {}
-        self._questions: dict[str, _Question] = {}
-        self._calls: FairQueue[Callable[[], object]] = FairQueue(WAITING_OF_EACH)
+        self._questions: dict[str, _Question] = {}  # by the question's id
+        self._calls: FairQueue[Callable[[], object]] = FairQueue(
+            WAITING_OF_EACH
+        )  # the callbacks that `_work` has yet to run
         self._hand_over = HandOver(settings.servers, name)
         self._post = Post(settings, self.me, self)
         threading.Thread(target=self._work, name=f"rmqcluster bus {name} functions", daemon=True).start()
 
-    # Who is there
+    # ---- Presence ----
 
     def peers(self) -> list[Peer]:
         """Return all instances, including this one, sorted by name.
@@ -130,45 +149,57 @@ class Bus:
             raise self._post.refusal
 
     def on_joined(self, function: Callable[[Peer], object]) -> None:
+        """Have `function` called with each peer that appears. It replaces any function that was set before."""
         self._on_joined = function
 
     def on_left(self, function: Callable[[Peer], object]) -> None:
+        """Have `function` called with each peer that closes or falls silent. It replaces any that was set before."""
         self._on_left = function
 
     @property
     def ignored(self) -> Counter[str]:
-        """How many messages were not understood, or came faster than they could be handled, by reason."""
+        """The number of received messages that were dropped, by reason: they were invalid, or came too fast."""
         return self._post.ignored
 
-    # What is said
+    # ---- Messages ----
 
     def on(self, topic: str, function: Callable[[Message], object]) -> None:
-        """Call `function` with each message of this topic. Its return value is the answer to a peer's `ask`."""
+        """Have `function` called with each message of this topic. It replaces any earlier function for the topic.
+
+        If the message comes from a peer's `ask`, the function's return value is sent back as the answer.
+        """
         self._functions[topic] = function
 
     def publish(self, topic: str, value: Any = None) -> int:
-        """Send to all other instances. Returns how many are known; delivery is not guaranteed."""
+        """Send `value` to all other instances, and return how many of them are currently known.
+
+        The value is sent as JSON of at most 64 KiB. Delivery is not guaranteed.
+        """
         self._post.send(PUBLISH, {"topic": topic, "value": value})
         return len(self._post.peers)
 
     def send(self, peer: Peer, topic: str, value: Any = None) -> None:
-        """Send to one peer; delivery is not guaranteed."""
+        """Send `value` to one peer. Delivery is not guaranteed."""
         self._post.send(PUBLISH, {"topic": topic, "value": value, "to": peer.instance})
 
     def ask(self, topic: str, value: Any = None, timeout: float = ANSWER_SECONDS) -> Answers:
-        """Ask all other instances, and wait up to `timeout` seconds for their answers."""
+        """Send `value` to all other instances, and wait up to `timeout` seconds for their answers.
+
+        Each peer answers with the result of the function that it has set for the topic with `on`.
+        """
         self._post.connection.check_process()
-        name, question = uuid.uuid4().hex, _Question({peer.instance: peer for peer in self._post.peers})
+        question_id = uuid.uuid4().hex
+        question = _Question({peer.instance: peer for peer in self._post.peers})
         if not question.waiting:
             return question.answers
-        self._questions[name] = question
+        self._questions[question_id] = question
         try:
-            self._post.send(ASK, {"topic": topic, "value": value, "question": name})
+            self._post.send(ASK, {"topic": topic, "value": value, "question": question_id})
             question.is_answered.wait(timeout)
         finally:
-            del self._questions[name]
-        late = dict.fromkeys(list(question.waiting.values()), f"no answer within {timeout:g} s")
-        return Answers(dict(question.answers.values), question.answers.failures | late)
+            del self._questions[question_id]
+        timed_out = dict.fromkeys(list(question.waiting.values()), f"no answer within {timeout:g} s")
+        return Answers(dict(question.answers.values), question.answers.failures | timed_out)
 
     def hand_over(self, delivery: Delivery, to: Peer | str, timeout: float = HAND_OVER_SECONDS) -> Peer:
         """Move a message to the inbox of a peer of the same account, acknowledge it here, and return that peer.
@@ -178,21 +209,21 @@ class Bus:
         """
         self._post.connection.check_process()
         if isinstance(to, Peer) and to.account not in ("", self._hand_over.account):
-            # Inboxes are found by name within our account, so a namesake would get the message.
+            # Inboxes are found by name within our account, so another instance of that name would get it.
             raise NotHandedOver(f"instance {to.name} uses another account; choose a peer of {self._hand_over.account}")
         ends_at = time.monotonic() + timeout
-        able = [to] if isinstance(to, Peer) else self._able(to)
-        for peer in random.sample(able, len(able)):
-            with suppress(Returned):  # it reads no inbox
+        candidates = [to] if isinstance(to, Peer) else self._capable_peers(to)
+        for peer in random.sample(candidates, len(candidates)):
+            with suppress(Returned):  # This peer has no inbox, so try the next.
                 self._hand_over.give(delivery, peer, max(0.0, ends_at - time.monotonic()))
                 return peer
-        wanted = f"instance {to.name}" if isinstance(to, Peer) else f'other instance with the capability "{to}"'
-        raise NotHandedOver(f"no {wanted} reads an inbox")
+        description = f"instance {to.name}" if isinstance(to, Peer) else f'other instance with the capability "{to}"'
+        raise NotHandedOver(f"no {description} reads an inbox")
 
-    def _able(self, capability: str) -> list[Peer]:
-        """Only those of the same account can be given anything."""
-        mine = [peer for peer in self._post.peers if peer.account == self._hand_over.account]
-        return [peer for peer in mine if capability in peer.capabilities]
+    def _capable_peers(self, capability: str) -> list[Peer]:
+        """Return the peers that have a capability and use our account. Only those can be handed a message."""
+        same_account = [peer for peer in self._post.peers if peer.account == self._hand_over.account]
+        return [peer for peer in same_account if capability in peer.capabilities]
 
     def inbox(self) -> Consumer:
         """Return a consumer of the messages that peers hand over to this instance, even while it is down.
@@ -201,7 +232,7 @@ class Bus:
         """
         return self._hand_over.inbox()
 
-    # What everybody keeps a copy of
+    # ---- Invalidation of cached values ----
 
     def changed(self, name: str) -> None:
         """Notify the watchers of `name`, in all instances including this one, that their copy is out of date."""
@@ -213,7 +244,7 @@ class Bus:
         """Call `function` as soon as the value `name` may have changed. It runs on any thread, and must not block."""
         self._watchers.setdefault(name, []).append(function)
 
-    # The end
+    # ---- Closing ----
 
     def close(self, timeout: float = CLOSE_SECONDS) -> None:
         """Notify the peers that this instance is leaving, and disconnect."""
@@ -230,6 +261,7 @@ class Bus:
         self.close()
 
     def _work(self) -> None:
+        """Run the application's callbacks one at a time, until the bus is closed. This has a thread of its own."""
         while True:
             try:
                 call = self._calls.get()
@@ -240,9 +272,11 @@ class Bus:
             except Exception:
                 log.exception("%s: a function of the bus failed", self.me.name)
 
-    def _call(self, message: Message, question: str | None) -> None:
-        function, answer = self._functions.get(message.topic), {"to": message.sender.instance, "question": question}
-        if question is None:
+    def _call(self, message: Message, question_id: str | None) -> None:
+        """Call the function for a message's topic. For a question, also send back the result or the failure."""
+        function = self._functions.get(message.topic)
+        answer = {"to": message.sender.instance, "question": question_id}
+        if question_id is None:
             if function is not None:
                 function(message)
             return
@@ -256,15 +290,17 @@ class Bus:
             raise
 
     def _tell_watchers(self, name: str) -> None:
+        """Call each function that watches the value `name`, and log any exception that it raises."""
         for function in self._watchers.get(name, ()):
             try:
                 function()
             except Exception:
                 log.exception("%s: a function that watches %s failed", self.me.name, printable(name, 80))
 
-    # ---- all below runs on the connection's thread ----
+    # ---- Everything below runs on the connection's thread. ----
 
     def read(self, letter: Letter, sender: Peer) -> None:
+        """Act on a peer's letter, unless it is addressed to another instance."""
         content = letter.content
         if content.get("to", self.me.instance) != self.me.instance:
             return
@@ -274,11 +310,12 @@ class Bus:
             self._note_answer(sender, content)
         else:
             message = Message(sender, str(content.get("topic")), content.get("value"))
-            question = str(content["question"]) if letter.kind == ASK and "question" in content else None
-            if not self._calls.put(sender.instance, partial(self._call, message, question)):
+            question_id = str(content["question"]) if letter.kind == ASK and "question" in content else None
+            if not self._calls.put(sender.instance, partial(self._call, message, question_id)):
                 self._post.ignored["came too fast"] += 1
 
     def _note_answer(self, sender: Peer, content: dict[str, Any]) -> None:
+        """Record a peer's answer, and wake the caller of `ask` if it was the last. Ignore one that is not expected."""
         question = self._questions.get(str(content.get("question")))
         peer = question.waiting.pop(sender.instance, None) if question is not None else None
         if question is None or peer is None:
@@ -301,5 +338,6 @@ class Bus:
             self._calls.put(PRESENCE, partial(self._on_left, peer))
 
     def missed(self) -> None:
+        """Notify all watchers, because a letter that was missed may have announced any change."""
         for name in list(self._watchers):
             self._tell_watchers(name)

@@ -1,4 +1,4 @@
-"""A value that every instance keeps a copy of, and that is read again wherever one of them changed it."""
+"""`Cache`: a value of which each instance of an application keeps a copy, until any instance changes it."""
 
 import time
 from collections.abc import Callable
@@ -7,8 +7,8 @@ from typing import Generic, TypeVar
 
 from rmqcluster.client.bus import Bus
 
-ALONE_SECONDS = 1.0  # while nobody is heard, a copy is used for so long
-AGE_SECONDS = 60.0  # else: who changes it may be killed before it could say so
+ALONE_SECONDS = 1.0  # While the bus is disconnected, changes go unnoticed, so a copy is used for only this long.
+AGE_SECONDS = 60.0  # Reload at least this often: a writer may die before it announces its change.
 T = TypeVar("T")
 
 
@@ -19,21 +19,32 @@ class Cache(Generic[T]):
     """
 
     def __init__(self, bus: Bus, name: str, load: Callable[[], T]) -> None:
-        self._bus, self._name, self._load = bus, name, load
-        self._lock, self._counting = Lock(), Lock()  # the first is held while it loads
-        self._value: list[T] = []  # none, or the copy
-        self._changes, self._loaded_changes, self._loaded_at = 1, 0, 0.0
+        """Create an empty cache. `name` identifies the value on the bus, and must be the same in all instances."""
+        self._bus = bus
+        self._name = name
+        self._load = load
+        self._lock = Lock()  # held while the value is being loaded
+        self._changes_lock = Lock()  # guards `_changes`, so that announcing a change never waits for a load
+        self._value: list[T] = []  # empty before the first load; after that, its only item is the cached value
+        self._changes = 1  # counts the announced changes; starting at 1 makes the first `get` load the value
+        self._loaded_changes = 0  # what `_changes` was when the last successful load began
+        self._loaded_at = 0.0
         bus.watch(name, self._note_change)
 
     def get(self) -> T:
-        """Return the value, with every change announced to this instance before the call. Raises what `load` raises."""
-        wanted = self._changes
+        """Return the value, and load it first if the cached copy is missing or may be out of date.
+
+        The result includes every change that was announced to this instance before the call. Raises what `load` raises.
+        """
+        changes_at_call = self._changes
         with self._lock:
-            most_seconds = AGE_SECONDS if self._bus.is_connected else ALONE_SECONDS
-            if self._loaded_changes < wanted or time.monotonic() - self._loaded_at > most_seconds:
-                changes, loaded_at = self._changes, time.monotonic()
+            max_age_seconds = AGE_SECONDS if self._bus.is_connected else ALONE_SECONDS
+            if self._loaded_changes < changes_at_call or time.monotonic() - self._loaded_at > max_age_seconds:
+                changes = self._changes
+                loaded_at = time.monotonic()
                 self._value = [self._load()]
-                self._loaded_changes, self._loaded_at = changes, loaded_at
+                self._loaded_changes = changes
+                self._loaded_at = loaded_at
             return self._value[0]
 
     def changed(self) -> None:
@@ -41,5 +52,5 @@ class Cache(Generic[T]):
         self._bus.changed(self._name)
 
     def _note_change(self) -> None:
-        with self._counting:
+        with self._changes_lock:
             self._changes += 1

@@ -1,4 +1,9 @@
-"""Reads a queue through every loss that the cluster survives."""
+"""`Consumer`: reads queues through every failure that the cluster survives, drops duplicates, and retries handlers.
+
+The connection's thread puts each delivery into `_arrived`, from which the application's threads take it. A message is
+*in work* from then until it is *settled*, which means acknowledged, rejected or dead-lettered. Any thread may settle a
+message: it queues the settlement, and the connection's thread sends that to the broker.
+"""
 
 import inspect
 import logging
@@ -34,23 +39,25 @@ log = logging.getLogger("rmqcluster.client")
 
 CLOSE_SECONDS = 30.0
 POLL_SECONDS = 0.1
-WINDOW = 10_000
-RETURNS_WARNED = 2  # one return is what every restart causes
-# The shipped queues, which have a delivery limit and a dead-letter exchange.
+WINDOW = 10_000  # how many acknowledged ids are remembered by default, to recognise duplicates
+RETURNS_WARNED = 2  # Warn of a message that was requeued this often. Once is normal: every restart causes it.
+# The queues that rmqcluster declares for tasks. They have a delivery limit and a dead-letter exchange.
 TASK_QUEUE = re.compile(r"tasks\.((high|low)_priority|normal|(medium|large)\.(high|normal|low))")
-SETTLED = object()
-Arrived = Delivery | Refused | bool | None  # True: look again; None: closed
+SETTLED = object()  # a sentinel for a delivery tag that is no longer among the unsettled ones
+# What a thread that waits in `get` can receive. True only wakes it to look again, and None means that the
+# consumer is closed.
+Arrived = Delivery | Refused | bool | None
 
 
 class Consumer:
-    """The messages of a queue, or of several, for any number of threads. Iterate over it, or `run` a function on each.
+    """Receives the messages of one or more queues, and reconnects whenever its connection is lost.
 
-    At most `prefetch` messages of a queue are held at a time. After the loss of a connection, messages that were not
-    settled come again. Of the last `window` acknowledged messages that have an id, none is handed out again.
+    Iterate over it, call `get`, or let `run` call a function with each message. Any number of threads may share it.
+    After a lost connection, the messages that were not yet acknowledged or rejected are delivered again.
     """
 
-    _backoff = Backoff()
-    _stall_poll_seconds = POLL_SECONDS
+    _backoff = Backoff()  # the default for `run`
+    _stall_poll_seconds = POLL_SECONDS  # how long `_next` waits for the broker after a stall, between deadline checks
 
     def __init__(
         self,
@@ -61,23 +68,37 @@ class Consumer:
         window: int = WINDOW,
         name: str = "consumer",
     ) -> None:
+        """Start connecting and subscribing in the background.
+
+        - `queue_name` is the name of a queue, or a sequence of names.
+        - `servers` defaults to `configured()`.
+        - `prefetch` is how many unacknowledged messages of each queue the consumer may hold.
+        - `window` is how many ids of acknowledged messages it remembers. A duplicate of one of those is not handed out.
+        - `name` is the connection's name, in logs and on the broker.
+        """
         self._queues = (queue_name,) if isinstance(queue_name, str) else tuple(queue_name)
-        self._queue_name, self._prefetch, self._window = self._queues[0], prefetch, window
+        self._queue_name = self._queues[0]
+        self._prefetch = prefetch
+        self._window = window
         self._arrived: queue.SimpleQueue[Arrived] = queue.SimpleQueue()
-        self._put_back: deque[Delivery] = deque()  # these come first
-        self._settled = Condition()  # guards the five below
+        self._put_back: deque[Delivery] = deque()  # taken from `_arrived` but not used; these are handed out first
+        self._settled = Condition()  # guards the five attributes below
         self._failures = Failures()
-        self._delayed: dict[Delivery, float] = {}  # in work, and waiting until then for a retry
-        self._done: OrderedDict[str, None] = OrderedDict()  # ids that were acknowledged, the newest last
-        self._in_work: dict[str, Delivery] = {}
-        self._repeats: dict[str, list[Delivery]] = {}  # of what is in work: handed out only if that is not acknowledged
-        self._words: deque[tuple[Delivery, str]] = deque()
+        # the failed messages that are still in work, and when each is retried
+        self._delayed: dict[Delivery, float] = {}
+        self._done: OrderedDict[str, None] = OrderedDict()  # the keys of acknowledged messages, the newest last
+        self._in_work: dict[str, Delivery] = {}  # handed out and not yet settled, by `key_of`
+        # Duplicates of messages in work. They are handed out only if the original is not acknowledged.
+        self._repeats: dict[str, list[Delivery]] = {}
+        self._settlements: deque[tuple[Delivery, str]] = deque()  # waiting for `serve` to send them
         self._channel: Channel | None = None
-        self._unsettled: dict[int, None] = {}  # tags of this channel, in their order
-        self._subscribing = 0  # subscriptions that are not answered yet
-        self._warned: set[str] = set()  # queues
-        self._left_to_broker: set[str] = set()  # task queues for which this account may not keep dead letters
-        self._trouble = ""
+        self._unsettled: dict[int, None] = {}  # this channel's unsettled delivery tags, as an ordered set
+        self._subscribing = 0  # the number of subscriptions that the broker has not confirmed yet
+        self._warned: set[str] = set()  # the queues for which `_warn_of_returns` has logged its warning
+        # The task queues for which this account may not write dead letters. Their failed messages are requeued,
+        # so that the broker dead-letters them at its delivery limit.
+        self._left_to_broker: set[str] = set()
+        self._trouble = ""  # why the last channel ended, until the next subscription succeeds
         self._refused: Refused | None = None
         self._closed = False
         servers = servers or configured()
@@ -86,19 +107,23 @@ class Consumer:
 
     @property
     def server(self) -> Server | None:
-        """Where it is connected to now."""
+        """The server that it is connected to, or None while it has no connection."""
         return self._connection.server
 
     def get(self, timeout: float | None = None) -> Delivery:
-        """The next message. Raises TimeoutError, `Closed`, or `Refused` when this client may not read the queue."""
+        """Wait for the next message, and return it.
+
+        Raises TimeoutError if none arrives within `timeout` seconds, `Closed` after `close`, and `Refused` if this
+        client may not read the queue.
+        """
         self._connection.check_process()
-        found = self._take(time.monotonic() + (math.inf if timeout is None else timeout))
-        if found is None:
+        delivery = self._take(time.monotonic() + (math.inf if timeout is None else timeout))
+        if delivery is None:
             raise self._no_message(timeout)
-        return found
+        return delivery
 
     def __iter__(self) -> Iterator[Delivery]:
-        """Ends when the consumer is closed."""
+        """Yield messages until the consumer is closed."""
         with suppress(Closed):
             while True:
                 yield self.get()
@@ -106,11 +131,14 @@ class Consumer:
     def run(self, function: Callable[[Delivery], object], threads: int = 1, *, backoff: Backoff | None = None) -> None:
         """Call `function` with each message until `close`, on up to `threads` threads at a time.
 
-        The message is acknowledged when the function returns. When it raises, the message is retried as `backoff`
-        says, while others go on, and in the end moved to the `DeadLetters`. The function may also settle its message
-        itself. Raises `Refused` when this client may not read the queue.
+        The message is acknowledged when the function returns, unless the function has settled it itself. If the
+        function raises an exception, the message is retried on the schedule of `backoff`, while other messages go on.
+        When no retry is left, it is moved to its `DeadLetters`.
+
+        Raises `Refused` if this client may not read the queue.
         """
-        if inspect.iscoroutinefunction(function):  # its messages would be acknowledged unhandled
+        # Nothing would await it, so its messages would be acknowledged without being handled.
+        if inspect.iscoroutinefunction(function):
             raise TypeError("Consumer.run cannot await an async def function; use AsyncConsumer.run")
         with ThreadPoolExecutor(threads, self._queue_name) as pool:
             workers = [pool.submit(self._work, function, backoff or self._backoff) for _ in range(threads)]
@@ -118,7 +146,7 @@ class Consumer:
             worker.result()
 
     def close(self, timeout: float = CLOSE_SECONDS) -> None:
-        """Stop consuming, wait for the messages that are being handled, and return the rest to the queue."""
+        """Stop consuming, wait up to `timeout` seconds for the messages being handled, and requeue the rest."""
         if self._connection.is_inherited:
             return
         self._closed = True
@@ -135,63 +163,73 @@ class Consumer:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """After an error nothing is waited for: the code that would settle the rest is gone."""
+        """Close the consumer. After an exception, wait only briefly: the code that would settle messages has ended."""
         self.close(CLOSE_SECONDS if error is None else 1.0)
 
-    def _hand_on(self, found: Arrived) -> None:
-        """To whoever waits in `get`."""
-        self._arrived.put(found)
+    def _hand_on(self, item: Arrived) -> None:
+        """Pass a delivery, a refusal or a signal to a thread that waits in `get`."""
+        self._arrived.put(item)
 
     def _take(self, ends_at: float) -> Delivery | None:
+        """Return the next message to hand out, or None if there is none by `ends_at`. Raises `Closed` or `Refused`."""
         while True:
             try:
-                found = self._next(ends_at)
+                item = self._next(ends_at)
             except queue.Empty:
                 return None
-            if found is None or self._closed:
-                self._hand_on(None)  # for the next thread
+            if item is None or self._closed:
+                self._hand_on(None)  # The next waiting thread has to see the signal too.
                 raise Closed("this consumer is closed")
-            if found is self._refused:
-                self._hand_on(found)  # for the other threads
-                raise found
-            if isinstance(found, Delivery) and self._is_new(found):
-                return found
+            if item is self._refused:
+                self._hand_on(item)  # The other threads have to see the refusal too.
+                raise item
+            if isinstance(item, Delivery) and self._should_hand_out(item):
+                return item
 
     def _no_message(self, timeout: float | None) -> TimeoutError:
         trouble = f": {self._trouble}" if self._trouble else ""
         return TimeoutError(f"no message in {self._queue_name} within {timeout:g} s{trouble}")
 
     def _next(self, ends_at: float) -> Arrived:
-        """After a stall of this process a message may be another consumer's, so the broker has to answer first."""
-        try:
-            found: Arrived = self._put_back.popleft()
-        except IndexError:
-            found = self._arrived.get(timeout=None if ends_at == math.inf else max(0.0, ends_at - time.monotonic()))
-        seconds = self._stall_poll_seconds
-        while isinstance(found, Delivery) and not self._closed and not self._connection.await_fresh(seconds):
-            if time.monotonic() >= ends_at:
-                self._put_back.appendleft(found)
-                self._arrived.put(True)  # wakes another thread
-                raise queue.Empty
-        return found
+        """Return the next item that has arrived. Raises `queue.Empty` if there is none by `ends_at`.
 
-    def _is_new(self, found: Delivery) -> bool:
-        """Is it to be handed out? Not if it is done or in work, or if its connection has ended: then it comes again."""
-        key = key_of(found)
+        After a stall of this process, the broker may have dropped the connection and given its messages to another
+        consumer. So a delivery is held back until the connection is known to be alive or lost.
+        """
+        try:
+            item: Arrived = self._put_back.popleft()
+        except IndexError:
+            item = self._arrived.get(timeout=None if ends_at == math.inf else max(0.0, ends_at - time.monotonic()))
+        poll_seconds = self._stall_poll_seconds
+        while isinstance(item, Delivery) and not self._closed and not self._connection.await_fresh(poll_seconds):
+            if time.monotonic() >= ends_at:
+                self._put_back.appendleft(item)
+                self._arrived.put(True)  # Wake another thread, which then finds the delivery in `_put_back`.
+                raise queue.Empty
+        return item
+
+    def _should_hand_out(self, delivery: Delivery) -> bool:
+        """Tell whether to hand out a delivery, and if so, record that it is in work.
+
+        A delivery whose channel has ended is dropped, because the broker delivers it again. A duplicate of a message in
+        work is set aside, and a duplicate of an acknowledged message is acknowledged.
+        """
+        key = key_of(delivery)
         with self._settled:
-            if found._channel is not self._channel:
+            if delivery._channel is not self._channel:
                 return False
             if key in self._in_work:
-                self._repeats.setdefault(key, []).append(found)
+                self._repeats.setdefault(key, []).append(delivery)
                 return False
             if key not in self._done:
-                self._in_work[key] = found
+                self._in_work[key] = delivery
                 return True
-        self._words.append((found, ACK))
+        self._settlements.append((delivery, ACK))
         self._connection.wake()
         return False
 
     def _work(self, function: Callable[[Delivery], object], backoff: Backoff) -> None:
+        """Run one thread of `run`: handle messages until the consumer is closed."""
         for delivery in self:
             with suppress(DeliveryLost):
                 try:
@@ -203,19 +241,24 @@ class Consumer:
                         self._settle(delivery, ACK)
 
     def _holds(self, delivery: Delivery) -> bool:
+        """Tell whether this very delivery is still in work."""
         return self._in_work.get(key_of(delivery)) is delivery
 
     def _leave_to_close(self, delivery: Delivery) -> None:
-        """Let it return with the channel. After a reject it could come here again, and would count as two returns."""
+        """Take a delivery out of work without settling it, so that closing the channel requeues it.
+
+        If it were rejected, it could be delivered here again before the close, and would be requeued twice.
+        """
         with self._settled:
             del self._in_work[key_of(delivery)]
             self._settled.notify_all()
 
     def _failed(self, delivery: Delivery, error: BaseException, backoff: Backoff) -> None:
-        """It stays unacknowledged while it waits, so it survives this process.
+        """Handle a handler's exception: schedule a retry of the message, or dead-letter it if no retry is left.
 
-        It is retried here, and not through its queue: each return counts towards a delivery limit, which a policy may
-        set to 0 at any time, and which an application's account cannot read.
+        The message stays unacknowledged while it waits, so it survives the death of this process. It is retried here
+        instead of being requeued, because each requeue counts towards a delivery limit. A policy may set that limit to
+        0 at any time, and an application's account cannot read it.
         """
         if not self._holds(delivery):
             log.error("%s: the handler failed after it had settled its message", delivery.queue, exc_info=error)
@@ -223,46 +266,56 @@ class Consumer:
         identity = (delivery.queue, delivery.message_id or hash(delivery.body))
         with self._settled:
             failures = max(self._failures.add(identity, _attempts_max(delivery)), delivery._retries + 1)
-        what = f"{delivery.queue}: attempt {failures} at message {delivery.message_id or 'without an id'} failed"
+        summary = f"{delivery.queue}: attempt {failures} at message {delivery.message_id or 'without an id'} failed"
         if backoff.is_exhausted(failures):
             try:
                 self._dead_letter(delivery, repr(error))
             except DeliveryLost:
                 return
-            except Exception as trouble:
-                what += f", and it cannot be dead-lettered ({trouble})"
-                if isinstance(trouble, Refused) and TASK_QUEUE.fullmatch(delivery.queue):
+            except Exception as dead_letter_error:
+                summary += f", and it cannot be dead-lettered ({dead_letter_error})"
+                if isinstance(dead_letter_error, Refused) and TASK_QUEUE.fullmatch(delivery.queue):
                     self._left_to_broker.add(delivery.queue)
             else:
                 with self._settled:
                     self._failures.forget(identity)
-                log.error("%s; moved to %s", what, self._dead_letter_route(delivery.queue)[0], exc_info=error)
+                log.error("%s; moved to %s", summary, self._dead_letter_route(delivery.queue)[0], exc_info=error)
                 return
-        log.error("%s; retrying in %g s", what, backoff.delay(failures), exc_info=error)
+        log.error("%s; retrying in %g s", summary, backoff.delay(failures), exc_info=error)
         with self._settled:
             if self._holds(delivery):
                 self._delayed[delivery] = time.monotonic() + backoff.delay(failures)
             self._settled.notify_all()
 
     def _dead_letter(self, delivery: Delivery, reason: str) -> None:
+        """Write a copy of the message to its dead-letter queue, and then settle the original."""
         self._connection.check_process()
-        name, word = self._dead_letter_route(delivery.queue)
+        dead_letter_queue, settlement = self._dead_letter_route(delivery.queue)
         if delivery._channel is self._channel and self._holds(delivery):
             letter = DeadLetter(delivery.body, delivery.properties, delivery.queue, delivery.routing_key, reason)
-            self._dead_letters.write(name, letter)
-        self._settle(delivery, word)
+            self._dead_letters.write(dead_letter_queue, letter)
+        self._settle(delivery, settlement)
 
     def _dead_letter_route(self, queue_name: str) -> tuple[str, str]:
-        """Where the copy goes, and how the original is settled: a queue's own dead-letter exchange gets it, too."""
+        """Return the dead-letter queue of a queue, and how to settle a message once its copy is there.
+
+        The original is rejected, so that the queue's own dead-letter exchange gets it too.
+        """
         return queue_name + SUFFIX, GIVE_UP
 
-    def _settle(self, delivery: Delivery, word: str) -> None:
+    def _settle(self, delivery: Delivery, settlement: str) -> None:
+        """Take a delivery out of work, and queue its settlement for the connection's thread.
+
+        Raises `DeliveryLost` if its channel has ended. An ack whose id can be remembered does not raise, because the
+        redelivery will be recognised as a duplicate and acknowledged.
+        """
         self._connection.check_process()
-        key, is_lost = key_of(delivery), delivery._channel is not self._channel
-        is_remembered = word == ACK and delivery.message_id is not None and self._window > 0
+        key = key_of(delivery)
+        is_lost = delivery._channel is not self._channel
+        is_remembered = settlement == ACK and delivery.message_id is not None and self._window > 0
         with self._settled:
             if not is_lost:
-                self._words.append((delivery, word))
+                self._settlements.append((delivery, settlement))
             if self._in_work.get(key) is delivery:
                 del self._in_work[key]
                 self._delayed.pop(delivery, None)
@@ -273,50 +326,56 @@ class Consumer:
                     self._done.popitem(last=False)
             self._settled.notify_all()
         for repeat in repeats:
-            self._hand_on(repeat)  # the thread that takes it looks again whether it is done
+            self._hand_on(repeat)  # The thread that takes it checks again whether the original was acknowledged.
         if not is_lost:
             self._connection.wake()
         elif not is_remembered:
             raise DeliveryLost(f"the connection that brought it from {self._queue_name} has ended; it comes again")
 
-    # ---- all below runs on the connection's thread ----
+    # ---- Everything below runs on the connection's thread. ----
 
     def opened(self, channel: Channel) -> None:
+        """Subscribe to all queues on a new channel."""
         self._unsettled.clear()
-        self._channel, self._subscribing = channel, 0
-        channel.add_on_cancel_callback(lambda _: self._leave(channel))  # by the broker
+        self._channel = channel
+        self._subscribing = 0
+        # The broker may cancel a subscription, for example because its queue was deleted.
+        channel.add_on_cancel_callback(lambda _: self._leave(channel))
         channel.basic_qos(prefetch_count=self._prefetch)
         for name in self._queues:
             self._subscribe(channel, name)
 
     def _leave(self, channel: Channel) -> None:
-        """A new channel follows, with new subscriptions."""
+        """Close the channel, so that the connection opens a new one, with new subscriptions."""
         if channel.is_open:
             forget_subscriptions(channel)
             channel.close()
 
     def _subscribe(self, channel: Channel, queue_name: str) -> None:
         self._subscribing += 1
-        read = partial(self._on_message, queue_name)
-        channel.basic_consume(queue_name, read, callback=self._on_subscribed)
+        on_message = partial(self._on_message, queue_name)
+        channel.basic_consume(queue_name, on_message, callback=self._on_subscribed)
 
     def lost(self, reason: BaseException) -> None:
-        self._channel, self._trouble = None, str(reason)
+        """Forget the channel that has ended, and report a refusal if the broker has denied access to a queue."""
+        self._channel = None
+        self._trouble = str(reason)
         with self._settled:
             self._repeats.clear()
         if isinstance(reason, ChannelClosedByBroker) and reason.reply_code == ACCESS_REFUSED:
             self.refused(Refused(reason.reply_text))
 
     def refused(self, error: Refused) -> None:
+        """Make `get` raise this refusal, until a subscription succeeds."""
         if self._refused is None:
             self._refused = error
             self._hand_on(error)
 
     def tick(self) -> None:
-        """Retry the messages whose delay is over."""
+        """Retry the failed messages whose delay is over."""
         now = time.monotonic()
         with self._settled:
-            for delivery in [one for one, due_at in self._delayed.items() if due_at <= now]:
+            for delivery in [delayed for delayed, due_at in self._delayed.items() if due_at <= now]:
                 if delivery._channel is not self._channel or delivery.queue in self._left_to_broker:
                     with suppress(DeliveryLost):
                         self._settle(delivery, REQUEUE)
@@ -325,52 +384,61 @@ class Consumer:
                     self._hand_on(replace(delivery, redelivered=True, _retries=delivery._retries + 1))
 
     def serve(self) -> None:
-        """Acknowledge a whole run of deliveries with one word, and others one by one."""
-        channel, acked = self._channel, set()
-        while self._words:
-            delivery, word = self._words.popleft()
+        """Send the queued acknowledgements and rejections to the broker.
+
+        An unbroken run of the oldest deliveries is acknowledged with a single frame, and all others one by one.
+        """
+        channel = self._channel
+        acked_tags = set()
+        while self._settlements:
+            delivery, settlement = self._settlements.popleft()
             if channel is None or delivery._channel is not channel or not channel.is_open:
                 continue
-            if word in (ACK, MOVED):
-                if not self._subscribing and self._steps_back(delivery.queue):  # else the ack would overtake it
+            if settlement in (ACK, MOVED):
+                # Subscribing again puts this consumer last in line for the queue. Skip that while a subscription
+                # is unconfirmed, because the ack would overtake the cancel.
+                if not self._subscribing and self._steps_back(delivery.queue):
                     channel.basic_cancel(delivery._subscription)
                     self._subscribe(channel, delivery.queue)
-                acked.add(delivery._tag)
+                acked_tags.add(delivery._tag)
             elif self._unsettled.pop(delivery._tag, SETTLED) is not SETTLED:
-                channel.basic_reject(delivery._tag, requeue=word == REQUEUE)
-        up_to = 0
-        for tag in list(self._unsettled) if acked else ():
-            if tag not in acked:
+                channel.basic_reject(delivery._tag, requeue=settlement == REQUEUE)
+        end_of_run = 0
+        for tag in list(self._unsettled) if acked_tags else ():
+            if tag not in acked_tags:
                 break
-            up_to = tag
+            end_of_run = tag
             del self._unsettled[tag]
-        if up_to and channel is not None:
-            channel.basic_ack(up_to, multiple=True)
-        for tag in sorted(acked & self._unsettled.keys()):
+        if end_of_run and channel is not None:
+            channel.basic_ack(end_of_run, multiple=True)
+        for tag in sorted(acked_tags & self._unsettled.keys()):
             del self._unsettled[tag]
             assert channel is not None, "only its own deliveries are acknowledged"
             channel.basic_ack(tag)
 
     def _steps_back(self, queue_name: str) -> bool:
-        """Shall others that wait for this queue get their turn before this consumer does?"""
+        """Tell whether to let the other consumers that wait for this queue go first. A runner of slices does that."""
         return False
 
     def _on_subscribed(self, frame: Any) -> None:
         self._subscribing -= 1
-        self._trouble, self._refused = "", None
+        self._trouble = ""
+        self._refused = None
 
     def _on_message(
         self, queue_name: str, channel: Channel, method: Any, properties: pika.BasicProperties, body: bytes
     ) -> None:
+        """Wrap a message from the broker in a `Delivery`, and pass it to the application's threads."""
         self._unsettled[method.delivery_tag] = None
-        came_from = (queue_name, method.exchange, method.routing_key, method.redelivered)
-        settled_by = (method.delivery_tag, method.consumer_tag, channel, self)
-        delivery = Delivery(body, properties, *came_from, *settled_by)
+        source_fields = (queue_name, method.exchange, method.routing_key, method.redelivered)
+        settling_fields = (method.delivery_tag, method.consumer_tag, channel, self)
+        delivery = Delivery(body, properties, *source_fields, *settling_fields)
         if method.redelivered and queue_name not in self._warned:
             self._warn_of_returns(delivery)
         self._hand_on(delivery)
 
     def _warn_of_returns(self, delivery: Delivery) -> None:
+        """Warn, once for each queue, of a message that was requeued repeatedly and so may reach a delivery limit."""
         returns = returns_of(delivery) or 0
         if returns >= RETURNS_WARNED and not TASK_QUEUE.fullmatch(delivery.queue):
             self._warned.add(delivery.queue)
@@ -383,7 +451,11 @@ class Consumer:
 
 
 def _attempts_max(delivery: Delivery) -> float:
-    """How many of the failures on record can be this message's. Without an id, equal bodies share one record."""
+    """Return the highest number of recorded failures that can belong to this message.
+
+    The record may include other messages' failures: an id may be published again, and messages without an id share one
+    record if their bodies are equal.
+    """
     if delivery.redelivered and delivery.message_id is not None:
         return math.inf
     return (returns_of(delivery) or int(delivery.redelivered)) + delivery._retries + 1

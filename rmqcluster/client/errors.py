@@ -1,10 +1,16 @@
-"""What an application may have to handle. Each message names the server, never its password, and what to do."""
+"""The exceptions of the client library that an application may have to handle.
+
+Their messages name the server and say what to do. They never contain a password.
+"""
 
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError
 
 
 class NotConfirmed(RmqclusterError):
-    """Base class of the errors for a publish that was not confirmed. `message_id` identifies the message."""
+    """The brokers did not confirm a published message. `message_id` identifies that message.
+
+    This is the base class of `Nacked`, `Returned` and `Unknown`.
+    """
 
     def __init__(self, message_id: str, words: str) -> None:
         super().__init__(f"message {message_id}: {words}")
@@ -12,27 +18,36 @@ class NotConfirmed(RmqclusterError):
 
 
 class Nacked(NotConfirmed):
-    """At least one queue rejected it on every try: it is full, or has no majority. Other bound queues may have it."""
+    """A queue rejected the message on every try, because it is full or has no majority.
+
+    Other queues that are bound to the exchange may have received the message.
+    """
 
 
 class Returned(NotConfirmed):
-    """No queue is bound for this exchange and routing key: nothing took it."""
+    """No queue received the message: none is bound for its routing key, or its exchange does not exist."""
 
 
 class Unknown(NotConfirmed):
-    """No answer came until the deadline: it may be in its queue or not. Publish it again under the same id."""
+    """The broker did not answer before the deadline, so the message may or may not be in its queue.
+
+    Publish it again with the same `message_id`, so that consumers can recognise a duplicate.
+    """
 
 
 class Unsent(Unknown):
-    """No server could be reached until the deadline, or an alarm blocked publishers: it is in no queue."""
+    """The message was never sent, so it is in no queue.
+
+    No server could be reached before the deadline, or an alarm blocked publishers.
+    """
 
 
 class Full(RmqclusterError):
-    """Too many messages were waiting for a confirm, and no room became free in time. This message was not sent."""
+    """The message was not sent, because too many others were still waiting for their confirms or for a server."""
 
 
 class Closed(RmqclusterError):
-    """This publisher or consumer was closed."""
+    """The publisher, consumer or bus was used after it had been closed."""
 
 
 class Forked(RmqclusterError):
@@ -40,16 +55,22 @@ class Forked(RmqclusterError):
 
 
 class Refused(BrokerUnavailable):
-    """The brokers answer, and do not let this client do it: a wrong login, virtual host, permission or message."""
+    """The brokers are reachable, but refuse this client's login, virtual host, action or message."""
 
 
 class DeliveryLost(RmqclusterError):
-    """The connection that brought this delivery has ended: it was not settled, and comes again."""
+    """A delivery could not be settled, because its connection has ended. The message will be delivered again."""
 
 
 class KeyStopped(RmqclusterError):
-    """An earlier message with this key was not confirmed. Call `resume`, then publish that message again or skip it."""
+    """`Slices` did not send this message, because an earlier message with the same key was not confirmed.
+
+    Call `Slices.resume`, then publish the earlier message again or skip it.
+    """
 
 
 class NotHandedOver(RmqclusterError):
-    """No peer can take the message, or too many have passed it on. It is still this instance's to settle."""
+    """`Bus.hand_over` found no peer that can take the message, or the message was passed on too often.
+
+    This instance still has to acknowledge or reject it.
+    """

@@ -1,4 +1,7 @@
-"""Brokers that know nothing of each other, used as one: a message goes to any of them, and comes from all."""
+"""`Federation`: uses several independent brokers as one. It publishes to any of them, and consumes from all.
+
+This has nothing to do with RabbitMQ's federation plugin. Each broker gets a `Publisher` or `Consumer` of its own.
+"""
 
 import random
 import threading
@@ -25,29 +28,41 @@ from rmqcluster.client.servers import Servers, configured
 from rmqcluster.client.topology import suppress_missing, through_any
 from rmqcluster.errors import ConfigurationError
 
-UNSENT_SECONDS = 1.0  # without a connection, until another server is tried
-INSPECT_SECONDS = 5.0
-REFUSED_SECONDS = 1.0  # until a server that refuses is asked again
-TRY_SECONDS = 5.0  # of one server, with a message that it refuses or does not answer to
+UNSENT_SECONDS = 1.0  # how long a message waits for a connection to one server, before another is tried
+INSPECT_SECONDS = 5.0  # how long `look_at` tries each server
+REFUSED_SECONDS = 1.0  # the pause before reading again from a server that has refused
+TRY_SECONDS = 5.0  # how long one server is tried with a message that it nacks or does not answer
 
 
 @dataclass(slots=True)
 class _Message:
+    """A message that is being published, across its tries on all servers."""
+
     exchange: str
     routing_key: str
     body: bytes
     properties: pika.BasicProperties
     ends_at: float
     outcome: "Future[Receipt]"
-    repeats: int = 0
-    doubt: Unknown | None = None  # the server that it was tried on last may have it: no other one gets it
+    repeats: int = 0  # how often it was sent to a server without being confirmed
+    # Set once a server has not answered. That server may have the message, so no other server gets it.
+    doubt: Unknown | None = None
 
 
 class Federation:
-    """Publishes to one of the servers at random, among those that are connected. May be used from any thread."""
+    """Uses several independent brokers, each with the same queue, as if they were one.
+
+    Each message is published to one broker, chosen at random among those that are connected, and `consume` reads from
+    all of them. All methods may be called from any thread.
+    """
 
     def __init__(self, servers: Servers | None = None, *, in_flight: int = 1000, name: str = "federation") -> None:
-        self._servers, self._name = servers or configured(), name
+        """Start connecting to every server. The arguments are those of `Publisher`.
+
+        Raises ConfigurationError if an entry of `servers` stands for several brokers, as `dns+amqp://` does.
+        """
+        self._servers = servers or configured()
+        self._name = name
         for server in self._servers.listed:
             if server.every or server.supervisor_port:
                 raise ConfigurationError(
@@ -56,19 +71,22 @@ class Federation:
                 )
         self._publishers = {
             server: Publisher(
-                self._servers.but([server]), in_flight=in_flight, unsent_seconds=UNSENT_SECONDS, name=name
+                self._servers.with_servers([server]), in_flight=in_flight, unsent_seconds=UNSENT_SECONDS, name=name
             )
             for server in self._servers.listed
         }
-        self._in_flight, self._closed = in_flight, False
+        self._in_flight = in_flight
+        self._closed = False
         self._reset()
         on_fork(self._reset)
 
     def _reset(self) -> None:
-        self._room = threading.Semaphore(self._in_flight)  # as much as each publisher has: none of them blocks
+        """Set up the state that belongs to one process. A forked child calls this again, to start afresh."""
+        # Each pending message takes one unit. Every publisher has as many, so none of them ever blocks.
+        self._room = threading.Semaphore(self._in_flight)
 
     def connected(self) -> dict[Server, bool]:
-        """Which of the servers can be used now."""
+        """Return, for each server, whether there is a connection for publishing to it now."""
         return {server: publisher.server is not None for server, publisher in self._publishers.items()}
 
     def publish(
@@ -80,10 +98,10 @@ class Federation:
         *,
         timeout: float = TIMEOUT_SECONDS,
     ) -> "Future[Receipt]":
-        """As `Publisher.publish`. One server after the other is tried until one takes the message.
+        """Publish a message to one of the servers, and return a future as `Publisher.publish` does.
 
-        A message that a server may have taken is sent to that one again and to no other, so that a repeat can be told
-        by its id where it is consumed.
+        The servers are tried one after another, until one takes the message. If a server does not answer, it may have
+        the message, so all further tries go to that server. Its consumer can then recognise a duplicate by the id.
         """
         ends_at = time.monotonic() + timeout
         content = body.encode() if isinstance(body, str) else body
@@ -94,30 +112,35 @@ class Federation:
             self._room.release()
             raise Closed("this federation is closed")
         message = _Message(exchange, routing_key, content, properties, ends_at, PublishFuture())
-        self._try(message, random.choice(self._likely()), frozenset())
+        self._try(message, random.choice(self._next_candidates()), frozenset())
         return message.outcome
 
-    def _likely(self, tried: frozenset[Server] = frozenset()) -> list[Server]:
-        """Those to try next: such as take messages now, if there are any."""
-        left = [server for server in self._publishers if server not in tried]
-        return [server for server in left if self._publishers[server].is_ready] or left
+    def _next_candidates(self, tried: frozenset[Server] = frozenset()) -> list[Server]:
+        """Return the servers to try next: the untried ones that accept messages now, or else all untried ones."""
+        untried = [server for server in self._publishers if server not in tried]
+        return [server for server in untried if self._publishers[server].is_ready] or untried
 
     def _try(self, message: _Message, server: Server, tried: frozenset[Server]) -> None:
-        size = len(message.body) if isinstance(message.body, bytes) else 0  # the publisher judges any other body
+        """Publish the message to one server, and have `_after_try` called with the result."""
+        # A body of any other type is left for the publisher to accept or refuse.
+        size = len(message.body) if isinstance(message.body, bytes) else 0
         seconds = max(0.0, min(TRY_SECONDS + upload_seconds(size), message.ends_at - time.monotonic()))
         try:
-            sent = self._publishers[server].publish(
+            future = self._publishers[server].publish(
                 message.exchange, message.routing_key, message.body, message.properties, timeout=seconds
             )
         except (Closed, Full) as error:
             self._end(message, error)
             return
-        untrack(sent)
-        sent.add_done_callback(lambda outcome: self._hear(message, server, tried, outcome))
+        untrack(future)
+        future.add_done_callback(lambda outcome: self._after_try(message, server, tried, outcome))
 
-    def _hear(self, message: _Message, server: Server, tried: frozenset[Server], outcome: "Future[Receipt]") -> None:
-        """On a connection's thread."""
-        error, tried = outcome.exception(), tried | {server}
+    def _after_try(
+        self, message: _Message, server: Server, tried: frozenset[Server], outcome: "Future[Receipt]"
+    ) -> None:
+        """Handle one server's result: end the message, or try again. This runs on a connection's thread."""
+        error = outcome.exception()
+        tried = tried | {server}
         if error is None:
             receipt = outcome.result()
             self._end(message, replace(receipt, tries=receipt.tries + message.repeats))
@@ -126,31 +149,38 @@ class Federation:
             message.repeats += 1
             message.properties.headers = {**(message.properties.headers or {}), TRY_HEADER: message.repeats + 1}
             message.doubt = error if isinstance(error, Unknown) else message.doubt
-        left = [server] if message.doubt else self._likely(tried)
-        is_final = not isinstance(error, Unknown | Nacked) and (message.doubt is not None or not left)
+        candidates = [server] if message.doubt else self._next_candidates(tried)
+        # A timeout or a nack may pass. Any other error is final once there is no other server to try.
+        is_final = not isinstance(error, Unknown | Nacked) and (message.doubt is not None or not candidates)
         if is_final or time.monotonic() >= message.ends_at:
             self._end(message, error)
             return
-        if not left:
-            tried, left = frozenset(), self._likely()
-        self._try(message, random.choice(left), tried)
+        if not candidates:  # Every server has been tried, so begin another round.
+            tried = frozenset()
+            candidates = self._next_candidates()
+        self._try(message, random.choice(candidates), tried)
 
     def _end(self, message: _Message, outcome: Receipt | BaseException) -> None:
+        """Give a message its outcome. A failure is reported as `Unknown` if some server may have the message."""
         self._room.release()
         settle(message.outcome, outcome if isinstance(outcome, Receipt) else message.doubt or outcome)
 
     def consume(self, queue_name: str, *, prefetch: int = 100) -> "FederatedConsumer":
-        """The messages of this queue on every server."""
+        """Return a consumer that reads the queue of this name on every server.
+
+        Like a `Consumer`, it has `get` and `close`, and works with `for` and `with`. `prefetch` applies to each server.
+        """
         return FederatedConsumer(queue_name, self._servers, prefetch, self._name)
 
     def close(self, timeout: float = TIMEOUT_SECONDS) -> None:
         """Stop accepting messages, and wait for the pending publishes on all servers."""
-        ends_at, self._closed = time.monotonic() + timeout, True
-        for _ in range(self._in_flight):  # all the room is free once nothing is under way
+        ends_at = time.monotonic() + timeout
+        self._closed = True
+        for _ in range(self._in_flight):  # Once all the room has been acquired, no message is pending.
             self._room.acquire(timeout=max(0.0, ends_at - time.monotonic()))
         for publisher in self._publishers.values():
             publisher.close(max(0.1, ends_at - time.monotonic()))
-        self._room.release(self._in_flight)  # a thread that waits for room learns that it is closed
+        self._room.release(self._in_flight)  # Wake the threads that wait in `publish`, so that they raise `Closed`.
 
     def __enter__(self) -> Self:
         return self
@@ -161,55 +191,61 @@ class Federation:
 
 @dataclass(frozen=True, slots=True)
 class ServerState:
-    """One server from outside: what is wrong there, and how many messages wait in the queue that was asked for."""
+    """What `look_at` has found out about one server."""
 
     server: Server
-    trouble: str
-    messages: int | None
+    trouble: str  # what is wrong there, or ""
+    messages: int | None  # the number of ready messages, if a queue was named and could be counted
 
 
 def look_at(servers: Servers, queue: str | None = None) -> list[ServerState]:
-    """Each of them by itself, all at the same time."""
+    """Test each server separately, all at the same time. If a `queue` is named, count its messages on each."""
 
     def inspect(server: Server) -> ServerState:
-        found: list[int] = []
+        counts: list[int] = []
 
         def count(channel: BlockingChannel) -> None:
             if queue is not None:
                 with suppress_missing():
-                    found.append(channel.queue_declare(queue, passive=True).method.message_count)
+                    counts.append(channel.queue_declare(queue, passive=True).method.message_count)
 
         try:
-            through_any(servers.but([server]), count, "no answer", INSPECT_SECONDS)
+            through_any(servers.with_servers([server]), count, "no answer", INSPECT_SECONDS)
         except (TimeoutError, Refused) as error:
             return ServerState(server, str(error), None)
-        return ServerState(
-            server, "" if queue is None or found else f"has no queue {queue}", found[0] if found else None
-        )
+        if counts:
+            return ServerState(server, "", counts[0])
+        return ServerState(server, "" if queue is None else f"has no queue {queue}", None)
 
     with ThreadPoolExecutor(len(servers.listed)) as pool:
         return list(pool.map(inspect, servers.listed))
 
 
 class FederatedConsumer:
-    """The servers take turns: one with a long queue does not keep the others waiting.
+    """Consumes the queue of one name from every server of a federation.
 
-    A message is settled where it came from. When that server is lost meanwhile, the message comes again from there.
+    The servers take turns, so one with a long queue does not keep the others waiting. A message is settled on the
+    server that it came from. If that server is lost in the meantime, it later delivers the message again.
     """
 
     def __init__(self, queue_name: str, servers: Servers, prefetch: int, name: str) -> None:
-        self._queue_name, self._closed = queue_name, False
-        self._changed = threading.Condition()  # guards the two below
-        self._offers: deque[Delivery] = deque()  # at most one of each server
-        self._refusals: dict[Consumer, Refused] = {}  # of those that do not let it read now
+        self._queue_name = queue_name
+        self._closed = False
+        self._changed = threading.Condition()  # guards the two attributes below
+        self._offers: deque[Delivery] = deque()  # the messages that `get` can return, at most one from each server
+        self._refusals: dict[Consumer, Refused] = {}  # for each server that currently refuses, its error
         self._consumers = [
-            Consumer(queue_name, servers.but([server]), prefetch=prefetch, name=name) for server in servers.listed
+            Consumer(queue_name, servers.with_servers([server]), prefetch=prefetch, name=name)
+            for server in servers.listed
         ]
         for consumer in self._consumers:
             threading.Thread(target=self._offer, args=(consumer,), name=f"rmqcluster {name}", daemon=True).start()
 
     def _offer(self, consumer: Consumer) -> None:
-        """One message after the other; the last one goes back if nobody takes it."""
+        """Offer one server's messages to `get`, one at a time, until `close`. Each server has a thread for this.
+
+        A message that is still on offer at the close goes back to its queue.
+        """
         while not self._closed:
             try:
                 delivery = consumer.get()
@@ -225,17 +261,21 @@ class FederatedConsumer:
                 self._refusals.pop(consumer, None)
                 self._offers.append(delivery)
                 self._changed.notify_all()
-                self._changed.wait_for(partial(self._is_settled, delivery))
+                self._changed.wait_for(partial(self._is_offer_over, delivery))
                 if delivery not in self._offers:
                     continue
                 self._offers.remove(delivery)
             consumer._leave_to_close(delivery)
 
-    def _is_settled(self, delivery: Delivery) -> bool:
+    def _is_offer_over(self, delivery: Delivery) -> bool:
+        """Tell whether the offer of this message is over, because `get` has taken it or the consumer is closed."""
         return delivery not in self._offers or self._closed
 
     def get(self, timeout: float | None = None) -> Delivery:
-        """The next message. Raises TimeoutError, `Closed`, or `Refused` when no server lets it read."""
+        """Wait for the next message from any server, and return it.
+
+        Raises TimeoutError after `timeout` seconds, `Closed` after `close`, and `Refused` if every server refuses.
+        """
         self._consumers[0]._connection.check_process()
 
         def is_refused() -> bool:
@@ -248,18 +288,18 @@ class FederatedConsumer:
                 raise Closed("this consumer is closed")
             if not self._offers:
                 raise next(iter(self._refusals.values()))
-            found = self._offers.popleft()
+            delivery = self._offers.popleft()
             self._changed.notify_all()
-            return found
+            return delivery
 
     def __iter__(self) -> Iterator[Delivery]:
-        """Ends when the consumer is closed."""
+        """Yield messages until the consumer is closed."""
         with suppress(Closed):
             while True:
                 yield self.get()
 
     def close(self, timeout: float = CLOSE_SECONDS) -> None:
-        """Take nothing more, wait for what is in work, and give the rest back to its server."""
+        """Stop consuming, wait for the messages that are being handled, and return the rest to their queues."""
         if self._consumers[0]._connection.is_inherited:
             return
         with self._changed:

@@ -1,4 +1,7 @@
-"""A message that one instance cannot process goes to one that can, through a queue of that one's own."""
+"""Implements `Bus.hand_over`, which passes a message that one instance cannot process to another instance.
+
+An instance receives such messages in its *inbox*, a quorum queue that is named after its account and its name.
+"""
 
 from copy import copy
 from threading import Lock
@@ -14,24 +17,29 @@ from rmqcluster.client.publisher import Publisher
 from rmqcluster.client.servers import Servers
 from rmqcluster.client.topology import through_any
 
-HOPS_MAX = 3
+HOPS_MAX = 3  # how often one message may be handed over
 
 
 class HandOver:
-    """Between instances of one account. The queues stay when their instance ends, since it will come again."""
+    """Moves messages between the instances of one account.
+
+    An inbox is not deleted when its instance ends, because the instance is expected to return.
+    """
 
     def __init__(self, servers: Servers, name: str) -> None:
-        self._servers, self._name = servers, name
+        self._servers = servers
+        self._name = name
         self.account = servers.listed[0].user
         self._exchange = f"bus.{self.account}.to"
-        self._lock = Lock()  # guards the two below
+        self._lock = Lock()  # guards the two attributes below
         self._publisher: Publisher | None = None
         self._closed = False
 
     def give(self, delivery: Delivery, peer: Peer, timeout: float) -> None:
-        """Returns when the message is safe in the peer's queue, and acknowledged here.
+        """Publish a copy of the message to the peer's inbox, wait for its confirm, and acknowledge the original.
 
-        Raises `NotHandedOver` for one that was passed on too often, and what a publish raises; it is not settled then.
+        Raises `NotHandedOver` if the message was passed on too often, and the errors of a publish. The original is then
+        still unsettled.
         """
         headers = dict(delivery.properties.headers or {})
         hops = hops_of(delivery)
@@ -41,12 +49,12 @@ class HandOver:
             raise NotHandedOver(f"message {delivery.message_id} was handed over {hops} times; reject it instead")
         properties = copy(delivery.properties)
         properties.headers = headers | {HOPS_HEADER: hops + 1}
-        properties.user_id = None  # it may be of another account, and would be refused
+        properties.user_id = None  # The broker would refuse the `user_id` of another account.
         self._connected().publish(self._exchange, peer.name, delivery.body, properties, timeout=timeout).result()
         delivery.ack()
 
     def _connected(self) -> Publisher:
-        """Few instances hand anything over, so only those have a connection for it."""
+        """Return the publisher. It is created on first use, because few instances ever hand a message over."""
         with self._lock:
             if self._closed:
                 raise Closed("this bus is closed")
@@ -55,7 +63,7 @@ class HandOver:
             return self._publisher
 
     def inbox(self) -> Consumer:
-        """What others hand over to instances of this name. Raises TimeoutError when no server can be reached."""
+        """Declare this instance's inbox, and return a consumer of it. Raises TimeoutError if no server is reachable."""
         queue = f"{self._exchange}.{self._name}"
 
         def declare(channel: BlockingChannel) -> None:

@@ -1,4 +1,8 @@
-"""Floats in headers, which pika refuses to write, and cuts to integers when it reads them."""
+"""Adds support for floats in message headers. pika refuses to write them, and truncates them when it reads them.
+
+`pika_connection.py` calls this. In AMQP, every header value begins with a one-byte type tag: `F` for a table, `A` for
+an array, and `f` or `d` for a float. Values of all other types are left to pika.
+"""
 
 import math
 import struct
@@ -12,7 +16,7 @@ _FLOATS = {b"f": struct.Struct(">f"), b"d": struct.Struct(">d")}
 
 
 class WithFloats:
-    """Stands in for properties while pika writes their frame."""
+    """A wrapper that pika can encode in place of properties whose headers contain floats."""
 
     INDEX = BasicProperties.INDEX
 
@@ -20,45 +24,54 @@ class WithFloats:
         self._properties = properties
 
     def encode(self) -> list[bytes]:
-        emptied = copy(self._properties)
-        emptied.headers = {}
-        raw = b"".join(emptied.encode())
-        at = _start_of_headers(raw)
-        return [raw[:at], _encoded(dict(self._properties.headers))[1:], raw[at + _LENGTH.size :]]
+        """Let pika encode the properties with an empty header table, and put the real table in its place."""
+        without_headers = copy(self._properties)
+        without_headers.headers = {}
+        raw = b"".join(without_headers.encode())
+        offset = _start_of_headers(raw)
+        # At this place the table has no type tag, so the first byte of its encoding is dropped.
+        return [raw[:offset], _encode_value(dict(self._properties.headers))[1:], raw[offset + _LENGTH.size :]]
 
 
 def restore_floats(properties: BasicProperties, raw: bytes) -> None:
-    """In the headers that pika has read from `raw`."""
+    """Decode the headers again from `raw`, the encoded properties, if pika may have truncated a float in them."""
     if _has_long(properties.headers):
-        properties.headers = _decoded(b"F" + raw[_start_of_headers(raw) :], 0)[0]
+        properties.headers = _decode_value(b"F" + raw[_start_of_headers(raw) :], 0)[0]
 
 
 def _has_long(value: Any) -> bool:
-    """pika gives floats and 64-bit integers a subclass of int."""
+    """Tell whether a value contains a `data.long`, the subclass of int that pika gives floats and 64-bit integers."""
     if isinstance(value, dict | list):
         return any(map(_has_long, value.values() if isinstance(value, dict) else value))
     return isinstance(value, data.long)
 
 
 def _start_of_headers(raw: bytes) -> int:
-    flags, at = int.from_bytes(raw[:2]), 2
+    """Return the offset of the header table in encoded properties.
+
+    It follows two bytes of flags and, if they are present, the content type and the content encoding.
+    """
+    flags = int.from_bytes(raw[:2])
+    offset = 2
     for flag in (BasicProperties.FLAG_CONTENT_TYPE, BasicProperties.FLAG_CONTENT_ENCODING):
-        at += 1 + raw[at] if flags & flag else 0
-    return at
+        if flags & flag:
+            offset += 1 + raw[offset]  # a byte for the length, and the text
+    return offset
 
 
-def _encoded(value: Any) -> bytes:
+def _encode_value(value: Any) -> bytes:
+    """Encode a header value, beginning with its type tag. Raises ValueError for NaN and infinity."""
     pieces: list[bytes] = []
     if isinstance(value, float):
-        if not math.isfinite(value):  # pika's consumers could not read the message's properties
+        if not math.isfinite(value):  # Consumers that use pika could not read such a message's properties.
             raise ValueError(f"a header cannot hold {value}; give a finite number, or text")
         return b"d" + _FLOATS[b"d"].pack(value)
     if isinstance(value, dict):
         for name, item in value.items():
             data.encode_short_string(pieces, name)
-            pieces.append(_encoded(item))
+            pieces.append(_encode_value(item))
     elif isinstance(value, list):
-        pieces.extend(map(_encoded, value))
+        pieces.extend(map(_encode_value, value))
     else:
         data.encode_value(pieces, value)
         return b"".join(pieces)
@@ -66,17 +79,19 @@ def _encoded(value: Any) -> bytes:
     return (b"F" if isinstance(value, dict) else b"A") + _LENGTH.pack(len(content)) + content
 
 
-def _decoded(raw: bytes, at: int) -> tuple[Any, int]:
-    """A value, and where the next one begins."""
-    tag = raw[at : at + 1]
-    if form := _FLOATS.get(tag):
-        return form.unpack_from(raw, at + 1)[0], at + 1 + form.size
+def _decode_value(raw: bytes, offset: int) -> tuple[Any, int]:
+    """Decode the header value that begins at `offset`. Return it, and the offset of the next value."""
+    tag = raw[offset : offset + 1]
+    if float_format := _FLOATS.get(tag):
+        return float_format.unpack_from(raw, offset + 1)[0], offset + 1 + float_format.size
     if tag not in (b"F", b"A"):
-        return data.decode_value(raw, at)  # type: ignore[no-any-return]
-    size, at, fields = _LENGTH.unpack_from(raw, at + 1)[0], at + 1 + _LENGTH.size, []
-    end = at + size
-    while at < end:
-        name, at = data.decode_short_string(raw, at) if tag == b"F" else (None, at)
-        item, at = _decoded(raw, at)
+        return data.decode_value(raw, offset)  # type: ignore[no-any-return]
+    size = _LENGTH.unpack_from(raw, offset + 1)[0]
+    offset = offset + 1 + _LENGTH.size
+    fields = []
+    end = offset + size
+    while offset < end:
+        name, offset = data.decode_short_string(raw, offset) if tag == b"F" else (None, offset)
+        item, offset = _decode_value(raw, offset)
         fields.append((name, item))
-    return dict(fields) if tag == b"F" else [item for _, item in fields], at
+    return dict(fields) if tag == b"F" else [item for _, item in fields], offset

@@ -1,4 +1,8 @@
-"""One fact that the brokers remember for as long as the cluster lives: an exchange that nothing is published to."""
+"""Stores a yes-or-no fact in the brokers, for as long as the cluster lives.
+
+The fact is whether a *landmark* exists: a durable fanout exchange to which nothing is published.
+`tasks/storage/origin.py` uses one to remember that the cluster has had a task database.
+"""
 
 from pika import exceptions as amqp
 from pika.adapters.blocking_connection import BlockingChannel
@@ -10,7 +14,7 @@ NOT_FOUND = 404
 
 
 def declare(servers: Servers, name: str) -> None:
-    """May be repeated. Raises as `through_any` does."""
+    """Create the landmark `name`, unless it exists. Raises as `through_any` does."""
 
     def act(channel: BlockingChannel) -> None:
         channel.exchange_declare(name, "fanout", durable=True)
@@ -19,28 +23,30 @@ def declare(servers: Servers, name: str) -> None:
 
 
 def exists(servers: Servers, name: str) -> bool:
-    """Raises as `through_any` does."""
-    found = False
+    """Tell whether the landmark `name` exists. Raises as `through_any` does."""
+    is_present = False
 
     def act(channel: BlockingChannel) -> None:
-        nonlocal found
+        nonlocal is_present
         if _is_surely_absent(channel.connection.channel(), name):
             return
         try:
             channel.exchange_declare(name, passive=True)
-            found = True
+            is_present = True
         except amqp.ChannelClosedByBroker as error:
             if error.reply_code != NOT_FOUND:
                 raise
 
     through_any(servers, act, f"the exchange {name} cannot be looked up")
-    return found
+    return is_present
 
 
 def _is_surely_absent(channel: BlockingChannel, name: str) -> bool:
-    """A broker logs an error when it is asked for a missing exchange, as it would be at every first start.
+    """Tell whether the landmark is missing, without making the broker log an error.
 
-    Declaring another type succeeds only where there is no landmark. If this is interrupted, the next call tidies up.
+    A passive declaration of a missing exchange logs one, and that would happen at every first start. So this declares
+    the name with another type, which succeeds only if there is no landmark, and deletes it again. If it is interrupted
+    in between, the next call deletes the leftover.
     """
     try:
         channel.exchange_declare(name, "direct", durable=True)

@@ -1,4 +1,8 @@
-"""What travels on the bus: letters in JSON, checked when they arrive, since anybody may write to the exchange."""
+"""Encodes and decodes the messages that travel on the bus, and queues them fairly for the application.
+
+A *letter* is one such message. Its body is a JSON object, and its AMQP properties give its kind, its sender and a
+sequence number. Every letter is validated on arrival, because any account may publish to the bus's exchange.
+"""
 
 import json
 import queue
@@ -13,34 +17,50 @@ from rmqcluster.base.strict_json import parse_json
 from rmqcluster.client.presence import INSTANCE, NAME, PROTOCOL, Peer
 
 LETTER_BYTES_MAX = 64 * 1024
-HELLO, BYE, PUBLISH, ASK, ANSWER, INVALIDATE = "hello", "bye", "publish", "ask", "answer", "invalidate"
+
+# The kinds of letter.
+HELLO = "hello"  # an instance describes itself; it repeats this as its heartbeat
+BYE = "bye"  # an instance is closing
+PUBLISH = "publish"
+ASK = "ask"
+ANSWER = "answer"
+INVALIDATE = "invalidate"  # cached copies of a value are out of date
 KINDS = frozenset({HELLO, BYE, PUBLISH, ASK, ANSWER, INVALIDATE})
 T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
 class Letter:
+    """A message that was received on the bus, and has passed validation."""
+
     kind: str
-    sender: Peer  # only its instance, name and account
-    sequence: int
+    sender: Peer  # only `instance`, `name` and `account` are filled in
+    sequence: int  # each sender numbers its letters from 1, so a gap shows that one was lost
     content: dict[str, Any]
 
 
-def written(content: dict[str, Any]) -> bytes:
-    """Raises ValueError when it is too long, TypeError when it is not made of what JSON knows."""
+def encode_body(content: dict[str, Any]) -> bytes:
+    """Encode a letter's content as JSON.
+
+    Raises ValueError if the result is too long, and TypeError if the content has a value that JSON cannot represent.
+    """
     body = json.dumps(content, allow_nan=False, separators=(",", ":")).encode()
     if len(body) > LETTER_BYTES_MAX:
         raise ValueError(f"{len(body)} bytes are more than the {LETTER_BYTES_MAX} that the bus takes")
     return body
 
 
-def sealed(kind: str, sender: Peer, user: str, sequence: int) -> pika.BasicProperties:
+def build_properties(kind: str, sender: Peer, user: str, sequence: int) -> pika.BasicProperties:
+    """Build the AMQP properties of a letter. `user` is the sender's account, which the broker verifies."""
     headers = {"instance": sender.instance, "name": sender.name, "sequence": sequence, "protocol": PROTOCOL}
     return pika.BasicProperties(type=kind, user_id=user, headers=headers, content_type="application/json")
 
 
-def opened(properties: pika.BasicProperties, body: bytes) -> Letter:
-    """Raises ValueError, with the reason, for what is no letter of this protocol."""
+def decode_message(properties: pika.BasicProperties, body: bytes) -> Letter:
+    """Validate a received AMQP message, and return it as a `Letter`.
+
+    Raises ValueError with a short reason if it is not a letter of this protocol version.
+    """
     headers = properties.headers or {}
     instance, name, sequence = (headers.get(key) for key in ("instance", "name", "sequence"))
     if headers.get("protocol") != PROTOCOL or properties.type not in KINDS:
@@ -64,26 +84,36 @@ def opened(properties: pika.BasicProperties, body: bytes) -> Letter:
     return Letter(properties.type, Peer(instance, name, properties.user_id), sequence, content)
 
 
+# Earlier releases offered these functions under the following names.
+written = encode_body
+sealed = build_properties
+opened = decode_message
+
+
 class FairQueue(Generic[T]):
-    """What waits for one reader, by sender: each sender gets its turn, and has room for `limit` items."""
+    """A thread-safe queue that serves its senders in turn, so that one sender cannot crowd out the others.
+
+    It holds at most `limit` items of each sender.
+    """
 
     def __init__(self, limit: int) -> None:
-        self._limit, self._changed = limit, Condition()
+        self._limit = limit
+        self._changed = Condition()
         self._waiting: dict[str, deque[T]] = {}
         self._closed = False
 
     def put(self, sender: str, item: T) -> bool:
-        """False: this sender has no room left, and the item is dropped."""
+        """Add an item, and return True. If this sender has no room left, drop the item and return False."""
         with self._changed:
-            mine = self._waiting.setdefault(sender, deque())
-            if len(mine) >= self._limit:
+            items = self._waiting.setdefault(sender, deque())
+            if len(items) >= self._limit:
                 return False
-            mine.append(item)
+            items.append(item)
             self._changed.notify()
             return True
 
     def get(self) -> T:
-        """Waits for an item. Raises queue.Empty after `close`."""
+        """Wait for an item, and return it. Raises `queue.Empty` after `close`."""
         with self._changed:
             self._changed.wait_for(lambda: self._waiting or self._closed)
             if self._closed:
@@ -92,10 +122,11 @@ class FairQueue(Generic[T]):
             del self._waiting[sender]
             item = items.popleft()
             if items:
-                self._waiting[sender] = items  # behind all others
+                self._waiting[sender] = items  # Inserting the sender again puts it behind all others.
             return item
 
     def close(self) -> None:
+        """Make every present and future call of `get` raise `queue.Empty`, even if items remain."""
         with self._changed:
             self._closed = True
             self._changed.notify_all()

@@ -1,7 +1,11 @@
-"""What happens to open clients when the process forks or exits."""
+"""Takes care of open clients when the process forks or exits.
+
+At exit, the process waits a few seconds for outstanding confirms and acknowledgements, and logs how many messages may
+be lost. After a fork, the child runs the handlers that clients have registered with `on_fork`.
+"""
 
 import atexit
-import encodings.idna  # noqa: F401 - a child forked while a resolver thread imports this would wait for it for ever
+import encodings.idna  # noqa: F401 - loaded early, because a child forked during a resolver's import would deadlock
 import logging
 import os
 import threading
@@ -17,23 +21,29 @@ from rmqcluster.client.errors import Forked
 
 log = logging.getLogger("rmqcluster.client")
 
-EXIT_SECONDS = 5.0  # half of what `docker stop` allows
-LAST_SECONDS = 1.0  # at least, for what other threads and exit handlers publish after that
+EXIT_SECONDS = 5.0  # the wait at exit: half of what `docker stop` allows
+LAST_SECONDS = 1.0  # the shortest second wait, for what other threads and exit handlers publish after the first
 T = TypeVar("T")
 
 
 class Flushable(Protocol):
+    """A connection that may still have something to send when the process exits."""
+
     def flush(self, seconds: float) -> int:
         """Wait until the broker has read what was queued. Returns how many messages were never sent."""
 
 
-connections: set[Flushable] = set()
-_pending: set[Future[Any]] = set()
+connections: set[Flushable] = set()  # all open connections of this process
+_pending: set[Future[Any]] = set()  # the publishes that have no outcome yet
+# Maps the id of an object and one of its functions to that object. An entry disappears with its object.
 _fork_handlers: WeakValueDictionary[tuple[int, Callable[..., None]], object] = WeakValueDictionary()
 
 
 class PublishFuture(Future[T]):
-    """The outcome of a publish. The process waits for it at exit; a forked child cannot wait for it."""
+    """The future of one publish, for which the process waits at exit.
+
+    In a forked child it would never complete, so waiting for it there raises `Forked`.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -55,17 +65,22 @@ class PublishFuture(Future[T]):
 
 
 def untrack(future: Future[Any]) -> None:
-    """Do not count this future at exit: it is done, or another one stands for its message."""
+    """Stop waiting for this future at exit, because it is done or another future stands for the same message."""
     _pending.discard(future)
 
 
 def on_fork(method: Callable[[], None]) -> None:
-    """Call this bound method in every forked child while its object lives. It must take no lock and start no thread."""
+    """Have a bound method called in every forked child, for as long as its object lives.
+
+    The method must take no lock and start no thread.
+    """
     assert isinstance(method, MethodType), "only a method has an object"
-    _fork_handlers[id(method.__self__), method.__func__] = method.__self__  # WeakMethod can raise at shutdown
+    # A `weakref.WeakMethod` would be simpler, but can raise an exception at shutdown.
+    _fork_handlers[id(method.__self__), method.__func__] = method.__self__
 
 
 def _in_child() -> None:
+    """Forget the parent's publishes and connections, and run the fork handlers."""
     _pending.clear()
     connections.clear()
     for (_, function), owner in list(_fork_handlers.items()):
@@ -73,36 +88,52 @@ def _in_child() -> None:
 
 
 class _ExitFlush:
-    """Runs twice and closes nothing, because other threads and exit handlers may still publish."""
+    """Waits for outstanding messages when the process exits.
+
+    It runs twice: when the main thread ends, and as an `atexit` handler. It closes nothing, because other threads and
+    exit handlers may still publish.
+    """
 
     def __init__(self) -> None:
         self._seconds = EXIT_SECONDS
 
     def after_main_thread(self) -> None:
-        """Children of `multiprocessing` skip `atexit`, and there Python 3.12 cannot start a thread to reconnect."""
-        self.run(report=all(one.daemon or one is threading.current_thread() for one in threading.enumerate()))
+        """Flush when the main thread ends. Give up on what remains only if no other thread keeps the process alive.
+
+        `atexit` alone is not enough: children of `multiprocessing` skip it, and during it Python 3.12 cannot start the
+        thread that a reconnect needs.
+        """
+        self.run(report=all(thread.daemon or thread is threading.current_thread() for thread in threading.enumerate()))
 
     def run(self, report: bool = True) -> None:
+        """Wait for pending publishes, flush the connections, and log how many messages were not confirmed.
+
+        Publishes that fail during the wait are always counted. With `report`, so are the messages that are still
+        waiting, and a later run no longer waits for them.
+        """
         ends_at = time.monotonic() + self._seconds
         done, waiting = wait(_pending.copy(), self._seconds)
-        unsent = {one: one.flush(max(0.0, ends_at - time.monotonic())) for one in connections.copy()}
+        unsent = {
+            connection: connection.flush(max(0.0, ends_at - time.monotonic())) for connection in connections.copy()
+        }
         self._seconds = max(LAST_SECONDS, ends_at - time.monotonic())
-        count = sum(1 for one in done if not one.cancelled() and one.exception() is not None)
+        unconfirmed = sum(1 for future in done if not future.cancelled() and future.exception() is not None)
         if report:
-            count += len(waiting) + sum(unsent.values())
+            unconfirmed += len(waiting) + sum(unsent.values())
             _pending.difference_update(waiting)
-            connections.difference_update(one for one, messages in unsent.items() if messages)
-        if count:
+            connections.difference_update(connection for connection, messages in unsent.items() if messages)
+        if unconfirmed:
             log.warning(
                 "the process exits with %d unconfirmed message(s), which may be lost; "
                 "call close() and check the outcome of each publish before exiting",
-                count,
+                unconfirmed,
             )
 
 
 _exit_flush = _ExitFlush()
 atexit.register(_exit_flush.run)
-with suppress(AttributeError, RuntimeError):  # the latter: imported after the main thread has ended
+# RuntimeError means that this module is being imported after the main thread has ended.
+with suppress(AttributeError, RuntimeError):
     threading._register_atexit(_exit_flush.after_main_thread)  # type: ignore[attr-defined]
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_in_child)

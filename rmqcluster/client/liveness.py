@@ -1,10 +1,10 @@
-"""Decides when to ping a server and when to give it up. Pure: the caller passes the time.
+"""Decides when to ping a server, and when to give up on a silent one. It reads no clock: the caller passes the time.
 
-An AMQP heartbeat timeout is the same in both directions. It must be long, or the broker drops a client that is only
-busy. So the client pings, which shows a hung broker or a dead link much sooner.
+AMQP's heartbeat timeout is the same in both directions. It must be long, or the broker would drop a client that is only
+busy. So the client also pings, which reveals a hung broker or a dead link much sooner.
 
-Leaving returns a consumer's messages and deletes the queue of a bus, so those wait out a grace period. A publisher
-risks only a duplicate, and leaves early.
+Leaving a server requeues a consumer's messages and deletes the queue of a bus, so those clients wait for the whole
+grace period. A publisher risks only a duplicate, so it *leaves early*, after a much shorter silence.
 """
 
 import math
@@ -13,13 +13,17 @@ from collections import deque
 from rmqcluster.client.server import ConnectionTimeouts
 
 PING_SECONDS = 1.0
-TICK_SECONDS = 0.1
-DEPARTURES_MAX = 2  # one from a lost member, and one from a member that still waits for the lost one
+TICK_SECONDS = 0.1  # how often a connection calls `Liveness.tick`
+# One failure can make a client leave twice: the lost member, and then a member that is still waiting for it.
+DEPARTURES_MAX = 2
 DEPARTURES_SECONDS = 30.0
 
 
 class Departures:
-    """When a client last left servers. If it keeps leaving, all are slow, and sending again only adds to their load."""
+    """The times at which a client last left a server.
+
+    If it keeps leaving, all servers are slow, and sending its messages again would only add to their load.
+    """
 
     def __init__(self) -> None:
         self._left_at: deque[float] = deque(maxlen=DEPARTURES_MAX)
@@ -28,36 +32,49 @@ class Departures:
         self._left_at.append(now)
 
     def are_frequent(self, now: float) -> bool:
+        """Tell whether the client has left `DEPARTURES_MAX` servers within the last `DEPARTURES_SECONDS`."""
         return len(self._left_at) == DEPARTURES_MAX and now - self._left_at[0] < DEPARTURES_SECONDS
 
 
 class Liveness:
-    """What is known about one open connection."""
+    """Tracks the pings of one open connection, and how long its server has been silent."""
 
     def __init__(self, timeouts: ConnectionTimeouts) -> None:
         self._timeouts = timeouts
-        self.read_until = -math.inf  # the broker has read all that was sent before this time
+        self.read_until = -math.inf  # The broker has read everything that was sent before this time.
         self._pinged_at = -math.inf
-        self._silent_seconds = self._overdue_seconds = 0.0
+        self._silent_seconds = 0.0  # since anything was received
+        self._overdue_seconds = 0.0  # the same, but only since the server has been able to answer pings
 
     def ping(self, now: float, wanted_at: float = -math.inf) -> bool:
-        """Whether to send a ping now: one at a time, every second, and one after `wanted_at`."""
-        if self.read_until < self._pinged_at or (now < self._pinged_at + PING_SECONDS and wanted_at < self._pinged_at):
+        """Tell whether to send a ping now, and if so, record that it is being sent.
+
+        Only one ping is outstanding at a time. The next is due after a second, or at once if none was sent after
+        `wanted_at`.
+        """
+        awaits_answer = self.read_until < self._pinged_at
+        is_too_soon = now < self._pinged_at + PING_SECONDS and wanted_at < self._pinged_at
+        if awaits_answer or is_too_soon:
             return False
         self._pinged_at = now
         return True
 
     def pong(self) -> None:
+        """Record that the server has answered the outstanding ping."""
         self.read_until = self._pinged_at
 
     @property
     def is_overdue(self) -> bool:
-        """Has the server been silent for longer than a publisher would wait?"""
+        """Whether the server has been silent for longer than a publisher would wait."""
         return self._overdue_seconds > self._timeouts.silence_seconds
 
     def tick(self, seconds: float, *, heard: bool, can_answer: bool, leaves_early: bool = False) -> str:
-        """Why the server is given up, or "". While it cannot answer a ping, its heartbeats are enough."""
-        seconds = min(seconds, 2 * TICK_SECONDS)  # a thread that could not run has not listened
+        """Record that `seconds` have passed. Return the reason for giving up on the server, or "" to stay.
+
+        `heard` says whether any bytes arrived in that time. `can_answer` is false while the server cannot answer pings,
+        as during an alarm. It then only has to keep sending AMQP heartbeats.
+        """
+        seconds = min(seconds, 2 * TICK_SECONDS)  # Time in which this thread could not run is not the server's silence.
         self._silent_seconds = 0.0 if heard else self._silent_seconds + seconds
         self._overdue_seconds = self._overdue_seconds + seconds if can_answer and not heard else 0.0
         timeouts = self._timeouts

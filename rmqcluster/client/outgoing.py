@@ -1,4 +1,4 @@
-"""A message between `publish` and its outcome."""
+"""The state that a `Publisher` keeps for each message, from `publish` until the message has an outcome."""
 
 from concurrent.futures import Future
 from dataclasses import dataclass
@@ -9,43 +9,49 @@ import pika
 from rmqcluster.client.errors import Nacked, Refused, Unknown, Unsent
 from rmqcluster.client.refusals import as_text
 
-SLOW_BYTES_PER_SECOND = 100_000
+SLOW_BYTES_PER_SECOND = 100_000  # the upload speed that a first try allows for
 
 
 def upload_seconds(size: int, tries: int = 1) -> float:
-    """How long a body may take to reach the broker. Each further try allows for a link that is four times slower.
+    """Return how long a body of `size` bytes may take to reach the broker.
 
-    Progress cannot be measured here: buffers and proxies accept megabytes long before the broker gets them.
+    Each further try, up to the fourth, allows for a link that is four times slower. The time has to be estimated,
+    because progress cannot be measured: buffers and proxies accept megabytes long before the broker gets them.
     """
     return size / SLOW_BYTES_PER_SECOND * 4.0 ** min(tries - 1, 3)
 
 
 @dataclass(slots=True, eq=False)
 class Outgoing:
-    """What to send, until when, and what became of the tries so far."""
+    """A message to publish, with its deadlines and the results of its tries. Times are on the monotonic clock."""
 
     exchange: str
     routing_key: str
     body: bytes
     properties: pika.BasicProperties
-    ends_at: float
+    ends_at: float  # the deadline for its outcome
     future: Future[Any]
-    send_by: float
+    send_by: float  # the deadline for its first try
     mandatory: bool = True
     tries: int = 0
-    nacked: bool = False  # the last word on it
-    unanswered: bool = False  # there was a try that nobody answered: it may be in its queue
-    crashes: int = 0  # connections that the broker closed with an error while only this one was in flight
-    ended: bool = False  # it has its outcome; the connection's thread may outlive `close`
-    returned: str = ""
-    not_before: float = 0.0
-    sent_at: float = 0.0
+    nacked: bool = False  # the broker has answered a try with a nack
+    unanswered: bool = False  # a try got no answer, so the message may be in its queue
+    crashes: int = 0  # how often the broker closed the connection with an error that was blamed on this message
+    # It already has its outcome. This is checked because the connection's thread may outlive `close`.
+    ended: bool = False
+    returned: str = ""  # why the broker returned the current try as unroutable, if it did
+    not_before: float = 0.0  # the earliest time for the next try
+    sent_at: float = 0.0  # the time of the latest try
 
     def is_late(self, now: float) -> bool:
+        """Tell whether its deadline has passed: `send_by` if it was never sent, and `ends_at` otherwise."""
         return now >= (self.ends_at if self.tries else self.send_by)
 
     def matches(self, method: Any, properties: pika.BasicProperties, body: bytes) -> bool:
-        """Is this the message that the broker returned? One whose properties pika cannot decode has no id."""
+        """Tell whether this is the message that the broker has returned.
+
+        A returned message has no id if pika cannot decode its properties, so a missing id matches too.
+        """
         return (
             properties.message_id in (self.properties.message_id, None)
             and as_text(method.exchange) == as_text(self.exchange)
@@ -54,7 +60,11 @@ class Outgoing:
         )
 
     def failure(self, why: str, refused: Refused | None) -> Exception:
-        """The outcome if it is given up now."""
+        """Return the exception that the caller gets if the message is given up now.
+
+        `why` is the text for an `Unsent` or `Unknown`. `refused` is the refusal that keeps the message from being sent,
+        if there is one. After an unanswered try the outcome is always `Unknown`, because that try may have arrived.
+        """
         message_id = self.properties.message_id
         if refused is not None and not self.unanswered:
             return refused

@@ -1,4 +1,4 @@
-"""A password that follows its file, so that a rotation needs no restart."""
+"""A password that is read again from its file, so that an application needs no restart when it is rotated."""
 
 from contextlib import suppress
 from pathlib import Path
@@ -7,7 +7,11 @@ from rmqcluster.base.config.secrets import read_secret_file
 
 
 class FilePassword(str):
-    """The password as it was first read. A `str`, so that a `Server` keeps it until it is given another one."""
+    """A password that remembers which file it came from. As a string, it is the value that was first read.
+
+    It subclasses `str` so that it fits into `Server.password`, and survives copies of the `Server` that keep the
+    password.
+    """
 
     __slots__ = ("_last", "_path")
     _last: str
@@ -15,12 +19,14 @@ class FilePassword(str):
 
     @classmethod
     def of(cls, text: str, path: Path) -> "FilePassword":
-        found = cls(text)
-        found._last, found._path = text, path
-        return found
+        """Return the password `text`, which was read from the file `path`."""
+        password = cls(text)
+        password._last = text
+        password._path = path
+        return password
 
     def current(self) -> str:
-        """What the file holds now; the last good value while it is missing or empty."""
+        """Return the password that the file holds now, or the last good one while the file is missing or empty."""
         with suppress(ValueError):
             self._last, _ = read_secret_file(self._path)
         return self._last

@@ -1,4 +1,8 @@
-"""pika's connection, with the changes that need its internals."""
+"""Subclasses of pika's connection, with the changes that depend on pika's private methods.
+
+They batch writes, leave the detection of a silent server to `connection.py`, support floats in headers, and survive
+messages whose properties pika cannot decode.
+"""
 
 import logging
 import struct
@@ -15,28 +19,35 @@ from rmqcluster.client import headers
 
 log = logging.getLogger("rmqcluster.client")
 
-BATCH_BYTES = 64 * 1024  # pika copies the rest of a buffer after each partial write
-PROPERTIES_BYTES_MAX = 1024 * 1024  # AMQP 0-9-1 allows one frame of 128 KiB, but other protocols publish, too
-_HEADER_FRAME = struct.Struct(">BHLLQ")  # type, channel, size, class and weight, size of the body
+BATCH_BYTES = 64 * 1024  # Batches are kept small, because pika copies the rest of a buffer after each partial write.
+# AMQP 0-9-1 limits properties to one frame of 128 KiB, but publishers of other protocols can exceed that.
+PROPERTIES_BYTES_MAX = 1024 * 1024
+_HEADER_FRAME = struct.Struct(">BHLLQ")  # frame type, channel, frame size, class and weight, body size
 
 
 class UnreadProperties(pika.BasicProperties):  # type: ignore[misc]
-    """Empty, in place of those that could not be decoded."""
+    """Empty properties, which take the place of those that could not be decoded."""
 
 
 class _HeartbeatSender(HeartbeatChecker):  # type: ignore[misc]  # pika has no types
-    connection_is_idle = False  # pika counts only whole frames, and takes a stall of this process for silence
+    """Sends heartbeats, but never closes the connection because the server's are missing."""
+
+    # pika's own check counts only whole frames, and mistakes a stall of this process for the server's silence.
+    connection_is_idle = False
 
 
 class PikaConnection(SelectConnection):  # type: ignore[misc]
-    """Leaves it to its owner to decide when the server is silent."""
+    """A connection that records when bytes arrive, and leaves it to its user to decide that the server is silent."""
 
-    has_heard = False  # since the owner last reset it
-    downloaded_at = 0.0  # when a part of a frame last arrived
+    has_heard = False  # whether any bytes have arrived since `Connection` last reset this
+    downloaded_at = 0.0  # when a read last ended in the middle of a frame, as it does during a large download
     _batch: bytearray | None = None
 
     def batched(self, send: Callable[[], None]) -> None:
-        """Call `send`, and write its frames together. pika makes a system call for each frame, three for a message."""
+        """Call `send`, and write the frames that it produces together.
+
+        Otherwise pika makes a system call for each frame, which is three for each message.
+        """
         batch = self._batch = bytearray()
         try:
             send()
@@ -46,11 +57,11 @@ class PikaConnection(SelectConnection):  # type: ignore[misc]
                 super()._adapter_emit_data(bytes(batch))
 
     def give_up(self, why: str) -> None:
-        """End it without a word to a server that would not hear it."""
+        """Drop the connection without AMQP's closing handshake, which a silent server would not answer."""
         self._terminate_stream(amqp.StreamLostError(why))
 
     def release_socket(self) -> None:
-        """Close this process's descriptor. Unlike a shutdown, that leaves the connection to the parent process."""
+        """Close a forked child's copy of the socket. Unlike a shutdown, this leaves the parent's connection intact."""
         if sock := getattr(self._transport, "_sock", None):
             sock.close()
 
@@ -73,19 +84,27 @@ class PikaConnection(SelectConnection):  # type: ignore[misc]
             self.downloaded_at = time.monotonic()
 
     def _output_marshaled_frames(self, marshaled_frames: Sequence[bytes]) -> None:
-        """Properties cannot be split over frames, and the broker ends a connection that sends too large a frame."""
+        """Send the frames, or raise ValueError if one exceeds `frame_max`.
+
+        Properties cannot be split over several frames, and the broker closes a connection that sends too large a frame.
+        """
         if (size := max(map(len, marshaled_frames))) > self.params.frame_max:
             raise ValueError(f"properties and headers take {size} bytes, but frame_max is {self.params.frame_max}")
         super()._output_marshaled_frames(marshaled_frames)
 
     def _send_message(self, channel_number: int, method_frame: Any, content: tuple[Any, bytes]) -> None:
+        """Send a message, and encode its headers ourselves if pika cannot, as when they contain a float."""
         try:
             super()._send_message(channel_number, method_frame, content)
-        except amqp.UnsupportedAMQPFieldException:  # nothing was sent
+        except amqp.UnsupportedAMQPFieldException:  # pika raises this before it sends anything.
             super()._send_message(channel_number, method_frame, (headers.WithFloats(content[0]), content[1]))
 
     def _read_frame(self) -> Any:
-        """A message whose properties pika cannot decode arrives without them, or it would end every connection."""
+        """Decode the next frame, and restore the floats in its headers.
+
+        Properties that are too large or cannot be decoded are left out. Otherwise their message would break every
+        connection to which it is delivered.
+        """
         buffer = self._frame_buffer
         if len(buffer) > PROPERTIES_BYTES_MAX and buffer[0] == pika.spec.FRAME_HEADER:
             size = _HEADER_FRAME.unpack_from(buffer)[2]
@@ -103,14 +122,17 @@ class PikaConnection(SelectConnection):  # type: ignore[misc]
 
 
 class BriefConnection(PikaConnection):
-    """For a `BlockingConnection`, which has no owner to watch the server."""
+    """The connection inside a short-lived `BlockingConnection`.
+
+    It keeps pika's heartbeat check, because nothing else watches its server.
+    """
 
     def _create_heartbeat_checker(self) -> HeartbeatChecker:
         return SelectConnection._create_heartbeat_checker(self)
 
 
 def _without_properties(buffer: bytes, why: str) -> tuple[int, pika.frame.Header]:
-    """The size of the header frame that begins the buffer, and that frame."""
+    """Skip the header frame that begins `buffer`. Return its size, and a replacement with empty properties."""
     log.warning("the properties of a message cannot be read, and are left out: %s", why)
     _, channel, size, _, body_size = _HEADER_FRAME.unpack_from(buffer)
     consumed = pika.spec.FRAME_HEADER_SIZE + size + pika.spec.FRAME_END_SIZE

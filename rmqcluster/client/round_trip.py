@@ -1,4 +1,7 @@
-"""Can a client work? One confirmed message through its own exchange and quorum queue and back."""
+"""The check with which `rmqcluster doctor` finds out whether a client can work.
+
+It declares a temporary exchange and quorum queue, publishes one message with a confirm, and reads it back.
+"""
 
 import ssl
 import uuid
@@ -14,13 +17,18 @@ from rmqcluster.base.config.secrets import spellings
 from rmqcluster.base.config.settings import Account
 from rmqcluster.errors import BrokerUnavailable
 
-ANSWER_SECONDS = 5.0  # for each step of the connection
+ANSWER_SECONDS = 5.0  # the timeout for each stage of connecting, and for being blocked by an alarm
 TOTAL_SECONDS = 20.0
-EXPIRES_MILLISECONDS = 60_000  # so that a killed client leaves nothing behind
-CONNECT, DECLARE, PUBLISH, READ = "connect", "declare a quorum queue", "publish with a confirm", "read its message back"
+EXPIRES_MILLISECONDS = 60_000  # The queue expires, so that a killed check leaves nothing behind.
+
+# The steps of the check. Each completes the sentence "could not …".
+CONNECT = "connect"
+DECLARE = "declare a quorum queue"
+PUBLISH = "publish with a confirm"
+READ = "read its message back"
 DONE = ""
 
-# What an error means, and what to do; the first match wins.
+# Each row has a kind of error, what it means, and what to do about it. The first row that matches is used.
 _CAUSES: tuple[tuple[type[Exception] | tuple[type[Exception], ...], str, str], ...] = (
     (
         amqp.ProbableAuthenticationError,
@@ -58,7 +66,7 @@ _CAUSES: tuple[tuple[type[Exception] | tuple[type[Exception], ...], str, str], .
 
 
 class ClientFailed(BrokerUnavailable):
-    """A client could not do one of its steps; `fix` says what to do."""
+    """A step of the round trip has failed. `fix` tells the operator what to do."""
 
     def __init__(self, step: str, cause: str, fix: str) -> None:
         super().__init__(f"could not {step}: {cause}")
@@ -66,7 +74,10 @@ class ClientFailed(BrokerUnavailable):
 
 
 class RoundTrip:
-    """One attempt, in its own thread: pika waits for a confirm without a timeout."""
+    """One attempt at the round trip.
+
+    It runs on a thread of its own, because pika waits for a confirm without a timeout.
+    """
 
     def __init__(self, host: str, port: int, vhost: str, account: Account, tls: ssl.SSLContext | None = None) -> None:
         self._parameters = pika.ConnectionParameters(
@@ -79,18 +90,19 @@ class RoundTrip:
             ssl_options=pika.SSLOptions(tls, host) if tls else None,
             client_properties={"connection_name": "rmqcluster doctor"},
         )
-        self._logins = [pika.PlainCredentials(account.name, one) for one in spellings(account.password.value)]
-        self._queue = f"{account.name}.rmqcluster-{uuid.uuid4().hex[:8]}"  # a name that the account may declare
+        self._logins = [pika.PlainCredentials(account.name, password) for password in spellings(account.password.value)]
+        # An account may declare names that begin with its own.
+        self._queue = f"{account.name}.rmqcluster-{uuid.uuid4().hex[:8]}"
         self._step = CONNECT
         self._error: Exception | None = None
 
     def check(self) -> None:
-        """Return when the message came back. Raises ClientFailed, after `TOTAL_SECONDS` at the latest."""
+        """Make the round trip. Raises `ClientFailed` if a step fails, or if it takes longer than `TOTAL_SECONDS`."""
         thread = Thread(target=self._run, name="round trip", daemon=True)
         thread.start()
         thread.join(TOTAL_SECONDS)
         if self._error is not None:
-            cause, fix = next((words, fix) for kind, words, fix in _CAUSES if isinstance(self._error, kind))
+            cause, fix = next((meaning, fix) for kind, meaning, fix in _CAUSES if isinstance(self._error, kind))
             raise ClientFailed(self._step, f"{cause} ({self._error!r})", fix) from self._error
         if self._step != DONE:
             fix = "see `rmqcluster status`: a queue without its majority confirms nothing"
@@ -104,17 +116,19 @@ class RoundTrip:
             self._error = error
 
     def _connect(self) -> pika.BlockingConnection:
-        """The broker may store the password with the line end of its file."""
-        *firsts, last = self._logins
-        for login in firsts:
+        """Connect, and try each spelling of the password: the broker may store it with its file's carriage return."""
+        *earlier_logins, last_login = self._logins
+        for login in earlier_logins:
             self._parameters.credentials = login
             with suppress(amqp.ProbableAuthenticationError, amqp.AuthenticationError):
                 return pika.BlockingConnection(self._parameters)
-        self._parameters.credentials = last
+        self._parameters.credentials = last_login
         return pika.BlockingConnection(self._parameters)
 
     def _send_and_receive(self, channel: BlockingChannel) -> None:
-        name, text = self._queue, self._queue.encode()
+        """Run the steps after connecting. `_step` always names the current one, for the error message."""
+        name = self._queue
+        sent_body = self._queue.encode()
         self._step = DECLARE
         channel.exchange_declare(name, auto_delete=True)
         channel.queue_declare(
@@ -123,10 +137,10 @@ class RoundTrip:
         channel.queue_bind(name, name)
         self._step = PUBLISH
         channel.confirm_delivery()
-        channel.basic_publish(name, name, text, pika.BasicProperties(delivery_mode=2), mandatory=True)
+        channel.basic_publish(name, name, sent_body, pika.BasicProperties(delivery_mode=2), mandatory=True)
         self._step = READ
-        _, _, found = channel.basic_get(name, auto_ack=True)
-        channel.queue_delete(name)  # its exchange goes with it
-        if found != text:
+        _, _, received_body = channel.basic_get(name, auto_ack=True)
+        channel.queue_delete(name)  # This also removes the exchange, which is declared with auto-delete.
+        if received_body != sent_body:
             raise amqp.AMQPError("another message came back")
         self._step = DONE

@@ -1,4 +1,8 @@
-"""The address of a broker, and what stands for several: a name in DNS, or a supervisor that is asked."""
+"""`Server`, the address of a broker, and the functions that parse addresses and look them up.
+
+An address may stand for several brokers: `dns+amqp://name` for all addresses of a DNS name, and `http://host` for the
+members that the supervisor on that host lists.
+"""
 
 import http.client
 import re
@@ -12,29 +16,30 @@ from rmqcluster.errors import ConfigurationError
 
 PORTS = {"amqp": 5672, "amqps": 5671}
 SUPERVISOR_PORT = 15680
-ASK_SECONDS = 1.0
+ASK_SECONDS = 1.0  # the default timeout for a DNS lookup or a request to a supervisor
 HEARTBEAT_SECONDS_MAX = 3600
 ANSWER_BYTES_MAX = 1024 * 1024
-LEAVING = ("drained", "stopping")  # states of members that run but take no clients
+LEAVING = ("drained", "stopping")  # the states of members that are running, but take no clients
 ALLOWED = (
     "amqp://user@host:port/vhost, amqps://…, dns+amqp://name or http://supervisor; special characters percent-encoded"
 )
 OPTIONS = "?heartbeat=SECONDS (1 to 3600) and &connection_timeout=MILLISECONDS (100 to 600000)"
-# A separator counts only before the next scheme: a password may contain one.
+# Matches the separators between addresses. They count only before a scheme, as a password may contain them.
 _BETWEEN = re.compile(r"(?<![\s,;])[\s,;]+(?=[A-Za-z+]+://)")
-# What is left of a list in which an address lacks its scheme: a comma outside of the password, or a line break.
+# Matches an entry that is really several addresses, of which the later ones lack a scheme. Such an entry has a
+# comma outside its password, or a line break.
 _JOINED = re.compile(r"[\x00-\x1f]|@.*,|^[^:]*://[^:]*,|^[^@]*,[^@]*$")
 
 
 @dataclass(frozen=True, slots=True)
 class ConnectionTimeouts:
-    """The limits of one attempt to connect, and of the connection that follows."""
+    """The timeouts for one attempt to connect, and for the connection that results."""
 
-    silence_seconds: float = 2.5  # until a publisher leaves early
+    silence_seconds: float = 2.5  # how long a publisher normally waits for a silent server
     heartbeat_seconds: int = 10
-    connect_seconds: float = 10.0  # TCP, TLS and login together
-    tcp_seconds: float = 2.5
-    grace_seconds: float = 15.0  # the silence that is tolerated unless a publisher leaves early
+    connect_seconds: float = 10.0  # for the TCP handshake, TLS and the login together
+    tcp_seconds: float = 2.5  # for the TCP handshake alone
+    grace_seconds: float = 15.0  # how long all other clients wait for a silent server
 
 
 DEFAULT_TIMEOUTS = ConnectionTimeouts()
@@ -42,7 +47,13 @@ DEFAULT_TIMEOUTS = ConnectionTimeouts()
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """One broker, and how to log in there."""
+    """The address of a broker, and the account with which to log in there.
+
+    - With `every`, it stands for all the addresses to which `host` resolves.
+    - With a `supervisor_port`, it stands for all the members that the supervisor at `host` and that port lists.
+    - `name` is the name to expect in the broker's TLS certificate, if that is not `host`.
+    - `heartbeat_seconds` and `connect_seconds` override those of `Servers`, for this server only.
+    """
 
     host: str
     port: int = PORTS["amqp"]
@@ -50,10 +61,10 @@ class Server:
     password: str = field(default="guest", repr=False)
     vhost: str = "/"
     tls: bool = False
-    every: bool = False  # stands for all addresses of its name
-    supervisor_port: int = 0  # stands for all members that the supervisor there lists
-    name: str = ""  # that `host` is an address of, for its certificate
-    heartbeat_seconds: int | None = None  # these two override what `Servers` has
+    every: bool = False
+    supervisor_port: int = 0
+    name: str = ""
+    heartbeat_seconds: int | None = None
     connect_seconds: float | None = None
 
     def __post_init__(self) -> None:
@@ -65,7 +76,7 @@ class Server:
 
 
 def check_timeouts(heartbeat_seconds: int | None, **others: float | None) -> None:
-    """Raises ConfigurationError for what pika would only refuse on the connection's thread."""
+    """Raise ConfigurationError for an invalid timeout. pika would refuse it only later, on the connection's thread."""
     if heartbeat_seconds is not None and not (
         isinstance(heartbeat_seconds, int) and 1 <= heartbeat_seconds <= HEARTBEAT_SECONDS_MAX
     ):
@@ -76,53 +87,60 @@ def check_timeouts(heartbeat_seconds: int | None, **others: float | None) -> Non
 
 
 def parse_servers(text: str, fallback: Server, setting: str) -> list[Server]:
-    """Addresses separated by commas, semicolons, spaces or line breaks; a line that begins with # is a comment.
+    """Parse a list of addresses. What an address leaves out is taken from `fallback`.
 
-    Raises ConfigurationError, which names the `setting` and the position of the address.
+    Addresses are separated by commas, semicolons, spaces or line breaks, and a line that begins with # is a comment.
+    Raises ConfigurationError, which names the `setting` and the position of the invalid address.
     """
     lines = (line for line in text.splitlines() if not line.lstrip().startswith("#"))
     urls = _BETWEEN.split("\n".join(lines).strip(" \t\n,;"))
-    found = []
+    servers = []
     for number, url in enumerate(urls, 1):
-        what = f"{setting}: entry {number}" if len(urls) > 1 else f"{setting}: its value"
+        subject = f"{setting}: entry {number}" if len(urls) > 1 else f"{setting}: its value"
         if _JOINED.search(url):
-            raise ConfigurationError(f"{what} is not one address; begin each with its scheme, as in {ALLOWED}")
-        found.append(parse_server(url, fallback, what))
-    return found
+            raise ConfigurationError(f"{subject} is not one address; begin each with its scheme, as in {ALLOWED}")
+        servers.append(parse_server(url, fallback, subject))
+    return servers
 
 
 def parse_server(url: str, fallback: Server, what: str = "this") -> Server:
-    """What the URL does not say is as in `fallback`.
+    """Parse one address. What the URL leaves out is taken from `fallback`.
 
-    Raises ConfigurationError without any part of the URL: in a malformed one, any part may be the password.
+    Raises ConfigurationError, whose message calls the address `what`. The message quotes no part of the URL, because in
+    a malformed one any part may be the password.
     """
     try:
         parts = urlsplit(url.strip())
-        every, scheme = parts.scheme.startswith("dns+"), parts.scheme.removeprefix("dns+")
-        asks = parts.scheme == "http"
-        if (scheme not in PORTS and not asks) or not parts.hostname or parts.fragment:
+        every = parts.scheme.startswith("dns+")
+        scheme = parts.scheme.removeprefix("dns+")
+        is_supervisor = parts.scheme == "http"
+        if (scheme not in PORTS and not is_supervisor) or not parts.hostname or parts.fragment:
             raise ValueError
         if re.search(r"""[\s,;"']""", parts.hostname) or has_cut_password(url):
             raise ValueError
-        port, fallback = parts.port, _with_options(fallback, parts.query)
+        port = parts.port
+        fallback = _with_options(fallback, parts.query)
     except ValueError:
         options = f"; the only options are {OPTIONS}" if "?" in url else ""
         raise ConfigurationError(f"{what} is not the address of a server; give {ALLOWED}{options}") from None
     return replace(
         fallback,
         host=parts.hostname,
-        port=PORTS["amqp"] if asks else port or PORTS[scheme],
+        port=PORTS["amqp"] if is_supervisor else port or PORTS[scheme],
         user=unquote(parts.username) if parts.username else fallback.user,
         password=unquote(parts.password) if parts.password else fallback.password,
         vhost=unquote(parts.path[1:]) if len(parts.path) > 1 else fallback.vhost,
         tls=scheme == "amqps",
         every=every,
-        supervisor_port=(port or SUPERVISOR_PORT) if asks else 0,
+        supervisor_port=(port or SUPERVISOR_PORT) if is_supervisor else 0,
     )
 
 
 def _with_options(server: Server, query: str) -> Server:
-    """Names and units are those of RabbitMQ's URI query parameters. Raises ValueError."""
+    """Return `server` with the options of a URL's query applied. Raises ValueError for an invalid option.
+
+    The names and units are those of RabbitMQ's URI query parameters.
+    """
     for name, value in parse_qsl(query, keep_blank_values=True):
         if name == "heartbeat":
             server = replace(server, heartbeat_seconds=whole_number(1, HEARTBEAT_SECONDS_MAX)(value))
@@ -134,7 +152,10 @@ def _with_options(server: Server, query: str) -> Server:
 
 
 def look_up(server: Server, seconds: float = ASK_SECONDS) -> list[Server]:
-    """The brokers that it stands for now, itself when it is one. Raises OSError when nobody says."""
+    """Return the brokers that an address currently stands for. A plain address stands only for itself.
+
+    Raises OSError if DNS or the supervisor gives no usable answer within `seconds`.
+    """
     if server.supervisor_port:
         plain = replace(server, supervisor_port=0)
         encrypted = replace(plain, port=PORTS["amqps"], tls=True)
@@ -146,14 +167,19 @@ def look_up(server: Server, seconds: float = ASK_SECONDS) -> list[Server]:
 
 
 def _members(server: Server, seconds: float) -> dict[str, bool]:
-    """Hosts of the members that take clients, or of all when none is known to; and whether each has only TLS."""
+    """Ask a supervisor for the members. Return each one's host, and whether it accepts only TLS.
+
+    Members that take no clients are left out, unless that would leave none.
+    """
     try:
         connection = TimedConnection(server.host, server.supervisor_port, timeout=seconds)
-        _, text = ask(connection, "GET", "/status", most_bytes=ANSWER_BYTES_MAX)
-        rows = {str(row["node"]).partition("@")[2]: row for row in parse_json(text)["members"]}
+        _, body = ask(connection, "GET", "/status", most_bytes=ANSWER_BYTES_MAX)
+        rows = {str(row["node"]).partition("@")[2]: row for row in parse_json(body)["members"]}
     except (http.client.HTTPException, ValueError, LookupError, TypeError) as error:
         raise OSError(f"{server.host}:{server.supervisor_port} does not answer like a supervisor") from error
     if not rows:
         raise OSError(f"{server.host}:{server.supervisor_port} knows no member yet")
-    taking = [host for host, row in rows.items() if row.get("running") is not False and row.get("state") not in LEAVING]
-    return {host: rows[host].get("tls") == "only" for host in taking or rows}
+    serving_hosts = [
+        host for host, row in rows.items() if row.get("running") is not False and row.get("state") not in LEAVING
+    ]
+    return {host: rows[host].get("tls") == "only" for host in serving_hosts or rows}

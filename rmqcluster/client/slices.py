@@ -1,7 +1,11 @@
-"""Messages with the same key are processed in their order, one at a time, by one of many runners.
+"""`Slices`: has the messages of each key processed in order, one at a time, by one of many processes.
 
-The keys are dealt to a fixed number of slices, each a queue with a single active consumer. Every runner subscribes to
-all of them, so that the next one takes over as soon as the broker misses one.
+The keys are hashed to a fixed number of *slices*, each a queue with a single active consumer. The consuming processes
+are the *runners*. Every runner subscribes to all slices, so the broker switches to the next runner as soon as it loses
+one. Runners find each other on the bus, and all compute the same owner for each slice.
+
+To keep the order while publishing, only one message of a key is in flight at a time. The others wait in that key's
+*line*.
 """
 
 import threading
@@ -31,32 +35,38 @@ from rmqcluster.client.topology import messages_in, suppress_missing, through_an
 from rmqcluster.errors import ConfigurationError
 
 SLICES_MAX = 100
-TICK_SECONDS = 0.1
-DEAD = "dead"
+TICK_SECONDS = 0.1  # how often the deadlines of waiting messages are checked
+DEAD = "dead"  # the routing key of dead letters, and the end of their queue's name
 
 
 def slice_of(key: str, count: int) -> int:
-    """Stable for ever, on every machine."""
+    """Return the number of a key's slice. The result must be the same on every machine and in every release."""
     return int(sha256(key.encode()).hexdigest()[:8], 16) % count
 
 
-@lru_cache(maxsize=16)  # asked for every message
+@lru_cache(maxsize=16)  # A runner calls this for every message.
 def owners(slice_queues: tuple[str, ...], runners: tuple[str, ...]) -> Mapping[str, str]:
-    """Whose each slice is: everybody finds the same, nobody has more than a share, and few move when one comes."""
-    room = dict.fromkeys(runners, 0)
-    share = -(-len(slice_queues) // max(1, len(room)))
-    found = {}
-    for name in slice_queues:
-        able = [runner for runner, taken in room.items() if taken < share]
-        found[name] = max(able, key=lambda runner: sha256(f"{runner} {name}".encode()).digest())
-        room[found[name]] += 1
-    return found
+    """Assign each slice to a runner, and return the runner for each slice's queue.
+
+    This is rendezvous hashing with a cap: every process computes the same result, no runner gets more than its share,
+    and few slices move when a runner joins.
+    """
+    slice_counts = dict.fromkeys(runners, 0)
+    share = -(-len(slice_queues) // max(1, len(slice_counts)))  # rounded up
+    owner_of = {}
+    for queue in slice_queues:
+        candidates = [runner for runner, count in slice_counts.items() if count < share]
+        owner_of[queue] = max(candidates, key=lambda runner: sha256(f"{runner} {queue}".encode()).digest())
+        slice_counts[owner_of[queue]] += 1
+    return owner_of
 
 
 @dataclass(frozen=True, slots=True)
 class _Message:
+    """A message that is in flight, or waits in the line of its key."""
+
     key: str
-    slice: str  # its number
+    slice: str  # the slice's number, which is the routing key
     body: bytes | str
     properties: pika.BasicProperties
     ends_at: float
@@ -64,10 +74,10 @@ class _Message:
 
 
 class Slices:
-    """`count` slices under a `name` of this account. The count is given once: another one is refused later.
+    """Spreads messages over several queues by key, so that those with the same key are handled in order.
 
-    `declare` has to be called once, by anybody. All methods may be called from any thread. Runners meet on the
-    `bus`, by default that of the same servers.
+    The queues are the *slices*, and the processes that consume them are the *runners*. Some process has to call
+    `declare` once. All methods may be called from any thread.
     """
 
     def __init__(
@@ -78,24 +88,36 @@ class Slices:
         bus: BusSettings | None = None,
         in_flight: int = 1000,
     ) -> None:
+        """Describe the slices. This neither connects nor declares anything.
+
+        - `name` names the exchange and the queues. The account's name is put in front of it.
+        - `count` is the number of slices, from 1 to 100. It cannot change once they are declared.
+        - `servers` defaults to `configured()`.
+        - `bus` is where the runners find each other. The default is the bus on `servers` if those are given, and
+          otherwise `configured_bus()`.
+        - `in_flight` is how many messages may be unconfirmed. Beyond that, `publish` blocks.
+        """
         if not 0 < count <= SLICES_MAX:
             raise ConfigurationError(f"{count} slices are not possible; give 1 to {SLICES_MAX}")
         self._servers = servers or configured()
         self._bus = bus or (configured_bus() if servers is None else BusSettings(servers))
-        self.name, self.count = f"{self._servers.listed[0].user}.{name}", count
+        self.name = f"{self._servers.listed[0].user}.{name}"
+        self.count = count
         self.exchange = f"{self.name}.slices"
         self.queues = tuple(self._queue(number) for number in range(count))
-        self.dead = f"{self.exchange}.{DEAD}"  # messages that were given up, or failed too often
-        self._in_flight, self._closed = in_flight, False
-        self._stopped: set[str] = set()
+        self.dead = f"{self.exchange}.{DEAD}"  # the queue for messages that were given up, or failed too often
+        self._in_flight = in_flight
+        self._closed = False
+        self._stopped: set[str] = set()  # the keys that have had a failed publish, until `resume`
         self._reset()
         on_fork(self._reset)
 
     def _reset(self) -> None:
-        """What a forked child must not share with its parent."""
-        self._room, self._is_over = threading.Semaphore(self._in_flight), threading.Event()
-        self._lock = threading.Lock()  # guards the two below, `_stopped` and `_closed`
-        self._lines: dict[str, deque[_Message]] = {}  # by key: the first one is under way
+        """Set up the state that belongs to one process. A forked child calls this again, to start afresh."""
+        self._room = threading.Semaphore(self._in_flight)  # each message takes one unit, until it has an outcome
+        self._is_over = threading.Event()  # ends the thread that watches the deadlines
+        self._lock = threading.Lock()  # guards the two attributes below, `_stopped` and `_closed`
+        self._lines: dict[str, deque[_Message]] = {}  # each key's unconfirmed messages; only the first is in flight
         self._publisher: Publisher | None = None
 
     def _queue(self, number: int) -> str:
@@ -104,21 +126,22 @@ class Slices:
     def declare(self) -> None:
         """Declare the exchange and the queues. Raises ConfigurationError if they exist with another count."""
 
-        def all_of_them(channel: BlockingChannel) -> None:
+        def declare_all(channel: BlockingChannel) -> None:
             quorum = {"x-queue-type": "quorum"}
-            given_up = {"x-dead-letter-exchange": self.exchange, "x-dead-letter-routing-key": DEAD}
+            dead_lettering = {"x-dead-letter-exchange": self.exchange, "x-dead-letter-routing-key": DEAD}
             channel.exchange_declare(self.exchange, "direct", durable=True)
             channel.queue_declare(self.dead, durable=True, arguments=quorum)
             bind(channel, self.dead, self.exchange, DEAD)
-            for number in reversed(range(self.count)):  # so that the first one stands for all
-                arguments = {**quorum, **given_up, "x-single-active-consumer": True}
+            # Slice 0 is declared last, so its existence proves that all others exist.
+            for number in reversed(range(self.count)):
+                arguments = {**quorum, **dead_lettering, "x-single-active-consumer": True}
                 channel.queue_declare(self.queues[number], durable=True, arguments=arguments)
                 bind(channel, self.queues[number], self.exchange, str(number))
 
         has_first, has_last, has_more = (self._exists(number) for number in (0, self.count - 1, self.count))
         if has_more or (has_first and not has_last):
             raise ConfigurationError(f"{self.name} has another number of slices than {self.count}, which cannot change")
-        through_any(self._servers, all_of_them, f"the slices of {self.name} cannot be declared")
+        through_any(self._servers, declare_all, f"the slices of {self.name} cannot be declared")
 
     def _exists(self, number: int) -> bool:
         return messages_in(self._servers, self._queue(number)) is not None
@@ -131,12 +154,15 @@ class Slices:
         *,
         timeout: float = TIMEOUT_SECONDS,
     ) -> "Future[Receipt]":
-        """As `Publisher.publish`, behind all earlier messages with this key.
+        """Publish a message after all earlier ones with this key, and return a future as `Publisher.publish` does.
 
-        When one of them is not confirmed in the end, those behind it raise `KeyStopped` until `resume`: only the caller
-        knows whether they may go first. Raises `Full` when there was no room within `timeout`.
+        If a message is not confirmed, the later ones with its key fail with `KeyStopped` until `resume` is called. Only
+        the caller knows whether they may overtake it.
+
+        Raises `Full` if `in_flight` messages stay unconfirmed for `timeout` seconds, and `Closed` after `close`.
         """
-        ends_at, number = time.monotonic() + timeout, str(slice_of(key, self.count))
+        ends_at = time.monotonic() + timeout
+        number = str(slice_of(key, self.count))
         properties = identified(properties)
         if not self._room.acquire(timeout=timeout):
             raise Full(f"no room within {timeout:g} s: too many messages wait for their confirm")
@@ -148,7 +174,8 @@ class Slices:
                 self._publisher = Publisher(self._servers, in_flight=self._in_flight, name=self.name)
                 threading.Thread(target=self._watch_deadlines, name=f"rmqcluster {self.name}", daemon=True).start()
             message = _Message(key, number, body, properties, ends_at, PublishFuture())
-            is_stopped, is_first = key in self._stopped, key not in self._lines
+            is_stopped = key in self._stopped
+            is_first = key not in self._lines
             if not is_stopped:
                 self._lines.setdefault(key, deque()).append(message)
         if is_stopped:
@@ -158,42 +185,42 @@ class Slices:
         return message.outcome
 
     def _send(self, publisher: Publisher, message: _Message) -> None:
-        """Never blocks: the publisher has as much room as there is here."""
+        """Publish the first message of a line. This never blocks, because the publisher has the same `in_flight`."""
         seconds = max(0.0, message.ends_at - time.monotonic())
         try:
-            sent = publisher.publish(self.exchange, message.slice, message.body, message.properties, timeout=seconds)
+            future = publisher.publish(self.exchange, message.slice, message.body, message.properties, timeout=seconds)
         except (Closed, Full, ValueError) as error:
             self._advance(publisher, message, error)
             return
-        untrack(sent)
-        sent.add_done_callback(lambda done: self._advance(publisher, message, done.exception() or done.result()))
+        untrack(future)
+        future.add_done_callback(lambda done: self._advance(publisher, message, done.exception() or done.result()))
 
     def _advance(self, publisher: Publisher, message: _Message, outcome: Receipt | BaseException) -> None:
-        """The next one of this key is sent, or none of them."""
-        is_sent = isinstance(outcome, Receipt)
+        """End the first message of a line. Send the next if it was confirmed, and otherwise fail all behind it."""
+        is_confirmed = isinstance(outcome, Receipt)
         with self._lock:
             line = self._lines[message.key]
             line.popleft()
-            if not is_sent:
+            if not is_confirmed:
                 self._stopped.add(message.key)
-            if not is_sent or not line:
+            if not is_confirmed or not line:
                 del self._lines[message.key]
-            following = line[0] if is_sent and line else None
+            following = line[0] if is_confirmed and line else None
         self._end(message, outcome)
         if following is not None:
             self._send(publisher, following)
             return
-        for behind in line:
-            self._end(behind, KeyStopped(f"an earlier message with the key {message.key!r} was not confirmed"))
+        for waiting_message in line:
+            self._end(waiting_message, KeyStopped(f"an earlier message with the key {message.key!r} was not confirmed"))
 
     def _watch_deadlines(self) -> None:
-        """Those that wait behind others have deadlines of their own."""
+        """Fail each message that times out while it waits in line, and all behind it. This has a thread of its own."""
         while not self._is_over.wait(TICK_SECONDS):
             now = time.monotonic()
             with self._lock:
-                late = [found for line in self._lines.values() if (found := _cut_late(line, now))]
-                self._stopped.update(found[0].key for found in late)
-            for first, *behind in late:
+                expired_tails = [removed for line in self._lines.values() if (removed := _cut_late(line, now))]
+                self._stopped.update(messages[0].key for messages in expired_tails)
+            for first, *behind in expired_tails:
                 self._end(first, Unsent(first.properties.message_id, "others with its key were not confirmed in time"))
                 for message in behind:
                     self._end(message, KeyStopped(f"an earlier message with the key {first.key!r} was not confirmed"))
@@ -203,39 +230,49 @@ class Slices:
         settle(message.outcome, outcome)
 
     def resume(self, key: str) -> None:
-        """Messages with this key may be published again."""
+        """Allow publishing with this key again, after a failed publish has stopped it (`KeyStopped`)."""
         self._stopped.discard(key)
 
     def dead_letters(self) -> DeadLetters:
-        """What runners gave up. A requeued message comes after the later ones of its key."""
+        """Return the `DeadLetters` of all slices, which hold the messages that runners have given up.
+
+        A requeued message is handled after the later messages of its key.
+        """
         return DeadLetters(self.queues, self._servers, name=self.dead)
 
     def consume(self, runner: str | None = None) -> "Runner":
-        """Join as a runner, which consumes a share of the slices. Keep the name `runner` the same across restarts."""
+        """Join as a runner, and return a `Consumer` that receives this runner's share of the slices.
+
+        `runner` is its name, which should stay the same across restarts. The default is the host name. Unless it is
+        given a `backoff`, this consumer's `run` retries a failing message for ever.
+        """
         return Runner(self, self._servers, self._bus, runner)
 
     def close(self, timeout: float = TIMEOUT_SECONDS) -> None:
-        """Stop accepting messages, and wait for those that are unconfirmed or not yet sent."""
+        """Stop accepting messages, and wait up to `timeout` seconds for those that are unconfirmed or not yet sent."""
         ends_at = time.monotonic() + timeout
         with self._lock:
             self._closed = True
-        for _ in range(self._in_flight):  # all the room is free once nothing is under way
+        for _ in range(self._in_flight):  # Once all the room has been acquired, no message is pending.
             self._room.acquire(timeout=max(0.0, ends_at - time.monotonic()))
         if self._publisher is not None:
             self._publisher.close(max(0.1, ends_at - time.monotonic()))
-        self._room.release(self._in_flight)  # a thread that waits for room learns that it is closed
+        self._room.release(self._in_flight)  # Wake the threads that wait in `publish`, so that they raise `Closed`.
         self._is_over.set()
 
 
 def _cut_late(line: deque[_Message], now: float) -> list[_Message]:
-    """Take out the first that waits behind another and whose time is over, with all behind it."""
-    late = next((place for place, message in enumerate(line) if place and message.ends_at <= now), len(line))
-    return [line.pop() for _ in range(len(line) - late)][::-1]
+    """Remove and return the first waiting message of a line that has timed out, and all messages behind it.
+
+    The head of the line is skipped, because it is in flight and the publisher watches its deadline.
+    """
+    first_late = next((index for index, message in enumerate(line) if index and message.ends_at <= now), len(line))
+    return [line.pop() for _ in range(len(line) - first_late)][::-1]
 
 
 @dataclass(frozen=True, slots=True)
 class Slice:
-    """What is known of one from outside; its owner is "" while there is no runner."""
+    """The state of one slice, as `look_at` reports it. `owner` is "" while there is no runner."""
 
     queue: str
     messages: int
@@ -243,59 +280,74 @@ class Slice:
 
 
 def look_at(name: str, servers: Servers, peers: Iterable[Peer]) -> list[Slice]:
-    """The slices of that name, which begins with its account; none when there are none."""
-    found: list[int] = []
+    """Return the backlog and owner of each slice of `name`, or an empty list if there are no such slices.
+
+    `name` includes the account's prefix. `peers` are the instances on the bus, among which are the runners.
+    """
+    message_counts: list[int] = []
 
     def count(channel: BlockingChannel) -> None:
-        found.clear()
+        message_counts.clear()
         with suppress_missing():
-            while len(found) < SLICES_MAX:
-                declared = channel.queue_declare(f"{name}.slice.{len(found):02}", passive=True)
-                found.append(declared.method.message_count)
+            while len(message_counts) < SLICES_MAX:
+                declared = channel.queue_declare(f"{name}.slice.{len(message_counts):02}", passive=True)
+                message_counts.append(declared.method.message_count)
 
     through_any(servers, count, f"the slices of {name} cannot be counted")
-    queues = tuple(f"{name}.slice.{number:02}" for number in range(len(found)))
+    queues = tuple(f"{name}.slice.{number:02}" for number in range(len(message_counts)))
     runners = tuple(runners_of(name, peers).values())
-    of_each: Mapping[str, str] = owners(queues, runners) if runners else {}
-    return [Slice(queue, messages, of_each.get(queue, "")) for queue, messages in zip(queues, found, strict=True)]
+    owner_of: Mapping[str, str] = owners(queues, runners) if runners else {}
+    return [
+        Slice(queue, messages, owner_of.get(queue, "")) for queue, messages in zip(queues, message_counts, strict=True)
+    ]
 
 
 def capability(name: str) -> str:
-    """What its runners say on the bus."""
+    """Return the capability by which the runners of these slices recognise each other on the bus."""
     return f"slices {name}"
 
 
 def runners_of(name: str, peers: Iterable[Peer]) -> dict[str, str]:
-    """What everybody calls each runner, by instance: its name, and a number where several have the same one."""
-    found: dict[str, str] = {}
+    """Return a unique name for each runner of these slices, by instance id.
+
+    It is the peer's name, followed by a number if an earlier runner has the same one. Every process computes the same
+    names.
+    """
+    runner_names: dict[str, str] = {}
     for peer in sorted(peers, key=lambda peer: peer.instance):
         if capability(name) in peer.capabilities:
-            alike = sum(1 for other in found.values() if other.partition(" ")[0] == peer.name)
-            found[peer.instance] = f"{peer.name} {alike + 1}" if alike else peer.name
-    return found
+            namesakes = sum(1 for other in runner_names.values() if other.partition(" ")[0] == peer.name)
+            runner_names[peer.instance] = f"{peer.name} {namesakes + 1}" if namesakes else peer.name
+    return runner_names
 
 
 class Runner(Consumer):
-    """A consumer of the slices that are this runner's. Those of a runner that is lost come to the others.
+    """A consumer that handles its share of the slices, and takes over those of a runner that is lost.
 
-    One message of a slice is out at a time. After it, a slice that belongs to another runner is left to that one.
-    By default `run` retries a failing message for ever: giving it up would let later ones of its key overtake it.
+    It holds one message of each slice at a time. After it has acknowledged a message of a slice that belongs to another
+    runner, it lets that runner go first.
+
+    By default `run` retries a failing message for ever, because giving it up would let later messages of its key
+    overtake it.
     """
 
     _backoff = Backoff(retries=None)
 
     def __init__(self, slices: Slices, servers: Servers, settings: BusSettings, name: str | None) -> None:
-        self._slices_name, self._dead = slices.name, slices.dead
+        self._slices_name = slices.name
+        self._dead = slices.dead
         self._bus = Bus(name, settings, capabilities=(capability(slices.name),))
         super().__init__(slices.queues, servers, prefetch=1, name=f"runner {self._bus.me.name}")
 
     def _dead_letter_route(self, queue_name: str) -> tuple[str, str]:
+        """Return the shared dead-letter queue. The original is acknowledged, as a reject would send it there twice."""
         return self._dead, MOVED
 
     def _steps_back(self, queue_name: str) -> bool:
+        """Tell whether this slice belongs to another runner. While the bus is disconnected, keep every slice."""
         runners = runners_of(self._slices_name, self._bus.peers())
-        mine = runners[self._bus.me.instance]
-        return self._bus.is_connected and owners(self._queues, tuple(runners.values()))[queue_name] != mine
+        own_name = runners[self._bus.me.instance]
+        return self._bus.is_connected and owners(self._queues, tuple(runners.values()))[queue_name] != own_name
 
     def close(self, timeout: float = CLOSE_SECONDS) -> None:
         super().close(timeout)

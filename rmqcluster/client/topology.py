@@ -1,4 +1,4 @@
-"""Declares, counts and removes queues, through any member that lets it."""
+"""Declares and inspects queues and exchanges over a short-lived connection to whichever member works."""
 
 import socket
 import traceback
@@ -18,10 +18,11 @@ from rmqcluster.client.pika_connection import BriefConnection
 from rmqcluster.client.pika_errors import in_words
 from rmqcluster.client.servers import FailedLogins, Servers, configured
 
-LIMIT_SECONDS = 30.0
-PAUSE_SECONDS = 0.2
-FINAL = (ACCESS_REFUSED, PRECONDITION_FAILED)  # the latter: it exists with other arguments
-MISSING_QUEUE = "no queue"  # every other 404 is of a queue that has no leader now
+LIMIT_SECONDS = 30.0  # for all attempts together
+PAUSE_SECONDS = 0.2  # between two attempts
+# The reply codes that no retry can change. The second means that the object exists with other arguments.
+FINAL = (ACCESS_REFUSED, PRECONDITION_FAILED)
+MISSING_QUEUE = "no queue"  # A 404 without this text means that the queue exists, but has no leader at the moment.
 
 
 def through_any(
@@ -32,19 +33,22 @@ def through_any(
     *,
     holds_messages: bool = False,
 ) -> None:
-    """`act` over a channel of the first member that lets it, which may be tried for 30 s.
+    """Call `act` with a channel on a new connection, and retry through other servers until it succeeds.
 
-    If `act` `holds_messages`, a stall does not end its connection.
-    Raises TimeoutError, which begins with `failed`, and `Refused`.
+    `act` may therefore run several times. Pass `holds_messages` if it keeps messages unacknowledged, so that a stall
+    does not end its connection.
+
+    Raises `Refused` if the brokers refuse the login or the action. Raises TimeoutError after `limit_seconds`, which is
+    30 by default; its message begins with the text `failed`.
     """
     logins = FailedLogins(servers)
 
     def attempt() -> None:
         server, _ = servers.choose()
-        how = blocking_parameters(servers, server, "topology", holds_messages=holds_messages)
-        how.blocked_connection_timeout = LIMIT_SECONDS
+        parameters = blocking_parameters(servers, server, "topology", holds_messages=holds_messages)
+        parameters.blocked_connection_timeout = LIMIT_SECONDS
         try:
-            with closing(pika.BlockingConnection(how, _impl_class=BriefConnection)) as connection:
+            with closing(pika.BlockingConnection(parameters, _impl_class=BriefConnection)) as connection:
                 act(connection.channel())
         except (amqp.AMQPError, AMQPConnectorException, OSError, ValueError) as error:
             _close_sockets_of(error)
@@ -64,10 +68,12 @@ def through_any(
 
 
 def declare_queue(name: str, servers: Servers | None = None) -> None:
-    """Declare a quorum queue, and an exchange of the same name that routes every message to it. May be repeated.
+    """Declare a quorum queue, and an exchange of the same name that routes every message to it.
 
-    An application's account may not use the default exchange. Raises TimeoutError after 30 s without a server, and
-    `Refused` if the account may not use this name, or if it exists with other arguments.
+    Publish to that exchange, because an application's account may not use the default one. The call is safe to repeat.
+
+    Raises TimeoutError after 30 s without a server. Raises `Refused` if the account may not use this name, or if the
+    queue or exchange exists with other arguments.
     """
 
     def declare(channel: BlockingChannel) -> None:
@@ -79,22 +85,25 @@ def declare_queue(name: str, servers: Servers | None = None) -> None:
 
 
 def messages_in(servers: Servers, queue: str) -> int | None:
-    """How many wait in the queue; None when there is no such queue. Raises as `through_any` does."""
-    found: int | None = None
+    """Return how many messages are ready in a queue, or None if it does not exist. Raises as `through_any` does."""
+    message_count: int | None = None
 
     def count(channel: BlockingChannel) -> None:
-        nonlocal found
-        found = None
+        nonlocal message_count
+        message_count = None
         with suppress_missing():
-            found = channel.queue_declare(queue, passive=True).method.message_count
+            message_count = channel.queue_declare(queue, passive=True).method.message_count
 
     through_any(servers, count, f"{queue} does not say how many messages it has")
-    return found
+    return message_count
 
 
 @contextmanager
 def suppress_missing() -> Iterator[None]:
-    """A queue that does not exist ends the block, and the channel; one without a leader raises as before."""
+    """Suppress the error for a queue that does not exist, but not that for a queue without a leader.
+
+    The broker has closed the channel in either case.
+    """
     try:
         yield
     except amqp.ChannelClosedByBroker as error:
@@ -103,8 +112,11 @@ def suppress_missing() -> Iterator[None]:
 
 
 def _close_sockets_of(error: Exception) -> None:
-    """When a broker dies while it accepts, pika raises ValueError and leaves the socket open."""
+    """Close the socket that pika leaks, along with a ValueError, when a broker dies while accepting the connection.
+
+    The socket can only be reached as a local variable in the error's traceback.
+    """
     for frame, _ in traceback.walk_tb(error.__traceback__ if isinstance(error, ValueError) else None):
-        left = frame.f_locals.get("sock")
-        if isinstance(left, socket.socket):
-            left.close()
+        leaked = frame.f_locals.get("sock")
+        if isinstance(leaked, socket.socket):
+            leaked.close()

@@ -106,7 +106,7 @@ class FakeConnection:
         return [one.args[2] for one in self.channel.basic_publish.call_args_list]
 
     def confirm(self):
-        self.owner._on_word(pika.frame.Method(1, pika.spec.Basic.Ack(len(self.sent()), multiple=True)))
+        self.owner._on_answer(pika.frame.Method(1, pika.spec.Basic.Ack(len(self.sent()), multiple=True)))
 
 
 @pytest.fixture(autouse=True)

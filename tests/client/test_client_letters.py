@@ -5,7 +5,7 @@ import queue
 import pika
 import pytest
 
-from rmqcluster.client.letters import PUBLISH, FairQueue, opened, sealed, written
+from rmqcluster.client.letters import PUBLISH, FairQueue, build_properties, decode_message, encode_body
 from rmqcluster.client.presence import Peer
 
 ME = Peer("1" * 32, "one")
@@ -13,7 +13,7 @@ ME = Peer("1" * 32, "one")
 
 def test_a_letter_arrives_as_it_was_sent() -> None:
     """With its sender, its account and its number."""
-    letter = opened(sealed(PUBLISH, ME, "app1", 7), written({"topic": "ä", "value": [1, None]}))
+    letter = decode_message(build_properties(PUBLISH, ME, "app1", 7), encode_body({"topic": "ä", "value": [1, None]}))
     assert (letter.kind, letter.sender, letter.sender.account, letter.sequence) == (PUBLISH, ME, "app1", 7)
     assert letter.content == {"topic": "ä", "value": [1, None]}
 
@@ -37,23 +37,27 @@ def test_a_letter_arrives_as_it_was_sent() -> None:
 )
 def test_what_is_no_letter_says_why(changes: dict[str, object], body: bytes, reason: str) -> None:
     """Every one of them is a ValueError, which is counted."""
-    properties = sealed(PUBLISH, ME, "app1", 1)
+    properties = build_properties(PUBLISH, ME, "app1", 1)
     properties.headers |= changes
     with pytest.raises(ValueError, match=reason):
-        opened(properties, body)
+        decode_message(properties, body)
 
 
 def test_a_letter_names_its_account_and_its_kind() -> None:
     """The broker checks the account, where one is given."""
-    for properties in (pika.BasicProperties(), sealed("pardon", ME, "app1", 1), sealed(PUBLISH, ME, "", 1)):
+    for properties in (
+        pika.BasicProperties(),
+        build_properties("pardon", ME, "app1", 1),
+        build_properties(PUBLISH, ME, "", 1),
+    ):
         with pytest.raises(ValueError, match=r"another protocol|no account"):
-            opened(properties, b"{}")
+            decode_message(properties, b"{}")
 
 
 def test_no_letter_is_longer_than_all_take() -> None:
     """It is refused where it is written."""
     with pytest.raises(ValueError, match="more than the 65536"):
-        written({"value": "x" * 70_000})
+        encode_body({"value": "x" * 70_000})
 
 
 def test_one_who_floods_does_not_silence_the_others() -> None:
