@@ -1,4 +1,7 @@
-"""A backend for Django's tasks framework. Django imports it by its `TASKS` setting; nothing in rmqcluster does."""
+"""A backend for Django's tasks framework.
+
+Only Django imports this package, when a project's `TASKS` setting names it. Nothing else in rmqcluster does.
+"""
 
 from rmqcluster.django.backend import TaskBackend
 

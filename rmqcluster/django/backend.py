@@ -1,4 +1,8 @@
-"""What Django's `TASKS` setting names."""
+"""`TaskBackend`, the class that a Django project names in its `TASKS` setting.
+
+It submits Django's tasks to rmqcluster's task database. There, each task function has a *definition*, which holds its
+name and its options, such as retries and limits.
+"""
 
 import inspect
 from collections.abc import Mapping, Sequence
@@ -14,23 +18,30 @@ from rmqcluster.django.framework import backends, base, project_time, signals, u
 from rmqcluster.tasks.protocol.functions import ForeignTask, TaskFunction, TaskOptions
 from rmqcluster.tasks.transactions import call_when_submitted, submit_now
 
-_OF_ONE_TASK = {"name", "priority", "schedule", "time_zone", "payload", "missed", "overlap"}
-_OF_THE_BACKEND = ("database", "on_commit")
-OPTIONS = (*_OF_THE_BACKEND, *(key for key in TaskOptions.__annotations__ if key not in _OF_ONE_TASK))
+# Options of our `@task` that describe a single task, and so cannot be set for a whole backend.
+_PER_TASK_OPTIONS = {"name", "priority", "schedule", "time_zone", "payload", "missed", "overlap"}
+_BACKEND_OPTIONS = ("database", "on_commit")  # These configure the backend, and are no part of a definition.
+OPTIONS = (*_BACKEND_OPTIONS, *(key for key in TaskOptions.__annotations__ if key not in _PER_TASK_OPTIONS))
 
 
 class DjangoTask(base.Task, ForeignTask):  # type: ignore[misc]
-    """What Django's `@task` returns with this backend, so that workers find it."""
+    """The object that Django's `@task` returns with this backend. Workers recognise it as a `ForeignTask`."""
 
     __slots__ = ()
 
     def as_function(self) -> TaskFunction[..., Any]:
-        options = getattr(self.get_backend(), "definition", {})  # `using` may have chosen a backend of another kind
+        """Return the rmqcluster function that runs this task on a worker."""
+        # `Task.using` may have chosen another kind of backend, which has no `definition`.
+        options = getattr(self.get_backend(), "definition", {})
         return calls.function_of(self, options)
 
 
 class TaskBackend(backends.BaseTaskBackend):  # type: ignore[misc]
-    """Runs Django's tasks on rmqcluster's workers. `OPTIONS` has `database`, `on_commit`, and keys of our `@task`."""
+    """A backend that runs Django's tasks on rmqcluster's workers.
+
+    Its `OPTIONS` may have `database`, `on_commit`, and the keys of rmqcluster's own `@task` that can apply to many
+    tasks.
+    """
 
     task_class = DjangoTask
     supports_defer = True
@@ -42,18 +53,22 @@ class TaskBackend(backends.BaseTaskBackend):  # type: ignore[misc]
         super().__init__(alias, params)
         if unknown := sorted(self.options.keys() - set(OPTIONS)):
             raise ImproperlyConfigured(f"TASKS[{alias!r}] has no option {unknown[0]!r}; there are {', '.join(OPTIONS)}")
-        self.definition = {key: value for key, value in self.options.items() if key not in _OF_THE_BACKEND}
+        self.definition = {key: value for key, value in self.options.items() if key not in _BACKEND_OPTIONS}
         self._on_commit = self.options.get("on_commit", True)
         if not isinstance(self._on_commit, bool):
             raise ImproperlyConfigured(f"TASKS[{alias!r}]: on_commit is {self._on_commit!r}; give True or False")
         sqlite.let_writers_take_turns()
 
     def validate_task(self, task: Any) -> None:
+        """Run Django's checks on a task, and register it. Django calls this when the task is declared."""
         super().validate_task(task)
-        calls.function_of(task, self.definition)  # from now on `get_result` knows it
+        calls.function_of(task, self.definition)  # This registers the task, so that `get_result` can find it.
 
     def enqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
-        """In a transaction, on commit. Raises TypeError for arguments that do not fit, and as `Tasks.submit`."""
+        """Submit a task, and return its `TaskResult`. Inside a transaction, it is submitted on commit by default.
+
+        Raises TypeError if the arguments do not fit the function, and the errors of `Tasks.submit`.
+        """
         self.validate_task(task)
         result = calls.new_result(task, args, kwargs)
         try:
@@ -64,8 +79,8 @@ class TaskBackend(backends.BaseTaskBackend):  # type: ignore[misc]
         task_id = client_of(self.options.get("database")).submit(
             calls.function_of(task, self.definition),
             call=calls.call_of(result),
-            priority="high" if task.priority > 0 else "low" if task.priority < 0 else "normal",
-            not_before=task.run_after and task.run_after.astimezone(UTC),  # Django's naive times are local
+            priority=_priority_level(task.priority),
+            not_before=task.run_after and task.run_after.astimezone(UTC),  # Django's naive times are local.
             on_commit=self._on_commit,
         )
         update(result, id=task_id)
@@ -73,12 +88,28 @@ class TaskBackend(backends.BaseTaskBackend):  # type: ignore[misc]
         return result
 
     def _announce(self, result: Any) -> None:
-        """Not before the task exists: a receiver that read its result would submit it early."""
+        """Send the `task_enqueued` signal: now, or after the commit if the task is waiting for one.
+
+        It must not be sent before the task exists, because a receiver that read the task's result would submit it
+        early.
+        """
         enqueued = signals.task_enqueued
         if not call_when_submitted(result.id, partial(enqueued.send_robust, type(self), task_result=result)):
             enqueued.send(type(self), task_result=result)
 
     def get_result(self, result_id: str) -> Any:
-        """Submits a task that waits for a commit. Raises TaskResultDoesNotExist, and DatabaseUnavailable."""
+        """Return the current `TaskResult` of a task. A task that is waiting for a commit is submitted first.
+
+        Raises TaskResultDoesNotExist for an unknown id, and DatabaseUnavailable if the task database cannot be reached.
+        """
         client = client_of(self.options.get("database"))
         return records.read(client, submit_now(str(result_id).replace("-", "").lower()))
+
+
+def _priority_level(priority: int) -> str:
+    """Map Django's numeric priority to one of rmqcluster's three levels."""
+    if priority > 0:
+        return "high"
+    if priority < 0:
+        return "low"
+    return "normal"

@@ -1,4 +1,8 @@
-"""A Django task as a function that workers run, and what its payload holds."""
+"""Wraps a Django task in a function that rmqcluster's workers can run, and builds the payload for it.
+
+The wrapper has a single argument, the *call*: a JSON object with the task's arguments, priority, queue name and times.
+A *definition* is the entry for a task function in the task database.
+"""
 
 import hashlib
 import inspect
@@ -16,12 +20,17 @@ from rmqcluster.django.framework import base, normalize_json, project_time, sign
 from rmqcluster.tasks import DoNotRetry, Postpone, RetryIn, TimeLimitExceeded, current_task
 from rmqcluster.tasks.protocol.functions import TaskFunction
 
-NAME_CHARACTERS = 100  # of a definition
-_declared: dict[str, tuple[Any, TaskFunction[..., Any]]] = {}  # by the name of the definition
+NAME_CHARACTERS = 100  # the longest name that a definition may have
+# The Django tasks that this process has seen, with their wrappers, by the name of their definition.
+_declared: dict[str, tuple[Any, TaskFunction[..., Any]]] = {}
 
 
 def name_of(path: str) -> str:
-    """Of a task's definition. It has the module, as two Django apps may each have a task `cleanup`."""
+    """Return the name of the definition for the task with this dotted path.
+
+    The name includes the module, because two Django apps may each have a task `cleanup`. A path that would give an
+    invalid name is shortened, and made unique with a hash.
+    """
     name = path.replace(".", "-")
     if len(name) <= NAME_CHARACTERS and name.isascii() and name[0] != "_":
         return name
@@ -29,23 +38,27 @@ def name_of(path: str) -> str:
 
 
 def declared(name: str) -> Any:
-    """The task of this definition, or None if this process has not seen it."""
+    """Return the Django task whose definition has this name, or None if this process has not seen it."""
     return _declared[name][0] if name in _declared else None
 
 
 def function_of(task: Any, options: Mapping[str, Any]) -> TaskFunction[..., Any]:
-    """The same for all copies that `using` makes of a task."""
+    """Return the wrapper for a Django task, and register it on first use.
+
+    All the copies that `Task.using` makes of a task share one wrapper, with the `options` of the first call.
+    """
     name = name_of(task.module_path)
     if name not in _declared or _declared[name][0].func is not task.func:
-        given: Any = {"retries": 0, **options, "name": name}  # Django's API promises no second run
+        # There are no retries by default, because users of Django's API do not expect a task to run twice.
+        task_options: Any = {"retries": 0, **options, "name": name}
         if not inspect.iscoroutinefunction(task.func):
-            given.pop("concurrency", None)
-        _declared[name] = task, TaskFunction(_runner(task), given)
+            task_options.pop("concurrency", None)
+        _declared[name] = task, TaskFunction(_runner(task), task_options)
     return _declared[name][1]
 
 
 def call_of(result: Any) -> dict[str, Any]:
-    """All that `result_of` needs, so that a worker does not have to ask the database."""
+    """Return the call for a `TaskResult`. It has all that `result_of` needs, so a worker need not ask the database."""
     task = result.task
     times = {"run_after": task.run_after, "enqueued_at": result.enqueued_at}
     call = {"args": result.args, "kwargs": result.kwargs, "priority": task.priority, "queue_name": task.queue_name}
@@ -53,17 +66,24 @@ def call_of(result: Any) -> dict[str, Any]:
 
 
 def result_of(task: Any, task_id: str, call: Mapping[str, Any]) -> Any:
-    """Before its first try. A call that was submitted by hand may leave out any key."""
-    chosen = {key: call[key] for key in ("priority", "queue_name") if key in call}
+    """Rebuild a task's `TaskResult` from its call, as it was before the first try.
+
+    A call that was submitted by hand may leave out any key.
+    """
+    overrides = {key: call[key] for key in ("priority", "queue_name") if key in call}
     result = new_result(task, call.get("args", []), call.get("kwargs", {}))
-    copy = replace(task)
-    update(copy, **chosen, run_after=_time(call.get("run_after")))  # not validated: QUEUES may have changed since
-    update(result, id=task_id, task=copy, enqueued_at=_time(call.get("enqueued_at")))
+    task_copy = replace(task)
+    # This bypasses Django's validation, because QUEUES may have changed since the task was enqueued.
+    update(task_copy, **overrides, run_after=_parse_time(call.get("run_after")))
+    update(result, id=task_id, task=task_copy, enqueued_at=_parse_time(call.get("enqueued_at")))
     return result
 
 
 def new_result(task: Any, args: Any, kwargs: Any) -> Any:
-    """Raises TypeError or ValueError for arguments that Django does not take."""
+    """Return a `TaskResult` with the status READY, and without an id or any times.
+
+    Raises TypeError or ValueError for arguments that Django does not accept.
+    """
     return base.TaskResult(
         task=task,
         id="",
@@ -77,11 +97,13 @@ def new_result(task: Any, args: Any, kwargs: Any) -> Any:
     )
 
 
-def _time(text: str | None) -> datetime | None:
+def _parse_time(text: str | None) -> datetime | None:
     return project_time(datetime.fromisoformat(text)) if text else None
 
 
 def _runner(task: Any) -> Any:
+    """Return the function that a worker calls for a Django task. It is async if the task is."""
+
     def run(call: Any) -> Any:
         attempt = _Attempt(task, call)
         attempt.start()
@@ -94,13 +116,13 @@ def _runner(task: Any) -> Any:
 
     async def run_async(call: Any) -> Any:
         attempt = _Attempt(task, call)
-        await sync_to_async(attempt.start)()  # receivers of the signals may use the ORM
+        await sync_to_async(attempt.start)()  # Receivers of the signals may use the ORM, which is synchronous.
         try:
             value = _normalized(await attempt.call())
         except (Exception, SystemExit, TimeLimitExceeded) as error:
             trace = error.__traceback__
             await sync_to_async(attempt.fail)(error)
-            error.__traceback__ = trace  # asgiref has raised it again in its thread
+            error.__traceback__ = trace  # asgiref has raised it again on its own thread, which changed the traceback.
             raise
         return await sync_to_async(attempt.succeed)(value)
 
@@ -111,6 +133,7 @@ def _runner(task: Any) -> Any:
 
 
 def _normalized(value: object) -> Any:
+    """Return a task's result as plain JSON values. Raises `DoNotRetry` if that is impossible."""
     try:
         return normalize_json(value)
     except (TypeError, ValueError) as error:
@@ -118,13 +141,16 @@ def _normalized(value: object) -> Any:
 
 
 class _Attempt:
-    """One try on a worker, with the signals that Django's own backends send."""
+    """One try at a task on a worker. It sends the same signals as Django's own backends."""
 
     def __init__(self, task: Any, call: Mapping[str, Any]) -> None:
-        running, now = current_task(), project_time(datetime.now(UTC))
-        assert running is not None  # only a worker calls the runner
-        self._sender, self._result = type(task.get_backend()), result_of(task, running.id, call)
-        workers = [""] * (running.attempt - 1) + [socket.gethostname()]  # `context.attempt` counts them
+        running = current_task()
+        now = project_time(datetime.now(UTC))
+        assert running is not None  # Only a worker calls the runner.
+        self._sender = type(task.get_backend())
+        self._result = result_of(task, running.id, call)
+        # Django derives `context.attempt` from the length of this list. The earlier workers are not known here.
+        workers = [""] * (running.attempt - 1) + [socket.gethostname()]
         status = base.TaskResultStatus.RUNNING
         update(self._result, status=status, started_at=now, last_attempted_at=now, worker_ids=workers)
 
@@ -132,6 +158,7 @@ class _Attempt:
         signals.task_started.send(self._sender, task_result=self._result)
 
     def call(self) -> Any:
+        """Call the task's own function. For an async task, this returns the coroutine."""
         result = self._result
         context = [base.TaskContext(task_result=result)] if result.task.takes_context else []
         return result.task.func(*context, *result.args, **result.kwargs)
@@ -141,12 +168,14 @@ class _Attempt:
         return value
 
     def fail(self, error: BaseException) -> None:
+        """Report the try as failed, unless the task has only asked to be run again later."""
         if not isinstance(error, Postpone | RetryIn):
-            path, traceback = f"{type(error).__module__}.{type(error).__qualname__}", "".join(format_exception(error))
+            path = f"{type(error).__module__}.{type(error).__qualname__}"
+            traceback = "".join(format_exception(error))
             errors = [base.TaskError(exception_class_path=path, traceback=traceback)]
             self._finish(base.TaskResultStatus.FAILED, errors=errors)
 
     def _finish(self, status: object, **fields: object) -> None:
-        """A receiver that raises is logged, and does not change what became of the task."""
+        """Complete the result, and send `task_finished`. An exception in a receiver is only logged."""
         update(self._result, status=status, finished_at=project_time(datetime.now(UTC)), **fields)
         signals.task_finished.send_robust(self._sender, task_result=self._result)

@@ -1,4 +1,7 @@
-"""Which task database a Django project uses."""
+"""Chooses the task database that a Django project uses, and keeps the client for it.
+
+The *demo* is the local cluster that `rmqcluster --demo up` runs for development.
+"""
 
 import os
 from functools import cache
@@ -15,24 +18,35 @@ _NAMING_A_DATABASE = table.DATABASE_URL, table.POSTGRES_HOST, table.POSTGRES_PAS
 
 
 def client_of(option: str | None) -> "rmqcluster.tasks.Tasks":
-    """For the database of this option, else that of the settings, else that of the project's demo."""
+    """Return the task client for the backend's option `database`.
+
+    Without that option, use the database that rmqcluster's settings name. If they name none, use the project's demo.
+    """
     return _client(option if option is not None or _is_configured() else _demo_url())
 
 
 @cache
 def _client(database: str | None) -> "rmqcluster.tasks.Tasks":
-    """One for the process, as Django makes a backend for each thread. None is made at import, so before a fork."""
+    """Return this process's single client for a database.
+
+    It is cached here because Django makes a backend for each thread. It is created on first use rather than at import,
+    which may come before a fork.
+    """
     return rmqcluster.tasks.Tasks(database)
 
 
 @cache
 def _is_configured() -> bool:
+    """Tell whether the environment or `.env` names a task database."""
     values = Reader(os.environ, Path(".env"), lenient=True).values
     return any(values.get(name) for setting in _NAMING_A_DATABASE for name in setting.names)
 
 
 def _demo_url() -> str | None:
-    """Read at each use: a demo may be started, or replaced, while the web server runs."""
+    """Return the URL of the demo's task database, or None if the project has no demo with one.
+
+    This is not cached, because a demo may be started or replaced while the web server runs.
+    """
     name = os.environ.get(DEMO_DIRECTORY_VARIABLE) or DEFAULT_DEMO_DIRECTORY
     for directory in (Path(name), Path(getattr(settings, "BASE_DIR", "")) / name):
         if directory.is_dir():

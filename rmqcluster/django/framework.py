@@ -1,4 +1,4 @@
-"""The tasks framework that the project uses: `django.tasks`, or its backport `django_tasks`."""
+"""Imports the tasks framework that the project uses: `django.tasks`, or its backport `django_tasks`."""
 
 from datetime import datetime
 from importlib import import_module
@@ -18,11 +18,11 @@ normalize_json = import_module("django_tasks.utils" if _IS_BACKPORT else "django
 
 
 def project_time(moment: datetime | None) -> datetime | None:
-    """Without USE_TZ, a project's times are naive and local."""
+    """Convert a time to the project's convention: without `USE_TZ`, times are naive and local."""
     return moment if moment is None or settings.USE_TZ else moment.astimezone().replace(tzinfo=None)
 
 
 def update(result: Any, **fields: object) -> None:
-    """A TaskResult is frozen, also for the backend that has to fill it in."""
+    """Set fields of a frozen dataclass. A `TaskResult` is frozen, even for the backend that has to fill it in."""
     for name, value in fields.items():
         object.__setattr__(result, name, value)
