@@ -1,11 +1,15 @@
-"""Keeps the import paths of earlier releases working, for `import` and for `python -m`."""
+"""Keeps the import paths of earlier releases working, for `import` and for `python -m`.
+
+`rmqcluster/__init__.py` calls `install`, which adds an import hook that redirects each old path to the present one.
+"""
 
 import sys
 from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder
 from types import CodeType, ModuleType
 
-# A package takes its modules along. A module that has left a moved package is listed under that package's present name.
+# Maps old paths to present ones, both below `rmqcluster`. A package's entry also covers the modules in it. A
+# module that has left a moved package is listed under that package's present name.
 MOVED = {
     "agent": "supervisor.agent",
     "api": "supervisor.api",
@@ -70,7 +74,7 @@ PATHS = {f"rmqcluster.{old}": f"rmqcluster.{new}" for old, new in MOVED.items()}
 
 
 def present_name(name: str) -> str:
-    """Returns the path that a module has now."""
+    """Return the present form of a dotted path. A path that has not moved is returned unchanged."""
     path, *parts = name.split(".")
     for part in parts:
         path = PATHS.get(f"{path}.{part}", f"{path}.{part}")
@@ -78,9 +82,13 @@ def present_name(name: str) -> str:
 
 
 class Redirector:
-    """A finder and loader. Both paths give the same module, so its classes and patches are shared."""
+    """The import finder and loader for old paths.
+
+    The old and the present path give the same module object, so they share its classes and any patches.
+    """
 
     def find_spec(self, name: str, _path: object = None, _target: object = None) -> ModuleSpec | None:
+        """Return a spec for an old path, or None if the path has not moved or its target does not exist."""
         if present_name(name) == name or (present := _present_spec(name)) is None:
             return None
         spec = ModuleSpec(name, self, origin=present.origin, loader_state=present)  # type: ignore[arg-type]
@@ -91,21 +99,22 @@ class Redirector:
         return import_module(present_name(spec.name))
 
     def exec_module(self, module: ModuleType) -> None:
-        """Gives the module its own spec back, which Python has replaced with that of the old path."""
+        """Give the module its own spec back, which Python has just replaced with the spec of the old path."""
         if module.__spec__ is not None and isinstance(module.__spec__.loader_state, ModuleSpec):
             module.__spec__ = module.__spec__.loader_state
 
     def get_code(self, name: str) -> CodeType:
-        """Returns what `python -m` runs."""
+        """Return the code that `python -m` runs for an old path."""
         code: CodeType = _present_spec(name).loader.get_code(present_name(name))  # type: ignore[union-attr]
         return code
 
 
 def install() -> None:
-    """Puts the finder before all others, so that files left by an earlier installation are not found."""
+    """Put the finder before all others, so that stale files of an earlier installation are not imported instead."""
     sys.meta_path.insert(0, Redirector())
 
 
 def _present_spec(name: str) -> ModuleSpec | None:
+    """Return the spec of the module to which an old path has moved, or None if there is no such module."""
     present = present_name(name)
     return PathFinder.find_spec(present, import_module(present.rpartition(".")[0]).__path__)

@@ -1,50 +1,53 @@
-"""The named exceptions of rmqcluster and the process exit codes.
+"""The exceptions of rmqcluster, and the exit codes of its commands.
 
-Every error says what happened, to what, and what to do next; `exit_code` is what the command line
-returns if it is not handled. Exit codes follow sysexits where one fits.
+Every error's message says what happened, to what, and what to do next. `exit_code` is what the command line returns if
+the error is not handled. Exit codes follow sysexits.h where one fits.
 """
 
 from enum import IntEnum
 
 
 class ExitCode(IntEnum):
-    """What every `rmqcluster` command may exit with."""
+    """The exit codes that any `rmqcluster` command may return."""
 
     OK = 0
-    DEGRADED = 1  # degraded, or something was refused
-    UNAVAILABLE = 2  # unavailable or unknown
+    DEGRADED = 1  # the cluster is degraded, or something was refused
+    UNAVAILABLE = 2  # the cluster is unavailable, or its state is unknown
     USAGE = 64
-    UNREACHABLE = 69  # Redis or the broker not reachable in time
-    TRY_AGAIN = 75  # busy: who, since when
-    IDENTITY = 76  # foreign volume, duplicate instance, held
+    UNREACHABLE = 69  # Redis or a broker could not be reached in time
+    TRY_AGAIN = 75  # something else is in progress; the message says who started it, and when
+    IDENTITY = 76  # the volume belongs to somebody else, the instance is a duplicate, or the node is held
     CONFIGURATION = 78
 
 
 class RmqclusterError(Exception):
-    """Base of all expected errors; never raised itself."""
+    """The base class of all expected errors. Only its subclasses are raised."""
 
     exit_code: ExitCode = ExitCode.DEGRADED
 
 
 class ConfigurationError(RmqclusterError):
-    """A setting is wrong; nothing has been started."""
+    """A setting is invalid, so nothing has been started."""
 
     exit_code = ExitCode.CONFIGURATION
 
 
 class StoreUnavailable(RmqclusterError):
-    """Redis did not give a timely, usable reply."""
+    """Redis did not give a usable reply in time."""
 
     exit_code = ExitCode.UNREACHABLE
     fix = ""  # the advice that ends its message, if any
 
 
 class StoreRefused(StoreUnavailable):
-    """Redis answered, but only an operator can make it usable: a wrong login, a missing permission, cluster mode."""
+    """Redis answered, but cannot be used until an operator acts.
+
+    The login is wrong, a permission is missing, or Redis runs in cluster mode.
+    """
 
 
 class BrokerUnavailable(RmqclusterError):
-    """A broker did not give a timely, usable reply; its state is unknown, not down."""
+    """A broker did not give a usable reply in time. Its state is unknown: this does not prove that it is down."""
 
     exit_code = ExitCode.UNREACHABLE
 
@@ -60,13 +63,13 @@ class DiskUnavailable(RmqclusterError):
 
 
 class PlatformUnavailable(RmqclusterError):
-    """What runs the members, such as Docker, did not give a usable answer."""
+    """The platform that runs the members, such as Docker, did not give a usable answer."""
 
     exit_code = ExitCode.UNREACHABLE
 
 
 class CommandFailed(RmqclusterError):
-    """A broker command ended with an error, or was still running at its deadline (then `timed_out`)."""
+    """A broker command ended with an error, or was still running at its deadline, in which case `timed_out` is set."""
 
     def __init__(self, message: str, *, timed_out: bool = False) -> None:
         super().__init__(message)
@@ -74,7 +77,7 @@ class CommandFailed(RmqclusterError):
 
 
 class OperationRefused(RmqclusterError):
-    """An operation was refused by a guard. Nothing was changed. `code` tells programs why."""
+    """A safety check refused an operation, and nothing was changed. `code` gives the reason in a form for programs."""
 
     def __init__(self, *args: object, code: str = "refused") -> None:
         super().__init__(*args)
@@ -82,25 +85,25 @@ class OperationRefused(RmqclusterError):
 
 
 class WrongArgument(RmqclusterError):
-    """What was typed names nothing that there is, or more than one thing."""
+    """An argument on the command line matches nothing that exists, or is ambiguous."""
 
     exit_code = ExitCode.USAGE
 
 
 class NotRunning(RmqclusterError):
-    """What was started does not run, or not in time; the message has its last output."""
+    """Something that should be running is not, or did not start in time. The message may have its last output."""
 
     exit_code = ExitCode.UNREACHABLE
 
 
 class Busy(RmqclusterError):
-    """Another process is at work on the same thing. Nothing was changed."""
+    """Another process is working on the same thing. Nothing was changed."""
 
     exit_code = ExitCode.TRY_AGAIN
 
 
 class Stopped(RmqclusterError):
-    """A stop was requested while there was nothing to stop yet."""
+    """A supervisor was asked to stop during its startup, before it had a broker to stop. It exits with success."""
 
     exit_code = ExitCode.OK
 

@@ -1,6 +1,6 @@
-"""Files of the repository that an installed rmqcluster needs: links in a checkout, copies in a wheel.
+"""The repository's files that an installed rmqcluster needs. They are links in a checkout, and copies in a wheel.
 
-They have the same names below `ROOT` as at the top of the repository. The image of the members has none of them.
+They have the same names below `ROOT` as at the top of the repository. The members' image contains none of them.
 """
 
 from pathlib import Path
@@ -9,5 +9,5 @@ ROOT = Path(__file__).resolve().parent
 
 
 def is_checkout() -> bool:
-    """Does this package run from a checkout, where `make` works?"""
+    """Tell whether this package runs from a checkout of the repository, where `make` works."""
     return (ROOT / "compose.yml").is_symlink()

@@ -1,6 +1,8 @@
-"""Commands that a message tells the operator to type: records, written out for the shell at hand. Pure.
+"""The commands that messages tell the operator to type, kept as objects and printed to suit the operator's shell.
 
-Write one out when its message is made, never at import: the command line chooses the shell later.
+The same advice may have to read `rmqcluster status` or `rmqcluster --demo status`, depending on how the operator has
+chosen the cluster. `Here.shell` records that choice. Turn a command into text only when its message is made, and never
+at import, because the command line sets `Here.shell` later. This module does no I/O.
 """
 
 import re
@@ -10,36 +12,43 @@ from dataclasses import dataclass, replace
 
 @dataclass(frozen=True, slots=True)
 class Shell:
-    """Where the operator types."""
+    """How the operator has to type `rmqcluster` to reach the chosen cluster."""
 
-    variables: str = ""  # that took part in choosing the cluster, with a space after each
+    variables: str = ""  # the `NAME=value` settings that helped to choose the cluster, each followed by a space
     program: str = "rmqcluster"
-    option: str = ""  # that chooses the cluster
+    option: str = ""  # the option that chooses the cluster, such as `--demo`
     has_files: bool = True  # False for a stack that is known only by its name
 
     @property
     def prefix(self) -> str:
-        """All that stands before a command's name."""
+        """Everything that comes before a command's name."""
         return f"{self.variables}{self.program} {self.option}".rstrip()
 
 
-PLAIN = Shell()  # how members write a command: they do not know who will read it, and where
+# Members write commands in this form, because they do not know how their reader has chosen the cluster.
+PLAIN = Shell()
 
 
 class Here:
-    shell = PLAIN  # of this process
+    """Holds the `Shell` for which this process prints commands."""
+
+    shell = PLAIN
 
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """`rmqcluster WORDS`, on the cluster at hand."""
+    """A command for the chosen cluster. `words` is what follows `rmqcluster`, and `str()` gives the whole line."""
 
     words: str
     variables: str = ""  # settings for this one run, such as `TLS=1`
 
     @classmethod
     def naming(cls, words: str, *names: str, **options: str) -> "Command":
-        """With users' names, as in `Command.naming("convert --yes", queue, vhost=vhost)`. Nothing may follow it."""
+        """Return a command that includes names chosen by users, safely quoted for the shell.
+
+        An example is `Command.naming("convert --yes", queue, vhost=vhost)`. Append nothing to the result, because
+        everything after its `--` is taken for a name.
+        """
         return cls(with_names(words, *names, **options))
 
     def __str__(self) -> str:
@@ -50,21 +59,21 @@ class Command:
 
 
 class DemoCommand(Command):
-    """One that means the demo, whichever cluster is at hand."""
+    """A command that always addresses the demo, whichever cluster was chosen."""
 
     def written_for(self, shell: Shell) -> str:
         return super().written_for(replace(shell, option="--demo"))
 
 
 class DeployCommand(Command):
-    """One that needs a stack's files, so its name is not enough."""
+    """A command that needs a stack's files. If the stack was chosen only by name, it is printed with `--stack DIR`."""
 
     def written_for(self, shell: Shell) -> str:
         return super().written_for(shell if shell.has_files else replace(shell, option="--stack DIR"))
 
 
 class Chain:
-    """Commands of which each runs if the one before has succeeded."""
+    """Commands that are joined with `&&`, so that each runs only if the previous one has succeeded."""
 
     def __init__(self, *commands: Command) -> None:
         self.commands = commands
@@ -74,24 +83,30 @@ class Chain:
 
 
 class Advice(str):
-    """A sentence that keeps the commands in it as records, so that each reader can write them for its own shell.
+    """A sentence that keeps its commands as objects, so that each reader can print them for its own shell.
 
-    It is a text to all that print, compare or store it. An f-string keeps only that text; `Advice(a, b)` keeps both.
+    It is an ordinary string to any code that prints, compares or stores it. Putting it into an f-string loses the
+    commands, so join advice with `Advice(first, second)`.
     """
 
     parts: tuple[str | Command, ...]
     shell: Shell
 
     def __new__(cls, *parts: str | Command, written_for: Shell = PLAIN) -> "Advice":
-        flat = tuple(inner for part in parts for inner in (part.parts if isinstance(part, Advice) else [part]) if inner)
+        groups = (part.parts if isinstance(part, Advice) else (part,) for part in parts)
+        flat = tuple(inner for group in groups for inner in group if inner)
         texts = (part if isinstance(part, str) else part.written_for(written_for) for part in flat)
         advice = super().__new__(cls, "".join(texts))
-        advice.parts, advice.shell = flat, written_for
+        advice.parts = flat
+        advice.shell = written_for
         return advice
 
     @classmethod
     def restored(cls, text: str, commands: Iterable[str]) -> "Advice":
-        """From its plain text and the words of its commands, in order. A command that was cut short stays text."""
+        """Rebuild advice from its plain text and the `words` of its commands, in the order in which they appear.
+
+        A command that is not found whole in the text, because the text was truncated, stays plain text.
+        """
         parts: list[str | Command] = []
         for command in map(Command, commands):
             before, is_there, after = text.partition(command.written_for(PLAIN))
@@ -105,28 +120,44 @@ class Advice(str):
         return [part for part in self.parts if isinstance(part, Command)]
 
 
-BUILD, UP = DeployCommand("build"), DeployCommand("up")
-INIT, DOWN, DEMO = Command("init"), Command("down"), DemoCommand("up")
+BUILD = DeployCommand("build")
+UP = DeployCommand("up")
+INIT = Command("init")
+DOWN = Command("down")
+DEMO = DemoCommand("up")
 RECLAIM = DeployCommand("up --reclaim-volumes")
-BUILD_UP, DOWN_UP = Chain(BUILD, UP), Chain(DOWN, UP)
-STATUS, ADOPT, FINALIZE = Command("status"), Command("adopt"), Command("finalize")
-CONVERT, CONVERT_ALL = Command("convert"), Command("convert --all")
+BUILD_UP = Chain(BUILD, UP)
+DOWN_UP = Chain(DOWN, UP)
+STATUS = Command("status")
+ADOPT = Command("adopt")
+FINALIZE = Command("finalize")
+CONVERT = Command("convert")
+CONVERT_ALL = Command("convert --all")
 MIGRATE = Command("migrate")
-PROVISION, REMOVE_LEFTOVERS = Command("provision"), Command("provision --remove-leftovers")
-# Its supervisor boots it again. `restart` would wait for a cluster that is whole.
+PROVISION = Command("provision")
+REMOVE_LEFTOVERS = Command("provision --remove-leftovers")
+# How to restart one broker: its supervisor boots it again after the stop. `rmqcluster restart` would not do,
+# because it waits until the cluster is fully replicated.
 HOW_TO_RESTART = "(run there: rabbitmqctl stop)"
 
 
 def with_names(words: str, *names: str, **options: str) -> str:
-    """`WORDS --option VALUE -- NAME…` for any program: neither it nor the shell takes a name for anything else."""
+    """Return `WORDS --option VALUE -- NAME…`, a command line for any program.
+
+    Values and names are quoted and placed so that neither the shell nor the program can mistake them for anything else.
+    """
     parts = [words]
     for option, value in options.items():
-        parts.append(f"--{option.replace('_', '-')}{'=' if value.startswith('-') else ' '}{shell_word(value)}")
+        separator = "=" if value.startswith("-") else " "
+        parts.append(f"--{option.replace('_', '-')}{separator}{shell_word(value)}")
     return " ".join([*parts, *(["--"] if names else []), *map(shell_word, names)])
 
 
 def shell_word(text: str) -> str:
-    """One argument, on one line. What a terminal would act on is written in the $'…' of bash and zsh."""
+    """Quote a text as one shell argument, on one line.
+
+    Control characters, on which a terminal would act, are escaped in the $'…' syntax of bash and zsh.
+    """
     if re.fullmatch(r"[\w@%+=:,./-]+", text, re.ASCII):
         return text
     if text.isprintable():
@@ -135,27 +166,32 @@ def shell_word(text: str) -> str:
 
 
 def _escaped(character: str) -> str:
+    """Return a character as it is written inside $'…': unchanged if it is safe, and otherwise in octal."""
     if character.isprintable() and character not in "\\'!":
         return character
     return "".join(f"\\{byte:03o}" for byte in character.encode(errors="surrogatepass"))
 
 
-# The only place that looks for commands in a text. It is for text that comes without their records: holds and notes
-# of earlier releases, and the events, troubles and errors of any member.
-_VERBS = (  # after any other word, `rmqcluster` is the subject of a sentence
+# This is the only place that searches a text for commands. It serves text that arrives without `Command` objects:
+# the holds and notes of earlier releases, and any member's events, troubles and errors.
+_VERBS = (  # Before any other word, `rmqcluster` is only the subject of a sentence.
     "accept|adopt|clear|convert|explain|finalize|forget|migrate|provision|queues|"
     "recover|rejoin|replace|restore|resume|retire|revive|status|task|wait"
 )
+# Matches a verb, and the options and node names that follow it.
 _WORDS = rf"((?:{_VERBS})(?![\w-])(?: (?:--[a-z-]+|[\w.-]+@[\w-]+(?:\.[\w-]+)*))*)"
 
 
 def commands_in(text: str) -> list[str]:
-    """The words of each command in a member's text."""
+    """Return the `words` of each command that appears in a member's text."""
     return re.findall(rf"(?<![\w/.-])rmqcluster {_WORDS}", text)
 
 
 def from_member(text: str, shell: Shell | None = None) -> str:
-    """A member's text with its commands written for the shell, by default this one. Those that already are stay."""
+    """Rewrite the commands in a member's text for `shell`, which by default is this process's.
+
+    Commands that already have that shell's prefix stay as they are.
+    """
     prefix = (shell or Here.shell).prefix
     return re.sub(
         rf"(?<![\w/.-])(?:{re.escape(prefix)}|rmqcluster) {_WORDS}", lambda match: f"{prefix} {match[1]}", text

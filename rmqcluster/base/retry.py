@@ -1,4 +1,4 @@
-"""The one way to wait or retry: until a deadline, at an interval, on errors that may be temporary."""
+"""`Retry`, which all of rmqcluster uses to poll or to retry until a deadline."""
 
 import time
 from collections.abc import Callable
@@ -8,15 +8,15 @@ from typing import Any, TypeVar
 from tenacity import RetryCallState, Retrying, retry_if_exception_type, retry_if_result, wait_exponential
 
 T = TypeVar("T")
-PAUSE_MAX = 3  # times `every`: the longest pause between failing attempts
+PAUSE_MAX = 3  # The longest pause after an error, as a multiple of `Retry.every`.
 
 
 @dataclass(frozen=True, slots=True)
 class Retry:
-    """Polls at an interval, and once more at the deadline.
+    """Repeats a call at intervals of `every` seconds, for up to `seconds`, with a last attempt at the deadline.
 
-    `errors` are retried, each after a longer pause; the last one is raised at the deadline. Any other
-    error is raised at once.
+    The exception types in `errors` are retried, after pauses that grow, and the last such error is raised at the
+    deadline. Any other exception is raised at once.
     """
 
     seconds: float
@@ -26,29 +26,33 @@ class Retry:
     monotonic: Callable[[], float] = time.monotonic
 
     def call(self, act: Callable[[], T], failed: Callable[[Exception], object] = lambda _: None) -> T:
-        """The result of `act`; `failed` gets each error before the pause that follows it."""
+        """Call `act` until it succeeds, and return its result. `failed` is called with each error that is retried."""
         return self._run(act, lambda _: False, failed)
 
     def until(self, poll: Callable[[], T], is_final: Callable[[T], bool] = bool) -> T:
-        """The first answer that is final, by default one that is not empty, else the last one."""
+        """Call `poll` until its result `is_final`, and return that result. At the deadline, return the last one.
+
+        By default, any true value is final.
+        """
         return self._run(poll, lambda answer: not is_final(answer), lambda _: None)
 
     def until_gone(self, poll: Callable[[], T], between: Callable[[T], object] = lambda _: None) -> T:
-        """What `poll` still finds at the deadline; empty as soon as it finds nothing.
+        """Call `poll` until its result is empty, and return that. At the deadline, return what it still finds.
 
-        `between` gets each answer before the pause that follows it.
+        `between` is called with each result that is not empty, before the pause that follows it.
         """
         return self._run(poll, bool, between)
 
-    def _run(self, poll: Callable[[], T], again: Callable[[T], bool], between: Callable[[Any], object]) -> T:
+    def _run(self, poll: Callable[[], T], should_repeat: Callable[[T], bool], between: Callable[[Any], object]) -> T:
+        """Call `poll` again while `should_repeat` says so and time remains. Call `between` before each pause."""
         ends_at = self.monotonic() + self.seconds
-        longer = wait_exponential(multiplier=self.every, max=PAUSE_MAX * self.every)
+        backoff = wait_exponential(multiplier=self.every, max=PAUSE_MAX * self.every)
 
         def pause(state: RetryCallState) -> float:
             failed = state.outcome is not None and state.outcome.failed
-            return max(0.0, min(longer(state) if failed else self.every, ends_at - self.monotonic()))
+            return max(0.0, min(backoff(state) if failed else self.every, ends_at - self.monotonic()))
 
-        def pass_on(state: RetryCallState) -> None:
+        def report_attempt(state: RetryCallState) -> None:
             assert state.outcome is not None
             between(state.outcome.exception() if state.outcome.failed else state.outcome.result())
 
@@ -56,21 +60,24 @@ class Retry:
             sleep=self.sleep,
             stop=lambda _: self.monotonic() >= ends_at,
             wait=pause,
-            retry=retry_if_result(again) | retry_if_exception_type(self.errors),
-            before_sleep=pass_on,
+            retry=retry_if_result(should_repeat) | retry_if_exception_type(self.errors),
+            before_sleep=report_attempt,
             retry_error_callback=lambda state: state.outcome and state.outcome.result(),
         )
         return retrying(poll)
 
 
 def changes(say: Callable[[str], object]) -> Callable[[str], str]:
-    """Returns a function that passes a text through, and reports it if it has changed."""
-    reported = [""]
+    """Return a function that returns its text unchanged, and passes it to `say` if it differs from the previous one.
+
+    An empty text is never passed on. Polling loops use this to print each reason for waiting only once.
+    """
+    previous = [""]
 
     def tell(text: str) -> str:
-        if text not in ("", reported[0]):
+        if text not in ("", previous[0]):
             say(text)
-        reported[0] = text
+        previous[0] = text
         return text
 
     return tell

@@ -1,4 +1,4 @@
-"""Parses external JSON: a file, an answer, a record."""
+"""Parses JSON from outside the process, such as a file or a reply, with limits on its depth and size."""
 
 import json
 from collections import Counter
@@ -8,10 +8,11 @@ DEPTH_MAX = 100
 
 
 def parse_json(text: str | bytes, *, unique_keys: bool = False, values_max: int | None = None) -> Any:
-    """Like `json.loads`, but nesting deeper than `DEPTH_MAX` is a ValueError like any other invalid input.
+    """Parse JSON as `json.loads` does, but also raise ValueError if it is nested deeper than `DEPTH_MAX`.
 
-    With `unique_keys`, so is a key that one object has twice; otherwise the last one counts.
-    With `values_max`, so are more values than that, which are counted before parsing; bytes must then be UTF-8.
+    With `unique_keys`, a key that appears twice in one object is a ValueError too; otherwise the last one wins. With
+    `values_max`, so is a document with more values than that. They are counted before parsing, and bytes must then be
+    UTF-8.
     """
     if values_max is not None:
         text = text if isinstance(text, str) else text.decode()
@@ -22,25 +23,32 @@ def parse_json(text: str | bytes, *, unique_keys: bool = False, values_max: int 
         value = json.loads(text, object_pairs_hook=_without_duplicates if unique_keys else None)
     except RecursionError:
         raise too_deep from None
-    # What the parser still manages can be too deep for whatever compares, copies or prints the value.
+    # A value that the parser can handle may still be too deep for the code that compares, copies or prints it.
     if _count_brackets(text) > DEPTH_MAX and _is_too_deep(value):
         raise too_deep
     return value
 
 
 def count_values(text: bytes) -> int:
-    """No fewer than this JSON holds below its top level; without parsing it, and piece by piece if need be."""
+    """Return an upper bound for the number of values that a JSON text holds below its top level.
+
+    It only counts commas and opening brackets, so the counts of a text's pieces can be added up.
+    """
     return sum(map(text.count, b",[{"))
 
 
-def _has_too_many_values(text: str, most: int) -> bool:
-    """Each but the outermost follows a comma or an opening bracket that stands outside of strings."""
-    if len(text) < most:
+def _has_too_many_values(text: str, limit: int) -> bool:
+    """Tell, without parsing, whether a JSON text has more than `limit` values.
+
+    Every value but the outermost follows a comma or an opening bracket that is not inside a string.
+    """
+    if len(text) < limit:
         return False
     unescaped = text.replace("\\\\", "").replace('\\"', "")
-    if unescaped.count('"') > 4 * most:  # a key and a string for each
+    # A value accounts for at most four quotes: two for its key, and two for itself.
+    if unescaped.count('"') > 4 * limit:
         return True
-    return count_values("".join(unescaped.split('"')[::2]).encode()) >= most
+    return count_values("".join(unescaped.split('"')[::2]).encode()) >= limit
 
 
 def _count_brackets(text: str | bytes) -> int:
@@ -51,19 +59,26 @@ def _count_brackets(text: str | bytes) -> int:
 
 
 def _is_too_deep(value: Any) -> bool:
+    """Tell whether lists and objects are nested deeper than `DEPTH_MAX`. It goes level by level, without recursion."""
     level = [value] if isinstance(value, dict | list) else []
     for _ in range(DEPTH_MAX):
         if not level:
             break
-        level = [x for one in level for x in (one.values() if type(one) is dict else one) if type(x) in (dict, list)]
+        level = [
+            child
+            for container in level
+            for child in (container.values() if type(container) is dict else container)
+            if type(child) in (dict, list)
+        ]
     return bool(level)
 
 
 def _without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    found = dict(pairs)
-    if len(found) < len(pairs):
+    """Build an object from its pairs, and raise ValueError if a key appears twice."""
+    parsed = dict(pairs)
+    if len(parsed) < len(pairs):
         key = Counter(key for key, _ in pairs).most_common(1)[0][0]
-        name = found.get("name")
+        name = parsed.get("name")
         place = f"the object named {json.dumps(name[:80])}" if isinstance(name, str) else "one object"
         raise ValueError(f"the key {json.dumps(key[:80])} appears twice in {place}; keep one, or merge them")
-    return found
+    return parsed

@@ -1,28 +1,31 @@
-"""External text: checked or escaped before it reaches a terminal, a log, a command or a key."""
+"""Checks or escapes untrusted text before it reaches a terminal, a log, a command or a Redis key."""
 
 import re
 from collections.abc import Callable
 
-Say = Callable[[str], None]
+Say = Callable[[str], None]  # a function that shows a line to the operator
 TEXT_LIMIT = 2000  # characters
 NAME_LIMIT = 200  # characters of a node name
 NODE_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_-]*@[A-Za-z0-9_][A-Za-z0-9_.-]*", re.ASCII)
 
 
 def printable(text: str, limit: int = TEXT_LIMIT) -> str:
-    """One line without control and bidirectional characters (escaped as in Python), cut to `limit` characters."""
-    cut = text if len(text) <= limit else text[: limit - 1] + "…"
-    if cut.isprintable():
-        return cut
-    return "".join(c if c.isprintable() else c.encode("unicode_escape").decode("ascii") for c in cut)
+    """Return the text as one line that is safe to print, cut to `limit` characters before it is escaped.
+
+    Control and bidirectional characters are escaped as in Python's string literals.
+    """
+    shortened = text if len(text) <= limit else text[: limit - 1] + "…"
+    if shortened.isprintable():
+        return shortened
+    return "".join(char if char.isprintable() else char.encode("unicode_escape").decode("ascii") for char in shortened)
 
 
 def quoted(output: str, lines: int) -> str:
-    """The last lines of a program's output, without colours."""
+    """Return the last non-empty lines of a program's output, without colours, and with `  | ` before each."""
     plain = re.sub(r"\x1b\[[0-9;]*m", "", output)
     return "\n".join([f"  | {line}" for line in plain.splitlines() if line.strip()][-lines:])
 
 
 def is_node_name(text: object) -> bool:
-    """May it become part of a key, a command's argument or a line of output?"""
+    """Tell whether a value is a node name that is safe to use in a Redis key, an argument or a line of output."""
     return isinstance(text, str) and len(text) <= NAME_LIMIT and NODE_NAME.fullmatch(text) is not None

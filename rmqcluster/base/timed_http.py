@@ -1,4 +1,8 @@
-"""Deadlines that sockets lack: for the lookup of a name, and for a whole HTTP answer, however slowly the peer sends."""
+"""Name lookups, connections and HTTP requests with the deadlines that Python's sockets lack.
+
+A socket's own timeout does not cover the lookup of a name. It also applies to each read, so a peer that sends slowly
+could drag out an HTTP answer for ever.
+"""
 
 import errno
 import http.client
@@ -13,25 +17,26 @@ from contextlib import suppress
 from queue import Empty, SimpleQueue
 from typing import Any
 
-LATE_ANSWER_SECONDS = 30.0
-_late_answers: dict[str, tuple[float, list[str]]] = {}  # by name: until when they count, and its addresses
+LATE_ANSWER_SECONDS = 30.0  # how long the result of a lookup that came too late may be used
+_late_answers: dict[str, tuple[float, list[str]]] = {}  # for each name, an expiry time and the addresses
 
 
 def resolved(host: str, port: int, seconds: float) -> list[tuple[str, int]]:
-    """The addresses of a name, within so many seconds: musl waits 5 s for that of a stopped service. Raises OSError.
+    """Return the addresses of a host, or raise OSError if the lookup fails or takes more than `seconds`.
 
-    An answer that came too late serves the next call, which starts a new lookup without waiting for it. Otherwise a
-    resolver that is always slow would never let a connection through.
+    The limit matters because musl's resolver waits 5 s for the name of a stopped service. An answer that arrives too
+    late is used by the next call, which starts a new lookup without waiting for it. Otherwise a resolver that is always
+    slow would never let a connection through.
     """
     with suppress(ValueError):
         ipaddress.ip_address(host)
         return [(host, port)]
     answers: SimpleQueue[list[str] | OSError] = SimpleQueue()
-    valid_until, late = _late_answers.get(host, (0.0, []))
+    valid_until, late_addresses = _late_answers.get(host, (0.0, []))
     arguments = (host, time.monotonic() + seconds, answers)
     try:
         threading.Thread(target=_look_up, args=arguments, name=f"resolve {host}", daemon=True).start()
-        answer = late if time.monotonic() < valid_until else answers.get(timeout=seconds)
+        answer = late_addresses if time.monotonic() < valid_until else answers.get(timeout=seconds)
     except Empty:
         raise TimeoutError("its name could not be resolved in time") from None
     except RuntimeError as error:
@@ -42,9 +47,12 @@ def resolved(host: str, port: int, seconds: float) -> list[tuple[str, int]]:
 
 
 def _look_up(host: str, deadline: float, answers: SimpleQueue[list[str] | OSError]) -> None:
+    """Resolve a host, and put its addresses or the error into `answers`. Keep a late answer for the next call."""
     answer: list[str] | OSError
     try:
-        answer = [str(where[0]) for *_, where in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)]
+        answer = [
+            str(socket_address[0]) for *_, socket_address in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+        ]
     except OSError as error:
         answer = error
     except UnicodeError:
@@ -57,40 +65,40 @@ def _look_up(host: str, deadline: float, answers: SimpleQueue[list[str] | OSErro
 
 
 def connect(host: str, port: int, seconds: float) -> socket.socket:
-    """At most so long for its name, and for each of its addresses. Raises OSError."""
+    """Open a TCP connection. The lookup, and the attempt at each address, may each take `seconds`. Raises OSError."""
     return connect_to_first(resolved(host, port, seconds), seconds)
 
 
 def connect_to_first(addresses: Iterable[tuple[str, int]], seconds: float) -> socket.socket:
-    """To the first address that accepts within so many seconds. Raises OSError."""
-    trouble = OSError("its name has no address")
+    """Connect to the first address that accepts within `seconds`. Raises the last OSError if none does."""
+    last_error = OSError("its name has no address")
     for address in addresses:
         try:
             return socket.create_connection(address, seconds)
         except OSError as error:
-            trouble = error
-    raise trouble
+            last_error = error
+    raise last_error
 
 
 class Timed(socket.socket):
     """A socket whose reads share one deadline."""
 
     def allow(self, seconds: float) -> None:
-        """Every read times out so many seconds from now."""
+        """Set the deadline for all further reads to `seconds` from now."""
         self.settimeout(seconds)
         self._ends_at = time.monotonic() + seconds
 
     def recv_into(self, buffer: Any, nbytes: Any = 0, flags: int = 0) -> int:
-        """Used by `http.client` for all reads, status line and headers included. Raises TimeoutError."""
-        left = self._ends_at - time.monotonic()
-        if left <= 0:
+        """Read, or raise TimeoutError at the deadline. `http.client` reads everything through this, even headers."""
+        seconds_left = self._ends_at - time.monotonic()
+        if seconds_left <= 0:
             raise TimeoutError("the answer took too long")
-        self.settimeout(left)
+        self.settimeout(seconds_left)
         return super().recv_into(buffer, nbytes or len(buffer), flags)
 
 
 class TimedSocket(Timed):
-    """Takes over a connected socket; every read of it times out so many seconds from now."""
+    """A `Timed` socket that takes over a connected one, with a deadline `seconds` from now."""
 
     def __init__(self, connected: socket.socket, seconds: float) -> None:
         super().__init__(fileno=connected.detach())
@@ -102,18 +110,23 @@ class _TimedTlsSocket(Timed, ssl.SSLSocket):
 
 
 def secured(connected: socket.socket, context: ssl.SSLContext, name: str, seconds: float) -> Timed:
-    """The same over TLS; the handshake may take as long again. `context` serves only this. Raises OSError."""
+    """Wrap a connected socket in TLS, and return it with a deadline `seconds` after the handshake.
+
+    The handshake may take `seconds` too. This changes the socket class of `context`, so use that for nothing else.
+    Raises OSError.
+    """
     context.sslsocket_class = _TimedTlsSocket
     connected.settimeout(seconds)
-    connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # or the request waits for the handshake's ACK
-    found = context.wrap_socket(connected, server_hostname=name)
-    assert isinstance(found, Timed)
-    found.allow(seconds)
-    return found
+    # Without this, the request would wait until the handshake's last packet is acknowledged.
+    connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    tls_socket = context.wrap_socket(connected, server_hostname=name)
+    assert isinstance(tls_socket, Timed)
+    tls_socket.allow(seconds)
+    return tls_socket
 
 
 class TimedConnection(http.client.HTTPConnection):
-    """`timeout` is for the whole answer, not for each piece of it."""
+    """An HTTP connection whose `timeout` applies to the whole answer, rather than to each read."""
 
     def connect(self) -> None:
         seconds = self.timeout or 0.0
@@ -127,7 +140,10 @@ def ask(
     headers: Mapping[str, str] | None = None,
     most_bytes: int | None = None,
 ) -> tuple[int, bytes]:
-    """Status and body of one answer; the connection is closed then. Raises OSError or HTTPException."""
+    """Send one request, close the connection, and return the answer's status and body.
+
+    At most `most_bytes` of the body are read. Raises OSError or HTTPException.
+    """
     try:
         connection.request(method, path, headers=headers or {})
         answer = connection.getresponse()
@@ -137,5 +153,5 @@ def ask(
 
 
 def login(user: str, password: str) -> dict[str, str]:
-    """The header of a request by this user."""
+    """Return the header for HTTP basic authentication."""
     return {"Authorization": f"Basic {b64encode(f'{user}:{password}'.encode()).decode()}"}

@@ -1,1 +1,4 @@
-"""Settings: their sources, names and allowed values."""
+"""Settings and secrets: their names, sources and allowed values.
+
+`table.py` lists the settings, `sources.py` reads them, and `load.py` turns them into the records of `settings.py`.
+"""

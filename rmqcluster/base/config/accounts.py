@@ -1,4 +1,7 @@
-"""The settings of accounts, of which there can be any number: `MQ_APP1_USER`, `MQ_APP2_USER`, …"""
+"""The settings that describe RabbitMQ accounts, of which there can be any number: `MQ_APP1_USER`, `MQ_APP2_USER`, …
+
+The table of settings has one row for each such family, with `<n>` in place of the number.
+"""
 
 import re
 from collections.abc import Collection, Iterator
@@ -10,7 +13,7 @@ from rmqcluster.base.config.settings import Rights, Setting
 
 @dataclass(frozen=True, slots=True)
 class AccountSettings:
-    """Name and password of one account, or of any number of them: `<n>` stands for 1, 2, …"""
+    """The settings for the name, password and virtual host of one account, or of a family if their names have `<n>`."""
 
     user: Setting[str]
     password: Setting[str]
@@ -19,13 +22,16 @@ class AccountSettings:
 
     @property
     def settings(self) -> tuple[Setting[str], ...]:
-        return tuple(one for one in (self.user, self.password, self.vhost) if one is not None)
+        return tuple(setting for setting in (self.user, self.password, self.vhost) if setting is not None)
 
 
-def _account(stem: str, user: str, whose: str, rights: Rights, vhost: Setting[str] | None = None) -> AccountSettings:
+def _account(
+    stem: str, user_suffix: str, owner: str, rights: Rights, vhost: Setting[str] | None = None
+) -> AccountSettings:
+    """Return the settings `STEM_SUFFIX` and `STEM_PASS` of an account. `owner` describes its user for the manual."""
     return AccountSettings(
-        Setting(f"{stem}_{user}", None, parse.user, f"the account of {whose}", member_only=True),
-        Setting(f"{stem}_PASS", None, parse.password, f"password of {whose}", secret=True, member_only=True),
+        Setting(f"{stem}_{user_suffix}", None, parse.user, f"the account of {owner}", member_only=True),
+        Setting(f"{stem}_PASS", None, parse.password, f"password of {owner}", secret=True, member_only=True),
         rights,
         vhost,
     )
@@ -48,18 +54,25 @@ _NUMBERED = re.compile(r"(?P<stem>MQ_(?:NODE|APP))(?P<number>[1-9][0-9]{0,5})(?=
 
 
 def general(name: str) -> tuple[str, str]:
-    """The name as in the table, and the number that `<n>` stands for; "1" if there is none."""
-    found = _NUMBERED.match(name)
-    return (f"{found['stem']}<n>{name[found.end() :]}", found["number"]) if found else (name, "1")
+    """Return a variable's name as it is in the table, and its number: `MQ_APP2_USER` gives `MQ_APP<n>_USER` and "2".
+
+    A name without a number is returned unchanged, with "1".
+    """
+    match = _NUMBERED.match(name)
+    return (f"{match['stem']}<n>{name[match.end() :]}", match["number"]) if match else (name, "1")
 
 
 def accounts_in(names: Collection[str]) -> Iterator[AccountSettings]:
-    """The accounts that one of `names` belongs to, in the order of the table and of their numbers."""
-    numbers = sorted({(int(found["number"]), found["stem"]) for name in names if (found := _NUMBERED.match(name))})
-    for one in ACCOUNTS:
-        stem, is_numbered, _ = one.user.name.partition("<n>")
-        for number in [str(n) for n, of in numbers if of == stem] if is_numbered else [""]:
-            numbered = [replace(x, name=x.name.replace("<n>", number)) for x in one.settings]
+    """Yield the settings of each account to which any of the variable `names` belongs, with `<n>` filled in.
+
+    The accounts come in the order of the table, and then of their numbers.
+    """
+    numbers = sorted({(int(match["number"]), match["stem"]) for name in names if (match := _NUMBERED.match(name))})
+    for family in ACCOUNTS:
+        stem, is_numbered, _ = family.user.name.partition("<n>")
+        family_numbers = [str(number) for number, number_stem in numbers if number_stem == stem]
+        for number in family_numbers if is_numbered else [""]:
+            numbered = [replace(setting, name=setting.name.replace("<n>", number)) for setting in family.settings]
             if any(name in names for setting in numbered for name in setting.names):
                 user, password, *vhost = numbered
-                yield AccountSettings(user, password, one.rights, *vhost)
+                yield AccountSettings(user, password, family.rights, *vhost)

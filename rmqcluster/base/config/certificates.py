@@ -1,4 +1,8 @@
-"""A member's own PEM files: whether peers will accept them, and when they expire. With the standard library alone."""
+"""Checks a member's own PEM files: whether peers will accept them, and when they expire.
+
+Supervisors use this, so it needs only the standard library. It has a small DER parser for the few fields that it reads
+from a certificate.
+"""
 
 import codecs
 import re
@@ -16,16 +20,24 @@ from rmqcluster.base.config.tls_context import client_context, server_context
 from rmqcluster.errors import ConfigurationError
 
 _PEM = re.compile(rb"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]+)-----END CERTIFICATE-----")
-_VERSION, _EXTENSIONS, _UTC_TIME, _DNS_NAME = 0xA0, 0xA3, 0x17, 0x82  # DER tags
-_ALTERNATIVE_NAMES = bytes.fromhex("551d11")  # the object identifier 2.5.29.17
-_FLIGHTS = 4  # a handshake takes at most three
-_WRONG_NAME = (62, 64)  # OpenSSL's codes for a host name and an IP address
-_WRONG_TIME = (9, 10)
+
+# DER tags.
+_VERSION = 0xA0
+_EXTENSIONS = 0xA3
+_UTC_TIME = 0x17
+_DNS_NAME = 0x82
+
+_ALTERNATIVE_NAMES = bytes.fromhex("551d11")  # 2.5.29.17, the object identifier of subjectAltName
+_FLIGHTS = 4  # how many turns each side gets; a handshake needs at most three
+
+# OpenSSL's codes for a failed verification.
+_WRONG_NAME = (62, 64)  # the host name or the IP address does not match
+_WRONG_TIME = (9, 10)  # not valid yet, or expired
 _WRONG_PURPOSE = 26
 
 
 class Validity(NamedTuple):
-    """In Unix seconds."""
+    """The period in which a certificate is valid, in seconds since the epoch."""
 
     not_before: int
     not_after: int
@@ -40,9 +52,13 @@ class _Certificate:
 
 
 def check(tls: TlsSettings, host: str | None) -> None:
-    """Shake hands with itself, as a peer would that calls it `host`. Raises ConfigurationError."""
+    """Raise ConfigurationError if a peer that connects to `host` would not accept this member's TLS files.
+
+    It finds that out with a TLS handshake in memory, in which these files are used on both sides. If `host` is None,
+    the certificate's names are not checked.
+    """
     if tls.ca is None or tls.cert is None or tls.key is None:
-        return  # `load` has refused that for a member
+        return  # `load` has already refused this for a member.
     _check_holds_certificate(table.TLS_CA.name, tls.ca)
     server = check_pair(table.TLS_CERT.name, tls.cert, table.TLS_KEY.name, tls.key)
     try:
@@ -70,45 +86,52 @@ def check(tls: TlsSettings, host: str | None) -> None:
 
 
 def check_pair(cert_setting: str, cert: Path, key_setting: str, key: Path) -> ssl.SSLContext:
-    """A server's context with these files. Raises ConfigurationError, which names the setting to correct."""
+    """Check that a certificate and a key can be used together, and return a server's context with them.
+
+    Raises ConfigurationError, which names the setting to correct: `cert_setting` or `key_setting`.
+    """
     _check_holds_certificate(cert_setting, cert)
-    _content(key_setting, key)
+    _read_pem(key_setting, key)
     try:
         return server_context(TlsSettings(cert=cert, key=key))
     except OSError as error:
-        what = "belongs to another certificate than" if "MISMATCH" in str(error) else "cannot be used with"
+        problem = "belongs to another certificate than" if "MISMATCH" in str(error) else "cannot be used with"
         raise ConfigurationError(
-            f"{key_setting}: {key} {what} {cert}; give that certificate's key as PEM, without a password. "
+            f"{key_setting}: {key} {problem} {cert}; give that certificate's key as PEM, without a password. "
             f"If it is the right key, check {cert_setting}: the certificate must be intact and come before its issuers"
         ) from error
 
 
 def _check_holds_certificate(setting: str, path: Path) -> None:
-    if not _PEM.search(_content(setting, path)):
+    if not _PEM.search(_read_pem(setting, path)):
         raise ConfigurationError(f"{setting}: {path} holds no certificate; give a PEM file")
 
 
-def _content(setting: str, path: Path) -> bytes:
+def _read_pem(setting: str, path: Path) -> bytes:
+    """Read a PEM file. Raises ConfigurationError, naming `setting`, if it is unreadable or has a byte order mark."""
     try:
         content = files.read_bytes(path)
     except ConfigurationError as error:
         raise ConfigurationError(f"{setting}: {error}") from error
-    if content.startswith(codecs.BOM_UTF8):  # OpenSSL skips it, and Erlang skips the whole first block
+    if content.startswith(codecs.BOM_UTF8):  # OpenSSL ignores the mark, but Erlang would skip the whole first block.
         raise ConfigurationError(f"{setting}: {path} begins with a byte order mark; save it as ASCII")
     return content
 
 
 def _shake_hands(client: ssl.SSLContext, server: ssl.SSLContext, host: str | None) -> set[str]:
-    """The names in the server's certificate. Raises SSLError."""
-    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
-    caller, called = client.wrap_bio(down, up, server_hostname=host), server.wrap_bio(up, down, server_side=True)
-    for side in (caller, called) * _FLIGHTS:
+    """Run a TLS handshake in memory, and return the alternative names in the server's certificate. Raises SSLError."""
+    to_server = ssl.MemoryBIO()
+    to_client = ssl.MemoryBIO()
+    client_side = client.wrap_bio(to_client, to_server, server_hostname=host)
+    server_side = server.wrap_bio(to_server, to_client, server_side=True)
+    for side in (client_side, server_side) * _FLIGHTS:
         with suppress(ssl.SSLWantReadError):
             side.do_handshake()
-    return {str(one[1]).lower() for one in (caller.getpeercert() or {}).get("subjectAltName", ())}
+    return {str(entry[1]).lower() for entry in (client_side.getpeercert() or {}).get("subjectAltName", ())}
 
 
 def _why_refused(error: ssl.SSLError, ca: Path, host: str | None) -> str:
+    """Explain a failed handshake, as the rest of a sentence that begins with the certificate's path."""
     if not isinstance(error, ssl.SSLCertVerificationError):
         return f"cannot be used ({error.reason}); issue a new one"
     if error.verify_code in _WRONG_NAME:
@@ -124,53 +147,66 @@ def _why_refused(error: ssl.SSLError, ca: Path, host: str | None) -> str:
 
 
 def expiry(tls: TlsSettings) -> tuple[int | None, int | None]:
-    """When the certificate expires, and the first of the CAs above it, in Unix seconds. None is unknown."""
-    ends = [validity.not_after for validity in validities(tls)]
-    return next(iter(ends), None), min(ends[1:], default=None)
+    """Return when the certificate expires, and when the first of the CAs above it does.
+
+    Both are in seconds since the epoch, or None if they are unknown.
+    """
+    expiry_times = [validity.not_after for validity in validities(tls)]
+    return next(iter(expiry_times), None), min(expiry_times[1:], default=None)
 
 
 def validities(tls: TlsSettings) -> list[Validity]:
-    """Of the certificate, and then of each CA above it; none if it cannot be read."""
-    chain, trusted = _certificates(tls.cert), _certificates(tls.ca)
+    """Return the validity of the certificate, followed by that of each CA above it. Empty if it cannot be read."""
+    chain = _certificates(tls.cert)
+    trusted = _certificates(tls.ca)
     if not chain:
         return []
-    # A bundle may hold CAs that have nothing to do with this certificate, and a renewed one beside the old one.
-    by_name = {one.subject: one for one in sorted(chain[1:] + trusted, key=lambda one: one.validity.not_after)}
-    above, name = [], chain[0].issuer
+    # A bundle may hold unrelated CAs, so follow the issuers by name. It may also hold a renewed CA beside the old
+    # one, so the one that expires last wins.
+    by_name = {
+        candidate.subject: candidate
+        for candidate in sorted(chain[1:] + trusted, key=lambda candidate: candidate.validity.not_after)
+    }
+    issuer_validities = []
+    name = chain[0].issuer
     while issuer := by_name.pop(name, None):
-        above.append(issuer.validity)
+        issuer_validities.append(issuer.validity)
         name = issuer.issuer
-    return [chain[0].validity, *above]
+    return [chain[0].validity, *issuer_validities]
 
 
 def dns_names(path: Path) -> tuple[str, ...]:
-    """Among the subject alternative names of the file's first certificate; none if it cannot be read."""
+    """Return the DNS names among the alternative names of a file's first certificate. Empty if it cannot be read."""
     return next((certificate.dns_names for certificate in _certificates(path)), ())
 
 
 def _certificates(path: Path | None) -> list[_Certificate]:
+    """Return the certificates in a PEM file, or an empty list if the file is missing or any of them is damaged."""
     try:
-        return [_parsed(b64decode(one)) for one in _PEM.findall(files.read_bytes(path))] if path else []
+        return [_parsed(b64decode(block)) for block in _PEM.findall(files.read_bytes(path))] if path else []
     except (ConfigurationError, ValueError, IndexError):
         return []
 
 
 def _parsed(der: bytes) -> _Certificate:
-    """RFC 5280, section 4.1. Raises ValueError or IndexError."""
-    signed = _elements(_elements(der)[0][1])[0][1]
+    """Parse a DER certificate, as RFC 5280 defines it in section 4.1. Raises ValueError or IndexError."""
+    signed = _elements(_elements(der)[0][1])[0][1]  # the content of tbsCertificate
     _serial, _algorithm, issuer, validity, subject, *_ = (body for tag, body in _elements(signed) if tag != _VERSION)
     not_before, not_after = (_unix_seconds(tag, time) for tag, time in _elements(validity))
     return _Certificate(subject, issuer, Validity(not_before, not_after), _dns_names(signed))
 
 
 def _unix_seconds(tag: int, time: bytes) -> int:
-    century = "" if tag != _UTC_TIME else "19" if time >= b"50" else "20"
+    """Convert a certificate's UTCTime or GeneralizedTime to seconds since the epoch."""
+    century = ""
+    if tag == _UTC_TIME:  # Its year has only two digits, and lies between 1950 and 2049.
+        century = "19" if time >= b"50" else "20"
     digits = century + time.decode()
     return max(0, int(datetime.fromisoformat(f"{digits[:8]}T{digits[8:]}").timestamp()))
 
 
 def _dns_names(signed: bytes) -> tuple[str, ...]:
-    """RFC 5280, section 4.2.1.6."""
+    """Return the DNS names in a tbsCertificate's subjectAltName extension (RFC 5280, section 4.2.1.6)."""
     extensions = dict(_elements(signed)).get(_EXTENSIONS)
     for _, extension in _items(extensions) if extensions else ():
         (_, identifier), *_critical, (_, value) = _elements(extension)
@@ -180,17 +216,23 @@ def _dns_names(signed: bytes) -> tuple[str, ...]:
 
 
 def _items(sequence: bytes) -> list[tuple[int, bytes]]:
+    """Return the tag and content of each element inside a DER sequence."""
     _tag, content = _elements(sequence)[0]
     return _elements(content)
 
 
 def _elements(der: bytes) -> list[tuple[int, bytes]]:
-    """Tag and content of each."""
-    found, at = [], 0
-    while at < len(der):
-        tag, length, at = der[at], der[at + 1], at + 2
-        if length >= 0x80:  # the number of bytes that hold the length
-            length, at = int.from_bytes(der[at : at + length - 0x80]), at + length - 0x80
-        found.append((tag, der[at : at + length]))
-        at += length
-    return found
+    """Split consecutive DER elements, and return the tag and content of each."""
+    elements = []
+    offset = 0
+    while offset < len(der):
+        tag = der[offset]
+        length = der[offset + 1]
+        offset += 2
+        if length >= 0x80:  # In the long form, this byte only says how many bytes hold the length.
+            length_bytes = length - 0x80
+            length = int.from_bytes(der[offset : offset + length_bytes])
+            offset += length_bytes
+        elements.append((tag, der[offset : offset + length]))
+        offset += length
+    return elements

@@ -1,7 +1,7 @@
-"""Keys that every holder of the Erlang cookie can derive, so that nothing secret has to travel.
+"""Derives keys from the Erlang cookie. Every holder of the cookie gets the same keys, so none has to be sent.
 
-All come from one stretched key: a cookie may be short, and anybody who sees a signature or a stamp
-could guess it; each guess costs 100,000 rounds.
+A cookie may be short, and anybody who sees a signature or a stamp could try to guess it. So all keys come from one key
+that is stretched with PBKDF2, which makes each guess cost 100,000 rounds.
 """
 
 import hashlib
@@ -14,7 +14,7 @@ _ROUNDS = 100_000
 
 
 def keyed_hash(cookie: Secret, purpose: str, content: bytes = b"") -> str:
-    """HMAC-SHA256 of `content` in hex, under the key that the cookie gives for `purpose`."""
+    """Return the HMAC-SHA256 of `content` in hex, under the key that is derived from the cookie for `purpose`."""
     return hmac.new(_key(cookie, purpose), content, hashlib.sha256).hexdigest()
 
 

@@ -1,4 +1,7 @@
-"""The one reader and editor of `.env` files. Values are literal: a `$` means nothing. The last line for a name wins."""
+"""Reads and edits `.env` files, for all of rmqcluster.
+
+Values are literal, so a `$` expands nothing. If a name is assigned more than once, its last line wins.
+"""
 
 import re
 from collections.abc import Callable, Iterator, Mapping
@@ -13,15 +16,19 @@ BYTES_MAX = 256 * 1024
 
 _LINE = re.compile(r"[^\r\n]*(?:\r\n|\r|\n)|[^\r\n]+")
 _LINE_END = re.compile(r"\r\n?|\n")
-# Joining files leaves byte order marks at the start of lines; copying from a web page leaves the others.
+# These are ignored at the start of a line. Concatenating files leaves byte order marks there, and copying from a
+# web page leaves the others.
 _INVISIBLE = "\ufeff\u200b\u200e\u2060"
-# dotenv takes quadratic time over a run of spaces, so it gets a long one as its number, written in rare white space.
+# dotenv's parser takes quadratic time over a run of spaces. So a long run is replaced with a placeholder: the
+# run's number in binary, written with control characters that also count as white space.
 _SPACES = re.compile(r"[^\S\n]+")
 _SPACES_MAX = 32
-_NUMBERED = re.compile("\x1c[\x1d\x1e]+\x1f")
+_PLACEHOLDER = re.compile("\x1c[\x1d\x1e]+\x1f")
 _DIGITS = str.maketrans("01", "\x1d\x1e")
 _NAME = re.compile(r"[\w.\[\]/-]+")
-_MEANT = re.compile(r"""\W*(?:(?i:export|setx?|env|declare -x)[\s:]+["']?)?([A-Z][A-Z0-9_]*)(?!\w)""", re.ASCII)
+# Finds the variable that an unreadable line was probably meant to set, as in `setx NAME value`.
+_INTENDED_NAME = re.compile(r"""\W*(?:(?i:export|setx?|env|declare -x)[\s:]+["']?)?([A-Z][A-Z0-9_]*)(?!\w)""", re.ASCII)
+# Splits an assignment into `NAME=`, the white space after that, the value, and the rest, such as a comment.
 _ASSIGNMENT = re.compile(
     r"""(?P<head>[^=]*=)(?P<gap>[^\S\r\n]*)
     (?P<value>'(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*"|(?<=\s)(?=\#)|(?:[^\S\r\n]*[^\s\#]|\#)*)(?P<tail>.*)""",
@@ -31,18 +38,21 @@ _ASSIGNMENT = re.compile(
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Assignment:
-    """`NAME=value`, from line `first` to line `last`."""
+    """One `NAME=value`, which spans the lines `first` to `last`, counted from 1."""
 
     name: str
     value: str
     first: int
     last: int
-    is_cut: bool = False  # a comment follows a value without quotes
+    is_cut: bool = False  # whether a comment follows an unquoted value, so that a # may have cut the value short
 
 
 @dataclass(frozen=True, slots=True)
 class BadLine:
-    """A line that cannot be read. `name` is the variable that it seems to be about, and may be a piece of a secret."""
+    """A line that cannot be read.
+
+    `name` is the variable that the line seems to set. Do not show it, because it may really be a piece of a secret.
+    """
 
     number: int
     name: str
@@ -51,63 +61,68 @@ class BadLine:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class EnvFile:
-    """What a file says."""
+    """The parsed content of a `.env` file."""
 
     assignments: tuple[Assignment, ...]
     bad_lines: tuple[BadLine, ...]
 
     @property
     def values(self) -> dict[str, str]:
-        return {one.name: one.value for one in self.assignments}
+        return {assignment.name: assignment.value for assignment in self.assignments}
 
 
 def parse(content: bytes, name: str) -> EnvFile:
-    """The content of the file `name`. Raises ConfigurationError only if it is not text at all."""
+    """Parse the `content` of the file `name`. Raises ConfigurationError only if it is not text at all."""
     text = files.decode(content)
     if "\0" in text:
         raise ConfigurationError(f"{name} contains a NUL byte; save the file as UTF-8")
     lines = (line.lstrip(_INVISIBLE) for line in _LINE_END.split(text))
-    found = list(_entries("\n".join(lines), 1))
+    entries = list(_entries("\n".join(lines), 1))
     return EnvFile(
-        tuple(one for one in found if isinstance(one, Assignment)),
-        tuple(one for one in found if isinstance(one, BadLine)),
+        tuple(entry for entry in entries if isinstance(entry, Assignment)),
+        tuple(entry for entry in entries if isinstance(entry, BadLine)),
     )
 
 
-def _entries(text: str, number: int) -> Iterator[Assignment | BadLine]:
-    # Imported here: most members have no .env and need not carry the parser in memory.
+def _entries(text: str, line_number: int) -> Iterator[Assignment | BadLine]:
+    """Yield the assignments and bad lines of a text whose first line has the number `line_number`."""
+    # This is imported here because most members have no .env, and need not keep the parser in memory.
     from dotenv.parser import parse_stream
 
-    short, restored = _shortened(text)
-    for binding in parse_stream(StringIO(short)):
-        whole, key, value = restored(binding.original.string), binding.key, binding.value
-        key, value = key and restored(key), value and restored(value)
-        own = whole.strip()
-        first = number + whole[: len(whole) - len(whole.lstrip())].count("\n")
-        number += whole.count("\n")
+    shortened, restore_spaces = _shortened(text)
+    for binding in parse_stream(StringIO(shortened)):
+        source = restore_spaces(binding.original.string)
+        key = binding.key
+        value = binding.value
+        key = key and restore_spaces(key)
+        value = value and restore_spaces(value)
+        statement = source.strip()
+        first_line = line_number + source[: len(source) - len(source.lstrip())].count("\n")
+        line_number += source.count("\n")
         if binding.error:
-            line, *swallowed = own.split("\n")
-            yield _bad(first, line)
-            for offset, other in enumerate(swallowed, 1):  # an open quote must not hide the lines that follow it
-                yield from _entries(other, first + offset)
+            line, *swallowed = statement.split("\n")
+            yield _bad_line(first_line, line)
+            # An unclosed quote must not hide the lines that follow it.
+            for offset, later_line in enumerate(swallowed, 1):
+                yield from _entries(later_line, first_line + offset)
         elif key is None:
             continue
         elif value is None:
-            # A name alone sets nothing, as in `export NAME`.
-            if _MEANT.match(key) and not re.fullmatch(r"\[?\w+\]?", key):
-                yield _bad(first, own)
+            # A bare name, as in `export NAME`, sets nothing and is allowed. Report only a mistyped assignment.
+            if _INTENDED_NAME.match(key) and not re.fullmatch(r"\[?\w+\]?", key):
+                yield _bad_line(first_line, statement)
         elif files.UNDECODABLE.search(key + value):
-            yield BadLine(first, key, "is not UTF-8 text; save the file as UTF-8")
+            yield BadLine(first_line, key, "is not UTF-8 text; save the file as UTF-8")
         elif not _NAME.fullmatch(key):
-            yield _bad(first, own)
+            yield _bad_line(first_line, statement)
         else:
-            written = own.partition("=")[2].strip()
-            is_cut = bool(value) and written != value and written.startswith(value)
-            yield Assignment(key, value, first, first + own.count("\n"), is_cut)
+            raw_value = statement.partition("=")[2].strip()
+            is_cut = bool(value) and raw_value != value and raw_value.startswith(value)
+            yield Assignment(key, value, first_line, first_line + statement.count("\n"), is_cut)
 
 
 def _shortened(text: str) -> tuple[str, Callable[[str], str]]:
-    """The text without long runs of spaces, and what puts them back into any part of it."""
+    """Replace long runs of spaces with placeholders. Return that text, and a function that restores any part of it."""
     runs: dict[str, str] = {}
 
     def numbered(run: re.Match[str]) -> str:
@@ -117,38 +132,43 @@ def _shortened(text: str) -> tuple[str, Callable[[str], str]]:
         runs[number] = run[0]
         return number
 
-    return _SPACES.sub(numbered, text), partial(_NUMBERED.sub, lambda number: runs[number[0]])
+    return _SPACES.sub(numbered, text), partial(_PLACEHOLDER.sub, lambda number: runs[number[0]])
 
 
-def _bad(number: int, line: str) -> BadLine:
-    meant = _MEANT.match(line)
+def _bad_line(number: int, line: str) -> BadLine:
+    """Describe a line that is not `NAME=value`, with advice on fixing it."""
+    meant = _INTENDED_NAME.match(line)
     has_quote = re.match(r"""(?:export\s+)?\w+\s*=\s*["']""", line)
     advice = "close its quote, and put nothing but a # comment after it" if has_quote else "fix or remove it"
     return BadLine(number, meant[1] if meant else "", f"is not NAME=value; {advice}")
 
 
 def with_values(content: bytes, name: str, wanted: Mapping[str, str]) -> bytes:
-    """The content with these values, each in its line or else in a new last one. Every other byte stays.
+    """Return the content of the file `name` with the `wanted` values set, and every other byte unchanged.
 
-    Raises ConfigurationError if the file `name` has a line that cannot be read.
+    A variable that the file already assigns is changed in place, and any other is appended. Raises ConfigurationError
+    if the file has an unreadable line, or if the result would not read back as intended.
     """
     before = parse(content, name)
     if before.bad_lines:
         raise ConfigurationError(f"{name}: line {before.bad_lines[0].number} {before.bad_lines[0].problem}")
     text = files.decode(content)
     lines = _LINE.findall(text)
-    ends = _LINE_END.findall(text)
-    end = max(dict.fromkeys(ends), key=ends.count, default="\n")
-    places = {one.name: one for one in before.assignments}
+    line_ends = _LINE_END.findall(text)
+    line_end = max(dict.fromkeys(line_ends), key=line_ends.count, default="\n")  # the file's most common one
+    assignments = {assignment.name: assignment for assignment in before.assignments}
     added = ""
     for key, value in wanted.items():
-        if place := places.get(key):
-            span = slice(place.first - 1, place.last)
-            lines[span] = [_replaced("".join(lines[span]), _quoted(value)), *[""] * (place.last - place.first)]
+        if existing := assignments.get(key):
+            span = slice(existing.first - 1, existing.last)
+            # Pad with empty items, so that the line numbers of later assignments stay valid.
+            lines[span] = [_replaced("".join(lines[span]), _quoted(value)), *[""] * (existing.last - existing.first)]
         else:
-            added += f"{key}={_quoted(value)}{end}"
+            added += f"{key}={_quoted(value)}{line_end}"
     text = "".join(lines)
-    changed = files.encode(text + (end if added and text and text[-1] not in "\r\n" else "") + added, content)
+    if added and text and text[-1] not in "\r\n":
+        text += line_end
+    changed = files.encode(text + added, content)
     after = parse(changed, name)
     if after.bad_lines or after.values != {**before.values, **wanted}:
         raise ConfigurationError(f"{name} was not changed: {', '.join(wanted)} cannot be set in it; edit it by hand")
@@ -156,19 +176,22 @@ def with_values(content: bytes, name: str, wanted: Mapping[str, str]) -> bytes:
 
 
 def _replaced(line: str, value: str) -> str:
-    found = _ASSIGNMENT.fullmatch(line)
-    assert found is not None, "every assignment has an equals sign"
-    # Quotes stay, and keep a new value from looking as if a # had cut it.
-    quote = found["value"][:1] or ("'" if found["tail"].startswith("#") else "")
+    """Return an assignment with `value` in place of its old one. Its spacing and comment are kept."""
+    match = _ASSIGNMENT.fullmatch(line)
+    assert match is not None, "every assignment has an equals sign"
+    # Keep the old value's quotes. If a comment follows an empty value, add quotes, so that the new value does not
+    # look as if the # had cut it short.
+    quote = match["value"][:1] or ("'" if match["tail"].startswith("#") else "")
     if quote in ("'", '"') and value[0] not in "'\"":
         value = f"{quote}{value}{quote}"
-    if not found["value"]:  # the gap belongs to the comment
-        return f"{found['head']}{value}{found['gap']}{found['tail']}"
-    space = " " if found["tail"].startswith("#") else ""
-    return f"{found['head']}{found['gap']}{value}{space}{found['tail']}"
+    if not match["value"]:  # The white space then belongs to the comment.
+        return f"{match['head']}{value}{match['gap']}{match['tail']}"
+    space = " " if match["tail"].startswith("#") else ""
+    return f"{match['head']}{match['gap']}{value}{space}{match['tail']}"
 
 
 def _quoted(value: str) -> str:
+    """Return a value as it has to be written in the file: bare, in single quotes, or escaped in double quotes."""
     if re.fullmatch(r"[\w.,:/@%+=-]+", value, re.ASCII):
         return value
     if not re.search(r"['\\\r\n]", value):

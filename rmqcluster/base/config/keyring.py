@@ -1,8 +1,8 @@
-"""The Erlang cookies that are valid now: one, or during a rotation the old ones beside the new.
+"""Finds the Erlang cookies that are valid now: normally one, and during a rotation both the old ones and the new.
 
-A rotation reaches running members through two files beside their data, which are read at every use: first the keyring,
-with the new cookie on its last line, and then Erlang's own cookie file. So all accept the new cookie before any signs
-with it.
+A rotation reaches running members through two files beside their data, which are read at every use. It first writes the
+*keyring* file, which lists the cookies with the new one last. Only then does it replace Erlang's own cookie file. So
+all members accept the new cookie before any of them signs with it.
 """
 
 from dataclasses import dataclass
@@ -10,33 +10,41 @@ from pathlib import Path
 
 from rmqcluster.base.config.settings import Secret, Settings
 
-COOKIE_FILE, KEYRING_FILE = ".erlang.cookie", ".erlang.cookie.keyring"
-KEYRING_VARIABLE = "SUPERVISOR_KEYRING"  # in a broker's environment: its supervisor reads that file
+COOKIE_FILE = ".erlang.cookie"
+KEYRING_FILE = ".erlang.cookie.keyring"
+# This is set in a broker's environment, to show that its supervisor reads the keyring file, and where that is.
+KEYRING_VARIABLE = "SUPERVISOR_KEYRING"
 _BYTES_MAX = 8192
 
 
 @dataclass(frozen=True, slots=True)
 class Keyring:
-    accepted: tuple[Secret, ...]  # empty if no cookie is configured
-    own: Secret | None = None  # what this member's broker uses; None if only the others can tell
-    next: Secret | None = None  # what the rotation leads to
+    """The cookies that are valid now. `own` and `next` are set only during a rotation."""
+
+    accepted: tuple[Secret, ...]  # the first is the one to sign with; empty if no cookie is configured
+    own: Secret | None = None  # the cookie that this member's broker uses; None if only other members can tell
+    next: Secret | None = None  # the new cookie of the rotation
 
 
 def keyring(settings: Settings) -> Keyring:
-    """A keyring counts only for a member whose configured cookie is on it."""
-    configured, home = settings.cookie, settings.paths.home
+    """Read the cookies that are valid now.
+
+    The keyring file counts only if it lists the configured cookie, and only until that is the new one and in use.
+    """
+    configured = settings.cookie
+    home = settings.paths.home
     listed = lines(home / KEYRING_FILE)
     if configured in listed:
-        own = next((one for one in lines(home / COOKIE_FILE) if one in listed), configured)
+        own = next((cookie for cookie in lines(home / COOKIE_FILE) if cookie in listed), configured)
         if not configured == own == listed[-1]:
             return Keyring(tuple(dict.fromkeys((own, *listed, *settings.other_cookies))), own, listed[-1])
     return Keyring(tuple(dict.fromkeys(filter(None, (configured, *settings.other_cookies)))))
 
 
 def lines(path: Path) -> tuple[Secret, ...]:
-    """None of a file that is missing, or that belongs to another user."""
+    """Return the cookies in a file, one on each line. Empty if the file is missing or belongs to another user."""
     try:
         with path.open("rb") as file:
-            return tuple(Secret(one) for one in file.read(_BYTES_MAX).decode("ascii", "replace").split())
+            return tuple(Secret(cookie) for cookie in file.read(_BYTES_MAX).decode("ascii", "replace").split())
     except OSError:
         return ()

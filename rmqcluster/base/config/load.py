@@ -1,4 +1,8 @@
-"""Fills and checks `Settings`: every problem is found in one pass and reported in one error, one line each."""
+"""Builds and checks the `Settings` of a member or a command.
+
+All problems are found in one pass, and are reported in one error with a line for each. The helper functions record
+their problems in the `Reader`, and return a usable value so that the pass can go on.
+"""
 
 import os
 import socket
@@ -29,11 +33,13 @@ from rmqcluster.errors import ConfigurationError
 
 Role = Literal["member", "client"]
 
-# Files, as in PATH. Without our prefix, since earlier releases refuse settings that they do not know.
+# This variable lists files with further cookies of a rotation, separated as in PATH. It lacks our prefix, because
+# earlier releases refuse the settings with that prefix that they do not know.
 OTHER_COOKIES_VARIABLE = "STACK_COOKIE_FILES"
-STOCK_TICK_SECONDS = 60.0  # RabbitMQ's net_ticktime: the grace period if there is no peer timeout
+STOCK_TICK_SECONDS = 60.0  # RabbitMQ's net_ticktime, which is the grace period if the peer timeout is 0
 OWN_PREFIX = "RMQCLUSTER_"
-ACCOUNTS_PREFIX = "MQ_"  # other programs may use variables with it, too
+ACCOUNTS_PREFIX = "MQ_"  # Other programs may use this prefix too, so an unknown name is only a warning.
+# Names that the operator may not choose, each with the reason for the error message.
 RESERVED_USERS = {
     MONITOR_USER: "is the supervisors' own account",
     "guest": "is removed from every cluster",
@@ -42,12 +48,13 @@ RESERVED_VHOSTS = {
     "/fog": "is shared by all accounts",
     "rmqcluster-founding": "is removed from every cluster",
 }
-# An application owns what begins with its name and a dot: none may own shared queues or those of another one.
+# An application owns the queues and exchanges that begin with its name and a dot. So it may not have one of these
+# names, with which it would own shared ones.
 SHARED_PREFIXES = ("amq", "bus", "metrics", "results", "rmqcluster", "scheduler", "system", "tasks")
 HEARTBEATS_PER_TTL = 3
 TOKEN_CHARACTERS_MIN = 16
 MASK = "****"
-VALUE_CHARACTERS = 400
+VALUE_CHARACTERS = 400  # how much of a value `masked` shows
 
 
 def load(
@@ -57,18 +64,20 @@ def load(
     role: Role = "member",
     hostname: str | None = None,
 ) -> Settings:
-    """The checked settings of this process.
+    """Read, check and return the settings of this process.
 
-    A `member` runs a broker and needs everything. A `client` only reads the cluster's state: the settings of
-    a member may be missing (the cookie is then empty) or wrong (then it is a warning). `hostname` replaces
-    this machine's, from which the default node name is made. `os.environ` is never changed.
+    The role `member` runs a broker, and needs everything. The role `client` only reads the cluster's state. For it, a
+    member's settings may be missing, which leaves the cookie empty, or invalid, which is only a warning. `hostname`
+    replaces this machine's host name, from which the default node name is made. `os.environ` is never changed.
 
-    Raises `ConfigurationError` naming each variable, its value unless secret, and what is allowed.
+    Raises `ConfigurationError`, which names each invalid variable, its value unless that is secret, and what is
+    allowed.
     """
     reader = Reader(environ, dotenv_path, lenient=role == "client", strict=role == "member")
     _check_names(reader)
     variables.check(reader)
-    accounts, tls = _accounts(reader), _tls(reader)
+    accounts = _accounts(reader)
+    tls = _tls(reader)
     settings = reader.filled(
         Settings,
         node=_node(reader, hostname or socket.gethostname()),
@@ -97,29 +106,36 @@ def load(
 
 
 def _check_names(reader: Reader) -> None:
-    """A misspelt name would silently mean the default, so unknown names with our prefix are refused."""
+    """Refuse unknown names with our prefix, because a misspelt setting would silently keep its default."""
     reader.problems += misspelt(reader.values, OWN_PREFIX)
     reader.warnings += misspelt(reader.values, ACCOUNTS_PREFIX)
 
 
 def misspelt(names: Iterable[str], prefix: str) -> list[str]:
-    """Messages for names that begin with `prefix` and are not settings, with the setting that may be meant."""
-    found, known = [], sorted(table.KNOWN_NAMES)
+    """Return a message for each name that begins with `prefix` but is no setting, with a guess at what was meant."""
+    messages = []
+    known_names = sorted(table.KNOWN_NAMES)
     for name in sorted(set(names)):
         if name.startswith(prefix) and not table.is_known(name):
-            listed, number = general(name)
-            hint = parse.meant(listed, known).replace("<n>", number) or "remove it; .env.example lists all settings"
-            found.append(f"{printable(name, SHOWN_MAX)}: no such setting; {hint}")
-    return found
+            table_name, number = general(name)
+            hint = (
+                parse.meant(table_name, known_names).replace("<n>", number)
+                or "remove it; .env.example lists all settings"
+            )
+            messages.append(f"{printable(name, SHOWN_MAX)}: no such setting; {hint}")
+    return messages
 
 
 def _node(reader: Reader, hostname: str) -> str:
-    """RabbitMQ's own default, `rabbit@$(hostname -s)`, and its completion of a name without a host.
+    """Return the node name. As in RabbitMQ, the default is `rabbit`, and a name without a host gets this host's.
 
-    Erlang has to know whether the host has a dot: nodes with short and with long names cannot connect.
+    Also check `RABBITMQ_USE_LONGNAME`. Erlang has to know whether the host has a dot, because nodes with short names
+    cannot connect to nodes with long ones.
     """
-    name, is_long = reader.optional(table.NODENAME) or "rabbit", reader.optional(table.USE_LONGNAME)
-    node = name if "@" in name else f"{name}@{hostname if is_long else hostname.split('.', 1)[0]}"
+    name = reader.optional(table.NODENAME) or "rabbit"
+    is_long = reader.optional(table.USE_LONGNAME)
+    default_host = hostname if is_long else hostname.split(".", 1)[0]
+    node = name if "@" in name else f"{name}@{default_host}"
     try:
         table.NODENAME.parse(node)
     except ValueError as allowed:
@@ -136,6 +152,7 @@ def _node(reader: Reader, hostname: str) -> str:
 
 
 def _cookie(reader: Reader) -> Secret:
+    """Return the Erlang cookie, or an empty secret if there is none. For a member, a missing one is a problem."""
     if not reader.given(table.ERLANG_COOKIE):
         if not reader.lenient:
             reader.problem(
@@ -147,16 +164,18 @@ def _cookie(reader: Reader) -> Secret:
 
 
 def _other_cookies(reader: Reader) -> tuple[Secret, ...]:
-    found = []
+    """Read the cookies from the files that `OTHER_COOKIES_VARIABLE` lists. An unreadable file is a warning."""
+    cookies = []
     for name in filter(None, reader.values.get(OTHER_COOKIES_VARIABLE, "").split(os.pathsep)):
         try:
-            found.append(Secret(read_secret_file(Path(name))[0]))
+            cookies.append(Secret(read_secret_file(Path(name))[0]))
         except ValueError as error:
             reader.warnings.append(f"{OTHER_COOKIES_VARIABLE}: {error}")
-    return tuple(found)
+    return tuple(cookies)
 
 
 def _http_token(reader: Reader, token: Secret | None) -> Secret | None:
+    """Return the token, or None with a warning if it is too short to be safe."""
     if token and len(token.value) < TOKEN_CHARACTERS_MIN:
         reader.warnings.append(
             f"{table.HTTP_TOKEN.name}: not used, it is short enough to be guessed; operations over HTTP and the "
@@ -167,6 +186,7 @@ def _http_token(reader: Reader, token: Secret | None) -> Secret | None:
 
 
 def _tls(reader: Reader) -> TlsSettings:
+    """Return the TLS settings. For a member with TLS, also check that every file that it needs is named."""
     tls = reader.filled(TlsSettings)
     if tls.is_on and not reader.lenient:
         for setting in (table.TLS_CA, table.TLS_CERT, table.TLS_KEY):
@@ -180,6 +200,7 @@ def _tls(reader: Reader) -> TlsSettings:
 
 
 def _redis(reader: Reader, ca: Path | None) -> RedisSettings:
+    """Return the Redis settings, and warn of each separate setting that `REDIS_URL` overrides."""
     redis = reader.filled(RedisSettings, password_file=reader.file_of(table.REDIS_PASS), ca=ca)
     if redis.url is None:
         return redis
@@ -198,15 +219,16 @@ def _redis(reader: Reader, ca: Path | None) -> RedisSettings:
 
 
 def _policy(reader: Reader) -> Policy:
+    """Return the policy. The TTL must cover three heartbeats: its default is raised to that, and less is refused."""
     policy = reader.filled(Policy)
-    least = HEARTBEATS_PER_TTL * policy.heartbeat_seconds
+    ttl_min = HEARTBEATS_PER_TTL * policy.heartbeat_seconds
     if not reader.given(table.TTL):
-        policy = replace(policy, ttl_seconds=max(policy.ttl_seconds, round(least, 6)))
-    elif policy.ttl_seconds < least - 1e-9:
+        policy = replace(policy, ttl_seconds=max(policy.ttl_seconds, round(ttl_min, 6)))
+    elif policy.ttl_seconds < ttl_min - 1e-9:
         reader.problem(
             table.TTL,
             f'"{policy.ttl_seconds:g}" is not allowed; give at least {HEARTBEATS_PER_TTL} heartbeats, '
-            f"{least:g} with {table.HEARTBEAT.name}={policy.heartbeat_seconds:g}",
+            f"{ttl_min:g} with {table.HEARTBEAT.name}={policy.heartbeat_seconds:g}",
         )
     if policy.size % 2 == 0:
         reader.warnings.append(
@@ -222,6 +244,7 @@ def _paths(reader: Reader) -> Paths:
 
 
 def _accounts(reader: Reader) -> tuple[Account, ...]:
+    """Return the configured accounts, and check that no two have the same name."""
     accounts: dict[str, Account] = {}
     for row in accounts_in(reader.values):
         account = _account(reader, row)
@@ -234,25 +257,29 @@ def _accounts(reader: Reader) -> tuple[Account, ...]:
 
 
 def _account(reader: Reader, row: AccountSettings) -> Account | None:
-    user, password = row.user, row.password
+    """Return the account that one group of settings describes, or None if they are incomplete or invalid."""
+    user = row.user
+    password = row.password
     if reader.given(user) and not reader.given(password):
         reader.problem(user, f"has no password; give {password.name} or {password.name}_FILE too")
     for setting in row.settings:
         if reader.given(setting) and not reader.given(user):
             reader.problem(setting, f"belongs to no account; give {user.name} too")
     vhost = _own_vhost(reader, row)
-    name, word = reader.optional(user), reader.secret(password)
+    name = reader.optional(user)
+    secret = reader.secret(password)
     if name in RESERVED_USERS:
         reader.problem(user, f'"{name}" {RESERVED_USERS[name]}; give another name')
         return None
     if name and row.rights is Rights.APPLICATION and ("." in name or name in SHARED_PREFIXES):
-        taken = f"no dot, and not {', '.join(SHARED_PREFIXES)}"
-        reader.problem(user, f'"{name}" would own queues that are not its own; give a name with {taken}')
+        requirement = f"no dot, and not {', '.join(SHARED_PREFIXES)}"
+        reader.problem(user, f'"{name}" would own queues that are not its own; give a name with {requirement}')
         return None
-    return Account(name, word, row.rights, vhost) if name and word else None
+    return Account(name, secret, row.rights, vhost) if name and secret else None
 
 
 def _own_vhost(reader: Reader, row: AccountSettings) -> str | None:
+    """Return an application's own virtual host, or None if it has none or the name is reserved."""
     if row.vhost is None:
         return None
     vhost = reader.optional(row.vhost)
@@ -263,12 +290,18 @@ def _own_vhost(reader: Reader, row: AccountSettings) -> str | None:
 
 
 def _shared_vhost(reader: Reader, settings: Settings) -> str:
-    """An application's own virtual host is a client's setting in the same `.env`, and must not become shared."""
-    name, vhost, default = table.VHOST.name, settings.vhost, str(table.VHOST.default)
+    """Return the virtual host that all accounts share.
+
+    Clients read `RMQCLUSTER_VHOST` too, perhaps from the same `.env`, and may set it to an application's own virtual
+    host. That one must not become shared, so the default is used instead.
+    """
+    name = table.VHOST.name
+    vhost = settings.vhost
+    default = str(table.VHOST.default)
     if vhost != default and vhost in RESERVED_VHOSTS:
         reader.refuse(f'{name}: "{vhost}" {RESERVED_VHOSTS[vhost]}; give another name')
         return default
-    owner = next((one.name for one in settings.accounts if one.vhost == vhost), None)
+    owner = next((account.name for account in settings.accounts if account.vhost == vhost), None)
     if owner and not reader.lenient:
         reader.warnings.append(
             f"{name}: not used by members, {vhost} belongs to the application {owner}; "
@@ -278,8 +311,8 @@ def _shared_vhost(reader: Reader, settings: Settings) -> str:
 
 
 def _check_ports(reader: Reader, settings: Settings) -> None:
-    """Ports that would only fail minutes later, when the second listener starts."""
-    seen: dict[int, str] = {}
+    """Check that no two listeners have the same port. That would otherwise fail only minutes into the boot."""
+    setting_by_port: dict[int, str] = {}
     for setting, port in (
         (table.NODE_PORT, settings.amqp_port),
         (table.MANAGEMENT_PORT, settings.management_port),
@@ -290,23 +323,27 @@ def _check_ports(reader: Reader, settings: Settings) -> None:
     ):
         if port is None:
             continue
-        if port in seen:
-            reader.problem(setting, f'"{port}" is also {seen[port]}; give each its own port')
-        seen[port] = setting.name
+        if port in setting_by_port:
+            reader.problem(setting, f'"{port}" is also {setting_by_port[port]}; give each its own port')
+        setting_by_port[port] = setting.name
 
 
 def masked(given: Mapping[str, str]) -> tuple[tuple[str, str | None], ...]:
-    """Each setting of a member with its value or default; None if it has neither, `MASK` for what is not shown.
+    """Return the name and value of each of a member's settings, in a form that anybody may see.
 
-    `given` are the variables with their texts. Accounts are listed if they are given.
+    `given` maps variables to their texts. A setting that may be shown has its value or its default. Any other has
+    `MASK` if it is set. The value is None if there is nothing to show. Numbered accounts are listed only if they are
+    set.
     """
     accounts = {name.removesuffix("_FILE") for name in given if general(name)[0] != name and table.is_known(name)}
     names = (*(row.name for row in table.SETTINGS if "<n>" not in row.name), *sorted(accounts))
-    return tuple((name, _value(name, given)) for name in names)
+    return tuple((name, _shown_value(name, given)) for name in names)
 
 
-def _value(name: str, given: Mapping[str, str]) -> str | None:
-    row, text = table.ROWS[general(name)[0]], given.get(name)
+def _shown_value(name: str, texts: Mapping[str, str]) -> str | None:
+    """Return the value that `masked` lists for one setting."""
+    row = table.ROWS[general(name)[0]]
+    text = texts.get(name)
     if row.shown:
         return row.default if text is None else printable(text, VALUE_CHARACTERS)
-    return MASK if text is not None or f"{name}_FILE" in given else None
+    return MASK if text is not None or f"{name}_FILE" in texts else None

@@ -1,4 +1,4 @@
-"""The settings that decisions depend on. Pure."""
+"""The settings on which a supervisor's decisions depend. The pure rules import this, so it does no I/O."""
 
 from dataclasses import dataclass
 from enum import StrEnum, auto
@@ -7,21 +7,23 @@ MONITOR_USER = "rmqcluster-monitor"  # the supervisors' own account in the broke
 
 
 class Removal(StrEnum):
-    """What has to be known of a member before its temporary queues are removed."""
+    """What has to be known about a lost member before its temporary queues are removed."""
 
-    NEVER = auto()
-    EXITED = auto()
-    UNREACHABLE = auto()
+    NEVER = auto()  # They stay until its broker starts again.
+    EXITED = auto()  # Its broker is known to have exited.
+    UNREACHABLE = auto()  # It is enough that a majority runs and cannot reach it.
 
 
 class JoinMode(StrEnum):
+    """How a blank node joins: through peer discovery as its broker boots, or with `rabbitmqctl join_cluster`."""
+
     BOOT = "boot"
     RABBITMQCTL = "rabbitmqctl"
 
 
 @dataclass(frozen=True, slots=True)
 class Policy:
-    """The numbers that decisions depend on; filled from the settings."""
+    """The sizes and times on which decisions depend. `table.py` describes the setting behind each field."""
 
     size: int = 3
     heartbeat_seconds: float = 1.0
@@ -31,18 +33,21 @@ class Policy:
     stop_seconds: float = 8.0
     settle_seconds: float = 10.0
     join: JoinMode = JoinMode.BOOT
-    frozen_seconds: float = 60.0  # 0: a frozen broker is never restarted
-    backup_overdue_hours: int = 26  # a daily backup may be two hours late; 0: never
+    frozen_seconds: float = 60.0  # 0 means that a frozen broker is never restarted
+    backup_overdue_hours: int = 26  # lets a daily backup be two hours late; 0 turns the warning off
     grace_seconds: float = 15.0  # how long silence has to last before anything is done that cannot be undone
 
     @property
     def roll_call_seconds(self) -> float:
-        """Until all members have written to a Redis that was emptied: one heartbeat, and a second for slow replies."""
+        """How long all members need to write to an emptied Redis: one heartbeat, and a second for slow replies."""
         return self.heartbeat_seconds + 1.0
 
     @property
     def claim_seconds(self) -> float:
-        """How long a founding's claim lasts without renewal. Booting brokers can stall a small host for many TTLs."""
+        """How long the claim to found the cluster lasts without renewal.
+
+        It is long, because booting brokers can stall a small host for many TTLs.
+        """
         return max(30.0, 2 * self.ttl_seconds)
 
     @property

@@ -1,6 +1,7 @@
-"""The certificate that clients get when they ask for one of its names (SNI). All others get the member's own.
+"""The *public certificate*: a second certificate, for clients that ask for one of its names by SNI.
 
-It only identifies the server: its CA is trusted for nothing. With the standard library alone.
+All other clients get the member's own certificate. The public one only identifies the server, and its CA is not trusted
+for anything. Supervisors use this module, so it needs only the standard library.
 """
 
 import re
@@ -12,32 +13,34 @@ from rmqcluster.base.config.settings import TlsSettings
 from rmqcluster.base.config.tls_context import server_context
 from rmqcluster.errors import ConfigurationError
 
-# Names without a dot are those of the stack's services, and `localhost`.
+# A name needs a dot. Those without one belong to the stack's services, or are `localhost`.
 _DOMAIN_NAME = re.compile(r"(\*|[a-z0-9_-]+)(\.[a-z0-9_-]+)+")
 
 
 def usable_names(names: Iterable[str]) -> tuple[str, ...]:
-    """Those of a certificate's DNS names for which it is served."""
+    """Return those of a certificate's DNS names for which it may be served, sorted and in lower case."""
     return tuple(sorted({name.lower() for name in names if _DOMAIN_NAME.fullmatch(name.lower())}))
 
 
 def name_pattern(names: Iterable[str], own_host: str = "") -> str:
-    """A regular expression, for Python and Erlang alike, that matches what these names cover.
+    """Return a regular expression, valid in Python and in Erlang, that matches the hosts that these names cover.
 
-    It never matches the member's own host, by which its peers and our commands call it.
+    It never matches `own_host`, the name by which peers and our commands reach the member.
     """
     alternatives = "|".join(re.escape(name).replace(r"\*", "[^.]+") for name in names)
     return rf"(?i)^(?!{re.escape(own_host)}$)(?:{alternatives})$"
 
 
 def covers(names: Iterable[str], host: str) -> bool:
+    """Tell whether a certificate with these names, which may have wildcards, is valid for `host`."""
     return re.match(name_pattern(names), host) is not None
 
 
 def served_names(tls: TlsSettings, own_host: str) -> tuple[str, ...]:
-    """Empty without a public certificate. Raises ConfigurationError if it could not be served.
+    """Check the public certificate, and return the names for which it is served. Empty if there is none.
 
-    One that has expired passes: that must not keep a member from starting.
+    Raises ConfigurationError if it cannot be served. An expired certificate passes, because that must not keep a member
+    from starting.
     """
     if not tls.is_on or tls.public_cert is None or tls.public_key is None:
         return ()
@@ -52,13 +55,16 @@ def served_names(tls: TlsSettings, own_host: str) -> tuple[str, ...]:
 
 
 def expiry(tls: TlsSettings) -> int | None:
-    """When the first certificate of its chain expires, in Unix seconds. None is unknown, or that there is none."""
-    ends = certificates.expiry(TlsSettings(cert=tls.public_cert))
-    return min((end for end in ends if end is not None), default=None)
+    """Return the earliest expiry in the public certificate's chain, in seconds since the epoch.
+
+    Returns None if there is no public certificate, or if it cannot be read.
+    """
+    expiry_times = certificates.expiry(TlsSettings(cert=tls.public_cert))
+    return min((time for time in expiry_times if time is not None), default=None)
 
 
 def choosing_context(tls: TlsSettings, own_host: str) -> ssl.SSLContext:
-    """For a server of ours, which chooses its certificate as the broker does. Raises OSError."""
+    """Return a TLS context with which our own servers choose their certificate as the broker does. Raises OSError."""
     context = server_context(tls)
     if tls.public_cert is None:
         return context

@@ -1,4 +1,7 @@
-"""Reads the URLs that notifications and heartbeats go to. They are secrets, so no error repeats a part of one."""
+"""Parses the URLs of the webhooks and mail servers to which notifications and heartbeats are sent.
+
+The URLs are secrets, so no error repeats any part of one. As in `parse.py`, a ValueError says what is allowed.
+"""
 
 import re
 from dataclasses import dataclass, replace
@@ -15,7 +18,7 @@ _ADDRESS = re.compile(rf"[\w.+='-]+@{parse.HOST.pattern}", re.ASCII)
 
 
 class PostFormat(StrEnum):
-    """What a web server gets. A value before the scheme chooses it, as in ntfy+https://."""
+    """The format of the request that a webhook gets. A prefix of the URL can choose it, as in `ntfy+https://`."""
 
     JSON = "json"
     TEAMS = "teams"
@@ -24,6 +27,7 @@ class PostFormat(StrEnum):
     NTFY = "ntfy"
 
 
+# Without a prefix, the URL's domain chooses the format.
 _DOMAINS = {
     PostFormat.TEAMS: (".logic.azure.com", ".api.powerplatform.com"),
     PostFormat.GOOGLE_CHAT: (".chat.googleapis.com",),
@@ -34,12 +38,14 @@ _DOMAINS = {
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Receiver:
+    """A parsed URL of a webhook or a mail server. `sender`, `recipients` and `starttls` apply only to mail."""
+
     scheme: str
     host: str
     port: int
     user: str = ""
     password: str = ""
-    path: str = ""  # of a web server, with the query
+    path: str = ""  # a webhook's path, including the query
     sender: str = ""
     recipients: tuple[str, ...] = ()
     starttls: bool = False
@@ -51,18 +57,20 @@ class Receiver:
 
 
 def notify_url(text: str) -> str:
+    """Accept the URL of a webhook or a mail server, and return it unchanged."""
     receiver_at(text)
     return text
 
 
 def heartbeat_url(text: str) -> str:
+    """Accept an HTTP or HTTPS URL, and return it unchanged."""
     if not text.strip().lower().startswith(("http://", "https://")):
         raise ValueError(_WEB)
     return notify_url(text)
 
 
 def receiver_at(url: str) -> Receiver:
-    """Raises ValueError with what is allowed."""
+    """Parse a receiver's URL, and choose its format. Raises ValueError, which says what is allowed."""
     url = url.strip()
     if prefix := re.match(r"([\w-]+)\+(?=https?://)", url, re.IGNORECASE):
         if prefix[1].lower() not in tuple(PostFormat):
@@ -72,12 +80,14 @@ def receiver_at(url: str) -> Receiver:
     else:
         server = _server_at(url)
         post_format = _format_by_host(server)
-    if post_format is PostFormat.DISCORD:  # its endpoint for Slack's form was the only way for earlier releases
+    # A URL may still end in /slack: earlier releases could use only Discord's Slack-compatible endpoint.
+    if post_format is PostFormat.DISCORD:
         server = replace(server, path=re.sub(r"/slack/?(?=\?|$)", "", server.path))
     return replace(server, post_format=post_format)
 
 
 def _format_by_host(server: Receiver) -> PostFormat:
+    """Choose the format by the URL's domain. An ntfy URL with a template gets JSON, which fills that template."""
     host = f".{server.host.rstrip('.')}"
     post_format = next((name for name, domains in _DOMAINS.items() if host.endswith(domains)), PostFormat.JSON)
     fills_template = post_format is PostFormat.NTFY and re.search(r"[?&](?:template|tpl)=", server.path)
@@ -85,6 +95,7 @@ def _format_by_host(server: Receiver) -> PostFormat:
 
 
 def _server_at(url: str) -> Receiver:
+    """Parse a URL that has no format prefix. Raises ValueError."""
     if url.partition("://")[0].lower() not in _PORTS:
         raise ValueError(f"{_WEB}, ntfy+https://HOST/TOPIC or {_MAIL}, without quotes")
     if not url.isprintable() or re.search(r"[ #]|[,;](?:\w+\+)?(?:https?|smtps?)://", url):
@@ -105,11 +116,14 @@ def _server_at(url: str) -> Receiver:
 
 
 def _with_mail_options(server: Receiver, parts: SplitResult) -> Receiver:
-    pairs = [pair.partition("=") for pair in parts.query.split("&")]  # `parse_qsl` takes the + of ops+mq@ for a space
+    """Add the sender, the recipients and the TLS mode from the query of an SMTP URL. Raises ValueError."""
+    # `parse_qsl` would turn the + of an address like ops+mq@example.org into a space.
+    pairs = [pair.partition("=") for pair in parts.query.split("&")]
     options = {name: unquote(value) for name, _, value in pairs}
     if parts.path.strip("/") or len(options) < len(pairs) or options.keys() - {"tls"} != {"from", "to"}:
         raise ValueError(f"{_MAIL}, with from and to once each, and no other option but tls; {_ENCODING}")
-    sender, recipients = options["from"], tuple(options["to"].split(","))
+    sender = options["from"]
+    recipients = tuple(options["to"].split(","))
     if not all(map(_ADDRESS.fullmatch, (sender, *recipients))):
         raise ValueError("plain addresses like ops@example.org: one in from, and in to any number, with commas between")
     if bool(server.user) != bool(server.password) or not (server.user + server.password).isascii():

@@ -1,4 +1,8 @@
-"""Reads secrets from files: errors are specific, and the content is never shown."""
+"""Reads secrets from files. Errors say exactly what is wrong with a file, but never show its content.
+
+A file that was saved on Windows may have a byte order mark or a carriage return. These are not part of the secret, but
+a server may have stored the secret with them. Such a secret has two *spellings*, and a login tries both.
+"""
 
 from contextlib import suppress
 from pathlib import Path
@@ -7,15 +11,15 @@ from rmqcluster.base.config import files
 from rmqcluster.errors import ConfigurationError
 
 SECRET_BYTES_MAX = 64 * 1024
-# Swarm and Kubernetes mount secrets there, world-readable inside a container that has one user.
+# Swarm and Kubernetes mount secrets here. They are world-readable, but such a container has only one user.
 MOUNTED_SECRETS = Path("/run/secrets")
 
 
 class Cleaned(str):
-    """A secret without the byte order mark or carriage return of its file.
+    """A secret from which a byte order mark or carriage return was removed. `verbatim` is the form that has them.
 
-    A server may store it with them: earlier releases and a shell's `$(cat FILE)` keep both. This is a `str`
-    so that it reaches the code that logs in through every interface that takes a password.
+    A server may have stored that form, because earlier releases and a shell's `$(cat FILE)` keep both. This is a `str`
+    so that it passes through every interface that takes a password, down to the code that logs in.
     """
 
     __slots__ = ("verbatim",)
@@ -23,28 +27,29 @@ class Cleaned(str):
 
 
 def cleaned(text: str, verbatim: str) -> str:
-    """`text`, which remembers `verbatim` if that differs."""
+    """Return `text`, as a `Cleaned` that remembers `verbatim` if the two differ."""
     if text == verbatim:
         return text
-    found = Cleaned(text)
-    found.verbatim = verbatim
-    return found
+    secret = Cleaned(text)
+    secret.verbatim = verbatim
+    return secret
 
 
 def verbatim(text: str) -> str:
-    """The secret with the byte order mark and the carriage return of its file, if that has any."""
+    """Return a secret with the byte order mark and carriage return that its file had, if any."""
     return text.verbatim if isinstance(text, Cleaned) else text
 
 
 def spellings(text: str) -> tuple[str, ...]:
-    """What to log in with, in this order."""
+    """Return the forms of a password with which to try logging in, the cleaned one first."""
     return (str(text), text.verbatim) if isinstance(text, Cleaned) else (text,)
 
 
 def read_secret_file(path: Path) -> tuple[str, str | None]:
-    """The secret, without a byte order mark and exactly one trailing line end, and a warning or None.
+    """Return the secret in a file, and a warning about the file or None.
 
-    Raises `ValueError` with what is wrong with the file, never with its content.
+    A byte order mark and one final line break are removed. Raises `ValueError`, which says what is wrong with the file
+    but never shows its content.
     """
     try:
         content = files.read_bytes(path, SECRET_BYTES_MAX)
@@ -53,25 +58,27 @@ def read_secret_file(path: Path) -> tuple[str, str | None]:
         raise ValueError(str(error)) from None
     text = files.decode(content).replace("\r\n", "\n")
     if files.UNDECODABLE.search(text):
-        what = "contains a NUL byte" if "\0" in text else "is not UTF-8 text"
-        raise ValueError(f"{path} {what}; give a text file with the secret alone")
+        problem = "contains a NUL byte" if "\0" in text else "is not UTF-8 text"
+        raise ValueError(f"{path} {problem}; give a text file with the secret alone")
     text = text[:-1] if text.endswith(("\n", "\r")) else text
     if not text:
         raise ValueError(f"{path} is empty; write the secret into it")
-    with suppress(UnicodeDecodeError):  # nothing has ever read UTF-16 in another way
+    # A UTF-16 file has no second spelling, because no release ever read it differently.
+    with suppress(UnicodeDecodeError):
         text = cleaned(text, content.decode("utf-8").removesuffix("\n"))
     return text, _warning(path, mode, text)
 
 
 def _warning(path: Path, mode: int, text: str) -> str | None:
-    found = []
+    """Return a warning if others can read the secret's file, or if the secret has suspicious characters."""
+    problems = []
     if mode & 0o077 and not path.resolve().is_relative_to(MOUNTED_SECRETS):
-        found.append(f"can be read by other users of this machine; chmod 600 {path}")
+        problems.append(f"can be read by other users of this machine; chmod 600 {path}")
     if text != text.strip():
-        found.append("begins or ends with a space or line end, which is taken as part of the secret")
+        problems.append("begins or ends with a space or line end, which is taken as part of the secret")
     elif isinstance(text, Cleaned):
-        found.append(
+        problems.append(
             "has a byte order mark or a Windows line end, which is not part of the secret, "
             "except on a server that already stores the secret with it"
         )
-    return f"{path} {'. It also '.join(found)}" if found else None
+    return f"{path} {'. It also '.join(problems)}" if problems else None

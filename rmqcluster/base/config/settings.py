@@ -1,4 +1,4 @@
-"""What a row of `table` is, and the typed records that `load` fills from the rows."""
+"""The types behind the settings: `Setting`, a row of `table.py`, and the records that `load.py` fills from the rows."""
 
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -13,39 +13,44 @@ from rmqcluster.base.config.policy import Policy, Removal
 
 @dataclass(frozen=True, slots=True)
 class Setting(Generic[T]):
-    """One variable. `default` is text as in a configuration file; None if there is none."""
+    """The description of one environment variable. `default` is text, as in a `.env` file, or None if there is none."""
 
     name: str
     default: str | None
     parse: Parser[T]
-    meaning: str = ""  # for the docs, of a row that is generated and so has no docstring
-    secret: bool = False  # may also be given as NAME_FILE, the path of a file that holds it
-    member_only: bool = False  # not needed by commands that only read the cluster's state
-    shown: bool = False  # in /config and in bundles, where all others are masked
-    services: tuple[str, ...] = ()  # roles in the stack that get it, if `.env` has another value than the default
-    record: type | None = None  # which `load` fills with it
-    field: str = ""  # of that record; by default the name without its first word, in lower case
+    meaning: str = ""  # its description in the manual, if the row is generated and so has no string below it
+    secret: bool = False  # whether it may also be given as NAME_FILE, the path of a file that holds it
+    member_only: bool = False  # True if commands that only read the cluster's state do not need it
+    shown: bool = False  # whether /config and support bundles show its value; all other values are masked
+    services: tuple[str, ...] = ()  # the roles of the stack's services that get it, if `.env` overrides the default
+    record: type | None = None  # the dataclass into which `load` puts its value
+    field: str = ""  # the field of that dataclass; by default the name without its first word, in lower case
 
     @property
     def names(self) -> tuple[str, ...]:
+        """The variables through which it can be set: its name, and for a secret also `NAME_FILE`."""
         return (self.name, f"{self.name}_FILE") if self.secret else (self.name,)
 
 
 class Section:
-    """Adds rows to a table. `shared` are options of `Setting` for all of them; a row's own win."""
+    """Adds rows to the list `rows`. `shared` holds default options of `Setting` for all of them."""
 
     def __init__(self, rows: list[Setting[Any]], **shared: Any) -> None:
-        self._rows, self._shared = rows, shared
+        self._rows = rows
+        self._shared = shared
 
     def masked(self, name: str, default: str | None, parser: Parser[T], **options: Any) -> Setting[T]:
+        """Add and return a setting whose value is never shown."""
         options.setdefault("field", name.partition("_")[2].lower())
         self._rows.append(row := Setting(name, default, parser, **self._shared | options))
         return row
 
     def shown(self, name: str, default: str | None, parser: Parser[T], **options: Any) -> Setting[T]:
+        """Add and return a setting whose value anybody may see."""
         return self.masked(name, default, parser, shown=True, **options)
 
     def secret(self, name: str, default: str | None, parser: Parser[str], **options: Any) -> Setting[str]:
+        """Add and return a setting whose value is never shown, and which may also be given as a file."""
         return self.masked(name, default, parser, secret=True, **options)
 
 
@@ -63,7 +68,7 @@ class Secret:
 
 
 class Rights(StrEnum):
-    """What an account may do; its tag in the broker."""
+    """The kind of an account, which decides what it may do. It is also the account's tag in the broker."""
 
     ADMINISTRATOR = "administrator"
     SCHEDULER = "scheduler"
@@ -78,12 +83,12 @@ class Account:
     name: str
     password: Secret
     rights: Rights
-    vhost: str | None = None  # an application's own
+    vhost: str | None = None  # the virtual host that an application has to itself, if any
 
 
 @dataclass(frozen=True, slots=True)
 class RedisSettings:
-    """How to reach the coordinator. `url` (redis://, rediss://, redis+sentinel://) wins over the parts."""
+    """How to reach Redis. A `url` (redis://, rediss:// or redis+sentinel://) overrides the separate fields."""
 
     host: str = "redis"
     port: int = 6379
@@ -91,26 +96,28 @@ class RedisSettings:
     password: Secret | None = None
     password_file: Path | None = None  # read again at every reconnect, so that a rotation needs no restart
     url: Secret | None = None
-    tls: bool = False  # of `host` and `port`; a URL has its scheme
-    ca: Path | None = None  # trusted beside the system's CAs
+    tls: bool = False  # applies to `host` and `port`; with a URL, its scheme decides
+    ca: Path | None = None  # CAs that are trusted in addition to the system's
 
     @property
     def address(self) -> str:
-        """`host:port` for people; never the credentials."""
+        """The `host:port` to show in messages. It never includes the credentials."""
         if self.url is None:
             return f"{self.host}:{self.port}"
-        return self.url.value.split("://", 1)[-1].rsplit("@", 1)[-1].split("/", 1)[0].split("?", 1)[0]
+        without_scheme = self.url.value.split("://", 1)[-1]
+        without_login = without_scheme.rsplit("@", 1)[-1]
+        return without_login.split("/", 1)[0].split("?", 1)[0]
 
 
 class TlsMode(StrEnum):
     OFF = "off"
-    BOTH = "both"  # TLS ports beside the plain ones; members still talk to each other in plain
-    ONLY = "only"
+    BOTH = "both"  # TLS ports beside the plain ones; traffic between members stays unencrypted
+    ONLY = "only"  # no plain ports, and mutual TLS between members
 
 
 @dataclass(frozen=True, slots=True)
 class TlsSettings:
-    """RMQCLUSTER_TLS, its PEM files and its ports. A member with TLS has all three files."""
+    """The mode from RMQCLUSTER_TLS, the PEM files and the TLS ports. A member with TLS has `ca`, `cert` and `key`."""
 
     mode: TlsMode = TlsMode.OFF
     ca: Path | None = None
@@ -132,10 +139,10 @@ class TlsSettings:
 
 @dataclass(frozen=True, slots=True)
 class Paths:
-    """RabbitMQ's directories and files, by its own variables and defaults."""
+    """RabbitMQ's directories and files, as RabbitMQ's own variables and defaults name them."""
 
     mnesia_base: Path = Path("/var/lib/rabbitmq/mnesia")  # RABBITMQ_MNESIA_BASE
-    home: Path = Path("/var/lib/rabbitmq")  # HOME of the broker: the cookie is there
+    home: Path = Path("/var/lib/rabbitmq")  # the broker's HOME, where its cookie file is
     config_file: Path = Path("/etc/rabbitmq/rabbitmq.conf")  # RABBITMQ_CONFIG_FILE
     config_files: Path = Path("/etc/rabbitmq/conf.d/*.conf")  # RABBITMQ_CONFIG_FILES
     enabled_plugins: Path = Path("/etc/rabbitmq/enabled_plugins")  # RABBITMQ_ENABLED_PLUGINS_FILE
@@ -145,7 +152,7 @@ class Paths:
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """One member's whole configuration, checked."""
+    """The complete, validated configuration of one member. `table.py` describes the setting behind each field."""
 
     node: str  # RABBITMQ_NODENAME, always with its host part
     cookie: Secret
@@ -156,17 +163,18 @@ class Settings:
     accounts: tuple[Account, ...] = ()
     http_bind: str = "0.0.0.0"  # noqa: S104 - the cluster network must reach it; it is never published
     http_port: int = 15680
-    scheduler: tuple[str, int] | None = None  # host and port; asked for the status page only
+    scheduler: tuple[str, int] | None = None  # the host and port from which the status reads whether tasks can run
     http_login_port: int | None = None  # for browsers outside of the cluster's network
     http_hosts: tuple[str, ...] = ()  # further host names that requests may use
-    http_token: Secret | None = None  # for requests that change something; without it there are none
+    http_token: Secret | None = None  # authorises requests that change something; without it, they are refused
     management_port: int = 15672  # RMQCLUSTER_MANAGEMENT_PORT
     amqp_port: int = 5672  # RABBITMQ_NODE_PORT
     epmd_port: int = 4369  # ERL_EPMD_PORT
     host_id: str | None = None
     log: str = "text"  # or "json"
-    variables: tuple[tuple[str, str], ...] = ()  # RabbitMQ's and Erlang's own, passed on as they are
-    effective: tuple[tuple[str, str | None], ...] = field(default=(), compare=False)  # by variable, for anybody to see
+    variables: tuple[tuple[str, str], ...] = ()  # RabbitMQ's and Erlang's own variables, which are passed on unchanged
+    # Each setting's name and value, with secrets masked, so that anybody may see them.
+    effective: tuple[tuple[str, str | None], ...] = field(default=(), compare=False)
     warnings: tuple[str, ...] = ()  # shown at start and by doctor
     peer_timeout_seconds: float = 15.0  # the grace period; 0 leaves it to net_ticktime
     rabbitmq_dir: Path | None = None  # the installation to run
@@ -175,27 +183,29 @@ class Settings:
     advertised_host: str | None = None  # for stream clients
     advertised_stream_port: int | None = None
     tls: TlsSettings = field(default_factory=TlsSettings)
-    other_cookies: tuple[Secret, ...] = ()  # of a rotation, for a command that runs beside no member's volume
+    # The other cookies of a rotation, for a command that cannot read the keyring on a member's volume.
+    other_cookies: tuple[Secret, ...] = ()
     quorum_vhosts: tuple[str, ...] = ()  # names, or "all"
     warning_patience: float = 1.0
     notify_url: Secret | None = None
     heartbeat_url: Secret | None = None
     notify_ca: Path | None = None
-    connections_max: int | None = None  # of one account in the whole cluster; 0 removes a limit, None leaves it
-    remove_temporary_queues: Removal | None = None  # None acts as `exited`, but is nobody's choice
+    connections_max: int | None = None  # per account, in the whole cluster; 0 removes a limit, and None leaves it
+    remove_temporary_queues: Removal | None = None  # None acts as `exited`, but shows that the operator has not chosen
     transient_queues: bool | None = None
     mqtt_quorum_sessions: bool | None = None
     advertised_stream_tls_port: int | None = None
     setup: ContainerSetup = ContainerSetup.NONE
-    default_account: Account | None = None  # RABBITMQ_DEFAULT_USER; only a cluster that was founded with it has it
+    # From RABBITMQ_DEFAULT_USER. The account exists only if the cluster was founded with that setting.
+    default_account: Account | None = None
     login_check_seconds: float = 60.0  # 0 turns the check off
 
     @property
     def known_accounts(self) -> tuple[Account, ...]:
-        """Those that a command may log in with; the one that may not exist comes last."""
+        """The accounts with which a command may try to log in. The default account comes last, as it may not exist."""
         return (*self.accounts, self.default_account) if self.default_account else self.accounts
 
     @property
     def host(self) -> str:
-        """The host part of the node name; peers reach this member's ports there."""
+        """The host part of the node name, at which peers reach this member's ports."""
         return self.node.split("@", 1)[1]

@@ -1,6 +1,6 @@
-"""Where settings come from: the environment first, then `.env`, then files for the secrets.
+"""Reads settings from their sources: the environment first, then `.env`, and for secrets the files that these name.
 
-Problems are collected, so that all can be fixed at once; `Reader` never raises for a bad value.
+`Reader` never raises for a bad value. It collects the problems, so that the operator can fix them all at once.
 """
 
 import os
@@ -16,18 +16,20 @@ from rmqcluster.base.config.table import SETTINGS, Setting, is_known
 from rmqcluster.base.text import printable
 from rmqcluster.errors import ConfigurationError
 
-SHOWN_MAX = 80  # characters of a value
+SHOWN_MAX = 80  # how many characters of an invalid value a message shows
 BAD_LINES_SHOWN = 10
 TYPOGRAPHIC_QUOTES = "\u2018\u2019\u201a\u201c\u201d\u201e"
 
 
 class Reader:
-    """Reads settings one by one and collects their problems.
+    """Reads settings one by one, and collects `problems` and `warnings` for the caller to report.
 
-    An empty variable counts as not set, as compose files write `${NAME:-}`; an empty one
-    in the environment also hides the one in `.env`.
+    An empty variable counts as not set, because compose files write `${NAME:-}`. An empty one in the environment also
+    hides the one in `.env`.
 
-    Unless `strict`, `.env` may be an application's own: a bad line counts only if its setting is read.
+    `lenient` is for processes that run no broker: a problem that would only keep a member from starting is then a
+    warning. `strict` makes every unreadable line of `.env` a problem. Without it, `.env` may be an application's own
+    file, so a bad line counts only if its setting is read.
     """
 
     def __init__(
@@ -35,23 +37,27 @@ class Reader:
     ) -> None:
         self.problems: list[str] = []
         self.warnings: list[str] = []
-        self.lenient = lenient  # a member's settings may be missing or wrong
-        self.skipped = ""  # why .env could not be read, if the environment has our settings
-        self._bad_lines: dict[str, str] = {}  # by variable, until it is read
+        self.lenient = lenient
+        self.skipped = ""  # why `.env` was ignored, if it is unreadable and the environment has our settings
+        self._bad_lines: dict[str, str] = {}  # the problem of each bad line, by variable, until that is read
         from_file = self._read_dotenv(dotenv_path, environ, strict) if dotenv_path is not None else {}
-        # Every variable that was given, known or not, with its text; secrets are among them.
+        # The text of every variable that is set, whether we know it or not. This includes secrets.
         self.values = {name: text for name, text in {**from_file, **environ}.items() if text}
 
     def given(self, setting: Setting[Any]) -> bool:
+        """Tell whether a setting is set, either directly or as `NAME_FILE`."""
         return any(name in self.values for name in setting.names)
 
     def file_of(self, setting: Setting[Any]) -> Path | None:
-        """The file that a secret comes from, if it comes from one."""
+        """Return the file that a secret comes from, or None if it does not come from one."""
         path = self.values.get(f"{setting.name}_FILE")
         return Path(path) if path else None
 
     def optional(self, setting: Setting[T]) -> T | None:
-        """The value, its default when it is not given or wrong, None when there is no default."""
+        """Return a setting's parsed value. If it is not set or is invalid, return its default, or None without one.
+
+        An invalid value is recorded as a problem.
+        """
         for name in setting.names:
             if name in self._bad_lines:
                 self.problem(setting, self._bad_lines.pop(name))
@@ -64,37 +70,43 @@ class Reader:
         return None if setting.default is None else setting.parse(setting.default)
 
     def value(self, setting: Setting[T]) -> T:
-        """The value of a setting that has a default."""
+        """Return the value of a setting that has a default, and so is never None."""
         value = self.optional(setting)
         assert value is not None, f"{setting.name} has no default"
         return value
 
     def secret(self, setting: Setting[str]) -> Secret | None:
+        """Return a setting's value wrapped in a `Secret`, or None if it has none."""
         text = self.optional(setting)
         return None if text is None else Secret(text)
 
     def filled(self, record: type[T], **others: Any) -> T:
-        """The record with the values of the rows that name it; a field without a value keeps its default."""
+        """Build the dataclass `record` from the rows of the table that name it, and from the fields in `others`.
+
+        A field whose setting has no value keeps the dataclass's default.
+        """
         rows = (row for row in SETTINGS if row.record is record)
         values = {row.field: self.secret(row) if row.secret else self.optional(row) for row in rows}
         return record(**{field: value for field, value in values.items() if value is not None}, **others)
 
     def problem(self, setting: Setting[Any], text: str) -> None:
-        """Note a problem; for clients, problems with a member's settings are only warnings."""
+        """Record a problem with a setting. If only members need the setting, a lenient reader merely warns."""
         if setting.member_only:
             self.refuse(f"{setting.name}: {text}")
         else:
             self.problems.append(f"{setting.name}: {text}")
 
     def refuse(self, problem: str) -> None:
-        """Note a problem with which no member may start."""
+        """Record a problem that keeps a member from starting. A lenient reader merely warns."""
         if self.lenient:
             self.warnings.append(f"{problem} (a member would not start)")
         else:
             self.problems.append(problem)
 
     def _secret_text(self, setting: Setting[Any]) -> str | None:
-        text, path = self.values.get(setting.name), self.file_of(setting)
+        """Return a secret from its variable or its file. Return None if it is not set, or if that is a problem."""
+        text = self.values.get(setting.name)
+        path = self.file_of(setting)
         if path is None:
             return text
         if text is not None:
@@ -111,14 +123,17 @@ class Reader:
 
     @staticmethod
     def _shown(setting: Setting[Any], text: str) -> str:
+        """Return an invalid value as a message may show it. A secret is never shown."""
         return "the value (not shown)" if setting.secret else f'"{printable(text, SHOWN_MAX)}"'
 
     def _read_dotenv(self, path: Path, environ: Mapping[str, str], strict: bool) -> dict[str, str]:
-        # Path's own tests raise without permission. A directory of that name is often a virtual environment.
+        """Return the variables of a `.env` file, and record its problems and warnings. A missing file has none."""
+        # `Path.exists` and `Path.is_dir` would raise without permission. A directory called `.env` is often a
+        # virtual environment.
         if not os.path.exists(path) or (not strict and os.path.isdir(path)):  # noqa: PTH110, PTH112
             return {}
         try:
-            found = env_file.parse(files.read_bytes(path, env_file.BYTES_MAX), str(path))
+            parsed = env_file.parse(files.read_bytes(path, env_file.BYTES_MAX), str(path))
         except ConfigurationError as error:
             if strict or not any(name.startswith("RMQCLUSTER_") for name in environ):
                 self.problems.append(str(error))
@@ -126,31 +141,40 @@ class Reader:
                 self.skipped = str(error)
                 self.warnings.append(self.skipped)
             return {}
-        bad = [(one.name, f"{path}: line {one.number} {one.problem}") for one in found.bad_lines]
+        bad_lines = [(line.name, f"{path}: line {line.number} {line.problem}") for line in parsed.bad_lines]
         if strict:
-            self.problems += [words for _, words in bad[:BAD_LINES_SHOWN]]
+            self.problems += [problem for _, problem in bad_lines[:BAD_LINES_SHOWN]]
         else:
-            self._bad_lines = {name: words for name, words in bad if name not in environ}
-        self.warnings += [words for one in found.assignments if (words := _oddity(one, path))]
-        values = found.values
+            self._bad_lines = {name: problem for name, problem in bad_lines if name not in environ}
+        self.warnings += [
+            warning for assignment in parsed.assignments if (warning := _likely_mistake(assignment, path))
+        ]
+        values = parsed.values
         if any(text and _is_secret(name) for name, text in values.items()) and path.stat().st_mode & 0o077:
             self.warnings.append(f"{path} holds secrets and can be read by other users; chmod 600 {path}")
         return values
 
 
-def _oddity(one: env_file.Assignment, path: Path) -> str:
-    """A warning for a valid line that hardly means what it says; else ""."""
-    if is_known(one.name.upper()) and not is_known(one.name):
-        return f"{one.name} in {path} is not used; write {one.name.upper()}"
-    if _is_secret(one.name) and one.is_cut:
+def _likely_mistake(assignment: env_file.Assignment, path: Path) -> str:
+    """Return a warning for a line that is valid but probably a mistake, or "" if the line looks right."""
+    if is_known(assignment.name.upper()) and not is_known(assignment.name):
+        return f"{assignment.name} in {path} is not used; write {assignment.name.upper()}"
+    if _is_secret(assignment.name) and assignment.is_cut:
         return (
-            f"{one.name} in {path} ends before the # on its line, which begins a comment; a value with "
+            f"{assignment.name} in {path} ends before the # on its line, which begins a comment; a value with "
             "one is written in single quotes"
         )
-    if len(one.value) > 1 and one.value[0] in TYPOGRAPHIC_QUOTES and one.value[-1] in TYPOGRAPHIC_QUOTES:
-        return f"{one.name} in {path} has typographic quotes, which count as part of its value; use straight ones"
+    if (
+        len(assignment.value) > 1
+        and assignment.value[0] in TYPOGRAPHIC_QUOTES
+        and assignment.value[-1] in TYPOGRAPHIC_QUOTES
+    ):
+        return (
+            f"{assignment.name} in {path} has typographic quotes, which count as part of its value; use straight ones"
+        )
     return ""
 
 
 def _is_secret(name: str) -> bool:
+    """Tell whether a variable holds a secret: it is one of our secret settings, or is named like one."""
     return is_known(f"{name}_FILE") or name.endswith(("_PASS", "_PASSWORD", "_COOKIE", "_TOKEN"))

@@ -1,6 +1,10 @@
-"""The one table of settings: a row says how a variable is read, whether it is shown, and which services get it.
+"""The table of all settings. A *row* says how a variable is parsed, whether it is shown, and which services get it.
 
-The docstring below a row is its meaning in `docs/settings.md`. `.env.example` is checked against the rows.
+Each call of `shown`, `masked` or `secret` adds a row to one of the lists below; see `Section` in `settings.py`. Its
+arguments are the variable's name, its default and its parser.
+
+The string below a row becomes its description in `docs/settings.md`. `scripts/tables.py` reads it from this file's
+source, so it must directly follow the assignment. A test checks `.env.example` against the rows.
 """
 
 from typing import Any
@@ -11,20 +15,27 @@ from rmqcluster.base.config.policy import JoinMode, Policy, Removal
 from rmqcluster.base.config.settings import Paths, RedisSettings, Section, Settings, TlsMode, TlsSettings
 from rmqcluster.base.config.settings import Setting as Setting
 
-MEMBERS, SCHEDULERS, WORKERS = ("broker",), ("scheduler",), ("worker",)  # by their role in the stack
+# The groups of services to which `up` can pass a setting, by their role in the stack.
+MEMBERS = ("broker",)
+SCHEDULERS = ("scheduler",)
+WORKERS = ("worker",)
 
-SETTINGS: list[Setting[Any]] = []
-CLIENT_SETTINGS: list[Setting[Any]] = []
-TASK_SETTINGS: list[Setting[Any]] = []
-COMMAND_SETTINGS: list[Setting[Any]] = []
+SETTINGS: list[Setting[Any]] = []  # for members, and for commands that talk to them
+CLIENT_SETTINGS: list[Setting[Any]] = []  # for the client library
+TASK_SETTINGS: list[Setting[Any]] = []  # for schedulers, workers and the task client
+COMMAND_SETTINGS: list[Setting[Any]] = []  # for a single command
+
+# A section's `record` is the dataclass that `load` fills with the values of its rows.
 _general = Section(SETTINGS, record=Settings)
 _node = Section(SETTINGS, record=Settings, member_only=True)
 _policy = Section(SETTINGS, record=Policy)
 _redis = Section(SETTINGS, record=RedisSettings)
 _tls = Section(SETTINGS, record=TlsSettings)
 _paths = Section(SETTINGS, record=Paths, member_only=True)
-_by_hand = Section(SETTINGS, member_only=True)  # `load` has a function for each
-_client, _task = Section(CLIENT_SETTINGS), Section(TASK_SETTINGS)  # read where they are used
+_by_hand = Section(SETTINGS, member_only=True)  # These fill no record by themselves: `load.py` has a function for each.
+# The rows of these two are read by the code that uses them.
+_client = Section(CLIENT_SETTINGS)
+_task = Section(TASK_SETTINGS)
 
 _visible = parse.pattern(r"[\x21-\x7e]{1,255}", "up to 255 visible ASCII characters, no spaces")
 
@@ -33,25 +44,25 @@ REDIS_HOST = _redis.shown("REDIS_HOST", "redis", parse.host)
 REDIS_PORT = _redis.shown("REDIS_PORT", "6379", parse.port)
 """port of Redis"""
 REDIS_TLS = _redis.shown("REDIS_TLS", "false", parse.boolean)
-"""whether that port speaks TLS; RMQCLUSTER_TLS_CA verifies it"""
+"""whether Redis's port uses TLS; its certificate is verified with RMQCLUSTER_TLS_CA"""
 REDIS_USER = _redis.masked("REDIS_USER", None, parse.user)
 """ACL user of Redis, if not the default one"""
 REDIS_PASS = _redis.secret("REDIS_PASS", None, parse.password, field="password")
-"""password of Redis; from a file it is read again at every reconnect"""
+"""password of Redis; if it comes from a file, that is read again at every reconnect"""
 REDIS_URL = _redis.secret("REDIS_URL", None, parse.redis_url)
-"""the whole address instead of the parts: redis://, rediss:// (TLS) or redis+sentinel://"""
+"""address of Redis as one URL, instead of the settings above: redis://, rediss:// (TLS) or redis+sentinel://"""
 
 NODENAME = _by_hand.shown("RABBITMQ_NODENAME", None, parse.node_name)
 """node name of this member; by default rabbit@ and this machine's short host name"""
 USE_LONGNAME = _by_hand.shown("RABBITMQ_USE_LONGNAME", None, parse.boolean)
 """whether node names have the full host name; by default a dot in RABBITMQ_NODENAME decides"""
 ERLANG_COOKIE = _by_hand.secret("RABBITMQ_ERLANG_COOKIE", None, _visible)
-"""required; the secret with which members authenticate to each other, the same on all"""
+"""required; the secret with which members authenticate to each other, which must be the same on all of them"""
 
 SETTINGS += [setting for account in ACCOUNTS for setting in account.settings]
 
 SIZE = _policy.shown("RMQCLUSTER_SIZE", "3", parse.whole_number(1, 99))
-"""expected members; a founding needs a majority of them, and surplus nodes do not join"""
+"""number of members that the cluster should have; a founding needs a majority of them, and surplus nodes do not join"""
 PREFIX = _general.shown(
     "RMQCLUSTER_PREFIX",
     "rabbitmq",
@@ -61,20 +72,22 @@ PREFIX = _general.shown(
     ),
     services=MEMBERS,
 )
-"""prefix of all keys in Redis; one prefix is one cluster"""
+"""prefix of all keys in Redis; clusters that share a Redis need different prefixes"""
 HEARTBEAT = _policy.shown("RMQCLUSTER_HEARTBEAT_SECONDS", "1", parse.seconds(0.1, 3600), services=MEMBERS)
 """time between two heartbeats, the same on all members"""
 TTL = _policy.shown("RMQCLUSTER_TTL_SECONDS", "3", parse.seconds(0.3, 86400), services=MEMBERS)
-"""life of a heartbeat in Redis, at least 3 heartbeats; the default rises to that"""
+"""how long a heartbeat lasts in Redis; at least three times the time between heartbeats, to which the default rises"""
 REDIS_WAIT = _policy.shown("RMQCLUSTER_REDIS_WAIT_SECONDS", "120", parse.seconds(0, 86400), services=MEMBERS)
 """how long a blank node waits for Redis before it exits with the reason"""
 MASTER_WAIT = _policy.shown("RMQCLUSTER_MASTER_WAIT_SECONDS", "180", parse.seconds(0, 86400), services=MEMBERS)
 """how long a blank node waits for a master to join before it exits with the reason; a first boot that makes
 progress may take three times as long"""
 SETTLE = _policy.shown("RMQCLUSTER_SETTLE_SECONDS", "10", parse.seconds(0, 86400), services=MEMBERS)
-"""quiet time before leaders are rebalanced, and before accounts are made while a member is missing"""
+"""how long the cluster must be stable before queue leaders are rebalanced, and before accounts are created while a
+member is missing"""
 STOP = _policy.shown("RMQCLUSTER_STOP_SECONDS", "8", parse.seconds(0.5, 600), services=MEMBERS)
-"""budget of a clean stop, including moving leaders; below the container's stop grace period"""
+"""how long a clean stop may take, including moving the queue leaders; keep it below the container's stop grace
+period"""
 FROZEN = _policy.shown("RMQCLUSTER_FROZEN_SECONDS", "60", parse.seconds(0, 86400), services=MEMBERS)
 """how long a broker may stay unresponsive after a serving majority has given it up, before it is restarted; at least
 the grace period, or 0 for never"""
@@ -102,32 +115,33 @@ LOGIN_CHECK = _node.shown(
 NOTIFY_URL = _node.secret("RMQCLUSTER_NOTIFY_URL", None, receivers.notify_url, services=MEMBERS)
 """the webhook (https://…) or mail server (smtp://…) to notify of a new verdict, and when a warning begins or ends"""
 HEARTBEAT_URL = _node.secret("RMQCLUSTER_HEARTBEAT_URL", None, receivers.heartbeat_url, services=MEMBERS)
-"""is called every minute while a majority serves, so that an outside service notices a total outage"""
+"""a URL that is called every minute while a majority serves, so that an outside service notices a total outage"""
 NOTIFY_CA = _general.shown("RMQCLUSTER_NOTIFY_CA", None, parse.absolute_path)
 """PEM file of CAs that verify the receivers of notifications and heartbeats, beside the system's"""
 BACKUP_OVERDUE = _policy.shown("RMQCLUSTER_BACKUP_OVERDUE_HOURS", "26", parse.whole_number(0, 9000), services=MEMBERS)
-"""the age of the last backup from which status warns, and members notify; 0: never"""
+"""how old the last backup may be before status warns and members send a notification; 0: never"""
 
 HTTP_BIND = _general.shown("RMQCLUSTER_HTTP_BIND", "0.0.0.0", parse.ip_address)  # noqa: S104 - it is never published
-"""address that the supervisor's HTTP listens on"""
+"""address on which the supervisor's HTTP server listens"""
 HTTP_PORT = _general.shown("RMQCLUSTER_HTTP_PORT", "15680", parse.port)
-"""port of the supervisor's HTTP"""
+"""port of the supervisor's HTTP server"""
 HTTP_LOGIN_PORT = _general.shown("RMQCLUSTER_HTTP_LOGIN_PORT", None, parse.port)
-"""port of the same HTTP for browsers outside of the cluster's network, where each request takes a login: any name, and
-the secret RMQCLUSTER_HTTP_TOKEN as the password; closed without that secret"""
+"""a second port of that HTTP server, for browsers outside of the cluster's network. Each request there needs a login:
+any name, and RMQCLUSTER_HTTP_TOKEN as the password. Without that token, the port stays closed"""
 HTTP_HOSTS = _general.shown("RMQCLUSTER_HTTP_HOSTS", None, parse.hosts, services=MEMBERS)
-"""further host names, with a dot, by which a proxy or Prometheus reaches the supervisor's HTTP; comma-separated"""
+"""further host names, with a dot, by which a proxy or Prometheus reaches the supervisor's HTTP server;
+comma-separated"""
 HTTP_TOKEN = _node.secret("RMQCLUSTER_HTTP_TOKEN", None, _visible, services=MEMBERS)
-"""with this secret of 16 characters or more, the same on all members, operations can be requested over HTTP"""
+"""the secret that permits requesting operations over HTTP; at least 16 characters, and the same on all members"""
 SCHEDULER_ADDRESS = _general.shown("RMQCLUSTER_SCHEDULER_ADDRESS", None, parse.address, field="scheduler")
 """host:port of the schedulers' metrics, where members and commands read whether tasks can run"""
 
 MANAGEMENT_PORT = _general.shown("RMQCLUSTER_MANAGEMENT_PORT", "15672", parse.port)
 """port of the broker's management API"""
 DEFINITIONS = _paths.shown("RMQCLUSTER_DEFINITIONS", "/etc/rabbitmq/definitions.json", parse.absolute_path)
-"""topology that is provisioned into the committed cluster"""
+"""the definitions file, whose topology is provisioned once the cluster is founded"""
 VHOST = _general.shown("RMQCLUSTER_VHOST", "/fog", parse.vhost, services=MEMBERS + SCHEDULERS + WORKERS)
-"""the virtual host of the shipped topology and of tasks; for clients, where an address has none"""
+"""the virtual host of the shipped topology and of tasks; clients use it for an address that names none"""
 QUORUM_VHOSTS = _general.shown("RMQCLUSTER_QUORUM_VHOSTS", None, parse.vhosts, services=MEMBERS)
 """virtual hosts whose durable queues become quorum queues, also the existing ones: comma-separated names, or all"""
 CONNECTIONS_MAX = _general.shown("RMQCLUSTER_CONNECTIONS_MAX", None, parse.whole_number(0, 1_000_000), services=MEMBERS)
@@ -138,18 +152,18 @@ TASKS = _node.shown("RMQCLUSTER_TASKS", "false", parse.boolean, services=MEMBERS
 ADVERTISED_HOST = _node.shown("RMQCLUSTER_ADVERTISED_HOST", None, parse.host)
 """the host at which stream clients reach this member; by default its own host name"""
 ADVERTISED_STREAM_PORT = _node.shown("RMQCLUSTER_ADVERTISED_STREAM_PORT", None, parse.port)
-"""the port at which they do, if it is not the one that the broker listens on"""
+"""the port at which stream clients reach this member, if it is not the one that the broker listens on"""
 ADVERTISED_STREAM_TLS_PORT = _node.shown("RMQCLUSTER_ADVERTISED_STREAM_TLS_PORT", None, parse.port)
-"""the same for stream clients that use TLS"""
+"""the port at which stream clients reach this member over TLS, if it is not the one that the broker listens on"""
 
 TLS = _tls.shown("RMQCLUSTER_TLS", "off", parse.choice(*TlsMode), field="mode")
 """off; both: TLS ports beside the plain ones; only: no plain ports, and mutual TLS between brokers"""
 TLS_CA = _tls.shown("RMQCLUSTER_TLS_CA", None, parse.absolute_path, field="ca")
 """PEM file of the CAs that verify brokers and Redis; clients default to the system's"""
 TLS_CERT = _tls.shown("RMQCLUSTER_TLS_CERT", None, parse.absolute_path, field="cert")
-"""PEM file of its own certificate or chain"""
+"""PEM file of this member's or client's own certificate, or of its chain"""
 TLS_KEY = _tls.shown("RMQCLUSTER_TLS_KEY", None, parse.absolute_path, field="key")
-"""PEM file of that certificate's key"""
+"""PEM file of the key of RMQCLUSTER_TLS_CERT"""
 TLS_PUBLIC_CERT = _tls.shown("RMQCLUSTER_TLS_PUBLIC_CERT", None, parse.absolute_path, field="public_cert")
 """PEM file of a second certificate with its chain, for clients that ask for one of its names"""
 TLS_PUBLIC_KEY = _tls.shown("RMQCLUSTER_TLS_PUBLIC_KEY", None, parse.absolute_path, field="public_key")
@@ -168,7 +182,7 @@ SETUP = _node.shown("RMQCLUSTER_SETUP", None, parse.choice("compose", "stack"), 
 RABBITMQ_DIR = _node.shown("RMQCLUSTER_RABBITMQ_DIR", None, parse.absolute_path)
 """the RabbitMQ to run: its installation directory, or a conda environment; default: the one on PATH, else Debian's"""
 LOG = _general.shown("RMQCLUSTER_LOG", "text", parse.choice("text", "json"), services=MEMBERS)
-"""form of the log: text or json"""
+"""format of the log: text or json"""
 
 NODE_PORT = _node.shown("RABBITMQ_NODE_PORT", "5672", parse.port, field="amqp_port")
 """AMQP port of the broker"""
@@ -183,19 +197,19 @@ CONFIG_FILES = _paths.shown("RABBITMQ_CONFIG_FILES", "/etc/rabbitmq/conf.d/*.con
 ADVANCED_CONFIG_FILE = _paths.shown(
     "RABBITMQ_ADVANCED_CONFIG_FILE", "/etc/rabbitmq/advanced.config", parse.absolute_path, field="advanced_config"
 )
-"""Erlang terms for what the broker's other files cannot express"""
+"""the broker's file of Erlang terms, for what its other files cannot express"""
 ENABLED_PLUGINS = _paths.shown(
     "RABBITMQ_ENABLED_PLUGINS_FILE", "/etc/rabbitmq/enabled_plugins", parse.absolute_path, field="enabled_plugins"
 )
-"""list of the broker's plugins"""
+"""the file that lists the broker's plugins"""
 
 SERVERS = _client.secret("RMQCLUSTER_SERVERS", "dns+amqp://rabbitmq", str)
 """the brokers, separated by commas, semicolons or line breaks: amqp://user@host:port/vhost, amqps://…, dns+amqp://name
 for all its addresses, or http://supervisor:15680 for the members that it lists"""
 CLIENT_USER = _client.masked("RMQCLUSTER_USER", "guest", parse.user)
-"""the account, where an address has none"""
+"""the account to log in with, for an address that names none"""
 CLIENT_PASSWORD = _client.secret("RMQCLUSTER_PASSWORD", None, parse.password)
-"""its password"""
+"""the password to log in with, for an address that names none"""
 
 CLIENT_SETTINGS += [VHOST]
 
@@ -213,61 +227,63 @@ CLIENT_CONNECT = _client.shown(
 CLIENT_SETTINGS += [TLS_CA, TLS_CERT, TLS_KEY]
 
 BUS_URL = _client.secret("RMQCLUSTER_BUS_URL", None, str)
-"""where instances know each other, written as the brokers are; default: the brokers"""
+"""the brokers that carry the bus, in the format of RMQCLUSTER_SERVERS; by default the same brokers"""
 BUS_EXCHANGE = _client.shown("RMQCLUSTER_BUS_EXCHANGE", "system.fanout", str)
-"""the fanout exchange on which they do"""
+"""the fanout exchange of the bus"""
 BUS_INTERVAL = _client.shown("RMQCLUSTER_BUS_SECONDS", "5", parse.seconds(0.2, 600))
-"""interval of the presence heartbeat; an instance is missed after three"""
+"""how often each instance announces itself on the bus; it counts as gone after three such intervals of silence"""
 
 DATABASE_URL = _task.secret("RMQCLUSTER_DATABASE_URL", None, str)
-"""where the tasks are, instead of the parts: postgresql://user:password@host:port/name"""
+"""the task database as one URL, instead of the POSTGRES_ settings: postgresql://user:password@host:port/name"""
 POSTGRES_HOST = _task.shown("POSTGRES_HOST", "postgres", parse.host)
 """host name or address of PostgreSQL"""
 POSTGRES_PORT = _task.shown("POSTGRES_PORT", "5432", parse.port)
-"""its port"""
+"""port of PostgreSQL"""
 POSTGRES_DB = _task.shown("POSTGRES_DB", "schedulerdb", str)
-"""the database"""
+"""name of the task database"""
 POSTGRES_USER = _task.masked("POSTGRES_USER", "scheduler", str)
-"""its user"""
+"""the user with which to log in to PostgreSQL"""
 POSTGRES_PASSWORD = _task.secret("POSTGRES_PASSWORD", None, parse.password)
-"""the password of that user"""
+"""the password of POSTGRES_USER"""
 
 RETENTION = _task.shown("RMQCLUSTER_TASKS_RETENTION_DAYS", "30", parse.whole_number(1, 100_000), services=SCHEDULERS)
 """how long tasks that have ended are kept, with their history"""
 METRICS_PORT = _task.shown("RMQCLUSTER_TASKS_METRICS_PORT", None, parse.port)
-"""where a scheduler answers GET /metrics; by default nowhere"""
+"""the port on which a scheduler answers GET /metrics; by default none is opened"""
 TASKS_DIRECTORY = _task.shown(
     "RMQCLUSTER_TASKS_DIRECTORY", "/etc/rmqcluster/tasks", parse.absolute_path, services=WORKERS
 )
-"""the executables that a worker may run"""
+"""the directory of the executables that a worker may run"""
 WORKER_TIER = _task.shown("RMQCLUSTER_WORKER_TIER", "small", parse.choice("small", "medium", "large"))
-"""whose tasks a worker takes: small, medium (and small), or large (and all)"""
+"""the worker's tier: small takes only small tasks, medium also takes medium ones, and large takes all"""
 WORKER_SLOTS = _task.shown("RMQCLUSTER_WORKER_SLOTS", None, parse.whole_number(1, 1000))
 """how many tasks a worker runs at a time; by default one for each processor"""
 WORKER_APP = _task.shown("RMQCLUSTER_WORKER_APP", None, parse.modules, services=WORKERS)
 """modules whose functions a worker runs, like `--app`"""
 WORKER_SECRETS = _task.shown("RMQCLUSTER_WORKER_SECRETS", "/run/secrets/tasks", parse.absolute_path)
-"""a directory with one file for each secret"""
+"""the directory of the secrets that tasks may get, with one file for each"""
 WORKER_ENV_FILE = _task.shown("RMQCLUSTER_WORKER_ENV_FILE", None, parse.absolute_path)
-"""the application's variables, like `--env-file`"""
+"""a file with the application's environment variables, like `--env-file`"""
 WORKER_DATABASE = _task.masked("RMQCLUSTER_WORKER_DATABASE", None, parse.database_without_password)
-"""where tasks submit tasks, with POSTGRES_APP_PASSWORD: postgresql://user@host:port/name"""
+"""the database to which running tasks submit further tasks, with POSTGRES_APP_PASSWORD:
+postgresql://user@host:port/name"""
 WORKER_DRAIN = _task.shown("RMQCLUSTER_WORKER_DRAIN_SECONDS", "8", parse.seconds(0, 30 * 86400))
 """how long a stopping worker lets tasks run"""
 SCHEDULER_USER = _task.masked("RMQCLUSTER_SCHEDULER_USER", "scheduler", str)
-"""the account whose direct offers a worker takes"""
+"""the scheduler's RabbitMQ account, from which a worker accepts tasks that are offered to it directly"""
 POSTGRES_APP_USER = _task.masked("POSTGRES_APP_USER", "app", str)
-"""a role that can only submit, read and cancel tasks"""
+"""a PostgreSQL role that can only submit, read and cancel tasks"""
 POSTGRES_APP_PASSWORD = _task.secret("POSTGRES_APP_PASSWORD", None, parse.password)
-"""its password; a scheduler that has it creates the role"""
+"""the password of POSTGRES_APP_USER; a scheduler that has this setting creates the role"""
 
 SOURCE_PASSWORD = Section(COMMAND_SETTINGS).secret("RMQCLUSTER_SOURCE_PASSWORD", None, parse.password)
 """for `migrate`: the password of the source's administrator. It is not read from `.env`"""
 
+# All rows by name, and the names of all variables, which include the `_FILE` form of each secret.
 ROWS = {setting.name: setting for setting in (*SETTINGS, *CLIENT_SETTINGS, *TASK_SETTINGS, *COMMAND_SETTINGS)}
 KNOWN_NAMES = frozenset(name for setting in ROWS.values() for name in setting.names)
 
 
 def is_known(name: str) -> bool:
-    """Is there such a setting?"""
+    """Tell whether a variable is one of our settings. A numbered name, such as `MQ_APP2_USER`, counts too."""
     return general(name)[0] in KNOWN_NAMES

@@ -1,4 +1,4 @@
-"""TLS contexts that follow their PEM files, so that a renewed certificate needs no restart."""
+"""Builds TLS contexts, and rebuilds them when their PEM files change, so that a renewal needs no restart."""
 
 import ssl
 from collections.abc import Callable
@@ -8,40 +8,50 @@ from rmqcluster.base.config.settings import TlsSettings
 
 
 class ReloadingContext:
-    """The context that `build` makes of the files, made again when one of them has changed."""
+    """Holds the context that `build` makes from the files, and makes it again when one of them has changed."""
 
     def __init__(self, build: Callable[[TlsSettings], ssl.SSLContext], files: TlsSettings) -> None:
-        self._build, self._files = build, files
-        self._made: tuple[object, ssl.SSLContext] | None = None
+        self._build = build
+        self._files = files
+        self._cached: tuple[object, ssl.SSLContext] | None = None  # the `file_stamps`, and the context made then
 
     def current(self) -> ssl.SSLContext:
-        """The last good one while the files are unusable, as halfway through a renewal. Raises OSError without one."""
-        made, stamps = self._made, file_stamps(self._files)
-        if made is None or made[0] != stamps:
+        """Return the context for the files as they are now.
+
+        While they are unusable, as they are halfway through a renewal, return the last good context. Raises OSError if
+        there has never been one.
+        """
+        cached = self._cached
+        stamps = file_stamps(self._files)
+        if cached is None or cached[0] != stamps:
             try:
-                made = self._made = stamps, self._build(self._files)
-            except OSError:  # SSLError is one
-                if made is None:
+                cached = self._cached = stamps, self._build(self._files)
+            except OSError:  # This includes SSLError.
+                if cached is None:
                     raise
-        return made[1]
+        return cached[1]
 
 
 def file_stamps(files: TlsSettings) -> tuple[object, ...]:
-    """Differs once one of the files was written or replaced."""
+    """Return a value that changes whenever one of the files is written or replaced."""
     paths = files.ca, files.cert, files.key, files.public_cert, files.public_key
     return tuple(_stamp(path) for path in paths if path is not None)
 
 
 def _stamp(path: Path) -> object:
+    """Return a file's inode, time of change and size, or None if it cannot be inspected."""
     try:
-        found = path.stat()
+        status = path.stat()
     except OSError:
         return None
-    return found.st_ino, found.st_ctime_ns, found.st_size
+    return status.st_ino, status.st_ctime_ns, status.st_size
 
 
 def client_context(files: TlsSettings) -> ssl.SSLContext:
-    """Verifies the chain and the name; without a CA, as the system does. Raises OSError."""
+    """Return a client's context, which verifies the server's chain and name. Raises OSError.
+
+    Without a CA file it trusts the system's CAs. If the settings have a certificate, the client presents it.
+    """
     context = ssl.create_default_context(cafile=files.ca)
     if files.cert is not None or files.key is not None:
         _load_own(context, files)
@@ -49,11 +59,12 @@ def client_context(files: TlsSettings) -> ssl.SSLContext:
 
 
 def server_context(files: TlsSettings) -> ssl.SSLContext:
-    """Asks for no client certificate. Raises OSError."""
+    """Return a server's context, which asks for no client certificate. Raises OSError."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     _load_own(context, files)
     return context
 
 
 def _load_own(context: ssl.SSLContext, files: TlsSettings) -> None:
-    context.load_cert_chain(files.cert or "", files.key, password="")  # without a password OpenSSL would prompt
+    # Without a password argument, OpenSSL would prompt for that of an encrypted key.
+    context.load_cert_chain(files.cert or "", files.key, password="")

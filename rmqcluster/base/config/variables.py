@@ -1,8 +1,10 @@
-"""How every variable that RabbitMQ 3.10 to 4.3 or Erlang reads is treated: the one table for the environment and for
-`rabbitmq-env.conf`, a shell file in which RabbitMQ also takes its names without their prefix.
+"""Decides for each variable that RabbitMQ 3.10 to 4.3 or Erlang reads whether it is passed on, dropped or refused.
 
-`table.SETTINGS` has the variables that rmqcluster reads itself and passes to the broker. A name that is in neither is
-read by no broker: it is dropped with a warning.
+The same lists apply to the environment and to `rabbitmq-env.conf`. That is a shell file, in which RabbitMQ also accepts
+its names without their prefix.
+
+`table.SETTINGS` has the variables that rmqcluster reads itself and passes to the broker. A name that is neither there
+nor here is read by no broker, and is dropped with a warning.
 """
 
 import re
@@ -22,12 +24,14 @@ def _names(text: str) -> frozenset[str]:
     return frozenset(text.split())
 
 
-# Their values are arguments of the Erlang VM, which can set everything that the other variables can.
+# The values of these are arguments of the Erlang VM. They can set everything that the other variables can, so
+# their content is checked.
 ARGUMENTS = _names("""
     ERL_AFLAGS ERL_FLAGS ERL_ZFLAGS RABBITMQ_CTL_ERL_ARGS RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS RABBITMQ_SERVER_ERL_ARGS
     RABBITMQ_SERVER_START_ARGS
 """)
-# Passed on to the broker and its tools. RABBITMQ_DEMO is the marker by which the demo finds and stops its processes.
+# These are passed on to the broker and its tools. RABBITMQ_DEMO is the marker by which the demo finds and stops
+# its processes.
 HARMLESS = ARGUMENTS | _names("""
     ERL_EPMD_ADDRESS ERL_EPMD_RELAXED_COMMAND_CHECK ERL_FULLSWEEP_AFTER ERL_INETRC ERL_LIBS ERL_MAX_ETS_TABLES
     ERL_MAX_PORTS ERL_SSL_PATH RABBITMQ_CLI_ALIASES_FILE RABBITMQ_CONF_ENV_FILE
@@ -38,15 +42,15 @@ HARMLESS = ARGUMENTS | _names("""
     RABBITMQ_PRODUCT_NAME RABBITMQ_PRODUCT_VERSION RABBITMQ_SCHEDULER_BIND_TYPE
     RABBITMQ_SCHEDULER_BUSY_WAIT_THRESHOLD RABBITMQ_SERVER_CODE_PATH RABBITMQ_TRACER RABBITMQ_UPGRADE_LOG
 """)
-# Passed on to the broker only.
+# These are passed on to the broker, but not to its tools.
 SERVER_ONLY = _names("RABBITMQ_DIST_PORT RABBITMQ_NODE_IP_ADDRESS RABBITMQ_PID_FILE")
-# RabbitMQ's scripts set these themselves; images and the stack's .env set some. Silently dropped.
+# These are dropped silently, because RabbitMQ's own scripts, an image or the stack's .env set them.
 NOT_FOR_BROKERS = _names("""
     RABBITMQ_BASE RABBITMQ_DATA_DIR RABBITMQ_DEFAULT_ALLOC_ARGS RABBITMQ_ENV_LOADED RABBITMQ_HOME
     RABBITMQ_IGNORE_SIGINT_FLAG RABBITMQ_PGP_KEY_ID RABBITMQ_SCRIPTS_DIR RABBITMQ_SERIES RABBITMQ_START_RABBIT
     RABBITMQ_VARIANT RABBITMQ_VERSION
 """)
-# Not passed on, with a warning.
+# These are dropped with a warning, which gives the reason.
 NOT_USED = {
     "ERL_CRASH_DUMP": "a crash dump can hold secrets, so none is written",
     "ERL_CRASH_DUMP_BYTES": "a crash dump can hold secrets, so none is written",
@@ -60,7 +64,7 @@ NOT_USED = {
     "RABBITMQ_NODE_ONLY": "an Erlang node without RabbitMQ is not a member",
 }
 _MOVES = "it moves the broker's data off its volume; remove it and use RABBITMQ_MNESIA_BASE"
-# They move data or identity, or invalidate what rmqcluster has checked: nothing starts.
+# These keep a member from starting: they move its data or identity, or invalidate what rmqcluster has checked.
 REFUSED = {
     "RABBITMQ_DEFAULT_PASS_FILE": "refused by RabbitMQ's image; use MQ_ADMIN_PASS_FILE",
     "RABBITMQ_DEFAULT_USER_FILE": "refused by RabbitMQ's image; use MQ_ADMIN_USER",
@@ -72,16 +76,19 @@ REFUSED = {
     "RABBITMQ_STREAM_DIR": _MOVES,
 }
 _PREFIXES = ("RABBITMQ_", "ERL_")
-_READ_HERE = KNOWN_NAMES | {"RABBITMQ_PLUGINS_DIR"}  # rmqcluster would not know a second value in the file
-# Arguments that name a node or move its data.
+# rmqcluster reads these from the environment, and would not see a different value in `rabbitmq-env.conf`.
+_READ_HERE = KNOWN_NAMES | {"RABBITMQ_PLUGINS_DIR"}
+# Matches the VM arguments that change a node's identity or move its data.
 _FLAG = re.compile(r"""(?:^|[\s"'=])(-(?:s?name|setcookie|mnesia|ra|osiris|config|args_file|detached))(?![\w-])""")
-# `-rabbit KEY VALUE KEY VALUE …` sets what rabbitmq.conf can set: these keys are allowed in neither.
+# `-rabbit KEY VALUE KEY VALUE …` can set anything that rabbitmq.conf can. This matches the keys that rmqcluster
+# decides itself, which are allowed in neither place.
 _DECIDED = re.compile(
     r"""(?:^|[\s"'=])(?P<flag>-rabbit\w*)\s(?:(?!\s-[a-z]).)*?(?<!\w)
     (?P<key>default_(?:user|pass|vhost|user_tags|permissions|users)|load_definitions|definitions
     |cluster_(?:formation|nodes|partition_handling))(?!\w)""",
     re.DOTALL | re.VERBOSE,
 )
+# Matches an assignment in a shell file. It also matches a comment, so that assignments inside one are skipped.
 _ASSIGNMENT = re.compile(
     r"""(?<!\S)\#[^\n]*
     | (?<![\w$-]) (?P<name>[A-Z][A-Z0-9_]*):?= (?P<text>(?:"(?:\\.|[^"\\])*"|'[^']*'|\\.|[^\s"'\\;])*)""",
@@ -90,13 +97,13 @@ _ASSIGNMENT = re.compile(
 
 
 def check(reader: Reader) -> None:
-    """Report problems with the broker's variables, here and in `rabbitmq-env.conf`, to the reader."""
+    """Record problems and warnings about the broker's variables, in the environment and in `rabbitmq-env.conf`."""
     unknown = []
     for name, text in sorted(reader.values.items()):
         if objection := _objection(name, text):
             reader.refuse(f"{name}: {objection}")
         elif name in default_account.VARIABLES:
-            continue  # `default_account` warns if it has no use for them
+            continue  # `default_account` warns about these if it cannot use them.
         elif name in NOT_USED:
             reader.warnings.append(f"{name}: not used, {NOT_USED[name]}")
         elif name.startswith(_PREFIXES) and name not in HARMLESS | SERVER_ONLY | NOT_FOR_BROKERS | KNOWN_NAMES:
@@ -108,12 +115,12 @@ def check(reader: Reader) -> None:
 
 
 def passed_on(reader: Reader) -> tuple[tuple[str, str], ...]:
-    """The variables that the broker and its tools get unchanged."""
-    return tuple(sorted(one for one in reader.values.items() if one[0] in HARMLESS | SERVER_ONLY))
+    """Return the names and values of the variables that are passed on unchanged to the broker or its tools."""
+    return tuple(sorted((name, text) for name, text in reader.values.items() if name in HARMLESS | SERVER_ONLY))
 
 
 def _objection(name: str, text: str) -> str:
-    """Why no member may start with this variable; "" if it may."""
+    """Return the reason why no member may start with this variable, or "" if it is allowed."""
     if name in ARGUMENTS and (flag := _FLAG.search(text)):
         return f"{flag[1]} is refused here; RABBITMQ_NODENAME, RABBITMQ_ERLANG_COOKIE and rabbitmq.conf are for that"
     if name in ARGUMENTS and (decided := _DECIDED.search(text)):
@@ -122,7 +129,11 @@ def _objection(name: str, text: str) -> str:
 
 
 def _file_problems(path: Path) -> Iterator[str]:
-    """The broker reads this file itself, so unwanted variables are refused. Other names are the operator's own."""
+    """Yield a problem for each unwanted variable in `rabbitmq-env.conf`.
+
+    The broker reads that file itself, so a variable in it cannot be dropped, only refused. Names that we do not know
+    are the operator's own shell variables.
+    """
     try:
         content = files.as_text(files.read_bytes(path), str(path), replace=True) if path.is_file() else ""
     except ConfigurationError as error:
@@ -131,13 +142,14 @@ def _file_problems(path: Path) -> Iterator[str]:
     except OSError as error:
         yield f"{path}: {error.strerror}; the broker's user must be able to read it"
         return
-    for found in _ASSIGNMENT.finditer(content):
-        given = found["name"] or ""
-        name = given if given.startswith(_PREFIXES) else f"RABBITMQ_{given}"
-        objection = _objection(name, found["text"] or "") or NOT_USED.get(name)
-        if given == "HOME":
+    for match in _ASSIGNMENT.finditer(content):
+        written_name = match["name"] or ""
+        name = written_name if written_name.startswith(_PREFIXES) else f"RABBITMQ_{written_name}"
+        objection = _objection(name, match["text"] or "") or NOT_USED.get(name)
+        if written_name == "HOME":
             objection = "the Erlang cookie would be read from there; remove it"
         elif name in _READ_HERE:
             objection = f"give {name} in the environment instead"
         if objection:
-            yield f"{path} line {content.count(chr(10), 0, found.start()) + 1}: {given}: {objection}"
+            line_number = content.count("\n", 0, match.start()) + 1
+            yield f"{path} line {line_number}: {written_name}: {objection}"

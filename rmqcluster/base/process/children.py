@@ -1,9 +1,8 @@
-"""Every child process is started, signalled and waited for here and nowhere else.
+"""Every child process of a supervisor is started, signalled and waited for here and nowhere else.
 
-A PID 1 inherits the orphans of its container and must wait for all children, so `reap` collects whatever has
-ended. One lock covers starting, signalling and waiting: no child can be collected
-before it is known, and no signal can reach the next owner of a pid. `run` collects its own child itself and
-so needs no main loop.
+A PID 1 inherits the orphans of its container and must wait for all children, so `reap` collects whatever has ended. One
+lock covers starting, signalling and waiting: no child can be collected before it is known, and no signal can reach the
+next owner of a pid. `run` collects its own child itself, and so needs no main loop.
 """
 
 import os
@@ -22,25 +21,28 @@ from rmqcluster.base.process.programs import Completed
 
 OUTPUT_BYTES_MAX = 4 * 1024 * 1024
 TERM_GRACE_SECONDS = 2.0
-KILL_GRACE_SECONDS = 5.0  # a process in an uninterruptible system call survives even SIGKILL
-_REAP_MAX = 256  # one call stays short even with many orphans; the caller repeats it each tick
-_POLL_SECONDS = 0.05  # polling interval where the kernel has no pidfd
+KILL_GRACE_SECONDS = 5.0  # A process in an uninterruptible system call survives even SIGKILL.
+_REAP_MAX = 256  # This keeps one call of `reap` short even with many orphans. The caller repeats it at each tick.
+_POLL_SECONDS = 0.05  # the polling interval if the kernel has no pidfd
 
 
 class Child:
-    """One child. `exit_status` is None while it lives, else its exit code, or minus the signal that ended it."""
+    """A child process.
+
+    `exit_status` is None while it runs. Afterwards it is the exit code, or minus the number of the fatal signal.
+    """
 
     def __init__(self, pid: int, lock: threading.Lock) -> None:
         self.pid = pid
         self.exit_status: int | None = None
         self.ended = threading.Event()
-        self.end_group = False  # kill the rest of its process group when it ends
+        self.end_group = False  # whether to kill the rest of its process group when it ends
         self._lock = lock
 
     def signal(self, number: Signals, *, group: bool = False) -> bool:
-        """Send a signal; False if it was collected already (its pid may have been reused).
+        """Send a signal to the child. Return False instead if it was already collected, as its pid may be reused.
 
-        `group`: also to all its descendants that stayed in its process group.
+        With `group`, the signal also goes to the descendants that have stayed in its process group.
         """
         with self._lock:
             if self.exit_status is None:
@@ -50,7 +52,7 @@ class Child:
 
 @dataclass(frozen=True, slots=True)
 class Ended:
-    """One collected process; `child` is None for an adopted orphan."""
+    """A process whose exit status has been collected. `child` is None for an adopted orphan."""
 
     pid: int
     exit_status: int
@@ -58,9 +60,9 @@ class Ended:
 
 
 class Children:
-    """The children of this process; one object per process.
+    """The children of this process. A process must have only one such object.
 
-    `adopt_orphans`: become the parent of all descendants' orphans (a supervisor that is not PID 1).
+    With `adopt_orphans`, the process becomes the parent of its descendants' orphans even if it is not PID 1.
     """
 
     def __init__(self, *, adopt_orphans: bool = False) -> None:
@@ -83,11 +85,13 @@ class Children:
         tied: bool = True,
         end_group: bool = False,
     ) -> Child:
-        """Start a program and return at once. stdin, stdout and stderr are descriptors (None: ours).
+        """Start a program, and return at once. Raises `CommandFailed` if it cannot be started.
 
-        `tied`: it gets SIGTERM when this process ends in any way. The kernel watches the starting *thread*,
-        so a long-lived child must be started from the main thread. `end_group`: when it ends, the rest of its
-        process group is killed. Raises `CommandFailed` when it cannot start.
+        `stdin`, `stdout` and `stderr` are file descriptors, where None means this process's own.
+
+        A `tied` child gets SIGTERM when this process ends in any way. The kernel watches the starting *thread* for
+        that, so such a child must be started from the main thread. With `end_group`, the rest of the child's process
+        group is killed when the child ends.
         """
         if tied and threading.current_thread() is not threading.main_thread():
             raise RuntimeError("a tied child would end with this thread; start it from the main thread")
@@ -96,7 +100,7 @@ class Children:
         return child
 
     def reap(self) -> list[Ended]:
-        """Collect every child that has ended, orphans too; never blocks. Call it at each SIGCHLD."""
+        """Collect the children that have ended, including orphans, without blocking. Call this at each SIGCHLD."""
         ended: list[Ended] = []
         while len(ended) < _REAP_MAX:
             with self._lock:
@@ -107,15 +111,18 @@ class Children:
         return ended
 
     def wait(self, child: Child, seconds: float) -> int | None:
-        """The child's exit status as soon as it ends; None if it still runs after so many seconds."""
+        """Wait for a child to end, and return its exit status. Return None if it is still running after `seconds`."""
         deadline = time.monotonic() + seconds
         with Pipes(child.pid) as pipes:
-            while self._poll(child) is None and (left := deadline - time.monotonic()) > 0:
-                pipes.turn(left if pipes.sees_end else min(left, _POLL_SECONDS))
+            while self._poll(child) is None and (seconds_left := deadline - time.monotonic()) > 0:
+                pipes.turn(seconds_left if pipes.sees_end else min(seconds_left, _POLL_SECONDS))
         return child.exit_status
 
     def end(self, child: Child, grace_seconds: float = TERM_GRACE_SECONDS) -> int | None:
-        """SIGTERM to its process group, then SIGKILL; its exit status, None if even that did not end it."""
+        """Send SIGTERM to the child's process group, and SIGKILL after `grace_seconds`.
+
+        Returns the child's exit status, or None if it has survived even SIGKILL.
+        """
         child.end_group = True
         child.signal(SIGTERM, group=True)
         if self.wait(child, grace_seconds) is None:
@@ -134,22 +141,24 @@ class Children:
         output_bytes_max: int = OUTPUT_BYTES_MAX,
         pass_fds: Sequence[int] = (),
     ) -> Completed:
-        """Run a program to its end, from any thread; at the deadline its whole process group is ended.
+        """Run a program to its end, and return its result. Any thread may call this.
 
-        At most `output_bytes_max` of each output is kept, the rest is dropped. Output that orphans
-        of the program write after its end is not waited for. Raises `CommandFailed` when it cannot start.
+        At the deadline, its whole process group is ended. At most `output_bytes_max` of each output is kept: the
+        beginning of stdout, and the end of stderr. It does not wait for what the program's orphans write later. Raises
+        `CommandFailed` if the program cannot be started.
         """
         deadline = time.monotonic() + deadline_seconds
         with Pipes(None, input_bytes, output_bytes_max) as pipes:
             child = self._start(Program(argv, env, cwd, user, pass_fds), *pipes.child_ends)
             pipes.started(child.pid)
-            while self._poll(child) is None and (left := deadline - time.monotonic()) > 0:
-                pipes.turn(left if pipes.sees_end else min(left, _POLL_SECONDS))
+            while self._poll(child) is None and (seconds_left := deadline - time.monotonic()) > 0:
+                pipes.turn(seconds_left if pipes.sees_end else min(seconds_left, _POLL_SECONDS))
             timed_out = child.exit_status is None
             if timed_out:
                 self.end(child)
             pipes.drain()
-            code = -SIGKILL if child.exit_status is None else child.exit_status  # it has outlived even that
+            # A child that has survived even SIGKILL has no status, and is reported as killed.
+            code = -SIGKILL if child.exit_status is None else child.exit_status
             return Completed(code, pipes.stdout, pipes.stderr, timed_out)
 
     def _start(self, program: Program, stdin: int, stdout: int | None, stderr: int | None) -> Child:
@@ -159,18 +168,19 @@ class Children:
             return child
 
     def _poll(self, child: Child) -> int | None:
+        """Collect the child if it has ended. Return its exit status, or None if it is still running."""
         with self._lock:
             if child.exit_status is None and _ended_pid(os.P_PID, child.pid) is not None:
                 self._collect(child.pid)
             return child.exit_status
 
     def _collect(self, pid: int) -> Ended:
-        """Take the status of a process that has ended; under the lock."""
+        """Collect the exit status of a process that has ended. The caller must hold the lock."""
         child = self._living.pop(pid, None)
         if child is not None and child.end_group:
-            _kill_group(pid)  # while its zombie still keeps the pid from being reused
-        _, raw = os.waitpid(pid, 0)
-        status = os.waitstatus_to_exitcode(raw)
+            _kill_group(pid)  # Do this first, while the zombie still keeps the pid from being reused.
+        _, wait_status = os.waitpid(pid, 0)
+        status = os.waitstatus_to_exitcode(wait_status)
         if child is not None:
             child.exit_status = status
             child.ended.set()
@@ -178,16 +188,16 @@ class Children:
 
 
 def _ended_pid(kind: int, pid: int) -> int | None:
-    """A child that has ended and is not collected yet; this does not collect it."""
+    """Return the pid of a child that has ended, without collecting it, or None if there is none."""
     try:
-        found = os.waitid(kind, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        result = os.waitid(kind, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
     except ChildProcessError:
         return None
-    return found.si_pid if found else None
+    return result.si_pid if result else None
 
 
 def _kill_group(pid: int) -> None:
     try:
         os.killpg(pid, SIGKILL)
     except (ProcessLookupError, PermissionError):
-        return  # it is empty, or has only processes of another user
+        return  # The group is empty, or has only another user's processes.

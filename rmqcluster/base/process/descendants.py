@@ -1,6 +1,7 @@
-"""All that a process has started, however deep: what it uses, and its end.
+"""Measures, signals and kills all descendants of a process, which it finds by scanning /proc.
 
-`but` names descendants that are left out, while those that they have started are not.
+Workers use this for the processes that a task starts. The argument `but` names descendants to leave out. Their own
+descendants are still included.
 """
 
 import os
@@ -12,8 +13,14 @@ from signal import SIGKILL, SIGSTOP, Signals
 
 from rmqcluster.base.process.procfs import read_file
 
-_STATE, _PARENT, _FLAGS, _TICKS, _SIZES = 0, 1, 6, slice(11, 15), slice(20, 22)  # of proc(5) stat, after the name
-_FORKED_ONLY = 0x40  # PF_FORKNOEXEC
+# Positions in /proc/PID/stat, counted from the field after the command's name; see proc(5).
+_STATE = 0
+_PARENT = 1
+_FLAGS = 6
+_TICKS = slice(11, 15)  # user and system time, of the process and of the children that it has waited for
+_SIZES = slice(20, 22)  # virtual size and resident size
+
+_FORKED_ONLY = 0x40  # PF_FORKNOEXEC: the process has forked, but has not called exec
 _TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 END_SECONDS = 10.0
 POLL_SECONDS = 0.01
@@ -21,66 +28,68 @@ POLL_SECONDS = 0.01
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """What some processes use together now."""
+    """What a group of processes uses at the moment."""
 
     processes: int
-    holders: tuple[int, ...]  # one process for each address space
+    holders: tuple[int, ...]  # the pids whose memory counts: one for each address space
     cpu_seconds: float
 
 
 def usage_below(pid: int, but: int | Collection[int] = 0, since: int = 0) -> Usage:
-    """Of all descendants of this process; the processor time also of those that they have waited for.
+    """Return the usage of all descendants of `pid`. Their CPU time includes the children that they have waited for.
 
-    Ids below `since` are skipped. That is much faster, and misses processes only after the ids have wrapped around.
+    Pids below `since` are skipped. That is much faster, and misses processes only after pids have wrapped around.
     """
-    rows = _below(pid, but, since)
-    living = {one: row for one, row in rows.items() if row[_STATE] not in b"ZX"}
-    holders = tuple(one for one, row in living.items() if not _borrows_memory(row, living.get(int(row[_PARENT]))))
-    ticks = sum(int(one) for row in rows.values() for one in row[_TICKS])
+    rows = _descendant_stats(pid, but, since)
+    living = {child: row for child, row in rows.items() if row[_STATE] not in b"ZX"}  # neither zombie nor dead
+    holders = tuple(child for child, row in living.items() if not _borrows_memory(row, living.get(int(row[_PARENT]))))
+    ticks = sum(int(field) for row in rows.values() for field in row[_TICKS])
     return Usage(len(living), holders, ticks / _TICKS_PER_SECOND)
 
 
 def collect_orphans(but: int) -> None:
-    """Those children of this process that have ended, until this one has."""
-    while (found := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)) and found.si_pid != but:
-        os.waitpid(found.si_pid, 0)
+    """Collect this process's children that have ended, but leave the child `but` for the caller to collect."""
+    while (ended := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)) and ended.si_pid != but:
+        os.waitpid(ended.si_pid, 0)
 
 
 def signal_below(pid: int, number: Signals, but: int | Collection[int] = 0) -> None:
-    """For SIGKILL they are stopped first, so that none can start another while the rest is being killed."""
-    for step in (SIGSTOP, SIGKILL) if number == SIGKILL else (number,):
-        for one in _below(pid, but):
+    """Send a signal to all descendants of `pid`.
+
+    Before a SIGKILL they are all stopped, so that none can start a new process while the others are being killed.
+    """
+    for next_signal in (SIGSTOP, SIGKILL) if number == SIGKILL else (number,):
+        for descendant in _descendant_stats(pid, but):
             with suppress(ProcessLookupError):
-                os.kill(one, step)
+                os.kill(descendant, next_signal)
 
 
 def end_below(pid: int, but: int | Collection[int] = 0) -> bool:
-    """SIGKILL all descendants of this process, which must be the one that adopts their orphans.
+    """Kill all descendants of `pid`, which must be the process that adopts their orphans.
 
-    False if one of them is left, stuck in the kernel.
+    Returns False if one is still left after `END_SECONDS`, because it is stuck in the kernel.
     """
-    if pid == os.getpid() and not (has_children() and _below(pid, but)):
+    if pid == os.getpid() and not (has_children() and _descendant_stats(pid, but)):
         return True
-    from rmqcluster.base.retry import (
-        Retry,
-    )  # it loads `threading`, `logging` and `random`, which make every fork slower
+    # This is imported late because it loads `threading`, `logging` and `random`, which make every fork slower.
+    from rmqcluster.base.retry import Retry
 
-    def left() -> dict[int, list[bytes]]:
+    def kill_and_list_survivors() -> dict[int, list[bytes]]:
         signal_below(pid, SIGKILL, but)
         if pid == os.getpid():
             _collect()
-        return _below(pid, but)
+        return _descendant_stats(pid, but)
 
-    return not Retry(END_SECONDS, POLL_SECONDS).until_gone(left)
+    return not Retry(END_SECONDS, POLL_SECONDS).until_gone(kill_and_list_survivors)
 
 
 def _borrows_memory(row: list[bytes], parent: list[bytes] | None) -> bool:
-    """Between vfork and exec a child shows all the memory of its parent as its own."""
+    """Tell whether a process seems to be between vfork and exec, when it shows its parent's memory as its own."""
     return parent is not None and bool(int(row[_FLAGS]) & _FORKED_ONLY) and row[_SIZES] == parent[_SIZES]
 
 
 def has_children() -> bool:
-    """Much faster than a scan of all processes."""
+    """Tell whether this process has any child. This is much faster than a scan of all processes."""
     try:
         os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
     except ChildProcessError:
@@ -89,14 +98,14 @@ def has_children() -> bool:
 
 
 def _collect() -> None:
-    """The children of this process that have ended."""
+    """Collect all children of this process that have ended."""
     with suppress(ChildProcessError):
         while os.waitpid(-1, os.WNOHANG)[0]:
             pass
 
 
-def _below(top: int, but: int | Collection[int] = 0, since: int = 0) -> dict[int, list[bytes]]:
-    """Process id -> its fields in /proc."""
+def _descendant_stats(top: int, but: int | Collection[int] = 0, since: int = 0) -> dict[int, list[bytes]]:
+    """Return the fields of /proc/PID/stat for each descendant of `top`, by pid."""
     spared = {but} - {0} if isinstance(but, int) else but
     rows: dict[int, list[bytes]] = {}
     children: defaultdict[int, list[int]] = defaultdict(list)
@@ -104,9 +113,10 @@ def _below(top: int, but: int | Collection[int] = 0, since: int = 0) -> dict[int
         if pid >= since and pid not in spared and (fields := read_file(pid, "stat").rpartition(b")")[2].split()):
             rows[pid] = fields
             children[int(fields[_PARENT])].append(pid)
-    found, waiting = {}, [child for parent in (top, *spared) for child in children[parent]]
+    descendants = {}
+    waiting = [child for parent in (top, *spared) for child in children[parent]]
     while waiting:
-        one = waiting.pop()
-        found[one] = rows[one]
-        waiting += children[one]
-    return found
+        descendant = waiting.pop()
+        descendants[descendant] = rows[descendant]
+        waiting += children[descendant]
+    return descendants

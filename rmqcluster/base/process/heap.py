@@ -2,10 +2,13 @@
 
 import ctypes
 
-_M_ARENA_MAX = -8
+_M_ARENA_MAX = -8  # the option of mallopt(3) that limits the number of arenas
 
 
 def share_heap() -> None:
-    """Lets all later threads use one arena of glibc. They run one at a time anyway. musl has no arenas."""
+    """Make all threads that start later share one malloc arena of glibc, instead of each getting its own.
+
+    The GIL lets only one of them run at a time anyway. With musl, which has no arenas, this does nothing.
+    """
     if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
         mallopt(_M_ARENA_MAX, 1)

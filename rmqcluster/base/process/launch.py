@@ -1,4 +1,4 @@
-"""Starts one program: found on PATH, in its own session, as another user, ended when its parent ends."""
+"""Starts a program in a session of its own, optionally as another user, and so that it ends with its parent."""
 
 import os
 import pwd
@@ -16,21 +16,21 @@ from rmqcluster.errors import CommandFailed
 
 @dataclass(frozen=True, slots=True)
 class Program:
-    """What to start. `env` is the whole environment: nothing is inherited, so no secret leaks."""
+    """A program to start. `env` is its whole environment: nothing is inherited, so no secret can leak."""
 
     argv: Sequence[str]
     env: Mapping[str, str]
     cwd: Path | None = None
-    user: str | int | None = None  # name or id; drop privileges to this user; ignored unless we are root
+    user: str | int | None = None  # the name or id of the user to run as; ignored unless we are root
     pass_fds: Sequence[int] = ()
-    tied: bool = True  # SIGTERM when the *thread* that starts it ends (the kernel's rule), kill -9 included
-    limits: Sequence[tuple[int, int]] = ()  # resource.RLIMIT_… and the most of it; only with `tied`
+    tied: bool = True  # Whether the kernel sends it SIGTERM when the *thread* that started it ends, even by kill -9.
+    limits: Sequence[tuple[int, int]] = ()  # pairs of `resource.RLIMIT_…` and its limit; applied only with `tied`
 
 
 def launch(program: Program, stdin: int, stdout: int | None, stderr: int | None) -> int:
-    """Start it as leader of a new session and return its pid; waiting for it is up to the caller.
+    """Start a program as the leader of a new session, and return its pid. The caller has to wait for it.
 
-    Its own session keeps a terminal's Ctrl-C away from it. Raises `CommandFailed` when it cannot start.
+    The session keeps a terminal's Ctrl-C away from it. Raises `CommandFailed` if it cannot be started.
     """
     path = _resolve(program)
     argv = [path, *program.argv[1:]]
@@ -48,24 +48,27 @@ def launch(program: Program, stdin: int, stdout: int | None, stderr: int | None)
             extra_groups=groups,
             pass_fds=program.pass_fds,
             start_new_session=True,
-            # The only step between fork and exec: after the change of user, which would undo it. It is made of
-            # single system calls through already resolved functions, so no lock of another thread matters.
+            # This is our only step between fork and exec. It runs after the change of user, which would undo it.
+            # It only makes system calls through functions that are already resolved, so it needs no lock that
+            # another thread may have held.
             preexec_fn=partial(_tie, os.getpid(), program.limits) if program.tied else None,
         )
     except (OSError, subprocess.SubprocessError) as error:
         raise CommandFailed(f"{program.argv[0]} cannot be started: {error}") from error
-    # Popen would wait for it at times of its own choice and take the status from the reaper.
+    # Make Popen believe that it has ended. Otherwise Popen could collect its exit status before the caller does.
     process.returncode = 0
     return process.pid
 
 
 def _tie(parent: int, limits: Sequence[tuple[int, int]]) -> None:
+    """Ask for SIGTERM when the parent ends, and set the resource limits. This runs in the child, before exec."""
     prctl.tie_to(parent)
-    for kind, most in limits:
-        resource.setrlimit(kind, (most, most))
+    for kind, limit in limits:
+        resource.setrlimit(kind, (limit, limit))
 
 
 def _resolve(program: Program) -> str:
+    """Return the program's absolute path, as found on the PATH of its own environment."""
     path = shutil.which(program.argv[0], path=program.env.get("PATH", os.defpath))
     if path is None:
         raise CommandFailed(
@@ -75,6 +78,7 @@ def _resolve(program: Program) -> str:
 
 
 def _identity(user: str | int | None) -> tuple[int | None, int | None, list[int] | None]:
+    """Return the user id, group id and supplementary groups to run with. All are None if the user does not change."""
     if user is None or os.geteuid() != 0:
         return None, None, None
     if isinstance(user, int):

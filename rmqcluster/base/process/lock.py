@@ -1,9 +1,9 @@
-"""The exclusive lock of a data directory: at most one supervisor, and no broker that outlived its supervisor.
+"""Locks a data directory, so that only one supervisor uses it, and never while an earlier one's broker still runs.
 
-The lock is an flock on a file in the directory. The broker inherits the descriptor (`pass_fds`), so while a
-broker runs the directory stays locked even if its supervisor was killed with SIGKILL. The file names the holder
-but only the flock decides. It protects on one machine, and across machines only where the file system
-supports flock between them (NFSv4 does, many others do not).
+The lock is an flock on a file in the directory. The broker inherits the descriptor (`pass_fds`), so the directory stays
+locked while the broker runs, even if its supervisor was killed with SIGKILL. The file's content names the holder, but
+only the flock decides who has the lock. It protects on one machine, and across machines only if the file system
+supports flock between them. NFSv4 does, and many others do not.
 """
 
 import fcntl
@@ -28,15 +28,16 @@ from rmqcluster.errors import ConfigurationError, IdentityRefused
 
 FILE_NAME = ".rmqcluster.lock"
 STALE_BROKER_GRACE_SECONDS = 5.0
-_HOLDER_BYTES_MAX, WORD_MAX = 4096, 80
-_POLL_SECONDS = 0.1  # flock has no timeout, so the lock is polled
+_HOLDER_BYTES_MAX = 4096
+WORD_MAX = 80  # how many characters of a holder's instance and host are kept
+_POLL_SECONDS = 0.1  # flock has no timeout, so the lock is polled.
 
 
 @dataclass(frozen=True, slots=True)
 class Holder:
-    """The process that holds the directory, as it recorded itself."""
+    """The supervisor that holds a directory, and its broker, as recorded in the lock file."""
 
-    instance: str
+    instance: str  # the id of that run of the supervisor
     supervisor: ProcessId
     broker: ProcessId | None
     pid_namespace: str
@@ -44,11 +45,11 @@ class Holder:
     host: str
 
     def is_neighbour(self) -> bool:
-        """Are its process ids valid in our pid namespace?"""
+        """Tell whether it ran in our pid namespace and since our last boot, so that its pids are valid here."""
         return (self.pid_namespace, self.boot_id) == (pid_namespace(), boot_id())
 
     def outlived_broker(self) -> ProcessId | None:
-        """Its broker, if that still runs although its supervisor is proven dead."""
+        """Return its broker if that still runs although the supervisor is known to be dead, and otherwise None."""
         if not self.is_neighbour() or self.supervisor.is_alive():
             return None
         return self.broker if self.broker and self.broker.is_alive() else None
@@ -59,14 +60,14 @@ class Holder:
 
 
 class DirectoryLock:
-    """The lock of one data directory; held until `close` and until every process that inherited it has ended."""
+    """The lock of one data directory. It is held until `close`, and until every process that inherited it has ended."""
 
     def __init__(self, directory: Path, instance: str) -> None:
         self._path = directory / FILE_NAME
         self._instance = instance
         self._descriptor: int | None = None
         self._is_suspended = False
-        self.predecessor: Holder | None = None  # who held it before; proven dead once the lock is ours
+        self.predecessor: Holder | None = None  # the previous holder, which must be dead once the lock is ours
 
     def acquire(
         self,
@@ -74,20 +75,24 @@ class DirectoryLock:
         on_wait: Callable[[str], None],
         pause: Callable[[float], object] = time.sleep,
     ) -> None:
-        """Take the lock, waiting so long for the old holder; `on_wait` is called once with the holder.
+        """Take the lock, and wait up to `wait_seconds` for its present holder to end.
 
-        A broker whose supervisor is dead is stopped: its name and data are now ours. `pause` is
-        called between two attempts and may raise to give up. Raises `IdentityRefused` naming the holder on
-        timeout, `ConfigurationError` if the directory cannot be used.
+        A broker whose supervisor is dead is stopped, because its name and data are now ours. `on_wait` is called with a
+        line for the log whenever there is a new reason to wait. `pause` is called between two attempts, and may raise
+        to give up.
+
+        Raises `IdentityRefused`, which names the holder, on timeout. Raises `ConfigurationError` if the directory
+        cannot be used.
         """
         deadline = time.monotonic() + wait_seconds
         reported = ""
-        while not self._try():
+        while not self._try_lock():
             holder = read_holder(self._path)
-            if stale := holder and holder.outlived_broker():
-                on_wait(f"{self._path.parent}: stopping broker pid {stale.pid}, whose supervisor is dead")
-                if stop_process(stale, STALE_BROKER_GRACE_SECONDS, pause):
-                    deadline = max(deadline, time.monotonic() + STALE_BROKER_GRACE_SECONDS)  # its helpers hold it, too
+            if stale_broker := holder and holder.outlived_broker():
+                on_wait(f"{self._path.parent}: stopping broker pid {stale_broker.pid}, whose supervisor is dead")
+                if stop_process(stale_broker, STALE_BROKER_GRACE_SECONDS, pause):
+                    # The broker's helper processes hold the lock too, so give them time to end.
+                    deadline = max(deadline, time.monotonic() + STALE_BROKER_GRACE_SECONDS)
                 holder = None
             text = f"{self._path.parent} is in use by {holder or 'an unknown process'}"
             if time.monotonic() >= deadline:
@@ -102,12 +107,12 @@ class DirectoryLock:
         self.record_broker(None)
 
     def fileno(self) -> int:
-        """The descriptor that the broker must inherit."""
+        """Return the descriptor that the broker must inherit."""
         assert self._descriptor is not None, "the lock is not held"
         return self._descriptor
 
     def record_broker(self, pid: int | None) -> None:
-        """Record the holder of the directory, with the broker just started (None: no broker)."""
+        """Write this supervisor and its broker's `pid` into the lock file. None means that no broker is running."""
         holder = Holder(
             self._instance,
             myself(),
@@ -117,20 +122,23 @@ class DirectoryLock:
             socket.gethostname(),
         )
         content = json.dumps(asdict(holder)).encode()
-        # One write, then truncate: a reader sees the old text, the new one, or invalid JSON.
+        # Write once, and then truncate. A reader sees the old text, the new one, or invalid JSON.
         os.pwrite(self.fileno(), content, 0)
         os.ftruncate(self.fileno(), len(content))
 
     def close(self) -> None:
-        """Release the lock. Never by LOCK_UN: that would also unlock for a broker that still uses the directory."""
+        """Close our descriptor, which releases the lock unless a broker has inherited it.
+
+        It never uses LOCK_UN, which would also unlock the directory for a broker that is still using it.
+        """
         if self._descriptor is not None:
             os.close(self._descriptor)
             self._descriptor = None
 
     def suspend(self) -> None:
-        """Let go of a volume that has failed, while no broker runs."""
+        """Release the lock of a volume that has failed, so that it can be unmounted. No broker may be running."""
         self._is_suspended = True
-        with suppress(OSError):  # the descriptor is closed all the same
+        with suppress(OSError):  # The descriptor is closed even if that reports an error.
             self.close()
         self._descriptor = None
 
@@ -139,13 +147,14 @@ class DirectoryLock:
         if not self._is_suspended:
             return
         try:
-            self._is_suspended = not self._try()
+            self._is_suspended = not self._try_lock()
         except ConfigurationError as error:
             raise OSError(str(error)) from error
         if self._is_suspended:
             raise OSError(f"it works again, but is in use by {read_holder(self._path) or 'an unknown process'}")
 
-    def _try(self) -> bool:
+    def _try_lock(self) -> bool:
+        """Try once to take the lock, and tell whether that succeeded. Raises `ConfigurationError` if it cannot work."""
         try:
             descriptor = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
         except OSError as error:
@@ -155,7 +164,7 @@ class DirectoryLock:
             ) from error
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            # The file may have been deleted and recreated since it was opened: then we locked nothing.
+            # If the file was deleted or replaced since it was opened, our lock protects nothing.
             locked = _is_path_of(descriptor, self._path)
         except BlockingIOError:
             locked = False
@@ -173,7 +182,7 @@ class DirectoryLock:
 
 
 def read_holder(path: Path) -> Holder | None:
-    """The holder that the lock file names; None if it is unreadable or invalid (it may be half written)."""
+    """Return the holder that the lock file names, or None if the file is unreadable, invalid or half written."""
     try:
         with path.open("rb") as file:
             record: Any = parse_json(file.read(_HOLDER_BYTES_MAX))
@@ -191,9 +200,10 @@ def read_holder(path: Path) -> Holder | None:
 
 
 def stop_process(process: ProcessId, grace_seconds: float, pause: Callable[[float], object] = time.sleep) -> bool:
-    """Stop a process that is not our child: SIGTERM, then SIGKILL; False if it survives or we may not signal it.
+    """Stop a process that is not our child, with SIGTERM and then SIGKILL. Each gets `grace_seconds` to work.
 
-    `pause` is called between two checks and may raise to give up.
+    Returns False if the process survives, or if we may not signal it. `pause` is called between two checks, and may
+    raise to give up.
     """
     try:
         descriptor = syscalls.pidfd_open(process.pid)
@@ -201,7 +211,7 @@ def stop_process(process: ProcessId, grace_seconds: float, pause: Callable[[floa
         return not process.is_alive()
     try:
         if not process.is_alive():
-            return True  # the id was reused before the descriptor was bound to it
+            return True  # It has ended, and the descriptor may belong to a new process with the same pid.
         for number in (signal.SIGTERM, signal.SIGKILL):
             syscalls.pidfd_send_signal(descriptor, number)
             ending = Retry(grace_seconds, _POLL_SECONDS, sleep=pause)
@@ -217,6 +227,7 @@ def stop_process(process: ProcessId, grace_seconds: float, pause: Callable[[floa
 
 
 def _is_path_of(descriptor: int, path: Path) -> bool:
+    """Tell whether `path` still names the file that `descriptor` has open."""
     try:
         return os.path.samestat(os.fstat(descriptor), path.stat(follow_symlinks=False))
     except FileNotFoundError:
@@ -224,7 +235,9 @@ def _is_path_of(descriptor: int, path: Path) -> bool:
 
 
 def _process(record: Any) -> ProcessId:
-    pid, ticks = record["pid"], record["start_ticks"]
+    """Parse a process from the lock file's JSON. Raises ValueError, KeyError or TypeError if it is invalid."""
+    pid = record["pid"]
+    ticks = record["start_ticks"]
     if type(pid) is not int or type(ticks) is not int or pid < 1:
         raise ValueError("not a process")
     return ProcessId(pid, ticks)

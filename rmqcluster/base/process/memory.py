@@ -1,4 +1,7 @@
-"""The memory that a process really uses: pages that it has touched and that the kernel cannot drop."""
+"""Measures the memory that a process really uses: the pages that it has touched, and that the kernel cannot drop.
+
+Workers use this to enforce a task's memory limit. A *rollup* is an open descriptor of /proc/PID/smaps_rollup.
+"""
 
 import os
 import re
@@ -16,36 +19,43 @@ _SIZE = re.compile(rb"\n(\w+):\s+(\d+) kB")
 
 @dataclass(frozen=True, slots=True)
 class Resident:
-    """Pages that other processes share count in full. Cheap to read, and never hidden."""
+    """A process's resident memory, in which pages that it shares with others count in full.
 
-    used_bytes: int
-    file_bytes: int  # of mapped files, such as its code
+    This is cheap to read, and needs no permission.
+    """
+
+    used_bytes: int  # without mapped files
+    file_bytes: int  # the pages of mapped files, such as its code
 
 
 def resident(pid: int) -> Resident:
-    """Zero for a process that has ended."""
-    found = _sizes(read_file(pid, "status"))
-    files = found.get(b"RssFile", 0)
-    return Resident(found.get(b"VmRSS", 0) - files, files)
+    """Return a process's resident memory. It is zero for a process that has ended."""
+    sizes = _sizes(read_file(pid, "status"))
+    file_bytes = sizes.get(b"RssFile", 0)
+    return Resident(sizes.get(b"VmRSS", 0) - file_bytes, file_bytes)
 
 
 def proportional_bytes(pid: int) -> int | None:
-    """A page that n processes share counts as 1/n. The kernel walks all pages for this.
+    """Return a process's memory without mapped files, counting a page that n processes share as 1/n.
 
-    None if it is hidden: without CAP_SYS_PTRACE, for a process of another user and for one that is not dumpable.
+    This is slow, because the kernel walks all pages. Returns None if we may not read it: without CAP_SYS_PTRACE, that
+    applies to another user's process, and to one that is not dumpable.
     """
-    found = _sizes(read_file(pid, "smaps_rollup"))
-    return found[b"Pss"] - found.get(b"Pss_File", 0) if b"Pss" in found else None
+    sizes = _sizes(read_file(pid, "smaps_rollup"))
+    return sizes[b"Pss"] - sizes.get(b"Pss_File", 0) if b"Pss" in sizes else None
 
 
 def private_bytes(pid: int) -> int | None:
-    """What it has written since its fork, and still holds. As slow as `proportional_bytes`, and as often hidden."""
-    found = _sizes(read_file(pid, "smaps_rollup"))
-    return found[b"Private_Dirty"] + found.get(b"Swap", 0) if b"Private_Dirty" in found else None
+    """Return how much memory a process has written since its fork and still holds, including swap.
+
+    This is as slow as `proportional_bytes`, and returns None in the same cases.
+    """
+    sizes = _sizes(read_file(pid, "smaps_rollup"))
+    return sizes[b"Private_Dirty"] + sizes.get(b"Swap", 0) if b"Private_Dirty" in sizes else None
 
 
 def forget_peak() -> None:
-    """The kernel's peak for this process starts again at its present size. Raises OSError."""
+    """Reset the peak memory that the kernel records for this process to its present size. Raises OSError."""
     descriptor = os.open("/proc/self/clear_refs", os.O_WRONLY)
     try:
         os.write(descriptor, b"5")
@@ -55,7 +65,10 @@ def forget_peak() -> None:
 
 @contextmanager
 def own_rollup() -> Iterator[list[int]]:
-    """This process's open smaps_rollup if it has one, to send to a process that may not open it."""
+    """Open this process's smaps_rollup, so that it can be sent to a process that may not open it itself.
+
+    Yields a list with the descriptor, which is empty if the file cannot be opened.
+    """
     rollups = []
     with suppress(OSError):
         rollups.append(os.open("/proc/self/smaps_rollup", os.O_RDONLY))
@@ -67,7 +80,7 @@ def own_rollup() -> Iterator[list[int]]:
 
 
 def borrowed_bytes(rollup: int) -> int:
-    """A fork's part of the `lent_bytes` of its parent, by its open smaps_rollup."""
+    """Return a fork's share of the memory that it still shares with its parent, which is part of `lent_bytes`."""
     with suppress(OSError, KeyError):
         sizes = _sizes(os.pread(rollup, 4096, 0))
         return max(0, sizes[b"Pss_Anon"] - sizes[b"Private_Dirty"])
@@ -75,20 +88,21 @@ def borrowed_bytes(rollup: int) -> int:
 
 
 def lent_bytes(rollup: int) -> int:
-    """How much of a process's memory counts towards its forks in `proportional_bytes`, by its open smaps_rollup."""
+    """Return how much of a process's own memory `proportional_bytes` counts towards its forks instead."""
     with suppress(OSError, KeyError):
-        found = _sizes(os.pread(rollup, 4096, 0))
-        return found[b"Anonymous"] - found[b"Pss_Anon"]
+        sizes = _sizes(os.pread(rollup, 4096, 0))
+        return sizes[b"Anonymous"] - sizes[b"Pss_Anon"]
     return 0
 
 
 @cache
 def has_huge_pages() -> bool:
-    """May one page fault bring in megabytes, although the program has not asked for that?"""
+    """Tell whether transparent huge pages are always on, so that one page fault may bring in megabytes."""
     with suppress(OSError):
         return "[always]" in Path("/sys/kernel/mm/transparent_hugepage/enabled").read_text()
     return False
 
 
 def _sizes(text: bytes) -> dict[bytes, int]:
+    """Parse the lines `Name: N kB` of a file in /proc into bytes by name."""
     return {name: int(size) * 1024 for name, size in _SIZE.findall(text)}

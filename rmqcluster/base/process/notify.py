@@ -1,6 +1,7 @@
-"""sd_notify: the broker reports its state to the supervisor as datagrams, and the supervisor its own to systemd.
+"""Both ends of systemd's notification protocol: the broker reports to its supervisor, and the supervisor to systemd.
 
-Protocol: sd_notify(3), lines of NAME=value in one datagram. RabbitMQ sends READY=1, STOPPING=1 and STATUS=….
+As sd_notify(3) describes, a message is one datagram with lines of NAME=value. RabbitMQ sends READY=1, STOPPING=1 and
+STATUS=….
 """
 
 import re
@@ -16,16 +17,18 @@ from rmqcluster.base.text import printable
 DATAGRAM_BYTES_MAX = 4096
 DATAGRAMS_PER_READ_MAX = 64
 STATUS_CHARACTERS_MAX = 200
-PREFIX, FILE_NAME = "rmqcluster-", "notify"
+PREFIX = "rmqcluster-"
+FILE_NAME = "notify"
 VIEW_FILE_NAME = "view"
 _NAME = re.compile(r"[A-Z][A-Z0-9_]{0,63}")
 
 
 class NotifySocket:
-    """A datagram socket in a private directory, which only this user (and root) can reach.
+    """The socket on which a supervisor receives its broker's notifications.
 
-    Created after dropping privileges, so that it belongs to the broker's user. `directory` is where the private one is
-    created (by default the system's directory for temporary files).
+    It is in a private directory that only this user and root can enter. Create it after giving up root, so that it
+    belongs to the broker's user. The private directory is created inside `directory`, which by default is the system's
+    directory for temporary files.
     """
 
     def __init__(self, directory: Path | None = None) -> None:
@@ -33,30 +36,32 @@ class NotifySocket:
         self._directory = Path(tempfile.mkdtemp(prefix=PREFIX, dir=directory))
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
         try:
-            new = self.path.with_suffix(".new")  # a socket file that is not bound yet looks abandoned
-            self._socket.bind(str(new))
-            new.rename(self.path)
+            # Bind under another name first. A socket file that is not yet bound looks abandoned to other
+            # supervisors.
+            temporary_path = self.path.with_suffix(".new")
+            self._socket.bind(str(temporary_path))
+            temporary_path.rename(self.path)
         except OSError:
             self.close()
             raise
 
     @property
     def path(self) -> Path:
-        """The value of NOTIFY_SOCKET."""
+        """The socket's path, which the broker gets as NOTIFY_SOCKET."""
         return self._directory / FILE_NAME
 
     @property
     def view_path(self) -> Path:
-        """Where the broker may open a socket of its own, which is removed with this one."""
+        """The path at which the broker may open the socket for its supervisor's probes. It is removed with this one."""
         return self._directory / VIEW_FILE_NAME
 
     def fileno(self) -> int:
         return self._socket.fileno()
 
     def read(self) -> list[dict[str, str]]:
-        """The messages since the last call, one dict per datagram; never blocks.
+        """Return the messages that have arrived since the last call, one dict for each datagram. Never blocks.
 
-        Oversize datagrams and lines of another form are dropped; values are one line and printable.
+        Oversized datagrams and malformed lines are dropped. The values are made safe to print.
         """
         messages: list[dict[str, str]] = []
         for _ in range(DATAGRAMS_PER_READ_MAX):
@@ -74,15 +79,19 @@ class NotifySocket:
 
 
 class ServiceManager:
-    """The systemd that started this process. Without one, it does nothing."""
+    """Reports to the systemd that has started this process. Without one, it does nothing."""
 
     def __init__(self, environment: Mapping[str, str]) -> None:
-        self._address = re.sub("^@", "\0", environment.get("NOTIFY_SOCKET", ""))  # @ marks an abstract address
-        # Opened now: a later shortage of descriptors must not look like a stuck loop.
+        # A leading @ marks an address in the abstract namespace.
+        self._address = re.sub("^@", "\0", environment.get("NOTIFY_SOCKET", ""))
+        # Open it now. Otherwise a later shortage of descriptors would look like a stuck loop to systemd.
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
 
     def alive(self, status: str) -> None:
-        """The loop has turned. Never blocks; each message is complete, so the next one replaces one that is lost."""
+        """Tell systemd's watchdog that the supervisor's loop is running, and give it a line of status.
+
+        This never blocks. Each message is complete in itself, so the next one makes up for one that is lost.
+        """
         if self._address:
             message = f"READY=1\nWATCHDOG=1\nSTATUS={printable(status, STATUS_CHARACTERS_MAX)}"
             with suppress(OSError):
@@ -93,7 +102,7 @@ class ServiceManager:
 
 
 def _remove_abandoned(directory: Path) -> None:
-    """Remove the sockets that killed supervisors of this user left there."""
+    """Remove the sockets that killed supervisors of this user have left in `directory`."""
     for path in directory.glob(f"{PREFIX}*/{FILE_NAME}"):
         with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as client:
             try:

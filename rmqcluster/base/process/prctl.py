@@ -18,12 +18,12 @@ def adopt_orphans() -> None:
 
 
 def forbid_new_privileges() -> None:
-    """Let no set-user-id program gain privileges under this process or a descendant; cannot be undone."""
+    """Keep set-user-id programs from gaining privileges in this process and its descendants. This cannot be undone."""
     _prctl(_PR_SET_NO_NEW_PRIVS, 1)
 
 
 def hide_memory() -> None:
-    """Forbid core dumps of this process, even by a pipe, and debuggers of the same user; until the next exec."""
+    """Forbid core dumps of this process, even into a pipe, and debuggers of the same user, until the next exec."""
     _prctl(_PR_SET_DUMPABLE, 0)
 
 
@@ -33,7 +33,10 @@ def show_memory() -> None:
 
 
 def tie_to(parent: int) -> None:
-    """Send this process SIGTERM when the thread of `parent` that started it ends; for use between fork and exec."""
+    """Ask the kernel to send this process SIGTERM when the thread of `parent` that started it ends.
+
+    Call it between fork and exec. Raises ProcessLookupError if the parent has already ended.
+    """
     _prctl(_PR_SET_PDEATHSIG, int(SIGTERM))
     if os.getppid() != parent:
         raise ProcessLookupError("the parent ended before its child began")
@@ -47,7 +50,7 @@ def _prctl(option: int, value: int) -> None:
         raise OSError(number, f"prctl({option}): {os.strerror(number)}")
 
 
-# Resolved once: nothing may be looked up between fork and exec.
+# The function is resolved at import, because no symbol may be looked up between fork and exec.
 _CALL = getattr(ctypes.CDLL(None, use_errno=True), "prctl", None)
 if _CALL is not None:
     _CALL.argtypes = [ctypes.c_int] + [ctypes.c_ulong] * 4

@@ -1,4 +1,4 @@
-"""Giving up root, and keeping memory out of core dumps."""
+"""Gives up root, and keeps this process's memory out of core dumps."""
 
 import grp
 import os
@@ -14,11 +14,11 @@ BROKER_USER = "rabbitmq"
 
 
 def step_down(user: str = BROKER_USER, owned: Sequence[Path] = ()) -> bool:
-    """If root, become `user` for good and give it the `owned` paths; otherwise do nothing and return False.
+    """Give the `owned` paths to `user`, become that user for good, and return True. Unless root, only return False.
 
-    The user is looked up by name: its id differs between images. A path that belongs to another user is
-    given to the user with everything below it; links are never followed; a missing path is left to
-    be created later. HOME, USER and LOGNAME become the user's. Raises `ConfigurationError`.
+    The user is looked up by name, because its id differs between images. A path that belongs to somebody else changes
+    owner with everything below it. Links are never followed, and a missing path is skipped. HOME, USER and LOGNAME are
+    set to the user's. Raises `ConfigurationError`.
     """
     if os.geteuid() != 0:
         return False
@@ -45,24 +45,25 @@ def step_down(user: str = BROKER_USER, owned: Sequence[Path] = ()) -> bool:
 
 
 def confine() -> None:
-    """From now on no set-user-id program gains privileges, and memory, which holds secrets, is in no core dump.
+    """Keep set-user-id programs from gaining privileges, and this process's memory, with its secrets, out of dumps.
 
-    Call it as the final user: a change of user allows dumps again.
+    Call it as the final user, because a change of user allows core dumps again.
     """
     prctl.forbid_new_privileges()
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    # The limit does not apply to a core pattern that pipes to a program; this does.
+    # The limit does not apply if the core pattern pipes dumps to a program, but this does.
     prctl.hide_memory()
 
 
 def _change_owner(top: Path, entry: pwd.struct_passwd) -> None:
+    """Give `top` and everything below it to a user, unless `top` is missing or already belongs to that user."""
     try:
         status = top.stat(follow_symlinks=False)
         if status.st_uid == entry.pw_uid:
             return
         if top.is_symlink():
             raise ConfigurationError(f"{top} is a symbolic link and is not followed as root; give the real path")
-        # From the bottom up: the top changes last, so an interrupted run is noticed and repeated.
+        # Go from the bottom up. The top changes last, so the next start repeats a run that was interrupted.
         for _, _, files, descriptor in os.fwalk(top, topdown=False, onerror=_raise, follow_symlinks=False):
             for name in files:
                 os.chown(name, entry.pw_uid, entry.pw_gid, dir_fd=descriptor, follow_symlinks=False)

@@ -1,4 +1,7 @@
-"""Runs a program to its end. A supervisor reaps all its children, so it uses `Children.run` instead."""
+"""Runs a program to its end, and returns its result.
+
+A supervisor must use `Children.run` instead, because it collects the exit status of all its children in one place.
+"""
 
 import os
 import subprocess
@@ -10,12 +13,14 @@ from pathlib import Path
 from select import select
 from signal import SIGKILL
 
-MERGED, DISCARDED = subprocess.STDOUT, subprocess.DEVNULL  # for `stderr`
+# Values for the argument `stderr` of `run`.
+MERGED = subprocess.STDOUT
+DISCARDED = subprocess.DEVNULL
 
 
 @dataclass(frozen=True, slots=True)
 class Completed:
-    """How a program ended. `code` is its exit code, or minus the signal that ended it."""
+    """The result of a program. `code` is its exit code, or minus the number of the signal that ended it."""
 
     code: int
     stdout: bytes = b""
@@ -43,9 +48,12 @@ def run(
     group: int | None = None,
     umask: int = -1,
 ) -> Completed:
-    """`text` is its input. After `seconds` it is killed, and `err` says only that. Raises OSError."""
+    """Run a program with `text` as its input, and return its result. Raises OSError if it cannot be started.
+
+    After `seconds` it is killed. Its output is then dropped, and `err` only says that it timed out.
+    """
     try:
-        done = subprocess.run(
+        process = subprocess.run(
             argv,
             env=env,
             cwd=cwd,
@@ -60,7 +68,7 @@ def run(
         )
     except subprocess.TimeoutExpired:
         return Completed(-SIGKILL, stderr=f"it did not end within {seconds:g} s".encode(), timed_out=True)
-    return Completed(done.returncode, done.stdout, done.stderr or b"")
+    return Completed(process.returncode, process.stdout, process.stderr or b"")
 
 
 def follow(
@@ -72,34 +80,43 @@ def follow(
     cwd: Path | None = None,
     content: bytes = b"",
 ) -> Completed:
-    """As `run`, with `content` as its input. `say` gets each line of its error output at once.
+    """Run a program with `content` as its input, and pass each line of its stderr to `say` as it arrives.
 
-    It is killed when it has written none for so long. Raises OSError.
+    The program is killed if it writes nothing to stderr for `silence_seconds`. Returns its result, as `run` does.
+    Raises OSError if it cannot be started.
     """
-    with tempfile.TemporaryFile() as given, tempfile.TemporaryFile() as out:
-        given.write(content)
-        given.seek(0)
-        with subprocess.Popen(argv, env=env, cwd=cwd, stdin=given, stdout=out, stderr=subprocess.PIPE) as program:
+    with tempfile.TemporaryFile() as input_file, tempfile.TemporaryFile() as output_file:
+        input_file.write(content)
+        input_file.seek(0)
+        with subprocess.Popen(
+            argv, env=env, cwd=cwd, stdin=input_file, stdout=output_file, stderr=subprocess.PIPE
+        ) as program:
             assert program.stderr is not None
-            err, told = b"", 0
+            error_output = b""
+            reported_bytes = 0
             try:
-                while (is_heard := bool(select([program.stderr], [], [], silence_seconds)[0])) and (
-                    part := os.read(program.stderr.fileno(), 65536)
-                ):
-                    err += part
-                    lines, told = err[told : err.rfind(b"\n") + 1], err.rfind(b"\n") + 1
+                while is_readable := bool(select([program.stderr], [], [], silence_seconds)[0]):
+                    chunk = os.read(program.stderr.fileno(), 65536)
+                    if not chunk:
+                        break
+                    error_output += chunk
+                    end_of_lines = error_output.rfind(b"\n") + 1
+                    lines = error_output[reported_bytes:end_of_lines]
+                    reported_bytes = end_of_lines
                     for line in lines.decode("utf-8", "replace").splitlines():
                         say(line)
                 with suppress(subprocess.TimeoutExpired):
-                    program.wait(silence_seconds if is_heard else 0)
+                    program.wait(silence_seconds if is_readable else 0)
             finally:
                 if timed_out := program.poll() is None:
                     program.kill()
-        out.seek(0)
-        silent = f"it was silent for {silence_seconds:g} s".encode()
-        return Completed(program.returncode, out.read(), silent if timed_out else err, timed_out)
+        output_file.seek(0)
+        timeout_message = f"it was silent for {silence_seconds:g} s".encode()
+        return Completed(
+            program.returncode, output_file.read(), timeout_message if timed_out else error_output, timed_out
+        )
 
 
 def attach(argv: Sequence[str], env: Mapping[str, str]) -> int:
-    """With this process's own input and output, for as long as the operator lets it run. Returns its exit code."""
+    """Run a program on this process's own input and output, without a time limit, and return its exit code."""
     return subprocess.run(argv, env=env, check=False).returncode

@@ -1,6 +1,6 @@
-"""One descriptor that becomes readable when a signal has arrived or another thread wakes the loop.
+"""Gives a `select` loop one descriptor that becomes readable when a signal arrives or another thread wakes it.
 
-A `select` loop watches it; a signal handler only records the signal.
+The signal handler only records the signal, and the loop acts on it.
 """
 
 import os
@@ -15,14 +15,14 @@ DEFAULT_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGCHLD, signal.SIGHUP)
 
 
 class Wakeup:
-    """Handles the given signals until closed. Create, drain and close it in the main thread."""
+    """Catches the given signals until it is closed. Create, drain and close it in the main thread."""
 
     def __init__(self, signals: Sequence[signal.Signals] = DEFAULT_SIGNALS) -> None:
-        self._reader, self._writer = os.pipe()  # macOS, where `monitor` runs too, has no pipe2
+        self._reader, self._writer = os.pipe()  # `rmqcluster monitor` also runs on macOS, which has no pipe2.
         os.set_blocking(self._reader, False)
         os.set_blocking(self._writer, False)
-        self._seen: set[signal.Signals] = set()
-        # The kernel may deliver a signal to any thread; only this descriptor wakes a `select` in the main one.
+        self._received: set[signal.Signals] = set()
+        # A signal may be delivered to any thread. Only this descriptor then wakes the main thread's `select`.
         self._old_descriptor = signal.set_wakeup_fd(self._writer, warn_on_full_buffer=False)
         self._old_handlers = {number: signal.signal(number, self._remember) for number in signals}
 
@@ -36,23 +36,24 @@ class Wakeup:
         return self._reader
 
     def wake(self) -> None:
-        """End the loop's wait; from any thread."""
+        """End the loop's wait. Any thread may call this."""
         try:
             os.write(self._writer, b"\0")
         except BlockingIOError:
-            return  # full: the loop is awake already
+            return  # The pipe is full, so the loop will wake anyway.
 
     def wait(self, seconds: float) -> bool:
-        """Wait until woken, at most so long; True when woken. Nothing is drained."""
+        """Wait up to `seconds` for a signal or a `wake`, and tell whether one came. This drains nothing."""
         return bool(select.select([self._reader], [], [], max(0.0, seconds))[0])
 
     def drain(self) -> frozenset[signal.Signals]:
-        """The signals since the last call, each once; afterwards the descriptor is not readable."""
-        with suppress(BlockingIOError):  # nothing is left in it
+        """Return the signals that have arrived since the last call, and empty the pipe so that the next wait blocks."""
+        with suppress(BlockingIOError):  # The pipe is empty.
             while os.read(self._reader, 4096):
                 pass
-        seen, self._seen = self._seen, set()
-        return frozenset(seen)
+        received = self._received
+        self._received = set()
+        return frozenset(received)
 
     def close(self) -> None:
         """Restore the previous signal handlers."""
@@ -64,6 +65,6 @@ class Wakeup:
         os.close(self._writer)
 
     def _remember(self, number: int, _frame: FrameType | None) -> None:
-        self._seen.add(signal.Signals(number))
-        # Python runs this some time after its byte was written, perhaps after that byte was drained.
+        self._received.add(signal.Signals(number))
+        # Python runs this handler some time after it wrote the signal's byte, which may have been drained by now.
         self.wake()

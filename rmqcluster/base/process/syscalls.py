@@ -1,4 +1,4 @@
-"""System calls that a Python lacks if it was built for an older Linux, as those of conda are. Each raises OSError."""
+"""System calls that Python lacks if it was built for an older Linux, as conda's builds are. Each may raise OSError."""
 
 import ctypes
 import errno
@@ -6,11 +6,14 @@ import os
 import sys
 
 _LIBC = ctypes.CDLL(None, use_errno=True)
-_PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434  # the same on all architectures but Alpha and MIPS
+# The numbers of these system calls are the same on all architectures but Alpha and MIPS.
+_PIDFD_SEND_SIGNAL = 424
+_PIDFD_OPEN = 434
 _MFD_CLOEXEC = 1
 
 
 def pidfd_open(pid: int) -> int:
+    """Return a descriptor that refers to this very process, and becomes readable when it exits."""
     return _call("syscall", *map(ctypes.c_long, (_PIDFD_OPEN, pid, 0)))
 
 
@@ -19,10 +22,12 @@ def pidfd_send_signal(descriptor: int, number: int) -> None:
 
 
 def memfd_create(name: str) -> int:
+    """Return the descriptor of a new anonymous file in memory."""
     return _call("memfd_create", name.encode(), _MFD_CLOEXEC)
 
 
 def _call(function: str, *arguments: object) -> int:
+    """Call a function of the C library, and raise OSError if it is missing or fails."""
     if sys.platform != "linux" or not hasattr(_LIBC, function):
         raise OSError(errno.ENOSYS, f"{function} needs Linux with a newer C library")
     if (result := int(getattr(_LIBC, function)(*arguments))) < 0:
