@@ -123,8 +123,11 @@ class Reader:
 
     @staticmethod
     def _shown(setting: Setting[Any], text: str) -> str:
-        """Return an invalid value as a message may show it. A secret is never shown."""
-        return "the value (not shown)" if setting.secret else f'"{printable(text, SHOWN_MAX)}"'
+        """Return an invalid value as a message may show it. A secret is never shown, nor a URL with a password."""
+        login, _, _ = text.split("://", 1)[-1].rpartition("@")
+        if setting.secret or ":" in login or "password=" in text:
+            return "the value (not shown)"
+        return f'"{printable(text, SHOWN_MAX)}"'
 
     def _read_dotenv(self, path: Path, environ: Mapping[str, str], strict: bool) -> dict[str, str]:
         """Return the variables of a `.env` file, and record its problems and warnings. A missing file has none."""

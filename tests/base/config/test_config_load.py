@@ -10,6 +10,7 @@ import pytest
 
 from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import Paths, RedisSettings, Settings
+from rmqcluster.base.config.sources import Reader
 from rmqcluster.base.config.table import KNOWN_NAMES, ROWS, SETTINGS
 from rmqcluster.cluster.core.model import JoinMode, Policy
 from rmqcluster.cluster.store.address import read_address
@@ -286,3 +287,14 @@ def test_env_example_lacks_only_its_secrets(tmp_path: Path):
     assert settings.policy == Policy()
     assert len(settings.accounts) == 6
     assert settings.warnings == ()
+
+
+@pytest.mark.parametrize("url", [f"postgresql://u:{CANARY}@h/db", f"u:/{CANARY}@h", f"host=h password={CANARY}"])
+def test_a_refused_value_is_not_quoted_if_it_has_a_password(url):
+    row = ROWS["RMQCLUSTER_WORKER_DATABASE"]
+    reader = Reader({row.name: url}, None, lenient=False)
+    reader.optional(row)
+
+    [problem] = reader.problems
+    assert "the value (not shown) is not allowed" in problem
+    assert CANARY not in problem
