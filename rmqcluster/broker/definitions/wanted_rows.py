@@ -23,7 +23,7 @@ QUORUM_VHOSTS = "quorum_vhosts"  # a made-up section for the entries of RMQCLUST
 DEFAULT_TYPE = "default_queue_type"
 OPERATOR_POLICY = "operator_policy"
 # Global parameters that the cluster keeps for itself.
-_OF_THE_CLUSTER = (PARAMETER, "rmqcluster_backup", JOURNAL, "internal_cluster_id", "imported_definition_hash")
+_OF_THE_CLUSTER = (PARAMETER, "rmqcluster_backup", JOURNAL, "internal_cluster_id", "imported_definition_hash_value")
 # For each kind in the list "made" of the cluster's record: its section, and the field that has its name.
 _MADE = {"account": ("users", "name"), "permission": ("permissions", "user"), "queue": ("queues", "name")}
 

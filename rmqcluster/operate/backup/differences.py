@@ -26,7 +26,7 @@ from rmqcluster.operate.backup.contents import Inventory, Row
 from rmqcluster.operate.backup.references import Reference, all_defined, defined, is_built_in, needed
 
 # The global parameters that describe one particular cluster, and are never restored.
-_OF_THE_CLUSTER = ("cluster_name", "cluster_tags", "internal_cluster_id", "imported_definition_hash")
+_OF_THE_CLUSTER = ("cluster_name", "cluster_tags", "internal_cluster_id", "imported_definition_hash_value")
 _IMMUTABLE = ("queues", "exchanges")  # an import cannot change an existing one
 _FEATURE = {"parameters": "component", "exchanges": "type"}  # by section: the field whose value may need a plugin
 

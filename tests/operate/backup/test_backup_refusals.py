@@ -19,6 +19,7 @@ INNER = exchange("inner", internal=True)
 ROUTES = [binding("front", "inner", "exchange"), binding("inner", "orders"), binding("front", "orders")]
 TOPIC = {"vhost": "/fog", "user": "ada", "exchange": "front", "write": "^a", "read": "^a"}
 SHOVEL = {"vhost": "/fog", "component": "shovel", "name": "move", "value": {"src-uri": "amqp://a:canary@b"}}
+IMPORT_HASH = "imported_definition_hash_value"  # makes RabbitMQ skip the import of a file that it has seen
 CLASSIC = {"x-queue-type": "classic"}
 
 
@@ -34,7 +35,7 @@ def lived_in(broker):
         users=[user("ada", "ada")],
         exchanges=[exchange("front"), INNER],
         topic_permissions=[TOPIC],
-        global_parameters=[{"name": "internal_billing", "value": 1}],
+        global_parameters=[{"name": "internal_billing", "value": 1}, {"name": IMPORT_HASH, "value": "old"}],
         queues=[queue("orders")],
         bindings=[*ROUTES, binding("front", "an exclusive queue")],
     )
@@ -94,6 +95,7 @@ def test_what_the_export_omits_is_backed_up_and_restored(broker, run, lived_in):
     assert broker.definitions["topic_permissions"] == [TOPIC]
     assert broker.row("global_parameters", "internal_billing")["value"] == 1
     assert broker.row("global_parameters", "internal_cluster_id")["value"] == "second"
+    assert broker.row("global_parameters", IMPORT_HASH) is None
     assert "no definition has to be restored" in run(*RESTORE, "--plan")[1]
 
 
