@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from itertools import pairwise
+from operator import attrgetter
 from pathlib import Path
 from typing import Any, get_overloads
 
@@ -245,8 +246,9 @@ def _function(function: Any, called: str, *, is_property: bool = False) -> list[
 def _signature(function: Any, called: str, is_property: bool) -> str:
     inner = inspect.unwrap(function)
     [source] = ast.parse(textwrap.dedent(inspect.getsource(inner))).body
+    module = inspect.getmodule(inner)
     arguments = re.sub(r"^(self|cls)(, /)?(, |$)", "", ast.unparse(source.args))
-    arguments = re.sub(r"=([A-Z_]{2,})\b", lambda name: f"={inner.__globals__[name[1]]!r}", arguments)
+    arguments = re.sub(r"=([A-Z_]{2,}(\.\w+)*)\b", lambda name: f"={attrgetter(name[1])(module)!r}", arguments)
     arguments = arguments.replace("=", " = ")
     returns = ast.unparse(source.returns)
     signature = f": {returns}" if is_property else f"({arguments}) -> {returns}".removesuffix(" -> None")

@@ -254,7 +254,11 @@ class Servers:
 
     def remove(self, server: Server) -> None:
         """Remove a server from the list. Raises ConfigurationError if no server would remain."""
-        self.set(other for other in self.listed if other != server)
+        with self._lock:
+            remaining = tuple(other for other in self._servers if other != server)
+            if not remaining:
+                raise ConfigurationError("no server is given; name at least one")
+            self._servers = remaining
 
     @property
     def listed(self) -> tuple[Server, ...]:
