@@ -1,4 +1,8 @@
-"""Would servers and their clients accept these files? The common mistakes by name, then a handshake in memory."""
+"""Checks, before anything is deployed, that servers and their clients would accept a set of certificate files.
+
+The common mistakes are checked one by one, so that each gets its own advice. A TLS handshake in memory then catches the
+rest.
+"""
 
 import hashlib
 import ssl
@@ -17,29 +21,40 @@ from rmqcluster.deploy.pki.model import Leaf, PemFiles, PublicCertificate, Trust
 from rmqcluster.errors import ConfigurationError
 
 _WRONG_HOST = (62, 64)  # OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH
-_FLIGHTS = 3  # of a handshake, from each side
+_FLIGHTS = 3  # how often each side gets a turn during a handshake
 
 
 def check(files: PemFiles, leaf: Leaf) -> Trust:
-    """Raises ConfigurationError with the file and what to do."""
-    trusted, chain = pem.authorities(files.ca), pem.certificates(files.cert)
+    """Check that the files give a server the certificate that `leaf` asks for, and return the CAs involved.
+
+    Raises ConfigurationError, which names the faulty file and says what to do.
+    """
+    trusted = pem.authorities(files.ca)
+    chain = pem.certificates(files.cert)
     _check_key(files.cert, files.key, chain)
-    path = _path_to_root(files, chain, trusted)
-    for one in path:
-        _check_dates(one, files.cert if one in chain else files.ca)
+    chain_to_root = _path_to_root(files, chain, trusted)
+    for certificate in chain_to_root:
+        _check_dates(certificate, files.cert if certificate in chain else files.ca)
     _check_usage(files.cert, chain[0], is_client=leaf.is_client)
-    if missing := _uncovered_hosts(files, leaf):
+    if missing_hosts := _uncovered_hosts(files, leaf):
         raise ConfigurationError(
-            f"the certificate in {files.cert} is not valid for {', '.join(missing)}. "
+            f"the certificate in {files.cert} is not valid for {', '.join(missing_hosts)}. "
             f"Have one issued with these subject alternative names: {', '.join(leaf.hosts)}"
         )
-    needs = [one for one in path if one not in chain or one is path[-1]]
-    trusts, needed = (frozenset(map(pem.fingerprint, some)) for some in (trusted, needs))
-    return Trust(trusts, needed, min(one.not_valid_after_utc for one in path))
+    # A peer has to have the root already, and any intermediate CA that the server does not send.
+    needed_authorities = [
+        certificate for certificate in chain_to_root if certificate not in chain or certificate is chain_to_root[-1]
+    ]
+    trusts = frozenset(map(pem.fingerprint, trusted))
+    needed = frozenset(map(pem.fingerprint, needed_authorities))
+    return Trust(trusts, needed, min(certificate.not_valid_after_utc for certificate in chain_to_root))
 
 
 def read_public(cert: Path, key: Path) -> PublicCertificate:
-    """Raises ConfigurationError if a server could not offer it."""
+    """Read the certificate that is offered to clients outside the cluster.
+
+    Raises ConfigurationError if a server could not offer it: the key does not fit, or it has no domain name.
+    """
     chain = pem.certificates(cert)
     _check_key(cert, key, chain)
     names = usable_names(dns_names(cert))
@@ -53,12 +68,15 @@ def read_public(cert: Path, key: Path) -> PublicCertificate:
 
 
 def verify_public(public: PublicCertificate, ca: Path | None) -> None:
-    """As a client would that trusts `ca`, or else this host's CAs. Raises ConfigurationError."""
+    """Verify the public certificate as a client would that trusts `ca`, or this host's CAs if `ca` is None.
+
+    Raises ConfigurationError if such a client would refuse it.
+    """
     certificate = pem.certificates(public.cert)[0]
     _check_dates(certificate, public.cert)
     _check_usage(public.cert, certificate, is_client=False)
     if ca is not None:
-        pem.certificates(ca)
+        pem.certificates(ca)  # raises a clearer error for a bad file than OpenSSL would
     try:
         server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         server.load_cert_chain(public.cert, public.key)
@@ -72,12 +90,14 @@ def verify_public(public: PublicCertificate, ca: Path | None) -> None:
 
 
 def _reason(error: ssl.SSLError) -> str:
+    """Return OpenSSL's reason for the error, in its most specific form."""
     return getattr(error, "verify_message", None) or error.reason or "a file that OpenSSL cannot read"
 
 
 def _check_key(cert: Path, key: Path, chain: Sequence[x509.Certificate]) -> None:
-    public = pem.public_bytes(pem.private_key(key).public_key())
-    matches = [pem.public_bytes(one.public_key()) == public for one in chain]
+    """Raise ConfigurationError unless the private key belongs to the first certificate of the chain."""
+    public_key = pem.public_bytes(pem.private_key(key).public_key())
+    matches = [pem.public_bytes(certificate.public_key()) == public_key for certificate in chain]
     if not any(matches):
         raise ConfigurationError(
             f"the key in {key} does not belong to the certificate in {cert}. "
@@ -90,51 +110,69 @@ def _check_key(cert: Path, key: Path, chain: Sequence[x509.Certificate]) -> None
 def _path_to_root(
     files: PemFiles, chain: Sequence[x509.Certificate], trusted: Sequence[x509.Certificate]
 ) -> list[x509.Certificate]:
-    """Erlang and libpq trust only a chain that ends in a root."""
+    """Return the server's certificate, followed by its issuers up to a trusted root.
+
+    Raises ConfigurationError if there is no such path, because Erlang and libpq trust only a chain that ends in a root.
+    A self-signed server certificate is refused too.
+    """
     path = [chain[0]]
     if pem.is_issuer(chain[0], of=chain[0]):
         raise ConfigurationError(f"the certificate in {files.cert} is self-signed. Use one that a CA has issued")
     while not (path[-1] in trusted and pem.is_issuer(path[-1], of=path[-1])):
-        issuers = [one for one in (*trusted, *chain) if one not in path and pem.is_issuer(one, of=path[-1])]
+        issuers = [
+            candidate
+            for candidate in (*trusted, *chain)
+            if candidate not in path and pem.is_issuer(candidate, of=path[-1])
+        ]
         if not issuers:
             raise ConfigurationError(
                 f"the chain of {files.cert} does not reach a root in {files.ca}: "
                 f"{path[-1].issuer.rfc4514_string()!r} is missing. "
                 f"Append intermediate CAs to {files.cert}, and the root to {files.ca}"
             )
-        path.append(max(issuers, key=lambda one: (one in trusted, one.not_valid_after_utc)))
+        path.append(max(issuers, key=lambda issuer: (issuer in trusted, issuer.not_valid_after_utc)))
     return path
 
 
 def _check_dates(certificate: x509.Certificate, file: Path) -> None:
-    now, what = datetime.now(UTC), f"the certificate {certificate.subject.rfc4514_string()!r} in {file}"
+    """Raise ConfigurationError if the certificate has expired or is not valid yet."""
+    now = datetime.now(UTC)
+    description = f"the certificate {certificate.subject.rfc4514_string()!r} in {file}"
     if certificate.not_valid_after_utc < now:
-        raise ConfigurationError(f"{what} expired at {certificate.not_valid_after_utc:%Y-%m-%d %H:%MZ}. Renew it")
+        raise ConfigurationError(
+            f"{description} expired at {certificate.not_valid_after_utc:%Y-%m-%d %H:%MZ}. Renew it"
+        )
     if certificate.not_valid_before_utc > now:
         raise ConfigurationError(
-            f"{what} is not valid before {certificate.not_valid_before_utc:%Y-%m-%d %H:%MZ}. "
+            f"{description} is not valid before {certificate.not_valid_before_utc:%Y-%m-%d %H:%MZ}. "
             "Wait until then, or correct this host's clock"
         )
 
 
 def _check_usage(file: Path, certificate: x509.Certificate, *, is_client: bool) -> None:
+    """Raise ConfigurationError unless the certificate may be used by a server, and by a client if `is_client`."""
     try:
         allowed = certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
     except x509.ExtensionNotFound:
-        return  # then any is allowed
+        return  # without the extension, every usage is allowed
     needed = {"serverAuth": ExtendedKeyUsageOID.SERVER_AUTH}
     needed |= {"clientAuth": ExtendedKeyUsageOID.CLIENT_AUTH} if is_client else {}
     if missing := [name for name, usage in needed.items() if usage not in allowed]:
-        why = ", since members are each other's clients" if is_client else ""
+        reason = ", since members are each other's clients" if is_client else ""
         raise ConfigurationError(
             f"the certificate in {file} lacks the extended key usage {' and '.join(missing)}. "
-            f"Have one issued with {' and '.join(needed)}{why}"
+            f"Have one issued with {' and '.join(needed)}{reason}"
         )
 
 
 def _uncovered_hosts(files: PemFiles, leaf: Leaf) -> list[str]:
+    """Return the hosts of `leaf` for which the certificate is not valid, by trying a handshake for each.
+
+    Raises ConfigurationError if a handshake fails for any other reason.
+    """
     try:
-        server, client = _contexts(files, is_client=leaf.is_client)  # once: loading takes longer than a handshake
+        # All hosts share these contexts, because loading the files takes longer than a handshake.
+        server, client = _contexts(files, is_client=leaf.is_client)
         return [host for host in leaf.hosts if not _is_valid_for(host, server, client)]
     except ssl.SSLError as error:
         reason = _reason(error)
@@ -146,7 +184,9 @@ def _uncovered_hosts(files: PemFiles, leaf: Leaf) -> list[str]:
 
 
 def _contexts(files: PemFiles, *, is_client: bool) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-    server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    """Return strict TLS contexts for a server and a client. With `is_client`, both present the certificate."""
+    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     client.hostname_checks_common_name = False
     for context in (server, client):
         context.verify_flags |= ssl.VERIFY_X509_STRICT  # the default from Python 3.13 on
@@ -158,14 +198,20 @@ def _contexts(files: PemFiles, *, is_client: bool) -> tuple[ssl.SSLContext, ssl.
 
 
 def _shake_hands(host: str, server: ssl.SSLContext, client: ssl.SSLContext) -> None:
-    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
-    ends = client.wrap_bio(back, there, server_hostname=host), server.wrap_bio(there, back, server_side=True)
+    """Perform a TLS handshake in memory, in which the client asks for `host`. Raises ssl.SSLError if it fails."""
+    to_server = ssl.MemoryBIO()
+    to_client = ssl.MemoryBIO()
+    ends = (
+        client.wrap_bio(to_client, to_server, server_hostname=host),
+        server.wrap_bio(to_server, to_client, server_side=True),
+    )
     for end in ends * _FLIGHTS:
         with suppress(ssl.SSLWantReadError):
             end.do_handshake()
 
 
 def _is_valid_for(host: str, server: ssl.SSLContext, client: ssl.SSLContext) -> bool:
+    """Tell whether the client accepts the server under this name. Other failures raise ssl.SSLError."""
     try:
         _shake_hands(host.replace("*", "any"), server, client)
     except ssl.SSLError as error:

@@ -1,4 +1,4 @@
-"""Makes keys and certificates, with every extension that strict clients ask for."""
+"""Creates the keys and certificates of the local CA, with every extension that strict TLS clients ask for."""
 
 import ipaddress
 import secrets
@@ -12,42 +12,53 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from rmqcluster.deploy.pki.model import Leaf
 
-AUTHORITY_LIFE, LEAF_LIFE = timedelta(days=3650), timedelta(days=730)  # Apple's clients refuse more than 825 days
-CLOCK_SKEW = timedelta(days=1)
+AUTHORITY_LIFE = timedelta(days=3650)
+LEAF_LIFE = timedelta(days=730)  # Apple's clients refuse more than 825 days
+CLOCK_SKEW = timedelta(days=1)  # certificates are backdated by this much, for hosts whose clock is behind
 
 
 @dataclass(frozen=True, slots=True)
 class KeyPair:
+    """A certificate with its private key."""
+
     certificate: x509.Certificate
     key: ec.EllipticCurvePrivateKey
 
     def as_pem(self) -> bytes:
-        form = serialization.Encoding.PEM
-        key = self.key.private_bytes(form, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
-        return self.certificate.public_bytes(form) + key
+        """Return the certificate followed by the unencrypted key, as the content of one PEM file."""
+        encoding = serialization.Encoding.PEM
+        key = self.key.private_bytes(encoding, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+        return self.certificate.public_bytes(encoding) + key
 
 
 def new_authority() -> KeyPair:
-    """Its name is unique: during a replacement two are trusted, and clients look them up by name."""
-    key, name = ec.generate_private_key(ec.SECP256R1()), _name(f"rmqcluster CA {secrets.token_hex(4)}")
+    """Create a self-signed CA.
+
+    Its name has a random part: two CAs are trusted while one replaces the other, and clients look them up by name.
+    """
+    key = ec.generate_private_key(ec.SECP256R1())
+    name = _name(f"rmqcluster CA {secrets.token_hex(4)}")
     builder = _builder(name, key, AUTHORITY_LIFE, is_authority=True).issuer_name(name)
     return KeyPair(builder.sign(key, hashes.SHA256()), key)
 
 
 def new_leaf(leaf: Leaf, authority: KeyPair) -> KeyPair:
+    """Create a key, and a server certificate for it that is signed by `authority`."""
     key = ec.generate_private_key(ec.SECP256R1())
     usages = [ExtendedKeyUsageOID.SERVER_AUTH, *([ExtendedKeyUsageOID.CLIENT_AUTH] if leaf.is_client else [])]
     builder = (
         _builder(_name(f"rmqcluster {leaf.name}"), key, LEAF_LIFE, is_authority=False)
         .issuer_name(authority.certificate.subject)
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(authority.key.public_key()), critical=False)
-        .add_extension(x509.ExtendedKeyUsage(usages), critical=True)  # or Erlang 26.2.5 ignores it
+        # Erlang 26.2.5 ignores this extension unless it is marked as critical.
+        .add_extension(x509.ExtendedKeyUsage(usages), critical=True)
         .add_extension(x509.SubjectAlternativeName(alternative_names(leaf)), critical=False)
     )
     return KeyPair(builder.sign(authority.key, hashes.SHA256()), key)
 
 
 def alternative_names(leaf: Leaf) -> list[x509.GeneralName]:
+    """Return the leaf's hosts as subject alternative names, without duplicates."""
     return list(dict.fromkeys(map(_alternative_name, leaf.hosts)))
 
 
@@ -65,6 +76,7 @@ def _name(text: str) -> x509.Name:
 def _builder(
     name: x509.Name, key: ec.EllipticCurvePrivateKey, life: timedelta, *, is_authority: bool
 ) -> x509.CertificateBuilder:
+    """Start a certificate with the fields and extensions that both a CA and a server need."""
     now = datetime.now(UTC)
     usage = x509.KeyUsage(
         digital_signature=True,

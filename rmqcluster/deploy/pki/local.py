@@ -1,6 +1,7 @@
-"""A CA of our own in a directory, and the certificates that it has issued. Functions raise ConfigurationError.
+"""Keeps rmqcluster's own CA, and the server certificates that it has issued, in a directory.
 
-A key shares its file with its certificate, so that one rename replaces both and no reader sees half a change.
+A *leaf* is a server's certificate. Each key shares a file with its certificate, so that one rename replaces both and no
+reader sees half a change. The functions that write raise ConfigurationError if the directory cannot be used.
 """
 
 import os
@@ -19,8 +20,10 @@ from rmqcluster.deploy.pki.issuing import KeyPair
 from rmqcluster.deploy.pki.model import AuthorityStage, Leaf, PemFiles
 from rmqcluster.errors import Busy, ConfigurationError
 
-BUNDLE = "ca.pem"  # public: what clients trust
-CURRENT, NEXT, PREVIOUS = "ca.key", "ca-next.key", "ca-previous.pem"
+BUNDLE = "ca.pem"  # the certificates of all CAs that clients have to trust; it holds no secret
+CURRENT = "ca.key"  # the CA that issues certificates now
+NEXT = "ca-next.key"  # during a replacement: the new CA, which is trusted but issues nothing yet
+PREVIOUS = "ca-previous.pem"  # during a replacement: the certificate of the old CA, which is still trusted
 RENEW_WITHIN = timedelta(days=30)
 
 
@@ -31,40 +34,46 @@ def has_authority(directory: Path) -> bool:
 def ensure(
     directory: Path, leaves: Sequence[Leaf], *, renew: bool = False, also_trusted: Path | None = None
 ) -> dict[str, PemFiles]:
-    """The files of each leaf by its name; an empty directory gets a new CA.
+    """Create or update the CA bundle and the certificate of each leaf, and return each leaf's files by its name.
 
-    A leaf is kept unless it lacks a host, expires soon, is another CA's, or `renew` is set.
+    An empty directory gets a new CA. An existing certificate is kept, unless it lacks a host, expires soon, was issued
+    by another CA, or `renew` is set. `also_trusted` is a file with further CAs for the bundle.
     """
-    others = pem.authorities(also_trusted) if also_trusted else []
+    other_authorities = pem.authorities(also_trusted) if also_trusted else []
     with _locked(directory):
         authority = _authority(directory)
-        own = [directory / name for name in (CURRENT, NEXT, PREVIOUS) if (directory / name).exists()]
-        trusted = [*others, *(pem.certificates(path)[0] for path in own)]
-        bundle = b"".join(sorted({one.public_bytes(Encoding.PEM) for one in trusted}))
+        own_authority_files = [directory / name for name in (CURRENT, NEXT, PREVIOUS) if (directory / name).exists()]
+        trusted = [*other_authorities, *(pem.certificates(path)[0] for path in own_authority_files)]
+        bundle = b"".join(sorted({certificate.public_bytes(Encoding.PEM) for certificate in trusted}))
         if not (directory / BUNDLE).exists() or (directory / BUNDLE).read_bytes() != bundle:
             write_file(directory / BUNDLE, bundle, 0o644)
-        found = {}
+        files_by_leaf = {}
         for leaf in leaves:
             path = directory / f"{leaf.name}.pem"
             if renew or not _serves(path, leaf, authority):
                 write_file(path, issuing.new_leaf(leaf, authority).as_pem())
-            found[leaf.name] = PemFiles(directory / BUNDLE, path, path)
-        return found
+            files_by_leaf[leaf.name] = PemFiles(directory / BUNDLE, path, path)
+        return files_by_leaf
 
 
 def stage(directory: Path) -> AuthorityStage:
+    """Tell from the files in the directory how far a replacement of the CA has got."""
     if (directory / NEXT).exists():
         return AuthorityStage.BOTH_TRUSTED
     return AuthorityStage.REISSUED if (directory / PREVIOUS).exists() else AuthorityStage.SINGLE
 
 
 def advance(directory: Path) -> AuthorityStage:
-    """Go to the next stage of replacing the CA; `ensure` then brings the bundle and the leaves into line."""
+    """Move to the next stage of replacing the CA, and return that stage.
+
+    Call `ensure` afterwards, to bring the bundle and the leaves into line.
+    """
     with _locked(directory):
-        authority, before = _authority(directory), stage(directory)
-        if before is AuthorityStage.SINGLE:
+        authority = _authority(directory)
+        current_stage = stage(directory)
+        if current_stage is AuthorityStage.SINGLE:
             write_file(directory / NEXT, issuing.new_authority().as_pem())
-        elif before is AuthorityStage.BOTH_TRUSTED:
+        elif current_stage is AuthorityStage.BOTH_TRUSTED:
             write_file(directory / PREVIOUS, authority.certificate.public_bytes(Encoding.PEM), 0o644)
             (directory / NEXT).replace(directory / CURRENT)
         else:
@@ -74,6 +83,7 @@ def advance(directory: Path) -> AuthorityStage:
 
 
 def _authority(directory: Path) -> KeyPair:
+    """Load the current CA, or create one if the directory has never had any."""
     path = directory / CURRENT
     if not has_authority(directory):
         if (directory / BUNDLE).exists():
@@ -83,15 +93,21 @@ def _authority(directory: Path) -> KeyPair:
             )
         write_file(directory / ".gitignore", b"*\n", 0o644)
         write_file(path, issuing.new_authority().as_pem())
-    certificate, key = pem.certificates(path)[0], pem.private_key(path)
+    certificate = pem.certificates(path)[0]
+    key = pem.private_key(path)
     if not isinstance(key, ec.EllipticCurvePrivateKey) or key.public_key() != certificate.public_key():
         raise ConfigurationError(f"{path} is not a CA that rmqcluster has made. Put the original back")
     return KeyPair(certificate, key)
 
 
 def _serves(path: Path, leaf: Leaf, authority: KeyPair) -> bool:
+    """Tell whether the certificate in the file can be kept.
+
+    It has to come from this CA, match its key, cover the leaf's hosts, and not expire soon.
+    """
     try:
-        certificate, key = pem.certificates(path)[0], pem.private_key(path)
+        certificate = pem.certificates(path)[0]
+        key = pem.private_key(path)
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (ConfigurationError, x509.ExtensionNotFound):
         return False
@@ -105,7 +121,7 @@ def _serves(path: Path, leaf: Leaf, authority: KeyPair) -> bool:
 
 @contextmanager
 def _locked(directory: Path) -> Iterator[None]:
-    """Two commands at once would each make a CA."""
+    """Create the directory if necessary, and lock it, so that two commands at once do not each create a CA."""
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         with locked(directory, Busy):

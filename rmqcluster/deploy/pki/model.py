@@ -1,4 +1,4 @@
-"""What is asked of certificates, and what is known about them."""
+"""Records that describe which certificates a cluster needs, and what is known about those that it has."""
 
 from dataclasses import dataclass
 from datetime import datetime
@@ -8,7 +8,11 @@ from pathlib import Path
 
 @dataclass(frozen=True, slots=True)
 class Leaf:
-    """A certificate that a server needs. Only one that `is_client` as well opens Erlang's distribution."""
+    """A certificate that a server needs, with the hosts for which it has to be valid.
+
+    With `is_client`, it also has to work as a client certificate. Only such a certificate can open a connection between
+    brokers (Erlang distribution).
+    """
 
     name: str
     hosts: tuple[str, ...]  # names and IP addresses
@@ -17,7 +21,10 @@ class Leaf:
 
 @dataclass(frozen=True, slots=True)
 class PemFiles:
-    """`ca` may be a bundle and `cert` a chain; `cert` and `key` may be one file."""
+    """The paths of a server's TLS files.
+
+    `ca` may be a bundle of several CAs, and `cert` a chain. `cert` and `key` may be the same file.
+    """
 
     ca: Path
     cert: Path
@@ -26,16 +33,22 @@ class PemFiles:
 
 @dataclass(frozen=True, slots=True)
 class Trust:
-    """CAs by their fingerprints. One side accepts another if it `trusts` all that the other `needs`."""
+    """The CAs that a server `trusts`, and those that a peer `needs` to verify its certificate, as fingerprints.
+
+    One side accepts another if it trusts all the CAs that the other needs.
+    """
 
     trusts: frozenset[str]
     needs: frozenset[str]
-    expires: datetime  # the first certificate of the chain to do so
+    expires: datetime  # the earliest expiry of any certificate in the chain
 
 
 @dataclass(frozen=True, slots=True)
 class PublicCertificate:
-    """For clients that ask for one of its `names`. Nothing in the cluster trusts its CA."""
+    """A second certificate, which is offered to the clients that ask for one of its `names`.
+
+    Nothing inside the cluster trusts its CA.
+    """
 
     cert: Path
     key: Path
@@ -45,8 +58,11 @@ class PublicCertificate:
 
 
 class AuthorityStage(StrEnum):
-    """Of replacing a local CA, in order. Each has to reach all servers and clients before the next begins."""
+    """The stages of replacing a local CA, in order.
+
+    Each stage has to reach all servers and clients before the next one begins.
+    """
 
     BOTH_TRUSTED = "trust a new CA beside the old one"
     REISSUED = "use certificates of the new CA"
-    SINGLE = "stop trusting the old CA"  # also when no replacement is under way
+    SINGLE = "stop trusting the old CA"  # also the stage while no replacement is under way

@@ -1,4 +1,7 @@
-"""Reads certificates and keys from PEM files. Raises ConfigurationError, which never shows a file's content."""
+"""Reads certificates and keys from PEM files.
+
+A file that cannot be used raises ConfigurationError, whose message never shows the file's content.
+"""
 
 import codecs
 import hashlib
@@ -19,6 +22,7 @@ _MARKER_LINE = re.compile(rb"-----(?:BEGIN|END) [A-Z0-9 ]+-----[ \t]*\r?")
 
 
 def certificates(path: Path) -> list[x509.Certificate]:
+    """Return all certificates in the file, in order. It has to hold at least one, and none may be damaged."""
     content = _content(path)
     if b"-----BEGIN CERTIFICATE-----" not in content:
         raise ConfigurationError(
@@ -26,17 +30,18 @@ def certificates(path: Path) -> list[x509.Certificate]:
             "openssl x509 -inform DER -in FILE; openssl pkcs12 -nokeys -in FILE"
         )
     try:
-        found = x509.load_pem_x509_certificates(content)
-        for one in found:  # these are parsed on first use
-            _ = one.subject, one.issuer, one.extensions, one.public_key()
+        loaded = x509.load_pem_x509_certificates(content)
+        for certificate in loaded:  # These fields are parsed on first use, so read them now to detect any damage.
+            _ = certificate.subject, certificate.issuer, certificate.extensions, certificate.public_key()
     except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion, x509.DuplicateExtension):
-        found = []
-    if len(found) != content.count(b"-----BEGIN CERTIFICATE-----"):
+        loaded = []
+    if len(loaded) != content.count(b"-----BEGIN CERTIFICATE-----"):
         raise ConfigurationError(f"{path} has a certificate that is damaged or cut off. Copy the file again")
-    return found
+    return loaded
 
 
 def private_key(path: Path) -> PrivateKeyTypes:
+    """Return the private key in the file, which has to hold exactly one, unencrypted."""
     content = _content(path)
     count = len(_KEY.findall(content))
     if count != 1:
@@ -53,13 +58,14 @@ def private_key(path: Path) -> PrivateKeyTypes:
 
 
 def authorities(path: Path) -> list[x509.Certificate]:
-    """Of a bundle, which every client gets."""
+    """Return the certificates of a CA bundle. A bundle with a private key is refused, because every client gets it."""
     if _KEY.search(_content(path)):
         raise ConfigurationError(f"{path} has a private key, and every client gets this file. Leave only certificates")
     return certificates(path)
 
 
 def is_issuer(issuer: x509.Certificate, of: x509.Certificate) -> bool:
+    """Tell whether `issuer` has signed the certificate `of`."""
     try:
         of.verify_directly_issued_by(issuer)
     except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
@@ -72,12 +78,18 @@ def public_bytes(key: PublicKeyTypes) -> bytes:
 
 
 def fingerprint(authority: x509.Certificate) -> str:
-    """Of its name and key, so that a CA whose certificate was extended stays the same."""
+    """Return a short hash that identifies a CA.
+
+    It covers only the name and the public key, so it stays the same when the CA's certificate is extended.
+    """
     return hashlib.sha256(authority.subject.public_bytes() + public_bytes(authority.public_key())).hexdigest()[:12]
 
 
 def _content(path: Path) -> bytes:
-    """The servers get the file as it is, and Erlang skips in silence a block that does not begin its line."""
+    """Read a PEM file, and refuse formatting that a server would stumble over.
+
+    The servers get the file as it is, and Erlang silently skips a block that does not start at the beginning of a line.
+    """
     content = read_bytes(path)
     if content.startswith((codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         raise ConfigurationError(f"{path} begins with a byte order mark, which servers do not read. Save it as ASCII")
