@@ -1,1 +1,1 @@
-"""Docker's API: nodes, services, configs and containers."""
+"""Talks to Docker's API about nodes, services, configs and containers."""

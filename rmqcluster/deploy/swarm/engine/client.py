@@ -1,7 +1,7 @@
-"""Docker's API: nodes, services and tasks as a manager of the Swarm sees them, as our own records.
+"""Wraps Docker's API, and returns the Swarm's nodes, services and tasks as the records of `facts`.
 
-Only `docker stack deploy` is missing in the API: it is run as a program, and its output is shown
-if it fails, never parsed.
+Here, a *node* is a host of the Swarm, and a *task* is one container of a service. The API has no equivalent of `docker
+stack deploy`, so that is run as a program. Its output is shown if it fails, but never parsed.
 """
 
 import errno
@@ -38,20 +38,23 @@ from rmqcluster.errors import CommandFailed, ConfigurationError
 ANSWER_SECONDS = 30
 LOG_SECONDS = 10.0
 LOST_LOG = b"Error grabbing logs: "  # what an engine writes into the log for each host that does not deliver its part
-_LAST = b"~"  # sorts after every time
+_LAST = b"~"  # a stand-in for a timestamp, which sorts after every real one
 UNFINISHED_LOG = "incomplete log: not every host delivered its part in time. Is one down? (docker node ls)"
-FOLLOW_LINES = 1000  # that a task may write between the reading of its log and the following
+FOLLOW_LINES = 1000  # how many lines a task may write between reading its log and starting to follow it
 DEPLOY_SECONDS = 120.0
 PROGRAM = "docker"
 CONTAINERD_STORE = ["driver-type", "io.containerd.snapshotter.v1"]  # in the engine's DriverStatus
-OWN_LABELS = "rmqcluster."  # of images that `make build` built, and of those built on them
+OWN_LABELS = "rmqcluster."  # prefix of the labels on images that `make build` built, and on those built on them
 
 
 class Engine:
-    """The engine that `docker` uses here. Every method raises EngineUnavailable; those on the Swarm need a manager."""
+    """A client for the Docker engine that the `docker` program would use on this host.
+
+    Every method that contacts the engine may raise EngineUnavailable. Those about the Swarm work only on a manager.
+    """
 
     def __init__(self, environment: Mapping[str, str]) -> None:
-        """Raises ConfigurationError for an engine that cannot be used."""
+        """Connect to the engine that the environment selects. Raises ConfigurationError if that cannot be used."""
         self._endpoint = endpoint.find(environment)
         self.environment = self._endpoint.environment
         with docker_errors(f"{self._endpoint}: "):
@@ -60,7 +63,7 @@ class Engine:
 
     @property
     def name(self) -> str:
-        """Its host, and how it is reached."""
+        """The name of the engine's host, and the address at which it is reached."""
         with docker_errors():
             host = self.client.info().get("Name")
         return f"{host} ({self._endpoint})" if host else str(self._endpoint)
@@ -69,20 +72,23 @@ class Engine:
         self.client.close()
 
     def program(self) -> str:
-        """The command-line client. Raises ConfigurationError."""
-        found = shutil.which(PROGRAM, path=self.environment.get("PATH"))
-        if found is None:
+        """Return the path of the `docker` program. Raises ConfigurationError if it is not installed."""
+        path = shutil.which(PROGRAM, path=self.environment.get("PATH"))
+        if path is None:
             raise ConfigurationError("the program `docker` is not on PATH. Install it (Debian: docker.io)")
-        return found
+        return path
 
     def program_environment(self) -> dict[str, str]:
-        """For the program, whose current context might lead to another engine."""
+        """Return the environment in which to run the `docker` program.
+
+        It sets DOCKER_HOST, because the program's current context might lead to another engine.
+        """
         return {**self.environment, "DOCKER_HOST": self.environment.get("DOCKER_HOST") or USUAL_HOST}
 
     # The Swarm
 
     def swarm_trouble(self) -> str:
-        """Why no stack can be deployed from here, with the fix; "" if one can."""
+        """Return the reason why no stack can be deployed from this engine, with the fix, or "" if one can."""
         role = self._swarm_role()
         if role is None:
             return "this engine is in no Swarm. Type:  docker swarm init"
@@ -91,9 +97,11 @@ class Engine:
         return ""
 
     def is_on_worker_node(self) -> bool:
+        """Tell whether this engine is in a Swarm, but not as a manager."""
         return self._swarm_role() == "worker"
 
     def _swarm_role(self) -> str | None:
+        """Return "manager" or "worker", or None if this engine is not in a Swarm."""
         with docker_errors():
             swarm = self.client.info().get("Swarm", {})
         if swarm.get("LocalNodeState") != "active":
@@ -101,7 +109,10 @@ class Engine:
         return "manager" if swarm.get("ControlAvailable") else "worker"
 
     def age_seconds(self, task: SwarmTask) -> float | None:
-        """How long ago Swarm last changed the task, or None. The engine's clock counts, as this host's may differ."""
+        """Return how long ago Swarm last changed the task, or None if that is unknown.
+
+        The age is measured by the engine's clock, because this host's clock may differ.
+        """
         with docker_errors():
             now = str(self.client.info().get("SystemTime"))
         try:
@@ -110,136 +121,152 @@ class Engine:
             return None
 
     def my_node(self) -> str:
+        """Return the id of the Swarm node that this engine is."""
         with docker_errors():
             return str(self.client.info()["Swarm"]["NodeID"])
 
     def nodes(self) -> tuple[Node, ...]:
         with docker_errors():
-            return tuple(sorted((_node(one) for one in self.api.nodes()), key=lambda node: node.name))
+            return tuple(sorted((_node(raw_node) for raw_node in self.api.nodes()), key=lambda node: node.name))
 
     def services(self, stack: str) -> dict[str, Service]:
-        """By their name without the stack's, except one-shot services."""
+        """Return the stack's services by their short names, leaving out the temporary one-shot services."""
         with docker_errors():
-            found = self.api.services(filters={"label": f"{STACK_LABEL}={stack}"})
-        services = (_service(one, stack) for one in found)
-        return {one.name: one for one in services if facts.ONE_SHOT_LABEL not in one.labels}
+            raw_services = self.api.services(filters={"label": f"{STACK_LABEL}={stack}"})
+        services = (_service(raw_service, stack) for raw_service in raw_services)
+        return {service.name: service for service in services if facts.ONE_SHOT_LABEL not in service.labels}
 
     def tasks(self, service_id: str) -> tuple[SwarmTask, ...]:
-        """Newest first, but those of a replica that was scaled away come last: they say nothing of the service."""
+        """Return the service's tasks, newest first.
+
+        The tasks of a replica that was scaled away come last, because they say nothing about the service's state.
+        """
         with docker_errors():
-            found = self.api.tasks(filters={"service": service_id})
-        slots = {task.get("Slot") for task in found if not _task(task).is_unwanted}
-        ordered = sorted(found, key=lambda task: (task.get("Slot") in slots, str(task.get("CreatedAt"))), reverse=True)
+            raw_tasks = self.api.tasks(filters={"service": service_id})
+        wanted_slots = {task.get("Slot") for task in raw_tasks if not _task(task).is_unwanted}
+        ordered = sorted(
+            raw_tasks, key=lambda task: (task.get("Slot") in wanted_slots, str(task.get("CreatedAt"))), reverse=True
+        )
         return tuple(map(_task, ordered))
 
     def tasks_left(self, stack: str) -> tuple[SwarmTask, ...]:
-        """Tasks whose containers still run as far as Swarm knows, also of removed services."""
+        """Return the stack's tasks whose containers still run as far as Swarm knows, even of removed services."""
         with docker_errors():
-            found = self.api.tasks(filters={"label": f"{STACK_LABEL}={stack}"})
-        return tuple(task for task in map(_task, found) if task.container and not task.is_over)
+            raw_tasks = self.api.tasks(filters={"label": f"{STACK_LABEL}={stack}"})
+        return tuple(task for task in map(_task, raw_tasks) if task.container and not task.is_over)
 
     def logs(self, service_id: str, lines: int) -> list[str]:
-        """The last lines of all its tasks, in order of time."""
+        """Return the last lines of the log of all the service's tasks, in order of time."""
         return [line for _, line in self.timed_logs(service_id, lines) if line != UNFINISHED_LOG]
 
     def timed_logs(self, service_id: str, lines: int | None, since: int = 0) -> list[tuple[bytes, str]]:
-        """The same, each with its time in a sortable form. A long line arrives in parts.
+        """Return the last lines of the service's log, each with a timestamp that can be sorted.
 
-        `lines` is None for all of them, and `since` is in Unix seconds. `UNFINISHED_LOG` may come last.
+        `lines` is None for all of them, and `since` is in Unix seconds. If the log did not arrive completely in time,
+        the last line is `UNFINISHED_LOG`.
         """
-        whole: list[tuple[bytes, bytes]] = []
+        joined: list[tuple[bytes, bytes]] = []
         chunks, has_ended = self._said(service_id, lines, since)
-        for at, text in chunks:
-            if whole and not whole[-1][1].endswith(b"\n"):
-                at, text = whole[-1][0], whole.pop()[1] + text
-            whole.append((at, text))
-        log = [(at, line) for at, text in whole for line in text.decode("utf-8", "replace").splitlines()]
+        for timestamp, text in chunks:  # a long line arrives in several chunks, which are joined here
+            if joined and not joined[-1][1].endswith(b"\n"):
+                timestamp = joined[-1][0]
+                text = joined.pop()[1] + text
+            joined.append((timestamp, text))
+        log = [(timestamp, line) for timestamp, text in joined for line in text.decode("utf-8", "replace").splitlines()]
         return log if has_ended else [*log, (_LAST, UNFINISHED_LOG)]
 
     def _said(self, service_id: str, lines: int | None, since: int) -> tuple[list[tuple[bytes, bytes]], bool]:
-        """The part that arrives in time, and whether that is all.
+        """Read the log for at most LOG_SECONDS. Return its chunks with their timestamps, and whether that was all.
 
-        While a task waits for a lost host, the engine never ends its answer.
+        A thread does the reading, because the engine never ends its answer while a task waits for a lost host.
         """
         chunks: list[bytes] = []
-        trouble: list[EngineUnavailable] = []
+        errors: list[EngineUnavailable] = []
         with docker_errors():
-            found = self.api.service_logs(
+            stream = self.api.service_logs(
                 service_id, stdout=True, stderr=True, tail=lines or "all", since=since, timestamps=True
             )
 
         def read() -> None:
             try:
                 with docker_errors():
-                    for chunk in found:
+                    for chunk in stream:
                         chunks.append(chunk)
             except EngineUnavailable as error:
-                trouble.append(error)
+                errors.append(error)
 
         reader = threading.Thread(target=read, name="logs", daemon=True)
         reader.start()
         reader.join(LOG_SECONDS)
         has_ended = not reader.is_alive()
-        if trouble:
-            raise trouble[0]
-        lost = [chunk for chunk in chunks if chunk.startswith(LOST_LOG)]
-        if lost and len(lost) == len(chunks):
-            raise EngineUnavailable(lost[0].rpartition(b"reasons: ")[2].decode("utf-8", "replace").strip())
+        if errors:
+            raise errors[0]
+        failure_notices = [chunk for chunk in chunks if chunk.startswith(LOST_LOG)]
+        if failure_notices and len(failure_notices) == len(chunks):
+            raise EngineUnavailable(failure_notices[0].rpartition(b"reasons: ")[2].decode("utf-8", "replace").strip())
         if not has_ended and not chunks:
             raise EngineUnavailable(f"no host delivered it within {LOG_SECONDS:g} s. Is one down? (docker node ls)")
-        # The last lines come task by task.
-        return sorted(map(_timed, chunks), key=lambda said: said[0])[-(lines or len(chunks)) :], has_ended
+        # The engine sends the last lines of each task in turn, so they have to be merged by time and cut again.
+        by_time = sorted(map(_timed, chunks), key=lambda timed_chunk: timed_chunk[0])
+        return by_time[-(lines or len(chunks)) :], has_ended
 
     def follow(self, service_id: str, after: bytes, since: int = 0) -> Iterator[tuple[bytes, str]]:
-        """The lines later than `after`, a time of `timed_logs`, as they arrive, until the engine goes away."""
+        """Yield new lines of the log with their timestamps as they arrive, until the engine goes away.
+
+        Only lines later than `after`, a timestamp from `timed_logs`, are yielded.
+        """
         with docker_errors():
             chunks = self.api.service_logs(
                 service_id, stdout=True, stderr=True, tail=FOLLOW_LINES, since=since, follow=True, timestamps=True
             )
-            for at, text in map(_timed, chunks):
-                if at > after:
-                    yield from ((at, line) for line in text.decode("utf-8", "replace").splitlines())
+            for timestamp, text in map(_timed, chunks):
+                if timestamp > after:
+                    yield from ((timestamp, line) for line in text.decode("utf-8", "replace").splitlines())
 
     # Secrets, configs, images
 
     def secrets(self, stack: str) -> dict[str, str]:
-        """Name -> id of those created for this stack."""
+        """Return the ids of the secrets that were created for this stack, by name."""
         with docker_errors():
-            found = self.api.secrets(filters={"label": f"{STACK_LABEL}={stack}"})
-        return {str(one["Spec"]["Name"]): str(one["ID"]) for one in found}
+            secrets = self.api.secrets(filters={"label": f"{STACK_LABEL}={stack}"})
+        return {str(secret["Spec"]["Name"]): str(secret["ID"]) for secret in secrets}
 
     def make_secret(self, stack: str, name: str, value: str) -> None:
         with docker_errors():
             self.api.create_secret(name, value.encode(), labels={STACK_LABEL: stack})
 
     def configs(self, stack: str) -> dict[str, str]:
+        """Return the ids of the configs that were created for this stack, by name."""
         with docker_errors():
-            found = self.api.configs(filters={"label": f"{STACK_LABEL}={stack}"})
-        return {str(one["Spec"]["Name"]): str(one["ID"]) for one in found}
+            configs = self.api.configs(filters={"label": f"{STACK_LABEL}={stack}"})
+        return {str(config["Spec"]["Name"]): str(config["ID"]) for config in configs}
 
     def remove_secrets(self, ids: Sequence[str]) -> None:
-        """Remove them, except those that a service still uses."""
+        """Remove these secrets, except those that a service still uses."""
         _remove_unused(self.api.remove_secret, ids)
 
     def remove_configs(self, ids: Sequence[str]) -> None:
-        """Remove them, except those that a service still uses."""
+        """Remove these configs, except those that a service still uses."""
         _remove_unused(self.api.remove_config, ids)
 
     def networks(self, stack: str) -> list[str]:
+        """Return the ids of the stack's networks."""
         with docker_errors():
-            return [str(one["Id"]) for one in self.api.networks(filters={"label": f"{STACK_LABEL}={stack}"})]
+            return [str(network["Id"]) for network in self.api.networks(filters={"label": f"{STACK_LABEL}={stack}"})]
 
     def network_owners(self, name: str) -> list[str]:
-        """The stack of each network with this name; "" for one outside any stack."""
+        """Return, for each network with this name, the stack that it belongs to, or "" if it belongs to none."""
         with docker_errors():
-            found = self.api.networks(names=[name])
-        return [str((one.get("Labels") or {}).get(STACK_LABEL, "")) for one in found if one["Name"] == name]
+            networks = self.api.networks(names=[name])
+        return [
+            str((network.get("Labels") or {}).get(STACK_LABEL, "")) for network in networks if network["Name"] == name
+        ]
 
     def guests(self, network: str, stack: str) -> list[str]:
-        """Services and containers on it that do not belong to the stack, as far as this host knows."""
+        """Return the services and containers on the network that are not the stack's, as far as this host knows."""
         with docker_errors():
-            found = self.api.inspect_network(network, verbose=True).get("Services") or {}
-        names = {service or task["Name"] for service, one in found.items() for task in one["Tasks"]}
+            attached = self.api.inspect_network(network, verbose=True).get("Services") or {}
+        names = {service or task["Name"] for service, details in attached.items() for task in details["Tasks"]}
         return [name for name in names if not name.startswith(f"{stack}_")]
 
     def remove_network(self, network: str) -> None:
@@ -247,32 +274,40 @@ class Engine:
             self.api.remove_network(network)
 
     def image(self, name: str) -> Image | None:
-        """None if this host does not have it."""
+        """Return the image's id and its digests in registries, or None if this host does not have the image."""
         try:
             with docker_errors():
-                found = self.api.inspect_image(name)
+                details = self.api.inspect_image(name)
         except Missing:
             return None
-        digests = tuple(found.get("RepoDigests") or ())
-        if digests and "@" not in name and self._invents_digests(found):
+        digests = tuple(details.get("RepoDigests") or ())
+        if digests and "@" not in name and self._invents_digests(details):
             digests = tuple(filter(self._is_in_registry, digests))
-        return Image(str(found["Id"]), digests)
+        return Image(str(details["Id"]), digests)
 
     def _invents_digests(self, image: Mapping[str, Any]) -> bool:
-        """The containerd store gives every tag a digest, pushed or not. Images that are not ours count as pulled."""
+        """Tell whether the image's digests may be ones that no registry has.
+
+        The containerd image store gives every tag a digest, pushed or not. Only images that we built are in doubt; all
+        others are assumed to have been pulled.
+        """
         if not any(label.startswith(OWN_LABELS) for label in (image.get("Config") or {}).get("Labels") or ()):
             return False
         with docker_errors():
             return CONTAINERD_STORE in (self.client.info().get("DriverStatus") or ())
 
     def _is_in_registry(self, digest: str) -> bool:
-        """What a service runs already is not asked for: an outage of the registry must not restart the members."""
-        if "/" not in digest or digest.startswith("rmqcluster/standin-"):  # names that nobody pushes to
+        """Tell whether a registry has the image with this digest.
+
+        The registry is not asked about an image that a service already runs. Otherwise an outage of the registry would
+        change the image's reference, and so restart the members.
+        """
+        if "/" not in digest or digest.startswith("rmqcluster/standin-"):  # nobody pushes to such names
             return False
         with docker_errors():
             if any(
-                one["Spec"]["TaskTemplate"].get("ContainerSpec", {}).get("Image") == digest
-                for one in self.api.services()
+                service["Spec"]["TaskTemplate"].get("ContainerSpec", {}).get("Image") == digest
+                for service in self.api.services()
             ):
                 return True
         try:
@@ -282,23 +317,25 @@ class Engine:
             return False
         return True
 
-    # Acts
+    # Changes to services
 
     def deploy(self, stack: str, text: str, directory: str) -> None:
-        """Run `docker stack deploy` with this file; files that it names are in `directory`.
+        """Run `docker stack deploy` on the stack file `text`, whose relative paths refer to `directory`.
 
-        The other hosts pull with the login that this one has at the registry, if it has any.
+        The other hosts pull images with this host's registry login, if it has one. Raises CommandFailed.
         """
         argv = [self.program(), "stack", "deploy", "--resolve-image", "never", "--with-registry-auth", "-c", "-", stack]
-        done = programs.run(argv, DEPLOY_SECONDS, env=self.program_environment(), cwd=directory, text=text)
-        if done.timed_out:
-            words = f"docker stack deploy did not finish within {DEPLOY_SECONDS:g} s; its outcome is unknown. Try again"
-            raise CommandFailed(words, timed_out=True)
-        if done.code:
-            raise CommandFailed(f"docker stack deploy failed: {(done.err or done.out).strip()}")
+        result = programs.run(argv, DEPLOY_SECONDS, env=self.program_environment(), cwd=directory, text=text)
+        if result.timed_out:
+            message = (
+                f"docker stack deploy did not finish within {DEPLOY_SECONDS:g} s; its outcome is unknown. Try again"
+            )
+            raise CommandFailed(message, timed_out=True)
+        if result.code:
+            raise CommandFailed(f"docker stack deploy failed: {(result.err or result.out).strip()}")
 
     def force(self, service: Service) -> None:
-        """Restart the service's task, by its own update rules."""
+        """Restart the service's tasks by its own update rules, as `docker service update --force` does."""
         with docker_errors():
             spec = self.api.inspect_service(service.id)["Spec"]
             template = {**spec["TaskTemplate"], "ForceUpdate": int(spec["TaskTemplate"].get("ForceUpdate", 0)) + 1}
@@ -311,20 +348,23 @@ class Engine:
 
 @contextmanager
 def docker_errors(place: str = "") -> Iterator[None]:
-    """Translate errors of the SDK, and of the libraries whose errors it passes on."""
+    """Turn the errors of Docker's SDK, and of the libraries below it, into EngineUnavailable or its subclasses.
+
+    `place` names the engine in the message, if the connection itself fails.
+    """
     try:
         yield
     except NotFound as error:
         raise Missing(f"Docker does not know it: {error.explanation}") from error
     except APIError as error:
-        words = str(error.explanation or error)
-        used = "in use" in words or "active endpoints" in words
-        if "DeadlineExceeded" in words:
-            words += ". Swarm's managers may be electing a leader: try again when `docker node ls` shows one"
-        raise (InUse if used else EngineUnavailable)(f"Docker refused: {words}") from error
+        message = str(error.explanation or error)
+        is_in_use = "in use" in message or "active endpoints" in message
+        if "DeadlineExceeded" in message:
+            message += ". Swarm's managers may be electing a leader: try again when `docker node ls` shows one"
+        raise (InUse if is_in_use else EngineUnavailable)(f"Docker refused: {message}") from error
     except ReadTimeout as error:
-        words = f"Docker did not answer within {ANSWER_SECONDS} s: it is busy, or something that it depends on hangs"
-        raise EngineUnavailable(f"{words}. See: docker ps; journalctl -u docker") from error
+        message = f"Docker did not answer within {ANSWER_SECONDS} s: it is busy, or something that it depends on hangs"
+        raise EngineUnavailable(f"{message}. See: docker ps; journalctl -u docker") from error
     except (DockerException, OSError, HTTPError) as error:
         if _is_socket_denied(error):
             raise EngineUnavailable(
@@ -335,7 +375,11 @@ def docker_errors(place: str = "") -> Iterator[None]:
 
 
 def _is_socket_denied(error: BaseException | None) -> bool:
-    """The SDK wraps the system's error several times. One for a file has its name, and a firewall's is EPERM."""
+    """Tell whether the error means that this user may not open Docker's socket.
+
+    The SDK wraps the system's error several times. A denied file can be told apart because its error has a file name,
+    and a firewall because it gives EPERM instead of EACCES.
+    """
     while error is not None:
         if isinstance(error, PermissionError):
             return error.errno == errno.EACCES and error.filename is None
@@ -344,70 +388,81 @@ def _is_socket_denied(error: BaseException | None) -> bool:
 
 
 def _timed(chunk: bytes) -> tuple[bytes, bytes]:
-    """A line's time, in a sortable form, and its text. The engine's own messages have no time, and come last."""
+    """Split a chunk of a log into its timestamp and its text.
+
+    The engine's own messages have no timestamp, and get one that sorts last.
+    """
     if chunk.startswith(LOST_LOG):
         return _LAST, chunk
-    at, _, text = chunk.partition(b" ")
-    return at, text
+    timestamp, _, text = chunk.partition(b" ")
+    return timestamp, text
 
 
 def _remove_unused(remove: Any, ids: Sequence[str]) -> None:
-    for one in ids:
+    """Call `remove` with each id, skipping what is still in use or already gone."""
+    for object_id in ids:
         try:
             with docker_errors():
-                remove(one)
+                remove(object_id)
         except (InUse, Missing):
             continue
 
 
-def _node(found: Mapping[str, Any]) -> Node:
-    spec, about = found["Spec"], found.get("Description", {})
+def _node(raw: Mapping[str, Any]) -> Node:
+    """Convert a node from the form of Docker's API."""
+    spec = raw["Spec"]
+    description = raw.get("Description", {})
     return Node(
-        id=str(found["ID"]),
-        name=str(about.get("Hostname", found["ID"])),
+        id=str(raw["ID"]),
+        name=str(description.get("Hostname", raw["ID"])),
         is_manager=spec.get("Role") == "manager",
-        state=str(found.get("Status", {}).get("State", "unknown")),
+        state=str(raw.get("Status", {}).get("State", "unknown")),
         takes_tasks=spec.get("Availability") == "active",
-        address=str(found.get("Status", {}).get("Addr", "")),
+        address=str(raw.get("Status", {}).get("Addr", "")),
         labels=dict(spec.get("Labels") or {}),
     )
 
 
-def _service(found: Mapping[str, Any], stack: str) -> Service:
-    spec, update = found["Spec"], found.get("UpdateStatus") or {}
+def _service(raw: Mapping[str, Any], stack: str) -> Service:
+    """Convert a service from the form of Docker's API."""
+    spec = raw["Spec"]
+    update = raw.get("UpdateStatus") or {}
     template = dict(spec["TaskTemplate"])
     placement = template.pop("Placement", None) or {}
     ports = spec.get("EndpointSpec", {}).get("Ports") or []
     return Service(
-        id=str(found["ID"]),
+        id=str(raw["ID"]),
         name=str(spec["Name"]).removeprefix(f"{stack}_"),
         image=str(template["ContainerSpec"]["Image"]),
-        version=int(found["Version"]["Index"]),
+        version=int(raw["Version"]["Index"]),
         labels=dict(spec.get("Labels") or {}),
         update=str(update.get("State", "")),
         update_words=str(update.get("Message", "")),
         template=json.dumps([template, ports], sort_keys=True),
         constraints=tuple(placement.get("Constraints") or ()),
-        ports={int(one["TargetPort"]): int(one["PublishedPort"]) for one in ports if one.get("PublishedPort")},
+        ports={int(port["TargetPort"]): int(port["PublishedPort"]) for port in ports if port.get("PublishedPort")},
         replicas=int(spec.get("Mode", {}).get("Replicated", {}).get("Replicas", 1)),
-        previous_labels=dict((found.get("PreviousSpec") or {}).get("Labels") or {}),
+        previous_labels=dict((raw.get("PreviousSpec") or {}).get("Labels") or {}),
         spec=spec,
     )
 
 
-def _task(found: Mapping[str, Any]) -> SwarmTask:
-    status, container = found.get("Status", {}), found.get("Spec", {}).get("ContainerSpec", {})
-    drain = dict(line.partition("=")[::2] for line in container.get("Env") or ()).get(WORKER_DRAIN.name, "")
+def _task(raw: Mapping[str, Any]) -> SwarmTask:
+    """Convert a task from the form of Docker's API."""
+    status = raw.get("Status", {})
+    container = raw.get("Spec", {}).get("ContainerSpec", {})
+    environment = dict(line.partition("=")[::2] for line in container.get("Env") or ())
+    drain = environment.get(WORKER_DRAIN.name, "")
     return SwarmTask(
-        id=str(found["ID"]),
-        node_id=str(found.get("NodeID", "")),
-        wanted=str(found.get("DesiredState", "")),
+        id=str(raw["ID"]),
+        node_id=str(raw.get("NodeID", "")),
+        wanted=str(raw.get("DesiredState", "")),
         state=str(status.get("State", "")),
         words=str(status.get("Err") or status.get("Message") or ""),
         container=str((status.get("ContainerStatus") or {}).get("ContainerID", "")),
         exit_code=(status.get("ContainerStatus") or {}).get("ExitCode"),
         since=str(status.get("Timestamp", "")),
-        changed=str(found.get("UpdatedAt", "")),
+        changed=str(raw.get("UpdatedAt", "")),
         image=str(container.get("Image", "")),
         drain_seconds=float(drain) if drain.isdecimal() else None,
         secrets=tuple(

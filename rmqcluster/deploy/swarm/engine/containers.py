@@ -1,7 +1,10 @@
-"""Runs commands inside the stack: in a container of this host, else in a one-shot container that Swarm starts here.
+"""Runs commands inside the stack: in its containers on this host, or in temporary ones that Swarm starts.
 
-A one-shot service has the image, environment, secrets and networks of the service that it replaces, and neither
-its data nor its name: from any manager the whole overlay network can be reached, and no secret leaves Swarm.
+A *one-shot* container stands in for one of the stack's services, and runs on this host. It has that service's image,
+environment, secrets and networks, but neither its data nor its name. That way, any manager can reach the whole overlay
+network, and no secret leaves Swarm.
+
+A *job* runs one command as root on chosen hosts, for example to reach their volumes or their Docker engines.
 """
 
 import struct
@@ -25,40 +28,43 @@ from rmqcluster.deploy.swarm.facts import ONE_SHOT_LABEL, SOCKET, STACK_LABEL, E
 
 START_SECONDS = 90.0
 POLL_SECONDS = 0.5
-COMMAND_SECONDS = 60.0  # of one command in a container
-CHUNK_BYTES, FRAME_BYTES = 65536, 8
-CODE_SECONDS, CODE_POLL_SECONDS = 3.0, 0.05
-LIFE_SECONDS = 3600  # of a one-shot container whose creator has died
-UNLIMITED = 1024 * 1024
+COMMAND_SECONDS = 60.0  # the default time limit for a command in a container
+CHUNK_BYTES = 65536
+FRAME_BYTES = 8  # the length of a frame's header in Docker's output stream
+CODE_SECONDS = 3.0  # how long to wait for the exit code, or a job's log, after a command has ended
+CODE_POLL_SECONDS = 0.05
+LIFE_SECONDS = 3600  # a one-shot container ends by itself after this time, in case its creator has died
+UNLIMITED = 1024 * 1024  # the number of open files to assume if the engine sets no limit
 COOKIE_KEY = "rabbitmq_erlang_cookie"
-ALL_HOSTS = "hosts"  # what such a job stands for
-READABLE_LOG = {"type": "json-file"}  # whatever this engine sends its logs to
+ALL_HOSTS = "hosts"  # the value of ONE_SHOT_LABEL on a job, which stands in for no service
+READABLE_LOG = {"type": "json-file"}  # a log driver that can be read back, whatever the engine's default is
 
 
 @dataclass(frozen=True, slots=True)
 class Overrides:
-    """Where a one-shot container differs from the service that it replaces."""
+    """How a one-shot container differs from the service that it stands in for."""
 
     image: str = ""
     environment: Mapping[str, str] = field(default_factory=dict)
-    stands_for: str = ""
-    secrets: Sequence[str] = ()  # further ones, by their names in Swarm
+    stands_for: str = ""  # the value of its ONE_SHOT_LABEL; by default the name of the service
+    secrets: Sequence[str] = ()  # additional secrets, by their names in Swarm
 
 
 def mounted(secret: str) -> str:
-    """Where a one-shot container has one of its further secrets."""
+    """Return the path at which a container has the secret with this name."""
     return f"/run/secrets/{secret}"
 
 
 def local(engine: Engine, stack: str, service: str) -> str | None:
-    """The running container of a service on this host; it is found without Swarm's managers."""
+    """Return the id of the service's running container on this host, or None. This works without Swarm's managers."""
     with docker_errors():
-        found = engine.api.containers(
+        running = engine.api.containers(
             filters={"label": f"{facts.SERVICE_LABEL}={stack}_{service}", "status": "running"}
         )
-    # The newest comes first. Of two servers, that one only waits for the volume.
-    place = -1 if service in (facts.REDIS_ROLE, facts.POSTGRES_ROLE) else 0
-    return str(found[place]["Id"]) if found else None
+    # Docker lists the newest first. If Redis or PostgreSQL runs twice, the newer container is only waiting for
+    # the volume, so take the oldest.
+    index = -1 if service in (facts.REDIS_ROLE, facts.POSTGRES_ROLE) else 0
+    return str(running[index]["Id"]) if running else None
 
 
 def run(
@@ -68,18 +74,24 @@ def run(
     seconds: float | None = None,
     variables: Mapping[str, str] | None = None,
 ) -> Completed:
-    """Run a command and return its output. Raises EngineUnavailable on timeout or an unknown outcome."""
+    """Run a command in a container, and return its exit code and output.
+
+    Raises EngineUnavailable if it takes longer than `seconds`, or if its outcome is unknown.
+    """
     with docker_errors():
-        made = str(engine.api.exec_create(container, list(argv), environment=variables)["Id"])
-        with _stream(engine, made) as stream:
-            said = _read(stream, f"`{argv[0]}` in container {container[:12]}", seconds or COMMAND_SECONDS)
-    return Completed(_exit_code(engine, made, argv[0]), *_apart(said))
+        exec_id = str(engine.api.exec_create(container, list(argv), environment=variables)["Id"])
+        with _stream(engine, exec_id) as stream:
+            frames = _read(stream, f"`{argv[0]}` in container {container[:12]}", seconds or COMMAND_SECONDS)
+    return Completed(_exit_code(engine, exec_id, argv[0]), *_apart(frames))
 
 
 @contextmanager
-def _stream(engine: Engine, command: str) -> Iterator[Any]:
-    """The SDK returns the raw socket of a connection, and keeps the response that would close it."""
-    with closing(engine.api.exec_start(command, socket=True)) as stream:
+def _stream(engine: Engine, exec_id: str) -> Iterator[Any]:
+    """Start a prepared command, and yield the socket with its output.
+
+    The SDK returns the connection's raw socket, and keeps the HTTP response that owns it. Both are closed here.
+    """
+    with closing(engine.api.exec_start(exec_id, socket=True)) as stream:
         try:
             yield stream
         finally:
@@ -88,40 +100,50 @@ def _stream(engine: Engine, command: str) -> Iterator[Any]:
                 response.close()
 
 
-def _read(stream: Any, what: str, seconds: float) -> bytes:
-    """Read to the end, within the time for a command: the SDK's own way of reading has no deadline."""
-    deadline, parts = time.monotonic() + seconds, list[bytes]()
+def _read(stream: Any, description: str, seconds: float) -> bytes:
+    """Read a stream to its end, or raise EngineUnavailable after `seconds`. The SDK's own reader has no deadline."""
+    deadline = time.monotonic() + seconds
+    parts = list[bytes]()
     while select([stream], [], [], max(0.0, deadline - time.monotonic()))[0]:
-        part = stream.read(CHUNK_BYTES)  # as much as there is, including what TLS has buffered
+        part = stream.read(CHUNK_BYTES)  # returns what is available, including what TLS has buffered
         if not part:
             return b"".join(parts)
         parts.append(part)
-    words = f"{what} did not end within {seconds:g} s. It may hang: docker ps; {STATUS}"
-    raise EngineUnavailable(words)
+    message = f"{description} did not end within {seconds:g} s. It may hang: docker ps; {STATUS}"
+    raise EngineUnavailable(message)
 
 
-def _apart(said: bytes) -> tuple[bytes, bytes]:
-    """Output and error output; Docker's API, "attach to a container": frames of stream, three zeros, length, text."""
-    texts, at = {1: b"", 2: b""}, 0
-    while at + FRAME_BYTES <= len(said):
-        stream, length = struct.unpack_from(">BxxxL", said, at)
-        at += FRAME_BYTES
-        texts[stream] = texts.get(stream, b"") + said[at : at + length]
-        at += length
-    return texts[1], texts[2]
+def _apart(frames: bytes) -> tuple[bytes, bytes]:
+    """Split Docker's multiplexed stream into standard output and standard error.
+
+    Each frame has the stream's number, three zero bytes, the length, and then the data. See "attach to a container" in
+    Docker's API.
+    """
+    outputs = {1: b"", 2: b""}
+    offset = 0
+    while offset + FRAME_BYTES <= len(frames):
+        stream, length = struct.unpack_from(">BxxxL", frames, offset)
+        offset += FRAME_BYTES
+        outputs[stream] = outputs.get(stream, b"") + frames[offset : offset + length]
+        offset += length
+    return outputs[1], outputs[2]
 
 
-def _exit_code(engine: Engine, command: str, name: str) -> int:
-    """The engine may record it shortly after the last output. Unknown is not success."""
+def _exit_code(engine: Engine, exec_id: str, program: str) -> int:
+    """Return the exit code of a command, which the engine may record only shortly after its last output.
+
+    Raises EngineUnavailable if the code stays unknown, since that must not count as success.
+    """
 
     def codes() -> list[int]:
+        """Return the code in a list, so that 0 counts as an answer too. The list is empty while there is none."""
         with docker_errors():
-            found = engine.api.exec_inspect(command)
-        return [int(found["ExitCode"])] if not found.get("Running") and found.get("ExitCode") is not None else []
+            details = engine.api.exec_inspect(exec_id)
+        return [int(details["ExitCode"])] if not details.get("Running") and details.get("ExitCode") is not None else []
 
     for code in Retry(CODE_SECONDS, CODE_POLL_SECONDS).until(codes):
         return code
-    raise EngineUnavailable(f"how `{name}` ended is unknown: its container may have gone. Try again")
+    raise EngineUnavailable(f"how `{program}` ended is unknown: its container may have gone. Try again")
 
 
 def is_running(engine: Engine, container: str) -> bool:
@@ -141,109 +163,128 @@ def one_shot(
     ports: Sequence[int] = (),
     overrides: Overrides | None = None,
 ) -> Iterator[str]:
-    """A container on this host in place of that service; it is gone afterwards.
+    """Start a container on this host that stands in for the service, yield its id, and remove it afterwards.
 
-    `argv` is what it runs instead of waiting for commands. `ports` are published on this host, each on a free one.
+    It runs `argv`; by default it sleeps, so that commands can be run in it. Each of `ports` is published on a free port
+    of this host.
     """
     _clear_leftovers(engine, stack)
-    me = engine.my_node()
+    own_node = engine.my_node()
     for node in engine.nodes():
-        if node.id == me and not node.takes_tasks:
+        if node.id == own_node and not node.takes_tasks:
             raise EngineUnavailable(
                 f"{node.name} takes no tasks, so the stack cannot be reached from it. Type this on another manager, "
                 f"or:  docker node update --availability active {node.name}"
             )
     with docker_errors():
         spec = engine.api.inspect_service(f"{stack}_{service}")["Spec"]["TaskTemplate"]
-    on_free_ports = [{"Protocol": "tcp", "TargetPort": port, "PublishMode": "host"} for port in ports]
-    endpoint = docker.types.EndpointSpec(mode="dnsrr", ports=on_free_ports)
-    once = docker.types.ServiceMode("replicated", 1)
-    own, ids = overrides or Overrides(), engine.secrets(stack)
-    if cookies := _cookies(spec, ids):  # a rotation is under way, and it has no volume to learn that from
-        files = {OTHER_COOKIES_VARIABLE: ":".join(map(mounted, cookies))}
-        own = replace(own, environment={**own.environment, **files}, secrets=(*own.secrets, *cookies))
-    template = _visiting(spec, argv, me, own)
-    if own.secrets:
-        more = [docker.types.SecretReference(ids[name], name) for name in own.secrets]
-        template["ContainerSpec"]["Secrets"] = [*(template["ContainerSpec"].get("Secrets") or ()), *more]
-    with _service(engine, stack, own.stands_for or service, template, once, endpoint) as made:
-        yield _started(engine, made, service).container
+    published_ports = [{"Protocol": "tcp", "TargetPort": port, "PublishMode": "host"} for port in ports]
+    endpoint = docker.types.EndpointSpec(mode="dnsrr", ports=published_ports)
+    single_replica = docker.types.ServiceMode("replicated", 1)
+    effective = overrides or Overrides()
+    secret_ids = engine.secrets(stack)
+    # During a rotation it gets all cookies as secrets, because it has no volume from which to learn them.
+    if cookies := _cookies(spec, secret_ids):
+        cookie_variable = {OTHER_COOKIES_VARIABLE: ":".join(map(mounted, cookies))}
+        effective = replace(
+            effective, environment={**effective.environment, **cookie_variable}, secrets=(*effective.secrets, *cookies)
+        )
+    template = _visiting(spec, argv, own_node, effective)
+    if effective.secrets:
+        extra_secrets = [docker.types.SecretReference(secret_ids[name], name) for name in effective.secrets]
+        template["ContainerSpec"]["Secrets"] = [*(template["ContainerSpec"].get("Secrets") or ()), *extra_secrets]
+    with _service(engine, stack, effective.stands_for or service, template, single_replica, endpoint) as service_id:
+        yield _started(engine, service_id, service).container
 
 
 def versions(secret: str, secrets: Collection[str]) -> list[str]:
-    """Those of `secrets` that have held the same variable: their names differ in the hash at the end."""
+    """Return those of `secrets` that are versions of `secret`: their names differ only in the hash at the end."""
     return sorted(name for name in secrets if name.rpartition("_")[0] == secret.rpartition("_")[0])
 
 
 def _cookies(spec: Mapping[str, Any], secrets: Collection[str]) -> list[str]:
-    """All of the stack's, if one is not the service's own. That may be an operator's secret, with any name."""
-    used = [one for one in spec["ContainerSpec"].get("Secrets") or () if one.get("File", {}).get("Name") == COOKIE_KEY]
-    if not used:
+    """Return the names of all the stack's cookie secrets, or nothing if the service's own is the only one.
+
+    The service's own cookie may be a secret that the operator made, with any name.
+    """
+    cookie_mounts = [
+        mount for mount in spec["ContainerSpec"].get("Secrets") or () if mount.get("File", {}).get("Name") == COOKIE_KEY
+    ]
+    if not cookie_mounts:
         return []
-    own = used[0]["SecretName"]
-    found = {*versions(own, secrets), *(name for name in secrets if COOKIE_KEY in name)}
-    return sorted(found) if found - {own} else []
+    own_cookie = cookie_mounts[0]["SecretName"]
+    cookies = {*versions(own_cookie, secrets), *(name for name in secrets if COOKIE_KEY in name)}
+    return sorted(cookies) if cookies - {own_cookie} else []
 
 
 @contextmanager
 def _service(
     engine: Engine, stack: str, stands_for: str, template: Mapping[str, Any], mode: Any, endpoint: Any
 ) -> Iterator[str]:
-    """The id of a one-shot service, which is gone afterwards."""
-    name, labels = f"{stack}_one-shot-{uuid.uuid4().hex[:8]}", {STACK_LABEL: stack, ONE_SHOT_LABEL: stands_for}
+    """Create a temporary service for a one-shot container or a job, yield its id, and remove it afterwards."""
+    name = f"{stack}_one-shot-{uuid.uuid4().hex[:8]}"
+    labels = {STACK_LABEL: stack, ONE_SHOT_LABEL: stands_for}
     with docker_errors():
-        made = engine.api.create_service(template, name=name, labels=labels, mode=mode, endpoint_spec=endpoint)
+        created = engine.api.create_service(template, name=name, labels=labels, mode=mode, endpoint_spec=endpoint)
     try:
-        yield str(made["ID"])
+        yield str(created["ID"])
     finally:
         with suppress(Missing):
-            engine.remove_service(str(made["ID"]))
+            engine.remove_service(str(created["ID"]))
 
 
 def on_hosts(
     engine: Engine, stack: str, image: str, argv: Sequence[str], seconds: float, only: Collection[str] = ()
 ) -> dict[str, Completed]:
-    """Run a command in that image on every host, or on `only` one (node ids), with the engine's socket, as root.
+    """Run a command as a job on every host, or only on the one whose node id is in `only`.
 
-    It runs only where that socket proves to be the node's own engine.
-    Node id -> how it ended. A host that is not ready, or whose task has not ended in time, is missing in the result.
+    It runs as root, in `image`, with the Docker socket mounted, and only where that socket proves to belong to the
+    node's own engine. Returns the outcome by node id. A host that is not ready, or whose task has not ended within
+    `seconds`, is missing from the result.
     """
-    guarded = host_job.command(host_job.beside_own_engine.__name__, *argv)
+    guarded_argv = host_job.command(host_job.beside_own_engine.__name__, *argv)
 
-    def through(socket: str, nodes: set[str], constraints: Sequence[str]) -> dict[str, SwarmTask]:
+    def run_with_socket(socket: str, nodes: set[str], constraints: Sequence[str]) -> dict[str, SwarmTask]:
+        """Run the job with the hosts' socket at this path, and return the tasks that ended, by node id."""
         access = {
             "Mounts": [{"Type": "bind", "Source": socket, "Target": SOCKET}],
             "Env": [host_job.NODE_VARIABLE + "={{.Node.ID}}"],
         }
-        with _job(engine, stack, image, guarded, constraints, access) as job:
+        with _job(engine, stack, image, guarded_argv, constraints, access) as job:
             return _ended(engine, job, nodes, seconds)
 
-    waiting = {node.id for node in engine.nodes() if node.is_ready and (not only or node.id in only)}
+    pending_nodes = {node.id for node in engine.nodes() if node.is_ready and (not only or node.id in only)}
     placement = [f"node.id == {node}" for node in only]
     own_node = engine.my_node()
     scheme, _, path = engine.environment["DOCKER_HOST"].partition("://")
     tasks: dict[str, SwarmTask] = {}
-    if own_node in waiting and scheme == "unix" and path.startswith("/") and path != SOCKET:
-        tasks = through(path, {own_node}, [f"node.id == {own_node}"])
-        # The path of a forwarded socket means nothing on the engine's host.
+    # If this host's engine is reached through an unusual socket, its job first tries that path.
+    if own_node in pending_nodes and scheme == "unix" and path.startswith("/") and path != SOCKET:
+        tasks = run_with_socket(path, {own_node}, [f"node.id == {own_node}"])
+        # The path of a forwarded socket means nothing on the engine's host. If the attempt failed in that way,
+        # this node is tried again below, with the usual socket.
         if not any(task.state == "rejected" or task.exit_code == host_job.WRONG_ENGINE for task in tasks.values()):
-            waiting.remove(own_node)
+            pending_nodes.remove(own_node)
             placement.append(f"node.id != {own_node}")
-    if waiting:
-        tasks |= through(SOCKET, waiting, placement)
+    if pending_nodes:
+        tasks |= run_with_socket(SOCKET, pending_nodes, placement)
     return {node: _outcome(task) for node, task in tasks.items()}
 
 
 def _outcome(task: SwarmTask) -> Completed:
-    is_wrong = task.exit_code == host_job.WRONG_ENGINE
-    words = f"{SOCKET} there is not the engine of this Swarm node" if is_wrong else task.words
-    return Completed(0 if task.state == "complete" else task.exit_code or 1, stderr=words.encode())
+    """Convert a job's ended task into an exit code and a message."""
+    is_wrong_engine = task.exit_code == host_job.WRONG_ENGINE
+    message = f"{SOCKET} there is not the engine of this Swarm node" if is_wrong_engine else task.words
+    return Completed(0 if task.state == "complete" else task.exit_code or 1, stderr=message.encode())
 
 
 def last_line_of_job(
     engine: Engine, stack: str, image: str, argv: Sequence[str], node: str, access: Mapping[str, Any]
 ) -> str:
-    """Run a command on one host, as root, with the mounts and secrets of `access`. Raises EngineUnavailable."""
+    """Run a command as root on one host, and return the last line of its log.
+
+    `access` adds mounts and secrets to the container's specification. Raises EngineUnavailable if the command fails.
+    """
     with _job(engine, stack, image, argv, [f"node.id == {node}"], access) as job:
         task = _ended(engine, job, {node}, START_SECONDS).get(node)
         if task is None or task.state != "complete":
@@ -254,6 +295,7 @@ def last_line_of_job(
 def _job(
     engine: Engine, stack: str, image: str, argv: Sequence[str], constraints: Sequence[str], access: Mapping[str, Any]
 ) -> AbstractContextManager[str]:
+    """Return a context manager that starts a job on each host that meets the constraints, and yields its service id."""
     template = {
         "ContainerSpec": {
             "Image": image,
@@ -270,13 +312,14 @@ def _job(
     return _service(engine, stack, ALL_HOSTS, template, docker.types.ServiceMode("global"), {})
 
 
-def _visiting(spec: Mapping[str, Any], argv: Sequence[str], node: str, own: Overrides) -> dict[str, Any]:
+def _visiting(spec: Mapping[str, Any], argv: Sequence[str], node: str, overrides: Overrides) -> dict[str, Any]:
+    """Derive the task template of a one-shot container on `node` from the task template of a service."""
     container = dict(spec["ContainerSpec"])
-    if own.image:
-        container["Image"] = own.image
-    if own.environment:
-        kept = [line for line in container.get("Env") or () if line.partition("=")[0] not in own.environment]
-        container["Env"] = [*kept, *(f"{name}={value}" for name, value in own.environment.items())]
+    if overrides.image:
+        container["Image"] = overrides.image
+    if overrides.environment:
+        kept = [line for line in container.get("Env") or () if line.partition("=")[0] not in overrides.environment]
+        container["Env"] = [*kept, *(f"{name}={value}" for name, value in overrides.environment.items())]
     for name in ("Hostname", "Healthcheck", "StopSignal", "StopGracePeriod"):
         container.pop(name, None)
     mounts = [_in_memory(mount) for mount in container.get("Mounts") or ()]
@@ -292,34 +335,43 @@ def _visiting(spec: Mapping[str, Any], argv: Sequence[str], node: str, own: Over
 
 
 def _in_memory(mount: Mapping[str, Any]) -> dict[str, Any]:
-    """What was a tmpfs has to be writable, and the default mode depends on runc's version."""
+    """Return an empty tmpfs mount to take the place of this mount.
+
+    One that was a tmpfs already has to be writable, so it gets an explicit mode: the default depends on runc's version.
+    """
     options = {"TmpfsOptions": {"Mode": 0o1777}} if mount.get("Type") == "tmpfs" else {}
     return {"Type": "tmpfs", "Target": mount["Target"], **options}
 
 
 def _started(engine: Engine, service_id: str, stands_for: str) -> SwarmTask:
+    """Wait until a one-shot service's task runs, and return it. Raises EngineUnavailable if it does not start."""
     task = Retry(START_SECONDS, POLL_SECONDS).until(
         lambda: next((task for task in engine.tasks(service_id) if task.runs or task.is_over), None)
     )
     if task is None or not task.runs:
-        words = task.words if task is not None else f"Swarm did not start it within {START_SECONDS:g} s"
+        reason = task.words if task is not None else f"Swarm did not start it within {START_SECONDS:g} s"
         raise EngineUnavailable(
             f"the stack cannot be reached from this host: a one-shot container in place of {stands_for} does not run "
-            f"here ({words})"
+            f"here ({reason})"
         )
     return task
 
 
 def _ended(engine: Engine, service_id: str, nodes: set[str], seconds: float) -> dict[str, SwarmTask]:
-    def over() -> dict[str, SwarmTask]:
+    """Wait up to `seconds` for a job to end on all these nodes, and return the tasks that have ended, by node id."""
+
+    def ended_tasks() -> dict[str, SwarmTask]:
         return {task.node_id: task for task in engine.tasks(service_id) if task.is_over and task.node_id in nodes}
 
-    Retry(seconds, POLL_SECONDS).until_gone(lambda: nodes - over().keys())
-    return over()
+    Retry(seconds, POLL_SECONDS).until_gone(lambda: nodes - ended_tasks().keys())
+    return ended_tasks()
 
 
 def _clear_leftovers(engine: Engine, stack: str) -> None:
-    """Remove those of killed commands, whose containers have ended. Jobs stay: their outcome may still be read."""
+    """Remove the one-shot services that killed commands have left behind, once their containers have ended.
+
+    Jobs are kept, because another command may still want to read their outcome.
+    """
     for service_id, stands_for in one_shots(engine, stack).items():
         tasks = engine.tasks(service_id) if stands_for != ALL_HOSTS else ()
         if tasks and all(task.is_over for task in tasks):
@@ -328,21 +380,21 @@ def _clear_leftovers(engine: Engine, stack: str) -> None:
 
 
 def one_shots(engine: Engine, stack: str) -> dict[str, str]:
-    """All one-shot services: id -> the service that each replaces."""
+    """Return all the stack's one-shot services and jobs, as service id -> what each stands in for."""
     with docker_errors():
-        found = engine.api.services(filters={"label": [f"{STACK_LABEL}={stack}", ONE_SHOT_LABEL]})
-    return {str(one["ID"]): str(one["Spec"]["Labels"].get(ONE_SHOT_LABEL)) for one in found}
+        services = engine.api.services(filters={"label": [f"{STACK_LABEL}={stack}", ONE_SHOT_LABEL]})
+    return {str(service["ID"]): str(service["Spec"]["Labels"].get(ONE_SHOT_LABEL)) for service in services}
 
 
 def open_files_limit(engine: Engine, image: str) -> int:
-    """The highest number of open files that this host's engine allows a container."""
+    """Return the highest number of open files that this host's engine allows, by asking in a container of `image`."""
     with docker_errors():
-        asked = engine.client.containers.run(
+        container = engine.client.containers.run(
             image, ["-c", "ulimit -Hn"], entrypoint="sh", network_mode="none", log_config=READABLE_LOG, detach=True
         )
         try:
-            asked.wait(timeout=COMMAND_SECONDS)
-            text = bytes(asked.logs()).decode("utf-8", "replace").strip()
+            container.wait(timeout=COMMAND_SECONDS)
+            text = bytes(container.logs()).decode("utf-8", "replace").strip()
         finally:
-            asked.remove(v=True, force=True)  # with the volume that the image declares
+            container.remove(v=True, force=True)  # this also removes the volume that the image declares
     return int(text) if text.isdecimal() else UNLIMITED

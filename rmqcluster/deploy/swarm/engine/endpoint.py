@@ -1,7 +1,7 @@
-"""Which Docker engine is meant, by the rules of the `docker` program: DOCKER_HOST, else the current context.
+"""Finds out which Docker engine is meant, as the `docker` program does: DOCKER_HOST, or else the current context.
 
-It is decided once, as variables that both the SDK and the program obey, so a `docker context use` in another terminal
-cannot split a command between two engines.
+The choice is made once, and turned into environment variables that both the SDK and the program obey. That way, a
+`docker context use` in another terminal cannot split one command between two engines.
 """
 
 import hashlib
@@ -22,7 +22,7 @@ _TLS = ("DOCKER_CERT_PATH", "DOCKER_TLS", "DOCKER_TLS_VERIFY")
 
 @dataclass(frozen=True, slots=True)
 class DockerEndpoint:
-    """`environment` is the whole given one, with DOCKER_HOST set."""
+    """The chosen engine. `environment` is the caller's whole environment, with DOCKER_HOST set to that engine."""
 
     context: str
     environment: Mapping[str, str] = field(repr=False)
@@ -33,7 +33,10 @@ class DockerEndpoint:
 
 
 def find(environment: Mapping[str, str]) -> DockerEndpoint:
-    """Raises ConfigurationError for a context that does not exist, and for ssh://."""
+    """Return the engine that the environment and Docker's configuration select.
+
+    Raises ConfigurationError for a context that does not exist, and for an ssh:// address.
+    """
     directory = Path(environment.get("DOCKER_CONFIG") or Path(environment.get("HOME") or "/", ".docker"))
     context = DEFAULT_CONTEXT if environment.get("DOCKER_HOST") else _current(environment, directory)
     variables = {name: value for name, value in environment.items() if name != "DOCKER_CONTEXT"}
@@ -52,27 +55,33 @@ def find(environment: Mapping[str, str]) -> DockerEndpoint:
 
 
 def _current(environment: Mapping[str, str], directory: Path) -> str:
-    if named := environment.get("DOCKER_CONTEXT"):
-        return named
+    """Return the name of the current context: DOCKER_CONTEXT, or else the one in Docker's `config.json`."""
+    if context := environment.get("DOCKER_CONTEXT"):
+        return context
     return str(_read(directory / "config.json").get("currentContext") or DEFAULT_CONTEXT)
 
 
 def _of_context(name: str, contexts: Path) -> dict[str, str]:
-    key = hashlib.sha256(name.encode(errors="surrogateescape")).hexdigest()
-    found = (_read(contexts / "meta" / key / "meta.json").get("Endpoints") or {}).get("docker") or {}
-    if not found.get("Host"):
+    """Return the environment variables that select the same engine, and the same TLS files, as the context."""
+    directory_name = hashlib.sha256(name.encode(errors="surrogateescape")).hexdigest()
+    endpoint = (_read(contexts / "meta" / directory_name / "meta.json").get("Endpoints") or {}).get("docker") or {}
+    if not endpoint.get("Host"):
         raise ConfigurationError(f"there is no Docker context {name!r}. See:  docker context ls; or set DOCKER_HOST")
-    variables, certificates = {"DOCKER_HOST": str(found["Host"])}, contexts / "tls" / key / "docker"
+    variables = {"DOCKER_HOST": str(endpoint["Host"])}
+    certificates = contexts / "tls" / directory_name / "docker"
     if certificates.is_dir():
-        mode = "DOCKER_TLS" if found.get("SkipTLSVerify") else "DOCKER_TLS_VERIFY"
-        variables |= {"DOCKER_CERT_PATH": str(certificates), mode: "1"}
+        tls_variable = "DOCKER_TLS" if endpoint.get("SkipTLSVerify") else "DOCKER_TLS_VERIFY"
+        variables |= {"DOCKER_CERT_PATH": str(certificates), tls_variable: "1"}
     return variables
 
 
 def _read(path: Path) -> dict[str, Any]:
-    """Empty if there is no such file. One that is damaged is an error: a guess could lead to the wrong Swarm."""
+    """Read one of Docker's JSON files, or return an empty mapping if it does not exist.
+
+    A damaged file raises ConfigurationError, because a guess could lead to the wrong Swarm.
+    """
     try:
-        found = parse_json(read_text(path).strip() or "{}") if path.exists() else {}
+        document = parse_json(read_text(path).strip() or "{}") if path.exists() else {}
     except (ValueError, OSError) as error:
         raise ConfigurationError(f"{path} cannot be read: {error}. Correct it, or set DOCKER_HOST") from error
-    return found if isinstance(found, dict) else {}
+    return document if isinstance(document, dict) else {}

@@ -1,4 +1,7 @@
-"""Requests on Swarm's configs and services that Docker's SDK has no method for. All raise EngineUnavailable."""
+"""Reads and updates Swarm's configs and services in ways for which Docker's SDK has no method.
+
+Every function that contacts the engine may raise EngineUnavailable.
+"""
 
 import base64
 from collections.abc import Mapping
@@ -12,14 +15,16 @@ from rmqcluster.deploy.swarm.facts import IMAGE_LABEL
 
 
 def find_config(engine: Engine, name: str) -> Mapping[str, Any] | None:
+    """Return the config with exactly this name, as Docker's API describes it, or None."""
     with docker_errors():
-        found = engine.api.configs(filters={"name": name})  # matches by prefix
-    return next((one for one in found if one["Spec"]["Name"] == name), None)
+        configs = engine.api.configs(filters={"name": name})  # the filter matches by prefix
+    return next((config for config in configs if config["Spec"]["Name"] == name), None)
 
 
 def config_content(engine: Engine, name: str) -> bytes | None:
-    found = find_config(engine, name)
-    return None if found is None else base64.b64decode(found["Spec"].get("Data") or "")
+    """Return the content of the config with this name, or None if there is no such config."""
+    config = find_config(engine, name)
+    return None if config is None else base64.b64decode(config["Spec"].get("Data") or "")
 
 
 def labels_of(config: Mapping[str, Any]) -> Mapping[str, str]:
@@ -27,36 +32,41 @@ def labels_of(config: Mapping[str, Any]) -> Mapping[str, str]:
 
 
 def relabel_config(engine: Engine, config: Mapping[str, Any], labels: Mapping[str, str]) -> None:
-    """Labels are all of a config that can change."""
+    """Replace the labels of a config. They are the only part of a config that Swarm can change."""
     _update(engine, "configs", config, {**config["Spec"], "Labels": dict(labels)})
 
 
 def roll_back(engine: Engine, service_id: str) -> None:
-    """As `docker service rollback`."""
+    """Return the service to its previous specification, as `docker service rollback` does."""
     with docker_errors():
-        found = engine.api.inspect_service(service_id)
-    _update(engine, "services", found, found["Spec"], rollback="previous")
+        service = engine.api.inspect_service(service_id)
+    _update(engine, "services", service, service["Spec"], rollback="previous")
 
 
 def resume(engine: Engine, service_id: str) -> None:
-    """Any update ends the pause of the last one; this one changes nothing else."""
+    """Resume a service's paused update, by sending an update that changes nothing. Any update ends the pause."""
     with docker_errors():
-        found = engine.api.inspect_service(service_id)
-    _update(engine, "services", found, found["Spec"])
+        service = engine.api.inspect_service(service_id)
+    _update(engine, "services", service, service["Spec"])
 
 
 def forget_deployed_image(engine: Engine, service_id: str) -> None:
-    """`docker stack deploy` keeps whichever image a service has, as long as the file names the same as last time."""
+    """Make the next `docker stack deploy` set the service's image, by removing the label that records the last one.
+
+    As long as the file names the same image as that label, Docker keeps whichever image the service has, even one that
+    was set by hand.
+    """
     with docker_errors():
         service = engine.api.inspect_service(service_id)
     labels = {name: text for name, text in labels_of(service).items() if name != IMAGE_LABEL}
     _update(engine, "services", service, {**service["Spec"], "Labels": labels})
 
 
-def _update(engine: Engine, kind: str, found: Mapping[str, Any], spec: Mapping[str, Any], **options: str) -> None:
-    url = f"{engine.api.base_url}/v{engine.api.api_version}/{kind}/{found['ID']}/update"
+def _update(engine: Engine, kind: str, current: Mapping[str, Any], spec: Mapping[str, Any], **options: str) -> None:
+    """Send a new specification for a config or service. Swarm refuses it if the object changed after it was read."""
+    url = f"{engine.api.base_url}/v{engine.api.api_version}/{kind}/{current['ID']}/update"
     with docker_errors():
-        query = {"version": found["Version"]["Index"], **options}
+        query = {"version": current["Version"]["Index"], **options}
         try:
             engine.api.post(url, params=query, json=spec, timeout=ANSWER_SECONDS).raise_for_status()
         except HTTPError as error:

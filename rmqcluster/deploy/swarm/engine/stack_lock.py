@@ -1,7 +1,8 @@
-"""One rolling change of a stack at a time, from whichever manager: a lease, kept as a config in Swarm.
+"""A lock that allows one rolling change of a stack at a time, whichever manager it is started from.
 
-Its holder renews it every few seconds. The next command takes over one that it has watched standing still, so no
-clocks are compared, and a holder that was merely slow finds its lease gone before it changes anything else.
+The lock is the Swarm config `STACK_busy`, and its holder renews it every few seconds by changing a label. Another
+command takes it over only after watching it go unrenewed, so no clocks are compared. A holder that was merely slow
+finds its lock gone before it changes anything else.
 """
 
 import os
@@ -20,29 +21,34 @@ from rmqcluster.deploy.swarm.engine.client import Engine, docker_errors
 from rmqcluster.deploy.swarm.facts import EngineUnavailable, Missing
 from rmqcluster.errors import Busy
 
-LABEL = "rmqcluster.busy"
-BEAT_LABEL = "rmqcluster.beat"
+LABEL = "rmqcluster.busy"  # describes the holder
+BEAT_LABEL = "rmqcluster.beat"  # changes with each renewal
 RENEW_SECONDS = 3.0
 ABANDONED_SECONDS = 20.0
-UNRENEWED_AGE = timedelta(hours=1)  # earlier releases do not renew it, and none of their changes takes this long
+# Earlier releases do not renew the lock, so theirs counts as abandoned at an age that none of their changes
+# reaches.
+UNRENEWED_AGE = timedelta(hours=1)
 GIVE_BACK_SECONDS = 20.0
 POLL_SECONDS = 1.0
 
 
 @contextmanager
 def alone(engine: Engine, stack: str, what: str, say: Say) -> Iterator[Callable[[], None]]:
-    """Two rolling changes at once could stop two brokers, each assuming full replication. Raises Busy.
+    """Hold the stack's lock for the command that `what` names. Raises Busy if another command holds it.
 
-    Yields what to call before each change; it raises Busy if another command has taken over.
+    Without the lock, two rolling changes could each stop a broker, both assuming that all queues are fully replicated.
+    Call the yielded function before each change: it renews the lock, and raises Busy if another command has taken it
+    over.
     """
-    who = f"{what} on {socket.gethostname()} (pid {os.getpid()}) since {datetime.now(UTC):%Y-%m-%d %H:%M:%SZ}"
-    key, in_turn = _take(engine, stack, who, say), threading.Lock()
+    holder = f"{what} on {socket.gethostname()} (pid {os.getpid()}) since {datetime.now(UTC):%Y-%m-%d %H:%M:%SZ}"
+    config_id = _take(engine, stack, holder, say)
+    renewal_lock = threading.Lock()  # both the background thread and the caller renew
 
     def renew() -> None:
         try:
-            with in_turn, docker_errors():
-                found = engine.api.inspect_config(key)
-                specs.relabel_config(engine, found, {LABEL: who, BEAT_LABEL: str(found["Version"]["Index"])})
+            with renewal_lock, docker_errors():
+                config = engine.api.inspect_config(config_id)
+                specs.relabel_config(engine, config, {LABEL: holder, BEAT_LABEL: str(config["Version"]["Index"])})
         except Missing as error:
             raise Busy(f"another command has taken over the change of stack {stack}; this one stops here") from error
 
@@ -50,47 +56,54 @@ def alone(engine: Engine, stack: str, what: str, say: Say) -> Iterator[Callable[
         with repeating(RENEW_SECONDS, renew):
             yield renew
     finally:
-        _give_back(engine, key, say)
+        _give_back(engine, config_id, say)
 
 
-def _take(engine: Engine, stack: str, who: str, say: Say, *, may_take_over: bool = True) -> str:
+def _take(engine: Engine, stack: str, claimant: str, say: Say, *, may_take_over: bool = True) -> str:
+    """Create the lock's config and return its id, replacing an abandoned lock if necessary. Raises Busy."""
     name = f"{stack}_busy"
     try:
         with docker_errors():
-            return str(engine.api.create_config(name, who.encode(), labels={LABEL: who, BEAT_LABEL: "0"})["ID"])
+            return str(
+                engine.api.create_config(name, claimant.encode(), labels={LABEL: claimant, BEAT_LABEL: "0"})["ID"]
+            )
     except EngineUnavailable as error:
-        found = specs.find_config(engine, name)
-        if found is None:
+        config = specs.find_config(engine, name)
+        if config is None:
             raise
-        holder = specs.labels_of(found).get(LABEL, "by an unknown command")
-        if holder == who:  # only Swarm's reply was lost
-            return str(found["ID"])
-        if not may_take_over or not _is_abandoned(engine, found, holder, say):
-            renewed = BEAT_LABEL in specs.labels_of(found)
-            by_hand = "" if renewed else f". If it was killed, wait an hour, or type:  docker config rm {name}"
+        holder = specs.labels_of(config).get(LABEL, "by an unknown command")
+        if holder == claimant:  # the config was created, and only Swarm's reply was lost
+            return str(config["ID"])
+        if not may_take_over or not _is_abandoned(engine, config, holder, say):
+            holder_renews = BEAT_LABEL in specs.labels_of(config)
+            manual_fix = "" if holder_renews else f". If it was killed, wait an hour, or type:  docker config rm {name}"
             raise Busy(
-                f"stack {stack} is being changed: {holder}. Try again when that has finished{by_hand}"
+                f"stack {stack} is being changed: {holder}. Try again when that has finished{manual_fix}"
             ) from error
-    engine.remove_configs([str(found["ID"])])
-    return _take(engine, stack, who, say, may_take_over=False)
+    engine.remove_configs([str(config["ID"])])
+    return _take(engine, stack, claimant, say, may_take_over=False)
 
 
-def _is_abandoned(engine: Engine, found: Mapping[str, Any], holder: str, say: Say) -> bool:
-    if BEAT_LABEL not in specs.labels_of(found):
-        created = found.get("CreatedAt")
+def _is_abandoned(engine: Engine, config: Mapping[str, Any], holder: str, say: Say) -> bool:
+    """Tell whether the lock's holder is gone, by watching for a renewal for up to ABANDONED_SECONDS.
+
+    The lock of an earlier release is never renewed, and is judged by its age instead.
+    """
+    if BEAT_LABEL not in specs.labels_of(config):
+        created = config.get("CreatedAt")
         return created is not None and datetime.now(UTC) - datetime.fromisoformat(created) > UNRENEWED_AGE
 
     def is_renewed() -> bool:
-        now = specs.find_config(engine, found["Spec"]["Name"])
-        return now is not None and now["Version"] != found["Version"]
+        latest = specs.find_config(engine, config["Spec"]["Name"])
+        return latest is not None and latest["Version"] != config["Version"]
 
     say(f"waiting up to {ABANDONED_SECONDS:g} s to see whether this still runs: {holder}")
     return not Retry(ABANDONED_SECONDS, POLL_SECONDS).until(is_renewed)
 
 
-def _give_back(engine: Engine, key: str, say: Say) -> None:
-    """Retried, as Swarm's managers may be electing a leader."""
+def _give_back(engine: Engine, config_id: str, say: Say) -> None:
+    """Release the lock, or print a note if that fails. It retries, as Swarm's managers may be electing a leader."""
     try:
-        Retry(GIVE_BACK_SECONDS, POLL_SECONDS, (EngineUnavailable,)).call(lambda: engine.remove_configs([key]))
+        Retry(GIVE_BACK_SECONDS, POLL_SECONDS, (EngineUnavailable,)).call(lambda: engine.remove_configs([config_id]))
     except EngineUnavailable as error:
         say(f"the stack's lock could not be released ({error}); the next change takes it over")
