@@ -1,1 +1,1 @@
-"""Reads stack files as Docker does, into one normal form."""
+"""Reads stack files, such as `compose.yml`, as Docker does, and brings them into one normal form."""

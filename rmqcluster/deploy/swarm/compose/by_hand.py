@@ -1,6 +1,8 @@
-"""How one of our services differs from the description that it was deployed from, which is its label. Pure.
+"""Finds what was changed by hand in one of our services, as with `docker service update`. It does no I/O.
 
-`docker service update` keeps that label, and a rollback restores it with the rest. No secret value is named.
+Each service has a label with its *description*: the part of the stack file that it was deployed from. This module
+compares that with the specification that Swarm has now. `docker service update` leaves the label as it is, and a
+rollback restores it together with the rest. The results never contain the value of a secret.
 """
 
 import json
@@ -15,10 +17,11 @@ from rmqcluster.deploy.swarm.compose.stack_label import RENDERED_LABEL, stands_f
 from rmqcluster.deploy.swarm.facts import Service
 from rmqcluster.errors import ConfigurationError
 
-VOLUMES_LABEL = "rmqcluster.volumes"  # the description has only their keys
+VOLUMES_LABEL = "rmqcluster.volumes"  # Docker's names for a service's volumes; the description has only keys
 IMAGE = "image"
 _CONTAINER = "TaskTemplate.ContainerSpec"
-# Key in the description, key in Swarm's specification, and the default, which an update may write out.
+# Each row has the path in the description, the path in Swarm's specification, and the default. The default is
+# needed because an update may write it out.
 _PLAIN: tuple[tuple[str, str, Any], ...] = (
     ("entrypoint", f"{_CONTAINER}.Command", []),
     ("command", f"{_CONTAINER}.Args", []),
@@ -37,7 +40,7 @@ _PLAIN: tuple[tuple[str, str, Any], ...] = (
     ("deploy.update_config.failure_action", "UpdateConfig.FailureAction", "pause"),
     ("deploy.endpoint_mode", "EndpointSpec.Mode", "vip"),
 )
-# The same for amounts, with their parser and how many of Swarm's units make one.
+# The same for amounts. These rows also have a parser, and the number of Swarm's units in one parsed unit.
 _AMOUNTS = (
     ("stop_grace_period", f"{_CONTAINER}.StopGracePeriod", 10, parse.duration, 10**9),
     ("healthcheck.interval", f"{_CONTAINER}.Healthcheck.Interval", 0, parse.duration, 10**9),
@@ -50,7 +53,7 @@ _AMOUNTS = (
 
 
 def volumes_label(stack: stack_file.Stack, stack_name: str, service: Mapping[str, Any]) -> dict[str, str]:
-    """The label with Docker's name for each of the service's volumes."""
+    """Return the label that records Docker's name for each of the service's volumes, or no label if it has none."""
     names = {}
     for key in stack_file.sources(service, "volumes"):
         declared = stack["volumes"][key]
@@ -59,7 +62,10 @@ def volumes_label(stack: stack_file.Stack, stack_name: str, service: Mapping[str
 
 
 def changes(service: Service) -> list[str] | None:
-    """What was changed; None without a description. The user's own services are theirs to change."""
+    """List what was changed by hand in the service, or return None if it has no readable description.
+
+    For a service of the user's own the list is empty, because those are theirs to change.
+    """
     try:
         label = dict(parse_json(service.labels.get(RENDERED_LABEL, "")))
         names = dict(label.pop("names", {}))
@@ -79,92 +85,106 @@ def changes(service: Service) -> list[str] | None:
         *_variables(described, container),
         *_mounts(described, container, volumes),
         *_single_values(described, service.spec),
-        *(key for key, deployed, now in _lists(described, names, service) if sorted(deployed) != sorted(now)),
+        *(key for key, deployed, actual in _lists(described, names, service) if sorted(deployed) != sorted(actual)),
     ]
 
 
 def _at(document: Any, path: str) -> Any:
+    """Return the value at a dotted path in nested mappings, or None if it is missing."""
     for key in path.split("."):
         document = (document or {}).get(key)
     return document
 
 
-def _is_same_image(deployed: str, now: str) -> bool:
-    """Docker shortens a name, and may add the default tag and the digest."""
+def _is_same_image(deployed: str, actual: str) -> bool:
+    """Tell whether two references mean the same image. Docker shortens names, and may add `:latest` and a digest."""
 
     def short(image: str) -> str:
         name = image.partition("@")[0].removeprefix("index.docker.io/").removeprefix("docker.io/")
         return name.removeprefix("library/").removesuffix(":latest")
 
     digest = deployed.partition("@")[2]
-    return now.partition("@")[2] == digest if digest else short(deployed) == short(now)
+    return actual.partition("@")[2] == digest if digest else short(deployed) == short(actual)
 
 
 def _variables(described: Mapping[str, Any], container: Mapping[str, Any]) -> Iterator[str]:
+    """Yield an entry for each environment variable that was added, removed or changed."""
     deployed = described["environment"]
-    now = dict(line.partition("=")[::2] for line in container.get("Env") or ())
-    # Docker itself reads an env_file, fills in a name without a value, and has its own way to write a fraction.
-    for name in sorted(deployed if "env_file" in described else {*deployed, *now}):
+    actual = dict(line.partition("=")[::2] for line in container.get("Env") or ())
+    # Some variables cannot be compared: Docker itself adds those of an env_file, fills in a name that has no
+    # value, and has its own way of writing a fraction.
+    for name in sorted(deployed if "env_file" in described else {*deployed, *actual}):
         if name in deployed and not isinstance(deployed[name], str | int):
             continue
-        if name not in deployed or name not in now or not stands_for(str(deployed[name]), now[name]):
+        if name not in deployed or name not in actual or not stands_for(str(deployed[name]), actual[name]):
             yield f"variable {name}"
 
 
 def _mounts(described: Mapping[str, Any], container: Mapping[str, Any], volumes: Mapping[str, str]) -> Iterator[str]:
+    """Yield an entry for each mount that was added, removed or changed."""
     deployed = {normpath(mount["target"]): mount for mount in described.get("volumes", ())}
-    now = {normpath(mount["Target"]): mount for mount in container.get("Mounts") or ()}
-    for target in sorted({*deployed, *now}):
-        if target not in deployed or target not in now or not _is_same_mount(deployed[target], now[target], volumes):
+    actual = {normpath(mount["Target"]): mount for mount in container.get("Mounts") or ()}
+    for target in sorted({*deployed, *actual}):
+        if (
+            target not in deployed
+            or target not in actual
+            or not _is_same_mount(deployed[target], actual[target], volumes)
+        ):
             yield f"mount {target}"
 
 
-def _is_same_mount(deployed: Mapping[str, Any], now: Mapping[str, Any], volumes: Mapping[str, str]) -> bool:
-    """The source is unknown for a relative path, and for a volume that an earlier release deployed."""
+def _is_same_mount(deployed: Mapping[str, Any], actual: Mapping[str, Any], volumes: Mapping[str, str]) -> bool:
+    """Tell whether a mount still has the type, source, read-only flag and size that it was deployed with.
+
+    The source is not compared where it is unknown: for a relative path, and for a volume that an earlier release
+    deployed.
+    """
     source = deployed.get("source", "")
     known_source = source if source.startswith("/") or not source else volumes.get(source)
     return bool(
-        deployed["type"] == now.get("Type")
-        and (known_source is None or normpath(known_source) == normpath(now.get("Source", "")))
-        and bool(deployed.get("read_only")) == bool(now.get("ReadOnly"))
-        and (_at(deployed, "tmpfs.size") or 0) == (_at(now, "TmpfsOptions.SizeBytes") or 0)
+        deployed["type"] == actual.get("Type")
+        and (known_source is None or normpath(known_source) == normpath(actual.get("Source", "")))
+        and bool(deployed.get("read_only")) == bool(actual.get("ReadOnly"))
+        and (_at(deployed, "tmpfs.size") or 0) == (_at(actual, "TmpfsOptions.SizeBytes") or 0)
     )
 
 
 def _single_values(described: Mapping[str, Any], spec: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the keys of `_PLAIN` and `_AMOUNTS` whose values were changed."""
     if _at(described, "healthcheck.disable"):
         described = {**described, "healthcheck": {"test": ["NONE"]}}
-    for key, place, default in _PLAIN:
+    for key, spec_path, default in _PLAIN:
         deployed = _at(described, key) or default
         is_split_by_docker = isinstance(default, list) and isinstance(deployed, str)
-        if not is_split_by_docker and not stands_for(deployed, _at(spec, place) or default):
+        if not is_split_by_docker and not stands_for(deployed, _at(spec, spec_path) or default):
             yield key
-    for key, place, default, parser, units in _AMOUNTS:
+    for key, spec_path, default, parser, units in _AMOUNTS:
         amount = parser(str(_at(described, key) or 0)) or default
-        if round(amount * units) != (_at(spec, place) or default * units):
+        if round(amount * units) != (_at(spec, spec_path) or default * units):
             yield key
 
 
 def _lists(
     described: Mapping[str, Any], names: Mapping[str, Any], service: Service
 ) -> Iterator[tuple[str, Iterable[Any], Iterable[Any]]]:
-    """Each key whose order Docker may change, with what was deployed and what is there now."""
+    """Yield each list whose order Docker may change, as its key, the deployed items and the actual items."""
     container = _at(service.spec, _CONTAINER)
     yield "placement", set(_at(described, "deploy.placement.constraints") or ()), set(service.constraints)
     for kind, field in (("secrets", "Secret"), ("configs", "Config")):
-        # An earlier release recorded only the key of one without a name, and Docker put the stack's name in front.
+        # For a secret or config without a name, an earlier release recorded only its key, to which Docker added
+        # the stack's name as a prefix. So the names are compared without that prefix.
         prefix = service.spec["Name"].removesuffix(service.name)
         recorded = [names.get(f"{key} ({kind})", names.get(key, key)) for key in stack_file.sources(described, kind)]
         mounted = [reference[f"{field}Name"] for reference in container.get(f"{field}s") or ()]
-        deployed, now = ({str(name).removeprefix(prefix) for name in side} for side in (recorded, mounted))
-        yield kind, deployed, now
+        deployed, actual = ({str(name).removeprefix(prefix) for name in side} for side in (recorded, mounted))
+        yield kind, deployed, actual
     yield (
         "ports",
         {(port["target"], port.get("published", 0)) for port in described.get("ports", ())},
         {(port["TargetPort"], port.get("PublishedPort", 0)) for port in _at(service.spec, "EndpointSpec.Ports") or ()},
     )
     networks = described.get("networks") or {"default": None}
-    yield (  # by their aliases: Swarm keeps only a network's id
+    yield (  # Networks are compared by their aliases, because Swarm keeps only a network's id.
         "networks",
         [sorted(set(_at(network, "aliases") or ()) - {service.name}) for network in networks.values()],
         [
@@ -181,5 +201,6 @@ def _lists(
 
 
 def _capabilities(names: Iterable[str] | None) -> set[str]:
+    """Return Linux capabilities in one spelling, so that they can be compared."""
     short = {name.upper().removeprefix("CAP_") for name in names or ()}
     return {"ALL"} if "ALL" in short else short

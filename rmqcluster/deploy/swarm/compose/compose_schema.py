@@ -1,7 +1,11 @@
-"""The keys that `docker stack deploy` takes, each with the type of its value. Pure.
+"""The schema of a stack file: the keys that `docker stack deploy` takes, each with the *shape* of its value.
 
-A shape is a function that returns the value as Docker wants it or raises ValueError ("give …"), a list with the shape
-of its items, or a mapping of keys to shapes, in which ANY stands for names that the user chooses.
+`normal_form` checks and converts files by it. A shape is one of these:
+
+- a function that returns the value as Docker wants it, or raises a ValueError whose text says what is allowed;
+- a list that holds the shape of its items;
+- a mapping of keys to shapes, in which ANY stands for names that the user chooses;
+- an `Expanded` or an `Ignored`.
 """
 
 import re
@@ -14,12 +18,12 @@ from rmqcluster.deploy.swarm.compose import short_forms
 from rmqcluster.deploy.swarm.compose.interpolation import piece_of
 
 ANY = "*"
-MEMORY_MIN = 6 * 1024 * 1024  # the engine's
+MEMORY_MIN = 6 * 1024 * 1024  # the lowest memory limit that the engine accepts
 
 
 @dataclass(frozen=True, slots=True)
 class Expanded:
-    """`expand` writes the value's short forms out; the result has `shape`."""
+    """The shape of a value that has short forms: `expand` writes them out, and the result has to match `shape`."""
 
     expand: Callable[[Any], Any]
     shape: Any
@@ -27,12 +31,13 @@ class Expanded:
 
 @dataclass(frozen=True, slots=True)
 class Ignored:
-    """Valid in Compose, without effect on Swarm."""
+    """The shape of a key that is valid in Compose, but has no effect on Swarm. It is dropped with a warning."""
 
     advice: str = "remove it"
 
 
 def text(value: Any) -> str:
+    """Convert a scalar to a string. A boolean becomes `true` or `false`."""
     if isinstance(value, bool):
         return str(value).lower()
     if not isinstance(value, str | int | float):
@@ -41,15 +46,17 @@ def text(value: Any) -> str:
 
 
 def _scalar(value: Any) -> Any:
+    """Keep a number as it is, and convert any other scalar to a string."""
     return value if type(value) in (int, float) else text(value)
 
 
 def _parsed(parser: Callable[[str], Any]) -> Callable[[Any], Any]:
+    """Make a shape of a parser that takes only strings."""
     return lambda value: parser(value.strip() if isinstance(value, str) else str(value))
 
 
-def _choice(*words: str) -> Callable[[Any], Any]:
-    return _parsed(parse.choice(*words))
+def _choice(*choices: str) -> Callable[[Any], Any]:
+    return _parsed(parse.choice(*choices))
 
 
 def _matching(expression: str, allowed: str) -> Callable[[Any], Any]:
@@ -61,14 +68,15 @@ def _integer(value: Any) -> int:
 
 
 def _mode(value: Any) -> int:
-    """Text is octal; a number was converted by YAML."""
-    found = int(value, 8) if isinstance(value, str) and re.fullmatch(r"(0o)?[0-7]{1,5}", value) else value
-    if type(found) is not int or not 0 <= found <= 0o7777:
+    """Convert a file mode. A string is read as octal; a number has been converted by the YAML parser already."""
+    mode = int(value, 8) if isinstance(value, str) and re.fullmatch(r"(0o)?[0-7]{1,5}", value) else value
+    if type(mode) is not int or not 0 <= mode <= 0o7777:
         raise ValueError("a file mode like 0400")
-    return found
+    return mode
 
 
 def _memory(value: Any) -> str:
+    """Check an amount of memory, and rewrite it in bytes unless it is a whole number with a simple unit."""
     size = parse.size(str(value))
     if 0 < size < MEMORY_MIN:
         raise ValueError("at least 6M, with its unit")
@@ -76,12 +84,13 @@ def _memory(value: Any) -> str:
 
 
 def _duration(value: Any) -> str:
+    """Check a duration, and rewrite it in milliseconds unless it is in Docker's notation already."""
     seconds = parse.duration(str(value))
     return str(value) if re.fullmatch(r"(?:[0-9]+(?:ns|us|ms|s|m|h))+", str(value)) else f"{round(seconds * 1000)}ms"
 
 
 def _command(value: Any) -> Any:
-    return [text(one) for one in value] if isinstance(value, list) else text(value)
+    return [text(argument) for argument in value] if isinstance(value, list) else text(value)
 
 
 def _listed(value: Any) -> Any:
@@ -89,18 +98,22 @@ def _listed(value: Any) -> Any:
 
 
 def _every_interface(value: Any) -> None:
+    """Refuse a `host_ip` that names a single interface, which Swarm cannot honour. Any other is dropped."""
     if value not in ("0.0.0.0", "::", "[::]"):  # noqa: S104 - compared, not bound
         raise ValueError("no address: Swarm would publish the port on every interface all the same")
 
 
 def _hosts(value: Any) -> Any:
+    """Convert `extra_hosts`, in any of its forms, to a list of `name:address`."""
     if isinstance(value, dict):
-        return [f"{name}:{one}" for name, addresses in value.items() for one in _listed(addresses)]
-    return [piece_of(one, one.replace("=", ":", 1)) if isinstance(one, str) else one for one in _listed(value)]
+        return [f"{name}:{address}" for name, addresses in value.items() for address in _listed(addresses)]
+    return [
+        piece_of(entry, entry.replace("=", ":", 1)) if isinstance(entry, str) else entry for entry in _listed(value)
+    ]
 
 
 def _external(value: Any) -> Any:
-    """`external: {name: x}` is the older form of `name: x`."""
+    """Convert the older form `external: {name: x}` to `external: true` with `name: x`."""
     if isinstance(value, dict) and isinstance(value.get("external"), dict):
         return {**value, **value["external"], "external": True}
     return value
@@ -154,11 +167,11 @@ _DEPLOY = {
 }
 _PORT = {
     "target": _parsed(parse.port),
-    "published": lambda value: None if value == 0 else _parsed(parse.port)(value),  # 0: Swarm chooses
+    "published": lambda value: None if value == 0 else _parsed(parse.port)(value),  # 0 lets Swarm choose
     "protocol": _choice("tcp", "udp", "sctp"),
     "mode": _choice("host", "ingress"),
     "host_ip": _every_interface,
-    **dict.fromkeys(("name", "app_protocol"), lambda _: None),  # only for the reader
+    **dict.fromkeys(("name", "app_protocol"), lambda _: None),  # these only document the port, and are dropped
 }
 _MOUNT = {
     "type": _choice("volume", "bind", "tmpfs", "npipe", "cluster", "image"),
@@ -191,7 +204,7 @@ SERVICE = {
     "credential_spec": dict.fromkeys(("config", "file", "registry"), text),
     "deploy": _DEPLOY,
     "env_file": Expanded(
-        lambda value: [one if isinstance(one, dict) else {"path": one} for one in _listed(value)],
+        lambda value: [entry if isinstance(entry, dict) else {"path": entry} for entry in _listed(value)],
         [{"path": text, "required": _boolean, "format": _choice("raw")}],
     ),
     "extra_hosts": Expanded(_hosts, [text]),
@@ -213,7 +226,7 @@ SERVICE = {
         },
     ),
     "oom_score_adj": _integer,
-    "ports": Expanded(lambda value: [port for one in _listed(value) for port in short_forms.ports(one)], [_PORT]),
+    "ports": Expanded(lambda value: [port for item in _listed(value) for port in short_forms.ports(item)], [_PORT]),
     "restart": Expanded(short_forms.restart_policy, _DEPLOY["restart_policy"]),
     "stop_grace_period": _duration,
     "ulimits": {
@@ -224,6 +237,7 @@ SERVICE = {
     },
     "volumes": [Expanded(short_forms.mount, _MOUNT)],
 }
+# The keys of any top-level declaration, and of one that can have a driver.
 _DECLARED = {"name": text, "external": _boolean, "labels": _pairs}
 _DRIVEN = {**_DECLARED, "driver": text, "driver_opts": {ANY: _scalar}}
 _NETWORK = {
@@ -241,7 +255,7 @@ STACK = {
     "secrets": {ANY: Expanded(_external, {**_DRIVEN, "file": text, "environment": text, "template_driver": text})},
     "configs": {ANY: Expanded(_external, {**_DECLARED, "file": text, "template_driver": text})},
 }
-# Compose has these keys, and Docker refuses them in a stack.
+# Compose has these keys, but Docker refuses them in a stack. The values say what to use instead.
 INSTEAD = {
     **dict.fromkeys(("cpus", "cpu_quota", "cpu_shares", "cpuset", "pids_limit"), "use deploy.resources"),
     **dict.fromkeys(("mem_limit", "mem_reservation", "memswap_limit"), "use deploy.resources"),
@@ -251,5 +265,5 @@ INSTEAD = {
     "profiles": "set deploy.replicas from a variable",
     "scale": "use deploy.replicas",
 }
-# The version of the file format that brought a key, where that is newer than Docker 20.10 knows.
+# For the keys that Docker 20.10 does not know: the minor version of the file format (3.x) that introduced each.
 SINCE = {"x-cluster-spec": 10, "start_interval": 12, "oom_score_adj": 13}

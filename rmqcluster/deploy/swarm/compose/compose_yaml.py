@@ -1,4 +1,8 @@
-"""YAML as Docker reads it, within limits, and YAML that any version of Docker reads in the same way."""
+"""Reads and writes the YAML of stack files.
+
+It reads YAML as Docker does, within limits on size and depth, and writes YAML that every version of Docker reads in the
+same way.
+"""
 
 import copy
 import functools
@@ -23,17 +27,20 @@ _CHARACTERS_OF_A_VALUE = 100  # a longer text counts as several values
 
 class _Constructor(SafeConstructor):
     def construct_yaml_int(self, node: ScalarNode) -> Any:
-        """To Docker `0400` is octal, as in YAML 1.1."""
+        """Read a number like `0400` as octal, as Docker and YAML 1.1 do."""
         return int(node.value, 8) if re.fullmatch(r"[-+]?0[0-7]+", node.value) else super().construct_yaml_int(node)
 
 
 _Constructor.add_constructor("tag:yaml.org,2002:int", _Constructor.construct_yaml_int)
-for _tag in ("timestamp", "value"):  # a date and a lone = are text
+for _tag in ("timestamp", "value"):  # a date, and a lone =, are read as plain strings
     _Constructor.add_constructor(f"tag:yaml.org,2002:{_tag}", _Constructor.construct_yaml_str)
 
 
 def parse(text: str, where: str) -> Any:
-    """Raises ConfigurationError with the line, but not its content: it may hold a password."""
+    """Parse the text of the file that `where` names.
+
+    Raises ConfigurationError with the number of the faulty line, but not its content, which may hold a password.
+    """
     try:
         return copy.deepcopy(_parsed(text))
     except MarkedYAMLError as error:
@@ -47,11 +54,12 @@ def parse(text: str, where: str) -> Any:
 
 
 class _TooMuch(Exception):
-    pass
+    """The document exceeds a limit, or has an alias whose size cannot be told."""
 
 
 @functools.lru_cache(maxsize=8)
 def _parsed(text: str) -> Any:
+    """Parse the text. The result is cached, so the caller has to copy it."""
     _check_limits(text)
     reader = YAML(typ="safe", pure=True)
     reader.Constructor = _Constructor
@@ -60,40 +68,49 @@ def _parsed(text: str) -> Any:
 
 
 def _check_limits(text: str) -> None:
-    """Before anything is built: a few aliases can stand for more values than any machine holds."""
-    values = 0
-    anchors: dict[str, tuple[int, int]] = {}  # values and depth of what each stands for
-    opened: list[tuple[str, int]] = []  # anchor, and the values before it
-    deepest = [0]  # below the document, and below each open collection
+    """Raise _TooMuch if the document, with its aliases written out, would be too large or too deep.
+
+    This counts the parser's events before anything is built, because a few aliases can stand for more values than any
+    machine can hold.
+    """
+    value_count = 0
+    anchors: dict[str, tuple[int, int]] = {}  # anchor -> number of values and depth of what it stands for
+    open_collections: list[tuple[str, int]] = []  # for each open collection: its anchor, and the count when it began
+    deepest = [0]  # the greatest depth seen so far below the document, and below each open collection
     for event in YAML(typ="safe", pure=True).parse(text):
-        line, depth = event.start_mark.line + 1, 0
+        line = event.start_mark.line + 1
+        depth = 0
         if isinstance(event, events.CollectionStartEvent):
             anchors.pop(event.anchor, None)
-            opened.append((event.anchor, values))
+            open_collections.append((event.anchor, value_count))
             deepest.append(0)
-            values += 1
+            value_count += 1
         elif isinstance(event, events.CollectionEndEvent):
-            (anchor, before), depth = opened.pop(), deepest.pop() + 1
-            anchors[anchor] = values - before, depth
+            anchor, count_before = open_collections.pop()
+            depth = deepest.pop() + 1
+            anchors[anchor] = value_count - count_before, depth
         elif isinstance(event, events.AliasEvent):
             if event.anchor not in anchors:
                 raise _TooMuch(
                     f"line {line}: an alias needs an anchor that is complete above it; put text with a * in quotes"
                 )
-            more, depth = anchors[event.anchor]
-            values += more
+            aliased_count, depth = anchors[event.anchor]
+            value_count += aliased_count
         elif isinstance(event, events.ScalarEvent):
             anchors[event.anchor] = 1 + len(event.value) // _CHARACTERS_OF_A_VALUE, 0
-            values += anchors[event.anchor][0]
+            value_count += anchors[event.anchor][0]
         deepest[-1] = max(deepest[-1], depth)
-        if len(opened) + depth > DEPTH_MAX:
+        if len(open_collections) + depth > DEPTH_MAX:
             raise _TooMuch(f"line {line}: nested deeper than {DEPTH_MAX} levels, which is the limit")
-        if values > VALUES_MAX:
+        if value_count > VALUES_MAX:
             raise _TooMuch(f"line {line}: more than {VALUES_MAX} values with aliases written out, which is the limit")
 
 
 class _Representer(SafeRepresenter):
-    """Values in quotes: in the YAML 1.1 of `docker stack deploy` a bare yes, on or 1:30 is not text."""
+    """Writes every string in quotes, and uses no aliases.
+
+    `docker stack deploy` reads YAML 1.1, in which a bare yes, on or 1:30 is not a string.
+    """
 
     def represent_str(self, data: str) -> ScalarNode:
         return self.represent_scalar("tag:yaml.org,2002:str", data, style='"')
@@ -106,7 +123,7 @@ _Representer.add_representer(str, _Representer.represent_str)
 
 
 def text(stack: dict[str, Any]) -> str:
-    """YAML for `docker stack deploy`, every `$` escaped, as variables are filled in already."""
+    """Return the stack as YAML for `docker stack deploy`. Every `$` is escaped, as variables are filled in already."""
     out = io.StringIO()
     writer = YAML(typ="safe", pure=True)
     writer.Representer = _Representer
@@ -117,10 +134,11 @@ def text(stack: dict[str, Any]) -> str:
 
 
 def _escape(value: Any) -> Any:
+    """Double each `$` in the strings of a nested value, so that Docker does not take it for a variable."""
     if isinstance(value, str):
         return str(value).replace("$", "$$")
     if isinstance(value, list):
-        return [_escape(one) for one in value]
+        return [_escape(item) for item in value]
     if isinstance(value, dict):
-        return {str(key): _escape(one) for key, one in value.items()}
+        return {str(key): _escape(item) for key, item in value.items()}
     return value

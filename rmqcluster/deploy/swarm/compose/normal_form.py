@@ -1,7 +1,10 @@
-"""A stack file in the one form that the rest of the code knows: short forms written out, values typed. Pure.
+"""Validates a stack file, and converts it to the *normal form* that the rest of the code relies on. It does no I/O.
 
-Every section is there. Every service has `environment` and `deploy.labels` as mappings, its networks as a mapping,
-its ports and volumes in the long form. A secret or config that it mounts without options is just its name.
+In the normal form, Compose's short forms are written out and values have their proper types. Every top-level section
+exists. Every service has `environment` and `deploy.labels` as mappings; its networks are a mapping, and its ports and
+volumes are in the long form. A secret or config that it mounts without options is just a name.
+
+A *shape* describes what is allowed at one place of the file: see `compose_schema`.
 """
 
 import re
@@ -15,34 +18,46 @@ from rmqcluster.deploy.swarm.compose.interpolation import Filled, is_secret
 from rmqcluster.errors import ConfigurationError
 
 SECTIONS = ("networks", "volumes", "secrets", "configs")
-OLDEST_FORMAT = 9  # 3.9 has all that our own services need
+OLDEST_FORMAT = 9  # the minor version of the file format: 3.9 has all that our own services need
+# The keys that each item of these lists of a service has to have.
 _NEEDED = {"ports": ("target",), "volumes": ("type", "target"), "secrets": ("source",), "configs": ("source",)}
 
 
 def stack(document: dict[str, Any], where: str, warnings: list[str]) -> dict[str, Any]:
-    """Raises ConfigurationError with the place of what Docker would refuse; `warnings` gets what it would ignore."""
+    """Return a whole stack file in the normal form. `where` names the file in messages.
+
+    Raises ConfigurationError, with the place in the file, for anything that Docker would refuse. Whatever Docker would
+    ignore is appended to `warnings`.
+    """
     walk = _Walk(where, warnings)
-    found = walk.value(document, STACK, "")
-    services = {name: walk.completed(one or {}, f"services.{name}") for name, one in found["services"].items()}
-    sections = {kind: {key: one or {} for key, one in found.get(kind, {}).items()} for kind in SECTIONS}
-    given = re.fullmatch(r"3\.([0-9]{1,2})", found.get("version", ""))
-    version = max(walk.format, int(given[1]) if given else 0)
+    converted = walk.value(document, STACK, "")
+    services = {
+        name: walk.completed(service or {}, f"services.{name}") for name, service in converted["services"].items()
+    }
+    sections = {
+        kind: {key: declaration or {} for key, declaration in converted.get(kind, {}).items()} for kind in SECTIONS
+    }
+    stated_version = re.fullmatch(r"3\.([0-9]{1,2})", converted.get("version", ""))
+    version = max(walk.format, int(stated_version[1]) if stated_version else 0)
     return {"version": f"3.{version}", "services": services, **sections}
 
 
 def service(described: dict[str, Any]) -> dict[str, Any]:
-    """One service alone. Raises ConfigurationError."""
+    """Return a single service in the normal form. Raises ConfigurationError if Docker would refuse it."""
     walk = _Walk("", [])
     return walk.completed(walk.value(described, SERVICE, ""), "")
 
 
 @dataclass
 class _Walk:
-    where: str
+    """One pass over a file, which converts its values and collects warnings."""
+
+    where: str  # the file's name, for messages
     warnings: list[str]
-    format: int = field(default=OLDEST_FORMAT)
+    format: int = field(default=OLDEST_FORMAT)  # the lowest minor version that has all the keys seen so far
 
     def value(self, value: Any, shape: Any, path: str) -> Any:
+        """Check a value against its shape, and return it converted. `path` is its place, such as `services.web`."""
         try:
             if isinstance(shape, Expanded):
                 return self.value(shape.expand(value), shape.shape, path)
@@ -52,56 +67,71 @@ class _Walk:
                 return shape(value)
             if not isinstance(value, list):
                 raise ValueError("a list")
-            items = [self.value(one, shape[0], path) for one in value]
-            return list({repr(one): one for one in items}.values())  # Docker refuses an item that is there twice
+            items = [self.value(item, shape[0], path) for item in value]
+            return list({repr(item): item for item in items}.values())  # Docker refuses an item that is there twice
         except ValueError as allowed:
             raise ConfigurationError(self._refusal(value, path, str(allowed))) from None
 
     def _mapping(self, value: Any, shape: dict[str, Any], path: str) -> dict[str, Any]:
+        """Convert a mapping key by key.
+
+        If the shape has fixed keys, unknown ones are refused, and those that are null, `x-…` or ignored by Swarm are
+        dropped.
+        """
         if not isinstance(value, dict):
             raise ValueError("keys with values")
-        found = {}
-        for name, one in value.items():
+        converted = {}
+        for name, item in value.items():
             key = str(name)
-            place, inner = printable(f"{path}.{key}" if path else key, 200), shape.get(key, shape.get(ANY))
+            item_path = printable(f"{path}.{key}" if path else key, 200)
+            item_shape = shape.get(key, shape.get(ANY))
             if ANY in shape:
-                found[key] = None if one is None else self.value(one, inner, place)
-            elif isinstance(inner, Ignored):
-                self.warnings.append(f"{self.where}: {place}: Swarm ignores it; {inner.advice}")
-            elif inner is None and not key.startswith("x-"):
+                converted[key] = None if item is None else self.value(item, item_shape, item_path)
+            elif isinstance(item_shape, Ignored):
+                self.warnings.append(f"{self.where}: {item_path}: Swarm ignores it; {item_shape.advice}")
+            elif item_shape is None and not key.startswith("x-"):
                 advice = INSTEAD.get(key) or parse.meant(key[:100], sorted(shape)) or "remove it"
-                raise ConfigurationError(f"{self.where}: {place}: Swarm has no such key; {advice}")
-            elif inner is not None and one is not None and (typed := self.value(one, inner, place)) is not None:
-                found[key] = typed
+                raise ConfigurationError(f"{self.where}: {item_path}: Swarm has no such key; {advice}")
+            elif (
+                item_shape is not None
+                and item is not None
+                and (typed_item := self.value(item, item_shape, item_path)) is not None
+            ):
+                converted[key] = typed_item
                 self.format = max(self.format, SINCE.get(key, 0))
-        return found
+        return converted
 
     def _refusal(self, value: Any, path: str, allowed: str) -> str:
+        """Return the message for an invalid value. It names the variables behind the value, and hides secrets."""
         is_shown = isinstance(value, str | int | float) and not is_secret(path, value) and "environment" not in path
         shown = f'"{printable(str(value), 60)}"' if is_shown else "the value"
         texts = value if isinstance(value, list) else [value]
-        if names := [name for one in texts if isinstance(one, Filled) for name in one.variables]:
-            return f"{', '.join(names)}: {shown} is not allowed; give {allowed} (for {path} in {self.where})"
+        if variable_names := [name for text in texts if isinstance(text, Filled) for name in text.variables]:
+            return f"{', '.join(variable_names)}: {shown} is not allowed; give {allowed} (for {path} in {self.where})"
         return f"{self.where}: {path}: {shown} is not allowed; give {allowed}"
 
     def completed(self, service: dict[str, Any], path: str) -> dict[str, Any]:
-        """With the defaults written out."""
+        """Write out the service's defaults, in place, and return it.
+
+        Raises ConfigurationError if a port or a mount lacks a required key.
+        """
         for kind, keys in _NEEDED.items():
-            if missing := [key for one in service.get(kind, ()) for key in keys if key not in one]:
+            if missing := [key for item in service.get(kind, ()) for key in keys if key not in item]:
                 raise ConfigurationError(f"{self.where}: {path}.{kind}: an item has no {missing[0]}; add it")
         deploy = service.setdefault("deploy", {})
-        deploy["labels"] = {key: "" if one is None else one for key, one in deploy.get("labels", {}).items()}
+        deploy["labels"] = {key: "" if value is None else value for key, value in deploy.get("labels", {}).items()}
         service.setdefault("environment", {})
         if "restart" in service:
             deploy.setdefault("restart_policy", service.pop("restart"))
-        # Without a virtual address there is no routing mesh: only the host's own port can work.
-        mode = "host" if deploy.get("endpoint_mode") == "dnsrr" else "ingress"
+        # With dnsrr there is no virtual address and so no routing mesh: only a port of the host itself can work.
+        default_port_mode = "host" if deploy.get("endpoint_mode") == "dnsrr" else "ingress"
         for port in service.get("ports", ()):
             port.setdefault("protocol", "tcp")
-            if "image" in service:  # otherwise it adds to a service of another file, which decides
-                port.setdefault("mode", mode)
+            # A service without an image only extends one of another file, and that one decides the mode.
+            if "image" in service:
+                port.setdefault("mode", default_port_mode)
         for kind in service.keys() & {"secrets", "configs"}:
-            service[kind] = [one["source"] if len(one) == 1 else one for one in service[kind]]
+            service[kind] = [mount["source"] if len(mount) == 1 else mount for mount in service[kind]]
         if "networks" in service:
-            service["networks"] = {key: one or None for key, one in service["networks"].items()}
+            service["networks"] = {key: options or None for key, options in service["networks"].items()}
         return service

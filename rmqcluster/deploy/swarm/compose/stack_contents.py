@@ -1,4 +1,4 @@
-"""The files that a stack names: those of its configs and secrets, and its `env_file`s."""
+"""Reads the files that a stack file refers to: those of its configs and secrets, and its `env_file`s."""
 
 import hashlib
 from collections.abc import Mapping
@@ -11,12 +11,15 @@ from rmqcluster.deploy.swarm.compose.stack_file import Stack
 from rmqcluster.deploy.swarm.compose.stack_label import HASH_DIGITS, slow_hash
 from rmqcluster.errors import ConfigurationError
 
-NAME_MAX = 64  # of a secret or config in Swarm
-BYTES_MAX = {"secrets": 500 * 1024, "configs": 1000 * 1024}  # Swarm's
+NAME_MAX = 64  # the longest name that Swarm allows for a secret or config
+BYTES_MAX = {"secrets": 500 * 1024, "configs": 1000 * 1024}  # Swarm's limits
 
 
 def file_hash(directory: Path, stack: str, kind: str, file: str) -> str:
-    """Raises ConfigurationError for a file that Swarm would not take."""
+    """Return a short hash of the file of a secret or config. A secret gets a slow hash, since the result is public.
+
+    Raises ConfigurationError for a file that Swarm would not take.
+    """
     try:
         content = read_bytes(directory / file, BYTES_MAX[kind])
     except ConfigurationError as error:
@@ -27,42 +30,55 @@ def file_hash(directory: Path, stack: str, kind: str, file: str) -> str:
 
 
 def hashed_name(name: str, digest: str) -> str:
-    """Swarm cannot change a secret or config, so new content needs a new name."""
+    """Append the content's hash to the name of a secret or config, shortening the name if necessary.
+
+    Swarm cannot change a secret or config, so new content needs a new name.
+    """
     if digest in name:
         return name
-    if len(name) + 1 + len(digest) > NAME_MAX:  # what is cut off may be all that tells two apart
+    # The part that is cut off may be all that tells two names apart, so a hash of the whole name replaces it.
+    if len(name) + 1 + len(digest) > NAME_MAX:
         name = f"{name[: NAME_MAX - len(digest) - 6]}_{hashlib.sha256(name.encode()).hexdigest()[:4]}"
     return f"{name}_{digest}"
 
 
 def name_all(stack: Stack, directory: Path, name: str) -> None:
-    """Give each secret and config the name that it has in Swarm. Raises ConfigurationError."""
+    """Give each secret and config, in place, the name that it has in Swarm. `name` is the stack's name.
+
+    Raises ConfigurationError if one of their files cannot be used.
+    """
     for kind in BYTES_MAX:
-        for key, one in stack[kind].items():
-            one.setdefault("name", key if one.get("external") else f"{name}_{key}")
-            if "file" in one:
-                one["name"] = hashed_name(one["name"], file_hash(directory, name, kind, one["file"]))
+        for key, declaration in stack[kind].items():
+            declaration.setdefault("name", key if declaration.get("external") else f"{name}_{key}")
+            if "file" in declaration:
+                declaration["name"] = hashed_name(
+                    declaration["name"], file_hash(directory, name, kind, declaration["file"])
+                )
 
 
 def resolve_environment(
     service: dict[str, Any], directory: Path, variables: Mapping[str, str], warnings: list[str]
 ) -> None:
-    """Write `env_file` and names without a value out, so that a change of theirs shows. Raises ConfigurationError."""
-    found: dict[str, Any] = {}
-    for one in service.pop("env_file", ()):
-        path = directory / one.get("path", "")
-        if one.get("required", True) or path.exists():
-            found |= _env_file(path, warnings)
-    found |= service["environment"]
-    for name, value in found.items():
+    """Write all of a service's variables into its `environment`, so that a change to any of them is noticed.
+
+    This adds the variables of each `env_file`, and takes the value of a name that has none from `variables`. Raises
+    ConfigurationError.
+    """
+    environment: dict[str, Any] = {}
+    for env_file in service.pop("env_file", ()):
+        path = directory / env_file.get("path", "")
+        if env_file.get("required", True) or path.exists():
+            environment |= _env_file(path, warnings)
+    environment |= service["environment"]
+    for name, value in environment.items():
         if value is None and name in variables:
-            found[name] = filled_from(variables[name], [name], is_secret=is_secret(name, variables[name]))
-    service["environment"] = found
+            environment[name] = filled_from(variables[name], [name], is_secret=is_secret(name, variables[name]))
+    service["environment"] = environment
 
 
 def _env_file(path: Path, warnings: list[str]) -> dict[str, str | None]:
-    """As `docker stack deploy` reads it: everything behind the `=` is the value."""
-    found: dict[str, str | None] = {}
+    """Read an `env_file` as `docker stack deploy` does: everything after the `=` is the value, including quotes."""
+    values: dict[str, str | None] = {}
     for number, line in enumerate(read_text(path).split("\n"), 1):
         name, has_value, value = line.lstrip().partition("=")
         if not line.strip() or name.startswith("#"):
@@ -71,5 +87,5 @@ def _env_file(path: Path, warnings: list[str]) -> dict[str, str | None]:
             raise ConfigurationError(f"{path}: line {number}: Docker takes only NAME=value in an env_file; correct it")
         if len(value) > 1 and value[0] == value[-1] and value[0] in "\"'":
             warnings.append(f"{path}: line {number}: in an env_file of a stack, quotes are part of the value")
-        found[name] = value if has_value else None
-    return found
+        values[name] = value if has_value else None
+    return values

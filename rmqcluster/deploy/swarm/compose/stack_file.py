@@ -1,4 +1,8 @@
-"""`compose.yml` as data: read, filled in and normalised; parts of it for `docker stack deploy`; what has changed."""
+"""Reads `compose.yml` into a `Stack`, which is plain nested dicts, and has the basic operations on one.
+
+A file is read, its variables are filled in, and it is brought into the form that `normal_form` describes. Other
+functions merge files, query services, and prepare a stack for `docker stack deploy`.
+"""
 
 from collections.abc import Iterable, Mapping
 from pathlib import Path
@@ -18,108 +22,133 @@ Stack = dict[str, Any]
 
 
 def read(path: Path) -> Stack:
-    """The file as it stands, without the `x-…` that only hold anchors. Raises ConfigurationError with what to do."""
+    """Parse a stack file as it is written, dropping the top-level `x-…` keys, which only hold YAML anchors.
+
+    Raises ConfigurationError, which says what to do.
+    """
     if not path.exists():
-        words = "Run this in the project's directory; rmqcluster init DIR makes one"
-        raise ConfigurationError(f"{path} cannot be read: it does not exist. {words}")
+        advice = "Run this in the project's directory; rmqcluster init DIR makes one"
+        raise ConfigurationError(f"{path} cannot be read: it does not exist. {advice}")
     document = compose_yaml.parse(read_text(path, compose_yaml.BYTES_MAX), str(path))
     if not isinstance(document, dict) or not isinstance(document.get("services"), dict):
         raise ConfigurationError(f"{path} names no services")
-    return {key: one for key, one in document.items() if not str(key).startswith("x-")}
+    return {key: section for key, section in document.items() if not str(key).startswith("x-")}
 
 
 def filled(stack: Stack, variables: Mapping[str, str], where: str, warnings: list[str] | None = None) -> Stack:
-    """The stack with its variables filled in, in the normal form. Raises ConfigurationError.
+    """Return the stack with its variables filled in, in the normal form. `where` names the file in messages.
 
-    `warnings` gets what has no effect.
+    Remarks on what has no effect are appended to `warnings`. Raises ConfigurationError if the file is invalid.
     """
-    said, interpolation = [] if warnings is None else warnings, Interpolation(variables)
-    found = normal_form.stack(interpolation.fill(stack, where), where, said)
-    said += [
+    all_warnings = [] if warnings is None else warnings
+    interpolation = Interpolation(variables)
+    normalised = normal_form.stack(interpolation.fill(stack, where), where, all_warnings)
+    all_warnings += [
         f"{place}: {name} is not set, so it is empty; set it in .env, or write $${name} for the container's own"
         for name, place in interpolation.unset.items()
     ]
-    return found
+    return normalised
 
 
 def fill(text: str, variables: Mapping[str, str], where: str) -> str:
-    """One value. Raises ConfigurationError for a required variable that is missing, and for an invalid one."""
-    found: str = Interpolation(variables).fill(text, where)
-    return found
+    """Fill in the variables of a single value.
+
+    Raises ConfigurationError if a required variable is missing, or a reference is malformed.
+    """
+    expanded: str = Interpolation(variables).fill(text, where)
+    return expanded
 
 
 def merged(stack: Stack, more: Stack) -> Stack:
-    """The stack with another file on top: mappings are merged, and ports, mounts and constraints are added."""
-    found: Stack = _merged(stack, more, "")
+    """Return the stack with the file `more` on top.
+
+    Mappings are merged, and ports, mounts and constraints are added.
+    """
+    combined: Stack = _merged(stack, more, "")
     if "version" in stack and "version" in more:
-        found["version"] = max(stack["version"], more["version"], key=lambda one: (len(one), one))
-    return found
+        combined["version"] = max(stack["version"], more["version"], key=lambda version: (len(version), version))
+    return combined
 
 
-def _merged(mine: Any, other: Any, key: str) -> Any:
-    if isinstance(mine, dict) and isinstance(other, dict):
-        return mine | {name: _merged(mine.get(name), one, name) for name, one in other.items()}
-    if isinstance(mine, list) and isinstance(other, list) and key not in ("command", "entrypoint", "test"):
-        return [*mine, *(one for one in other if one not in mine)]
-    return mine if other is None else other
+def _merged(base: Any, override: Any, key: str) -> Any:
+    """Merge two values that stand under `key`. Lists are joined, unless they are command lines."""
+    if isinstance(base, dict) and isinstance(override, dict):
+        return base | {name: _merged(base.get(name), item, name) for name, item in override.items()}
+    if isinstance(base, list) and isinstance(override, list) and key not in ("command", "entrypoint", "test"):
+        return [*base, *(item for item in override if item not in base)]
+    return base if override is None else override
 
 
 def part(stack: Stack, services: Iterable[str]) -> Stack:
-    """The stack with these services alone; whatever else it declares stays, so that names mean the same.
+    """Return the stack with only these services. All its other declarations stay, so that names keep their meaning.
 
-    `docker stack deploy` without `--prune` leaves services alone that a file does not name.
+    Deploying such a part is safe: without `--prune`, `docker stack deploy` leaves alone the services that a file does
+    not name.
     """
     wanted = set(services)
-    return {**stack, "services": {name: one for name, one in stack["services"].items() if name in wanted}}
+    return {**stack, "services": {name: service for name, service in stack["services"].items() if name in wanted}}
 
 
 def role(service: Mapping[str, Any]) -> str:
-    """`broker`, `redis`, `postgres`, `scheduler` or `worker`; "" for a service of the user's own."""
+    """Return the service's role label, or "" for a service of the user's own.
+
+    The roles are `broker`, `redis`, `postgres`, `scheduler`, `worker` and `proxy`.
+    """
     return str(service.get("deploy", {}).get("labels", {}).get(ROLE_LABEL, ""))
 
 
 def brokers(stack: Stack) -> list[str]:
-    """The services that are members of the cluster, in order."""
-    return sorted(name for name, one in stack["services"].items() if role(one) == BROKER_ROLE)
+    """Return the names of the services that are members of the cluster, in order."""
+    return sorted(name for name, service in stack["services"].items() if role(service) == BROKER_ROLE)
 
 
 def expected_tasks(service: Mapping[str, Any]) -> int | None:
-    """How many keep running; None where the file does not say: a global service, a job, one that may end."""
+    """Return how many containers of the service should keep running.
+
+    Returns None where the file does not tell: for a global service, a job, or a service that is allowed to end.
+    """
     deploy = service.get("deploy", {})
     may_end = deploy.get("restart_policy", {}).get("condition", "any") != "any"
     return None if may_end or deploy.get("mode", "replicated") != "replicated" else int(deploy.get("replicas", 1))
 
 
 def sources(service: Mapping[str, Any], kind: str) -> list[str]:
-    """Keys of the secrets, configs, networks or named volumes that a service uses."""
-    used = service.get(kind, ())
+    """Return the keys of the secrets, configs, networks or named volumes (by `kind`) that a service uses."""
+    references = service.get(kind, ())
     if kind == "volumes":
-        return [one["source"] for one in used if one["type"] == "volume" and one.get("source")]
-    return [one["source"] if isinstance(one, dict) else one for one in used]
+        return [
+            reference["source"] for reference in references if reference["type"] == "volume" and reference.get("source")
+        ]
+    return [reference["source"] if isinstance(reference, dict) else reference for reference in references]
 
 
 def marked(stack: Stack) -> Stack:
-    """The stack with each service's description as a label, for `differences` at the next deployment."""
+    """Return the stack with each service's description added as a label, which the next deployment compares against."""
     services = {}
     for name, service in stack["services"].items():
         deploy = service.get("deploy") or {}
-        labels = {key: "" if one is None else one for key, one in short_forms.pairs(deploy.get("labels", {})).items()}
+        labels = {
+            key: "" if value is None else value for key, value in short_forms.pairs(deploy.get("labels", {})).items()
+        }
         labels[RENDERED_LABEL] = stack_label.label(described(stack, name))
         services[name] = {**service, "deploy": {**deploy, "labels": labels}}
     return {**stack, "services": services}
 
 
 def absolute(stack: Stack, directory: Path) -> Stack:
-    """The stack with absolute paths for the files of its configs and secrets, and for its bind mounts."""
+    """Return the stack with absolute paths for the files of its configs and secrets, and for its bind mounts."""
 
-    def whole(one: dict[str, Any], key: str) -> dict[str, Any]:
-        return {**one, key: str(directory / Path(one[key]).expanduser())} if key in one else one
+    def with_absolute_path(entry: dict[str, Any], key: str) -> dict[str, Any]:
+        return {**entry, key: str(directory / Path(entry[key]).expanduser())} if key in entry else entry
 
-    found = dict(stack)
+    result = dict(stack)
     for kind in stack.keys() & {"configs", "secrets"}:
-        found[kind] = {key: whole(one, "file") for key, one in stack[kind].items()}
-    found["services"] = {name: dict(one) for name, one in stack["services"].items()}
-    for service in found["services"].values():
+        result[kind] = {key: with_absolute_path(declaration, "file") for key, declaration in stack[kind].items()}
+    result["services"] = {name: dict(original) for name, original in stack["services"].items()}
+    for service in result["services"].values():
         if "volumes" in service:
-            service["volumes"] = [whole(one, "source") if one["type"] == "bind" else one for one in service["volumes"]]
-    return found
+            service["volumes"] = [
+                with_absolute_path(mount, "source") if mount["type"] == "bind" else mount
+                for mount in service["volumes"]
+            ]
+    return result

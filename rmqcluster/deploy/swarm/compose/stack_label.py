@@ -1,4 +1,8 @@
-"""What a service was deployed from, kept as its label, and what has changed since. Pure; no secret gets into either."""
+"""Records in a label what a service was deployed from, and finds what a new deployment would change.
+
+A service's *description* is its part of the stack file, plus an entry `names` that resolves its secrets, configs and
+networks. The label holds that as JSON. No secret gets into the label or the differences. The module does no I/O.
+"""
 
 import functools
 import hashlib
@@ -17,14 +21,18 @@ from rmqcluster.errors import ConfigurationError
 
 RENDERED_LABEL = "rmqcluster.rendered"
 HASH_DIGITS = 12
-# The key of the stack's network in compose.yml, and in the label where the network itself has another name.
-_NETWORK_KEY, _NEUTRAL_KEY = "fog-network", "(stack)"
-_MASK = re.compile(r"\(secret [0-9a-f]+\)")
-_NAMED_VALUES = ("environment", "labels", "options")
+# The stack's network has the first key in compose.yml. If the network itself has another name, the label uses the
+# second key instead.
+_NETWORK_KEY = "fog-network"
+_NEUTRAL_KEY = "(stack)"
+_MASK = re.compile(r"\(secret [0-9a-f]+\)")  # what a label has in place of a secret value
+_NAMED_VALUES = ("environment", "labels", "options")  # mappings in which a key's name may mark a secret
 _PORT_DEFAULTS = (("protocol", "tcp"), ("mode", "ingress"))
 
 
 class NoValue(Enum):
+    """Stands for a side of a `ServiceChange` that has no value to show."""
+
     NOT_SET = "not set"
     HIDDEN = "(secret)"
 
@@ -33,7 +41,11 @@ NOT_SET = NoValue.NOT_SET
 
 
 class ServiceChange(NamedTuple):
-    """Of two lists it has the items that are in only one of them; all items if only their order differs."""
+    """One difference between a service's deployed description and the wanted one.
+
+    For two lists, `before` and `after` hold only the items that the other list lacks, or all items if only the order
+    differs.
+    """
 
     key: str  # a path such as `environment.REDIS_HOST`
     before: Any
@@ -44,115 +56,144 @@ class ServiceChange(NamedTuple):
 
 
 def shown(value: Any) -> str:
-    """One side of a difference as text."""
-    return value.value if isinstance(value, NoValue) else value if isinstance(value, str) else _as_json(value)
+    """Format one side of a `ServiceChange` as text."""
+    if isinstance(value, NoValue):
+        return value.value
+    return value if isinstance(value, str) else _as_json(value)
 
 
 @functools.lru_cache(maxsize=256)
 def slow_hash(stack: str, value: bytes) -> str:
-    """Part of a public name: too slow to guess a weak password from it."""
+    """Return a short hash of a secret, for use in a public name.
+
+    It is slow to compute on purpose, so that a weak password cannot be guessed from it.
+    """
     return hashlib.scrypt(value, salt=f"rmqcluster {stack}".encode(), n=2**14, r=8, p=1).hex()[:HASH_DIGITS]
 
 
 def described(stack: Mapping[str, Any], name: str) -> dict[str, Any]:
-    """A service with its secrets, configs and networks resolved: new content only shows as a new name.
+    """Return the description of a service: its part of the stack, plus `names` for all that it refers to.
 
-    A network is included completely: Swarm cannot change one.
+    `names` maps the key of each secret and config to its name in Swarm, because new content shows only as a new name.
+    For a network it has the whole declaration, because Swarm cannot change a network.
     """
     service = stack["services"][name]
     names: dict[str, Any] = {}
     for kind in ("networks", "configs", "secrets"):
-        found = {}
-        for one in service.get(kind) or ():
-            key = one["source"] if isinstance(one, dict) else one
+        names_of_kind = {}
+        for reference in service.get(kind) or ():
+            key = reference["source"] if isinstance(reference, dict) else reference
             declared = stack.get(kind, {}).get(key) or {}
-            found[f"{key} ({kind})" if key in names else key] = (
-                declared if kind == "networks" else declared.get("name", key)
-            )
-        names |= found
+            unique_key = f"{key} ({kind})" if key in names else key  # another kind may have the same key
+            names_of_kind[unique_key] = declared if kind == "networks" else declared.get("name", key)
+        names |= names_of_kind
     return {**service, "names": names}
 
 
 def label(service: Mapping[str, Any]) -> str:
-    """Of a described service; secrets are replaced by their hashes."""
-    found = _masked(dict(service))
-    if found["names"].get(_NETWORK_KEY, {}).get("name", _NETWORK_KEY) != _NETWORK_KEY:
-        found = _with_network_key(found, _NETWORK_KEY, _NEUTRAL_KEY)
-    return _as_json(found)
+    """Return the text of the label for a service's description, with secret values replaced by their hashes."""
+    masked = _masked(dict(service))
+    if masked["names"].get(_NETWORK_KEY, {}).get("name", _NETWORK_KEY) != _NETWORK_KEY:
+        masked = _with_network_key(masked, _NETWORK_KEY, _NEUTRAL_KEY)
+    return _as_json(masked)
 
 
 def stands_for(recorded: Any, value: Any) -> bool:
-    """Is this part of a label the value, or the hash that hides it?"""
+    """Tell whether `recorded`, a part of a label, is this value or the hash that hides it."""
     if isinstance(recorded, list) and isinstance(value, list):
         return len(recorded) == len(value) and all(map(stands_for, recorded, value))
     return bool(recorded == (_mask(value) if _MASK.fullmatch(str(recorded)) else value))
 
 
 def signs_nothing(found: str | None) -> bool:
-    """Is this the label of a member from before records in Redis were signed? It has none of the later settings."""
-    later = ("REDIS_USER", "RMQCLUSTER_HTTP_HOSTS", "RMQCLUSTER_SIZE")
-    return found is not None and not any(f'"{name}":' in found for name in later)
+    """Tell whether `found`, a member's label, is from a release that did not yet sign its records in Redis.
+
+    Such a label is recognised by having none of the settings that came later.
+    """
+    later_settings = ("REDIS_USER", "RMQCLUSTER_HTTP_HOSTS", "RMQCLUSTER_SIZE")
+    return found is not None and not any(f'"{name}":' in found for name in later_settings)
 
 
 def differences(
     service: Mapping[str, Any], label: str | None, secrets: Collection[str] = ()
 ) -> list[ServiceChange] | None:
-    """What would change in a running service; [] for nothing, None if unknown.
+    """Compare a service's wanted description with its label, and return what a deployment would change.
 
-    Labels of earlier releases hold secrets as they are: no value is shown that has one of `secrets` in it.
+    Returns None if the label is missing or unreadable. Secret values are hidden in the result. So is any value that
+    contains one of `secrets`, because the labels of earlier releases hold secrets in plain text.
     """
     try:
-        before = parse_json(label or "")
+        deployed = parse_json(label or "")
     except ValueError:
         return None
-    if isinstance(before, dict):
-        before = _comparable(_with_network_key(before, _NEUTRAL_KEY, _NETWORK_KEY))
-    now = _comparable(dict(service))
-    old, old_masked = dict(_flat(before)), dict(_flat(_masked(before)))
-    new, new_masked = dict(_flat(now)), dict(_flat(_masked(now)))
-    changed = []
+    if isinstance(deployed, dict):
+        deployed = _comparable(_with_network_key(deployed, _NEUTRAL_KEY, _NETWORK_KEY))
+    wanted = _comparable(dict(service))
+    old = dict(_flat(deployed))
+    old_masked = dict(_flat(_masked(deployed)))
+    new = dict(_flat(wanted))
+    new_masked = dict(_flat(_masked(wanted)))
+    changes = []
     for key in sorted(old.keys() | new.keys()):
-        was, will = old_masked.get(key, NOT_SET), new_masked.get(key, NOT_SET)
-        if was == will or old.get(key, NOT_SET) == new.get(key, NOT_SET):
+        before = old_masked.get(key, NOT_SET)
+        after = new_masked.get(key, NOT_SET)
+        if before == after or old.get(key, NOT_SET) == new.get(key, NOT_SET):
             continue
-        sides = [_as_json(side) for side in (was, will) if side is not NOT_SET]
-        if any(_MASK.search(side) or any(one and _as_json(one)[1:-1] in side for one in secrets) for side in sides):
-            was, will = (side if side is NOT_SET else NoValue.HIDDEN for side in (was, will))
-        elif isinstance(was, list) and isinstance(will, list):
-            gone, added = [item for item in was if item not in will], [item for item in will if item not in was]
-            was, will = (gone, added) if gone or added else (was, will)
-        changed.append(ServiceChange(key, was, will))
-    return changed
+        sides = [_as_json(side) for side in (before, after) if side is not NOT_SET]
+        if any(_has_secret(side, secrets) for side in sides):
+            before, after = (side if side is NOT_SET else NoValue.HIDDEN for side in (before, after))
+        elif isinstance(before, list) and isinstance(after, list):
+            removed = [item for item in before if item not in after]
+            added = [item for item in after if item not in before]
+            before, after = (removed, added) if removed or added else (before, after)
+        changes.append(ServiceChange(key, before, after))
+    return changes
+
+
+def _has_secret(json_text: str, secrets: Collection[str]) -> bool:
+    """Tell whether JSON text contains a masked value, or one of the secrets as JSON would spell it."""
+    return bool(_MASK.search(json_text)) or any(secret and _as_json(secret)[1:-1] in json_text for secret in secrets)
 
 
 def with_login_in_health_check(service: dict[str, Any]) -> dict[str, Any]:
-    """PostgreSQL logs a FATAL whenever `pg_isready` asks as a user, or for a database, that it does not have."""
-    test, given = service.get("healthcheck", {}).get("test"), service["environment"]
+    """Return PostgreSQL's service with its user and database added to the shipped health check.
+
+    Without them, PostgreSQL logs a FATAL each time that `pg_isready` asks as a user, or for a database, that does not
+    exist. Any other health check is left as it is.
+    """
+    test = service.get("healthcheck", {}).get("test")
+    environment = service["environment"]
     shipped = ["CMD", "pg_isready", "-q", "-h", "127.0.0.1"]
-    if test not in (shipped, [*shipped, "-t", "25"]) or not (given.get("POSTGRES_USER") and given.get("POSTGRES_DB")):
+    if test not in (shipped, [*shipped, "-t", "25"]) or not (
+        environment.get("POSTGRES_USER") and environment.get("POSTGRES_DB")
+    ):
         return service
-    login = ["-U", str(given["POSTGRES_USER"]), "-d", str(given["POSTGRES_DB"])]
+    login = ["-U", str(environment["POSTGRES_USER"]), "-d", str(environment["POSTGRES_DB"])]
     return {**service, "healthcheck": {**service["healthcheck"], "test": [*test, *login]}}
 
 
 def _comparable(description: dict[str, Any]) -> dict[str, Any]:
-    """In today's form, whichever release wrote it, and without what is only a default."""
-    service = {key: one for key, one in description.items() if key != "names"}
+    """Bring a description into today's form, whichever release wrote it, so that mere defaults make no difference."""
+    service = {key: value for key, value in description.items() if key != "names"}
     with suppress(ConfigurationError):  # what Docker would refuse is compared as it is
         service = with_login_in_health_check(normal_form.service(service))
         if service["deploy"]["labels"].get(ROLE_LABEL) == BROKER_ROLE:
             service["environment"].setdefault("RMQCLUSTER_SIZE", DEFAULT_SIZE)
         service["environment"] = {
-            key: str(one) if isinstance(one, int | float) else one for key, one in service["environment"].items()
+            key: str(value) if isinstance(value, int | float) else value
+            for key, value in service["environment"].items()
         }
         ports = service.get("ports", ())
         service["ports"] = [dict(pair for pair in port.items() if pair not in _PORT_DEFAULTS) for port in ports]
-    return {key: one for key, one in {**service, "names": description.get("names")}.items() if one not in (None, {})}
+    return {
+        key: value for key, value in {**service, "names": description.get("names")}.items() if value not in (None, {})
+    }
 
 
 def _with_network_key(description: dict[str, Any], old: str, new: str) -> dict[str, Any]:
+    """Return the description with the network's key renamed from `old` to `new`."""
     renamed = {
-        part: {new if key == old else key: one for key, one in description[part].items()}
+        part: {new if key == old else key: value for key, value in description[part].items()}
         for part in ("networks", "names")
         if isinstance(description.get(part), dict)
     }
@@ -160,11 +201,16 @@ def _with_network_key(description: dict[str, Any], old: str, new: str) -> dict[s
 
 
 def _masked(value: Any, name: str = "", *, is_named: bool = False) -> Any:
+    """Return a copy of a nested value, with each secret replaced by its hash.
+
+    `name` is the key that holds the value. With `is_named`, that key is the name of a variable, label or option, and
+    may itself mark the value as a secret.
+    """
     if isinstance(value, dict):
-        named = name in _NAMED_VALUES
-        return {key: _masked(one, str(key), is_named=named) for key, one in value.items()}
+        has_named_values = name in _NAMED_VALUES
+        return {key: _masked(item, str(key), is_named=has_named_values) for key, item in value.items()}
     if isinstance(value, list):
-        return [_masked(one) for one in value]
+        return [_masked(item) for item in value]
     if value in (None, "") or _MASK.fullmatch(str(value)) or not is_secret(name if is_named else "", value):
         return value
     return _mask(value)
@@ -179,9 +225,9 @@ def _as_json(value: Any) -> str:
 
 
 def _flat(value: Any, path: str = "") -> Iterator[tuple[str, Any]]:
-    """`a.b.c` -> value; lists as a whole, since the order means something."""
+    """Yield the leaves of nested mappings with their dotted paths. A list is one leaf, since its order matters."""
     if isinstance(value, dict) and (value or path == "deploy.labels"):
-        for key, one in value.items():
-            yield from _flat(one, f"{path}.{key}" if path else str(key))
+        for key, item in value.items():
+            yield from _flat(item, f"{path}.{key}" if path else str(key))
     else:
         yield path, value
