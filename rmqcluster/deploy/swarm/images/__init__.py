@@ -1,1 +1,1 @@
-"""Which images the stack runs, what is in them, and what they are built from."""
+"""Chooses the images that the stack runs, inspects them, and gathers the files that they are built from."""

@@ -1,4 +1,8 @@
-"""The files that the image of the user's functions is built from."""
+"""Gathers the user's task code and requirements, as the Docker build contexts for the workers' image.
+
+`app_image` builds from them. The stack's own files and secrets are left out. A `Project` is the stack's directory with
+its variables, while a `Pyproject` is the user's `pyproject.toml`.
+"""
 
 import os
 import re
@@ -18,8 +22,8 @@ from rmqcluster.errors import ConfigurationError
 from rmqcluster.tasks.application import app_code, app_env, app_files, app_modules, app_project
 from rmqcluster.tasks.application.app_project import Pyproject
 
-Context = Mapping[str, Path | bytes]  # by path in the build context
-# What `Tasks` needs of the extra; migrations are the scheduler's.
+Context = Mapping[str, Path | bytes]  # path in the build context -> a file on this host, or its content
+# These are the packages of the `tasks` extra that the `Tasks` client needs. Only the scheduler runs migrations.
 TASKS_EXTRA = ("cronsim>=2.5", "psycopg[binary]>=3.2", "psycopg-pool>=3.2", "tzdata")
 _CONSTRAINTS = "-c file://"
 _FIND_LINKS = re.compile(r"^(-f|--find-links)[\s=]*")
@@ -27,104 +31,132 @@ _LOOKS_LOCAL = re.compile(r"^\.|/|\.(whl|zip|gz)$")
 
 
 def source(project: Project) -> Path:
-    """Raises ConfigurationError."""
-    found = (project.directory / project.variables.get(APP_FROM, "")).resolve()
-    if not found.is_dir():
+    """Return the directory with the user's code.
+
+    Raises ConfigurationError if it does not exist, or if it lies within the directory of the task secrets.
+    """
+    code_directory = (project.directory / project.variables.get(APP_FROM, "")).resolve()
+    if not code_directory.is_dir():
         advice = f"Copy the code there, or name its directory:  {Command('app MODULE --from DIR')}"
-        raise ConfigurationError(f"{APP_FROM}: there is no directory {printable(str(found), 400)}. {advice}")
+        raise ConfigurationError(f"{APP_FROM}: there is no directory {printable(str(code_directory), 400)}. {advice}")
     if secrets := project.variables.get(SECRETS):
-        app_files.check_apart(found, project.directory / secrets)
-    return found
+        app_files.check_apart(code_directory, project.directory / secrets)
+    return code_directory
 
 
 def django_project(
     project: Project, typed_source: str | None, typed_env_file: str | None, environ: Mapping[str, str], say: Say
 ) -> tuple[str, ...]:
-    """In place of modules that were not named. Raises WrongArgument and ConfigurationError.
+    """Return the modules to deploy if the user has named none, which are those of a Django project.
 
-    The settings of the last time win over those of the shell and of manage.py, which are usually for development.
+    `typed_source` and `typed_env_file` are options from the command line. The settings module that was deployed last
+    time wins over that of the shell and of manage.py, which are usually meant for development. Raises WrongArgument or
+    ConfigurationError.
     """
-    typed = {name: value for name, value in {APP_FROM: typed_source, ENV_FILE: typed_env_file}.items() if value}
-    variables = {**project.variables, **typed}
+    overrides = {name: value for name, value in {APP_FROM: typed_source, ENV_FILE: typed_env_file}.items() if value}
+    variables = {**project.variables, **overrides}
     env_file = worker_wiring.env_file(variables, project.directory)
-    earlier = {app_modules.SETTINGS_VARIABLE: app_modules.settings_in(variables.get(APP, "").replace(",", " ").split())}
-    top = project.directory / variables.get(APP_FROM, "")
-    of_file = app_env.read(env_file) if env_file else {}
-    modules = app_modules.chosen((), top, of_file, earlier, environ)
-    settings, of_shell = app_modules.settings_in(modules), environ.get(app_modules.SETTINGS_VARIABLE)
+    deployed_modules = variables.get(APP, "").replace(",", " ").split()
+    deployed_settings = {app_modules.SETTINGS_VARIABLE: app_modules.settings_in(deployed_modules)}
+    code_directory = project.directory / variables.get(APP_FROM, "")
+    file_variables = app_env.read(env_file) if env_file else {}
+    modules = app_modules.chosen((), code_directory, file_variables, deployed_settings, environ)
+    settings = app_modules.settings_in(modules)
+    shell_settings = environ.get(app_modules.SETTINGS_VARIABLE)
     say(f"Django's settings: {settings}")
-    if of_shell and of_shell != settings and not of_file.get(app_modules.SETTINGS_VARIABLE):
-        switch = Command.naming("app", parse.DJANGO_PREFIX + of_shell)
-        say(f"the stack keeps them, although your shell names others. To deploy those:  {switch}")
+    if shell_settings and shell_settings != settings and not file_variables.get(app_modules.SETTINGS_VARIABLE):
+        switch_command = Command.naming("app", parse.DJANGO_PREFIX + shell_settings)
+        say(f"the stack keeps them, although your shell names others. To deploy those:  {switch_command}")
     return modules
 
 
 @dataclass(frozen=True, slots=True)
 class AppSources:
+    """All that the workers' image is built from."""
+
     code: Context
-    lines: Sequence[str]  # of requirements.txt
+    lines: Sequence[str]  # the lines of requirements.txt
     pyproject: Pyproject | None
-    requirements: Callable[[Sequence[str]], Context]  # for installing such lines
+    requirements: Callable[[Sequence[str]], Context]  # returns the build context for installing such lines
 
     def of_src(self) -> Context:
-        """In place of a project that does not build."""
-        top = f"code/{app_project.SOURCES}/"
-        return {f"project/{name.removeprefix(top)}": file for name, file in self.code.items() if name.startswith(top)}
+        """Return the files below `src` as if they were the installed project, for a project that is not built."""
+        prefix = f"code/{app_project.SOURCES}/"
+        return {
+            f"project/{name.removeprefix(prefix)}": file for name, file in self.code.items() if name.startswith(prefix)
+        }
 
 
 def gather(project: Project, say: Say) -> AppSources:
-    """Says what is left out. Raises ConfigurationError."""
-    top = source(project)
-    modules, excluded = project.variables.get(APP, "").replace(",", " ").split(), [*_of_stack(project), *_private(top)]
-    selected = app_code.select(top, modules, excluded)
+    """Select the user's code and read its requirements, printing what is left out. Raises ConfigurationError."""
+    code_directory = source(project)
+    modules = project.variables.get(APP, "").replace(",", " ").split()
+    excluded = [*_of_stack(project), *_private(code_directory)]
+    selected = app_code.select(code_directory, modules, excluded)
     if env_file := project.variables.get(ENV_FILE):
-        app_env.check_left_out(project.directory / env_file, top, selected.files)
+        app_env.check_left_out(project.directory / env_file, code_directory, selected.files)
     for note in selected.notes:
         say(note)
-    lines = app_files.requirements(top)
-    if not any("--hash" in line for line in lines):  # a file with hashes lists all that its extras need
-        lines = app_files.requirements(top, TASKS_EXTRA)
+    lines = app_files.requirements(code_directory)
+    if not any("--hash" in line for line in lines):  # a file with hashes already lists all that its extras need
+        lines = app_files.requirements(code_directory, TASKS_EXTRA)
     files = selected.files
-    local = [path for line in lines for path in _local_paths(line) if os.path.lexists(top / path)]
-    # pip needs what a line names, even if .dockerignore keeps it out of the code.
-    if lacking := [path for path in local if not any(file.is_relative_to(path) for file in files)]:
-        files = app_code.select(top, modules, excluded, lacking).files
-    code = {f"code/{one}": top / one for one in selected.files}
-    pyproject = app_project.read(top, selected.files, modules, lines, say)
-    return AppSources(code, lines, pyproject, partial(_requirements, top, files))
+    local_paths = [path for line in lines for path in _local_paths(line) if os.path.lexists(code_directory / path)]
+    # pip needs each local path that a requirement names, even if .dockerignore keeps it out of the code.
+    if missing_paths := [path for path in local_paths if not any(file.is_relative_to(path) for file in files)]:
+        files = app_code.select(code_directory, modules, excluded, missing_paths).files
+    code = {f"code/{file}": code_directory / file for file in selected.files}
+    pyproject = app_project.read(code_directory, selected.files, modules, lines, say)
+    return AppSources(code, lines, pyproject, partial(_requirements, code_directory, files))
 
 
 def _of_stack(project: Project) -> Iterator[Path]:
-    """The stack's directory may be the code's, or in it."""
-    here, variables = project.directory, project.variables
-    yield from (dotenv(here, variables), here / "tls", *here.glob("*.zip"))  # backups, even damaged ones
-    yield from (here / name for name in directory.names())
+    """Yield the stack's own files and secrets, which must stay out of the image.
+
+    The stack's directory may be the code's directory, or inside it.
+    """
+    stack_directory = project.directory
+    variables = project.variables
+    # Any zip file counts as a backup, so that a damaged backup is left out too.
+    yield from (dotenv(stack_directory, variables), stack_directory / "tls", *stack_directory.glob("*.zip"))
+    yield from (stack_directory / name for name in directory.names())
     yield from (
-        here / variables[name] for name in (SECRETS, ENV_FILE, "TLS_KEY", "TLS_PUBLIC_KEY") if variables.get(name)
+        stack_directory / variables[name]
+        for name in (SECRETS, ENV_FILE, "TLS_KEY", "TLS_PUBLIC_KEY")
+        if variables.get(name)
     )
     yield from project.private_files()
 
 
-def _private(top: Path) -> Iterator[Path]:
-    """requirements.txt may have the password of an index."""
-    yield top / app_files.REQUIREMENTS
-    if not any(top.glob("tls/*.py")):
-        yield top / "tls"
+def _private(code_directory: Path) -> Iterator[Path]:
+    """Yield the paths in the code's directory that may hold secrets.
+
+    requirements.txt may have the password of a package index, and `tls` has keys unless it is a Python package.
+    """
+    yield code_directory / app_files.REQUIREMENTS
+    if not any(code_directory.glob("tls/*.py")):
+        yield code_directory / "tls"
 
 
-def _requirements(top: Path, files: Iterable[Path], lines: Sequence[str]) -> Context:
-    """Only the files that the lines name, so that an edit of the code installs nothing again."""
-    found: dict[str, Path | bytes] = {}
-    kept = []
+def _requirements(code_directory: Path, files: Iterable[Path], lines: Sequence[str]) -> Context:
+    """Return the build context for installing these lines of requirements.
+
+    It has only the files that the lines name, so that an edit of the other code does not install anything again.
+    """
+    context: dict[str, Path | bytes] = {}
+    rewritten_lines = []
     for number, line in enumerate(lines):
         if line.startswith(_CONSTRAINTS):
-            found[f"lists/constraints-{number}.txt"] = Path(unquote(line.removeprefix(_CONSTRAINTS)))
-        kept.append(f"-c constraints-{number}.txt" if line.startswith(_CONSTRAINTS) else line)
-    local = [path for line in kept for path in _local_paths(line)]
-    found |= {f"project/{one}": top / one for one in files if any(map(one.is_relative_to, local))}
-    return {**found, "lists/requirements.txt": "".join(f"{line}\n" for line in kept).encode()}
+            context[f"lists/constraints-{number}.txt"] = Path(unquote(line.removeprefix(_CONSTRAINTS)))
+        rewritten_lines.append(f"-c constraints-{number}.txt" if line.startswith(_CONSTRAINTS) else line)
+    local_paths = [path for line in rewritten_lines for path in _local_paths(line)]
+    context |= {
+        f"project/{file}": code_directory / file for file in files if any(map(file.is_relative_to, local_paths))
+    }
+    return {**context, "lists/requirements.txt": "".join(f"{line}\n" for line in rewritten_lines).encode()}
 
 
 def _local_paths(line: str) -> list[Path]:
-    words = re.split(r"[\s;\[@]+", _FIND_LINKS.sub("./", line.replace("file:", "")))
-    return [Path(unquote(word.strip("\"'"))) for word in words if _LOOKS_LOCAL.search(word)]
+    """Return those words of a requirement that look like local paths. They need not exist."""
+    tokens = re.split(r"[\s;\[@]+", _FIND_LINKS.sub("./", line.replace("file:", "")))
+    return [Path(unquote(token.strip("\"'"))) for token in tokens if _LOOKS_LOCAL.search(token)]

@@ -1,6 +1,9 @@
-"""What is in an image, and whether the stack's volumes can be handed to it.
+"""Inspects images and volumes, to find out whether a new image can take over the stack's data.
 
-A manager may lack the image that a service runs, so each service carries the facts of its image in a label.
+The facts come from short-lived containers on this host, and `image_changes` judges them. A manager may lack the image
+that a service runs, so each service also carries the facts about its image in a label.
+
+Where a function takes both `name` and `stack`, they are the stack's name and its normalised file.
 """
 
 import json
@@ -25,17 +28,22 @@ from rmqcluster.deploy.swarm.images.image_changes import ImageFacts as ImageFact
 from rmqcluster.deploy.swarm.project import preflight
 from rmqcluster.deploy.swarm.project.wanted import Project
 
-FACTS_LABEL, VERSION_LABEL = "rmqcluster.image-facts", "rmqcluster.rabbitmq-version"  # on services
-STANDIN_LABEL = "rmqcluster.made-from"  # by scripts/images.sh; images built on a stand-in inherit it
-BASE_LABEL, NAMED_LABEL = "rmqcluster.base", "rmqcluster.base-was-named"  # by the Dockerfile
+FACTS_LABEL = "rmqcluster.image-facts"  # on services
+VERSION_LABEL = "rmqcluster.rabbitmq-version"  # on services
+STANDIN_LABEL = "rmqcluster.made-from"  # set by scripts/images.sh; images built on a stand-in inherit it
+BASE_LABEL = "rmqcluster.base"  # set by the Dockerfile
+NAMED_LABEL = "rmqcluster.base-was-named"  # set by the Dockerfile
+# Where each role mounts the volume with its data.
 DATA = {BROKER_ROLE: "/var/lib/rabbitmq", REDIS_ROLE: "/data", POSTGRES_ROLE: image_changes.POSTGRES_HOME}
+# The following scripts are run by `_probe`, and print lines of the form name=value.
 _IN_IMAGE = """
 echo "uid=$(id -u rabbitmq || id -u postgres || id -u redis)"
 echo "postgres=$(postgres --version | cut -d ' ' -f 3 | grep -o '^[0-9]*')"
 echo "rabbitmq=$(python3 -c 'import os; from rmqcluster.broker.version import find_scripts
 print(find_scripts(os.environ).version or "")')"
 """
-# Interrupted first starts are no databases; image/postgres-start.sh skips the same directories.
+# What an interrupted first start leaves behind is not a database. image/postgres-start.sh skips the same
+# directories.
 _IN_VOLUME = """
 cd /volume && [ -n "$(ls -A)" ] || exit 0
 echo "uid=$(stat -c %u .)"
@@ -48,52 +56,67 @@ _LAST_VERSION = """
 cd /volume && [ -n "$(ls -A)" ] || { echo version=; exit; }
 sed -n 's/^ "version": "\\([0-9][^"]*\\)".*/version=\\1/p' mnesia/rmqcluster/*/marker.json 2>/dev/null || true
 """
-_probed: WeakKeyDictionary[Engine, dict[str, dict[str, str]]] = WeakKeyDictionary()  # by image id
+# The output of _IN_IMAGE is cached for each engine, by image id.
+_probed: WeakKeyDictionary[Engine, dict[str, dict[str, str]]] = WeakKeyDictionary()
 
 
 def inspect(engine: Engine, reference: str) -> ImageFacts | None:
-    """None if this host does not have it. The first call for an image runs a short container of it."""
+    """Return the facts about an image, or None if this host does not have it.
+
+    The first call for an image briefly runs a container of it.
+    """
     try:
         with docker_errors():
-            found = engine.api.inspect_image(reference)
+            details = engine.api.inspect_image(reference)
     except Missing:
         return None
-    config, known = found.get("Config") or {}, _probed.setdefault(engine, {})
-    marks, environment = config.get("Labels") or {}, _pairs(config.get("Env"))
-    if found["Id"] not in known:
-        known[found["Id"]] = _probe(engine, found["Id"], _IN_IMAGE)
-    said = known[found["Id"]]
+    config = details.get("Config") or {}
+    cache = _probed.setdefault(engine, {})
+    image_labels = config.get("Labels") or {}
+    environment = _pairs(config.get("Env"))
+    if details["Id"] not in cache:
+        cache[details["Id"]] = _probe(engine, details["Id"], _IN_IMAGE)
+    probe_output = cache[details["Id"]]
     return ImageFacts(
-        rabbitmq_version=said.get("rabbitmq") or environment.get("RABBITMQ_VERSION"),
-        uid=_number(said.get("uid")),
-        is_standin=STANDIN_LABEL in marks,
-        postgres_major=_number(said.get("postgres") or environment.get("PG_MAJOR")),
+        rabbitmq_version=probe_output.get("rabbitmq") or environment.get("RABBITMQ_VERSION"),
+        uid=_number(probe_output.get("uid")),
+        is_standin=STANDIN_LABEL in image_labels,
+        postgres_major=_number(probe_output.get("postgres") or environment.get("PG_MAJOR")),
         data_directory=environment.get("PGDATA"),
         volumes=tuple(sorted(config.get("Volumes") or ())),
-        name=marks.get(BASE_LABEL) if said.get("rabbitmq") else next(iter(found.get("RepoTags") or ()), None),
-        base_was_named={"yes": True, "no": False}.get(marks.get(NAMED_LABEL, "")),
+        name=image_labels.get(BASE_LABEL)
+        if probe_output.get("rabbitmq")
+        else next(iter(details.get("RepoTags") or ()), None),
+        base_was_named={"yes": True, "no": False}.get(image_labels.get(NAMED_LABEL, "")),
     )
 
 
 def labels(facts: ImageFacts, reference: str) -> dict[str, str]:
-    """They name the image, because `docker service update --image` keeps a service's labels."""
+    """Return the labels in which a service records the facts about its image.
+
+    They include the image's reference, because `docker service update --image` keeps a service's labels, which then
+    describe the wrong image.
+    """
     version = {VERSION_LABEL: facts.rabbitmq_version} if facts.rabbitmq_version else {}
     return {FACTS_LABEL: json.dumps({**asdict(facts), "image": reference}, sort_keys=True), **version}
 
 
 def service_labels(engine: Engine, stack: Stack) -> dict[str, dict[str, str]]:
-    """What to add to `deploy.labels` of the members, Redis and PostgreSQL."""
-    found = {name: (inspect(engine, one["image"]), one["image"]) for name, one in _with_data(stack).items()}
-    return {name: labels(facts, reference) for name, (facts, reference) in found.items() if facts}
+    """Return the labels to add to the members, Redis and PostgreSQL, by service."""
+    inspected = {
+        name: (inspect(engine, service["image"]), service["image"]) for name, service in _with_data(stack).items()
+    }
+    return {name: labels(facts, reference) for name, (facts, reference) in inspected.items() if facts}
 
 
 def deployed(engine: Engine, stack: str, service: Service) -> ImageFacts | None:
-    """Of the image that a service has now; None if that is unknown on this host."""
+    """Return the facts about the image that a service has now, or None if they cannot be found out on this host."""
     if stored := _stored(service):
         return stored
     if "sha256:" in service.image:
         return inspect(engine, service.image)
-    container = containers.local(engine, stack, service.name)  # a tag may name another image by now
+    # The service has only a tag, which may name another image by now. So ask its container.
+    container = containers.local(engine, stack, service.name)
     if container is None:
         return None
     with docker_errors():
@@ -102,12 +125,15 @@ def deployed(engine: Engine, stack: str, service: Service) -> ImageFacts | None:
 
 
 def member_volume(name: str, stack: Stack, member: str) -> str | None:
-    """Where a member keeps its data: a volume's name in Docker, or a path on the host."""
+    """Return where a member keeps its data: a volume's name in Docker, a path on the host, or None without a mount."""
     return _mounts(name, stack, stack["services"][member]).get(DATA[BROKER_ROLE])
 
 
 def last_version(engine: Engine, name: str, stack: Stack, member: str) -> str | None:
-    """Of the RabbitMQ that last booted on a member's volume; "" for a blank one, None if it is unknown on this host."""
+    """Return the version of the RabbitMQ that last booted on a member's volume.
+
+    Returns "" for a blank or missing volume, and None if the version cannot be found out on this host.
+    """
     wanted = stack["services"][member]
     volume = member_volume(name, stack, member)
     if volume is None or volume.startswith("/") or not _may_run_here(engine, wanted):
@@ -117,7 +143,7 @@ def last_version(engine: Engine, name: str, stack: Stack, member: str) -> str | 
 
 
 def refusals(engine: Engine, project: Project, stack: Stack, services: Mapping[str, Service]) -> list[str]:
-    """Reasons not to deploy these images, each with its fix.
+    """Return the reasons not to deploy the stack's images, each with its fix.
 
     `project` has the variables as the operator set them, before images are replaced by their digests.
     """
@@ -126,30 +152,39 @@ def refusals(engine: Engine, project: Project, stack: Stack, services: Mapping[s
         for name, wanted in _with_data(stack).items()
         if (change := _observe(engine, project.stack, stack, name, wanted, services.get(name)))
     ]
-    found = [words for change in changes for words in image_changes.refusals(change, project.variables)]
-    known = {change.role for change in changes if change.old or change.data} | {REDIS_ROLE}  # it may start blank
+    reasons = [reason for change in changes for reason in image_changes.refusals(change, project.variables)]
+    # A running service is also refused if nothing is known about its role's data. Redis is exempt: it may start blank.
+    covered_roles = {change.role for change in changes if change.old or change.data} | {REDIS_ROLE}
     for change in changes:
         service = services.get(change.service)
-        if service and change.role not in known and service.image != change.reference and _runs(engine, service):
-            known.add(change.role)
-            found.append(
+        if (
+            service
+            and change.role not in covered_roles
+            and service.image != change.reference
+            and _runs(engine, service)
+        ):
+            covered_roles.add(change.role)
+            reasons.append(
                 f"{change.service}: this host does not have its present image, so it is unknown whether the new one "
                 f"can take over its data. Run this on its host, or pull or load {service.image} here"
             )
-    return list(dict.fromkeys(found))
+    return list(dict.fromkeys(reasons))
 
 
 def _observe(
-    engine: Engine, name: str, stack: Stack, key: str, wanted: Mapping[str, Any], service: Service | None
+    engine: Engine, name: str, stack: Stack, service_name: str, wanted: Mapping[str, Any], service: Service | None
 ) -> ImageChange | None:
+    """Collect what is known about the change of one service's image, or return None if the new image is missing."""
     image = inspect(engine, wanted["image"])
-    if image is None:  # a missing prerequisite, and reported as one
+    if image is None:  # the check of the prerequisites reports a missing image
         return None
-    role, mounts = stack_file.role(wanted), _mounts(name, stack, wanted)
+    role = stack_file.role(wanted)
+    mounts = _mounts(name, stack, wanted)
     new = _as_run(image, wanted.get("user"), wanted.get("environment") or {})
-    change = ImageChange(name, key, role, wanted["image"], new, mounts)
+    change = ImageChange(name, service_name, role, wanted["image"], new, mounts)
     old = deployed(engine, name, service) if service else None
-    # Only an image that runs says something about the volume: one that fails may be the mistake that is being undone.
+    # Only a running image says something about the volume. One that fails may be the very mistake that is being
+    # undone.
     if service and old and _runs(engine, service):
         return _of_running(change, old, parse_json(service.template)[0]["ContainerSpec"])
     volume = mounts.get(DATA[role])
@@ -159,16 +194,19 @@ def _observe(
 
 
 def _of_running(change: ImageChange, image: ImageFacts, container: Mapping[str, Any]) -> ImageChange:
+    """Complete a change with what the running container implies about the data in its volume."""
     old = _as_run(image, container.get("User"), _pairs(container.get("Env")))
-    kept = {one["Target"]: one["Source"] for one in container.get("Mounts") or () if one.get("Source")}
+    lasting_mounts = {
+        mount["Target"]: mount["Source"] for mount in container.get("Mounts") or () if mount.get("Source")
+    }
     if change.role != POSTGRES_ROLE or old.data_directory is None or old.postgres_major is None:
         return replace(change, old=old, data=VolumeFacts(old.uid))
     data = VolumeFacts(old.uid, {old.data_directory: old.postgres_major})
-    return replace(change, old=old, data=data, runs_without_volume=image_changes.mount_of(old, kept) is None)
+    return replace(change, old=old, data=data, runs_without_volume=image_changes.mount_of(old, lasting_mounts) is None)
 
 
 def _as_run(image: ImageFacts, user: object, environment: Mapping[str, str]) -> ImageFacts:
-    """With what the service overrides."""
+    """Return the image's facts with the service's own user and PGDATA applied, where it sets them."""
     uid = _number(str(user).partition(":")[0])
     directory = environment.get("PGDATA") or image.data_directory
     return replace(
@@ -177,29 +215,33 @@ def _as_run(image: ImageFacts, user: object, environment: Mapping[str, str]) -> 
 
 
 def _stored(service: Service) -> ImageFacts | None:
+    """Return the facts in the service's label, or None if they are missing, unreadable or about another image."""
     try:
-        found = parse_json(service.labels.get(FACTS_LABEL, ""))
+        record = parse_json(service.labels.get(FACTS_LABEL, ""))
     except ValueError:
         return None
-    if not isinstance(found, dict) or found.get("image") != service.image:
+    if not isinstance(record, dict) or record.get("image") != service.image:
         return None
-    known = {one.name: found[one.name] for one in fields(ImageFacts) if one.name in found}
-    return ImageFacts(**{**known, "volumes": tuple(found.get("volumes") or ())})
+    values = {field.name: record[field.name] for field in fields(ImageFacts) if field.name in record}
+    return ImageFacts(**{**values, "volumes": tuple(record.get("volumes") or ())})
 
 
 def _volume(engine: Engine, volume: str, target: str, image: str) -> VolumeFacts | None:
-    """None if this host has no such volume, or an empty one."""
+    """Look into a volume that the service mounts at `target`. Return None if it is empty, or not on this host."""
     mount = _read_only(engine, volume)
-    said = _probe(engine, image, _IN_VOLUME, [mount]) if mount else {}
-    if "uid" not in said:
+    probe_output = _probe(engine, image, _IN_VOLUME, [mount]) if mount else {}
+    if "uid" not in probe_output:
         return None
-    uid = _number(said.pop("uid"))
-    majors = {str(PurePosixPath(target, below)): _number(text.partition(".")[0]) for below, text in said.items()}
+    uid = _number(probe_output.pop("uid"))
+    majors = {
+        str(PurePosixPath(target, relative_path)): _number(text.partition(".")[0])
+        for relative_path, text in probe_output.items()
+    }
     return VolumeFacts(uid, {directory: major for directory, major in majors.items() if major})
 
 
 def _read_only(engine: Engine, volume: str) -> Mount | None:
-    """None if this host has no such volume: mounting it would create it."""
+    """Return a read-only mount of the volume, or None if this host does not have it: mounting would create it."""
     try:
         with docker_errors():
             engine.api.inspect_volume(volume)
@@ -209,7 +251,10 @@ def _read_only(engine: Engine, volume: str) -> Mount | None:
 
 
 def _probe(engine: Engine, image: str, script: str, mounts: Sequence[Mount] = ()) -> dict[str, str]:
-    """The `name=value` lines that a script prints in a container without a network; none if the image has no shell."""
+    """Run a script in a container without a network, and return the `name=value` lines that it prints.
+
+    The result is empty if the image has no shell.
+    """
     with docker_errors():
         container = engine.client.containers.create(
             image,
@@ -230,7 +275,7 @@ def _probe(engine: Engine, image: str, script: str, mounts: Sequence[Mount] = ()
                 raise
             return {}
         finally:
-            container.remove(v=True, force=True)  # with the anonymous volumes that the image declares
+            container.remove(v=True, force=True)  # this also removes the anonymous volumes that the image declares
 
 
 def _runs(engine: Engine, service: Service) -> bool:
@@ -238,27 +283,33 @@ def _runs(engine: Engine, service: Service) -> bool:
 
 
 def _may_run_here(engine: Engine, wanted: Mapping[str, Any]) -> bool:
-    """A volume that an earlier placement left here is not the service's."""
-    constraints, me = (wanted["deploy"].get("placement") or {}).get("constraints") or (), engine.my_node()
-    return any(preflight.fulfils(node, constraints) for node in engine.nodes() if node.id == me)
+    """Tell whether the service's placement allows this host.
+
+    If it does not, a volume on this host was left by an earlier placement, and is not the service's.
+    """
+    constraints = (wanted["deploy"].get("placement") or {}).get("constraints") or ()
+    own_node = engine.my_node()
+    return any(preflight.fulfils(node, constraints) for node in engine.nodes() if node.id == own_node)
 
 
 def _with_data(stack: Stack) -> dict[str, Any]:
-    return {name: one for name, one in stack["services"].items() if stack_file.role(one) in VARIABLES}
+    """Return the services that keep data in a volume: the members, Redis and PostgreSQL."""
+    return {name: service for name, service in stack["services"].items() if stack_file.role(service) in VARIABLES}
 
 
 def _mounts(name: str, stack: Stack, service: Mapping[str, Any]) -> dict[str, str]:
-    """Path in the container -> the volume's name in Docker, or a path on the host."""
-    found = {}
-    for one in service.get("volumes") or ():
-        if source := one.get("source"):
+    """Return a service's lasting mounts, as path in the container -> volume's name in Docker, or path on the host."""
+    mounts = {}
+    for mount in service.get("volumes") or ():
+        if source := mount.get("source"):
             declared = (stack.get("volumes") or {}).get(source) or {}
-            usual = source if declared.get("external") or one["type"] == "bind" else f"{name}_{source}"
-            found[str(PurePosixPath(one["target"]))] = declared.get("name") or usual
-    return found
+            default_name = source if declared.get("external") or mount["type"] == "bind" else f"{name}_{source}"
+            mounts[str(PurePosixPath(mount["target"]))] = declared.get("name") or default_name
+    return mounts
 
 
 def _pairs(lines: Iterable[str] | None) -> dict[str, str]:
+    """Parse lines of the form `name=value` into a mapping."""
     return {name: value for name, _, value in (line.partition("=") for line in lines or ())}
 
 

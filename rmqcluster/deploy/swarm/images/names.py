@@ -1,7 +1,7 @@
-"""The images that the stack runs, by names that mean the same on every host.
+"""Chooses the images that the stack runs, and refers to each in a way that means the same on every host.
 
-An image that a registry has is named by its digest there, so that every host pulls the same. One that was built
-or loaded here is named by its id: Swarm does not ask a registry for it, and each host must have loaded it.
+An image that is in a registry is referred to by its digest there, so that every host pulls the same one. An image that
+was built or loaded here is referred to by its id: Swarm then asks no registry, and each host must have loaded it.
 """
 
 from collections.abc import Callable, Collection, Mapping
@@ -13,10 +13,14 @@ from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.deploy.swarm.project.worker_wiring import APP, app_image
 from rmqcluster.errors import ConfigurationError
 
-BASE, SERIES, VARIANT = "RABBITMQ_BASE", "RABBITMQ_SERIES", "RABBITMQ_VARIANT"
-UNNAMED_SERIES = "4.1"  # what a .env without a series has always meant; a new one names its series
-UBUNTU, ALPINE = "ubuntu", "alpine"
-# The stand-ins that scripts/images.sh makes where no official image can be pulled.
+BASE = "RABBITMQ_BASE"
+SERIES = "RABBITMQ_SERIES"
+VARIANT = "RABBITMQ_VARIANT"
+UNNAMED_SERIES = "4.1"  # the series if .env names none; a newly written .env always names one
+UBUNTU = "ubuntu"
+ALPINE = "alpine"
+# For each variable, the images to look for if it is not set, in order of preference. The stand-ins are made by
+# scripts/images.sh where no official image can be pulled.
 CANDIDATES = {
     "IMAGE": ("rmqcluster:latest",),
     "REDIS_IMAGE": ("redis:8-alpine", "rmqcluster/standin-redis:sid", "rmqcluster/standin-redis:trixie"),
@@ -34,12 +38,12 @@ OF_TASKS = {"SCHEDULER_IMAGE": ("rmqcluster-scheduler:latest",), "WORKER_IMAGE":
 
 @dataclass(frozen=True, slots=True)
 class Chosen:
-    """`reference` is what Swarm gets; `is_local`: no registry is known to have it."""
+    """The image that was chosen for one variable, such as REDIS_IMAGE."""
 
     variable: str
-    name: str
-    reference: str
-    is_local: bool
+    name: str  # as a person would write it, with a tag
+    reference: str  # what Swarm gets: a digest, or the image's id
+    is_local: bool  # no registry is known to have it
 
     @property
     def is_standin(self) -> bool:
@@ -47,32 +51,38 @@ class Chosen:
 
 
 def variant(variables: Mapping[str, str]) -> str:
-    """Of the official RabbitMQ image; a `.env` that names none has always meant Alpine. Raises ConfigurationError."""
-    asked = variables.get(VARIANT, "").strip() or ALPINE
-    if asked not in (UBUNTU, ALPINE):
+    """Return the wanted variant of the official RabbitMQ image, which is Alpine if `.env` names none.
+
+    Raises ConfigurationError for an unknown variant.
+    """
+    wanted = variables.get(VARIANT, "").strip() or ALPINE
+    if wanted not in (UBUNTU, ALPINE):
         raise ConfigurationError(
-            f"{VARIANT}: {asked[:40]!r} is not a variant; give {UBUNTU} or {ALPINE}, or name an exact image in {BASE}"
+            f"{VARIANT}: {wanted[:40]!r} is not a variant; give {UBUNTU} or {ALPINE}, or name an exact image in {BASE}"
         )
-    return asked
+    return wanted
 
 
 def _digest(image: Image, name: str, registry: str) -> str | None:
-    """The digest in the requested repository, else in the registry that `make build` pushes to, else in any."""
-    beginning = f"{registry.rstrip('/')}/"
-    own = [one for one in image.digests if _repository(one) == _repository(name)]
-    pushed = [one for one in image.digests if registry and one.startswith(beginning)]
-    return next(iter([*own, *pushed, *image.digests]), None)
+    """Pick one of the image's digests, or return None if it has none.
+
+    One in the repository of `name` is preferred, then one in the registry that `make build` pushes to.
+    """
+    registry_prefix = f"{registry.rstrip('/')}/"
+    in_repository = [digest for digest in image.digests if _repository(digest) == _repository(name)]
+    in_registry = [digest for digest in image.digests if registry and digest.startswith(registry_prefix)]
+    return next(iter([*in_repository, *in_registry, *image.digests]), None)
 
 
 def _repository(name: str) -> str:
-    """`host:5000/path/name` of a name with a tag, a digest, both, or neither."""
+    """Return an image's repository, such as `host:5000/path/name`, without tag, digest or Docker Hub's prefixes."""
     bare = name.partition("@")[0]
     head, slash, last = bare.rpartition("/")
     return f"{head}{slash}{last.partition(':')[0]}".removeprefix("docker.io/").removeprefix("library/")
 
 
 def of_project(project: Project, find_image: Callable[[str], Image | None]) -> tuple[list[Chosen], list[str]]:
-    """As `choose`, for the services that the stack has."""
+    """Call `choose` for exactly the services that the project's stack has."""
     needed = {"REDIS_IMAGE": project.has_redis, "POSTGRES_IMAGE": project.has_postgres}
     without = [variable for variable, is_needed in needed.items() if not is_needed]
     return choose(
@@ -88,22 +98,25 @@ def choose(
     has_proxy: bool = False,
     without: Collection[str] = (),
 ) -> tuple[list[Chosen], list[str]]:
-    """An image for each variable except those in `without`, and what is missing: `NAME (VARIABLE)`."""
-    chosen, missing = [], dict[str, list[str]]()
-    for variable, candidates in (
-        CANDIDATES | (OF_TASKS if has_tasks else {}) | (OF_PROXY if has_proxy else {})
-    ).items():
+    """Choose an image on this host for each image variable, except those in `without`.
+
+    Returns the chosen images, and a text `NAME (VARIABLE)` for each image that this host lacks.
+    """
+    chosen = []
+    missing = dict[str, list[str]]()
+    candidates_by_variable = CANDIDATES | (OF_TASKS if has_tasks else {}) | (OF_PROXY if has_proxy else {})
+    for variable, candidates in candidates_by_variable.items():
         if variable in without:
             continue
         wanted = variables.get(variable) or (variables.get("IMAGE") if variable == "WORKER_IMAGE" else None)
         if variable == "WORKER_IMAGE" and variables.get(APP):
             wanted = app_image(variables)
         names = (wanted,) if wanted else candidates
-        found = next(((name, image) for name in names if (image := find_image(name)) is not None), None)
-        if found is None:
+        first_present = next(((name, image) for name in names if (image := find_image(name)) is not None), None)
+        if first_present is None:
             missing.setdefault(names[0], []).append(variable)
             continue
-        name, image = found
+        name, image = first_present
         digest = _digest(image, name, variables.get("REGISTRY", ""))
         chosen.append(Chosen(variable, name, digest or image.id, digest is None))
     return chosen, [f"{name} ({', '.join(wanted_by)})" for name, wanted_by in missing.items()]
