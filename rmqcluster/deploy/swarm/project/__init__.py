@@ -1,1 +1,1 @@
-"""From `.env` and the stack files to the stack that is wanted."""
+"""Works out, from `.env` and the stack files, the stack that the operator wants to run."""

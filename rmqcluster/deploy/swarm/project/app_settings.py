@@ -1,4 +1,4 @@
-"""What `swarm app` writes into `.env`, and what an application then needs to submit tasks."""
+"""Works out what `swarm app` writes into `.env`, and tells the user how an application then submits tasks."""
 
 import secrets
 from collections.abc import Mapping, Sequence
@@ -22,9 +22,10 @@ def edits(
     environ: Mapping[str, str],
     env_file: str | None = None,
 ) -> dict[str, str]:
-    """The variables that get another value; `directory` is that of the secrets.
+    """Return the variables that `.env` needs with a new value, so that the workers run these modules.
 
-    Raises WrongArgument and ConfigurationError.
+    `source` is the directory of the code, `directory` that of the task secrets, and `env_file` the file with the
+    application's variables. Raises WrongArgument or ConfigurationError.
     """
     if not project.has_tasks:
         raise ConfigurationError(
@@ -35,21 +36,21 @@ def edits(
     except ValueError as allowed:
         raise WrongArgument(f"MODULE: give {allowed}") from None
     source = source or project.variables.get(APP_FROM) or "."
-    for file in (one for one in names if one.endswith(".py") and (project.directory / source / one).is_file()):
+    for file in (name for name in names if name.endswith(".py") and (project.directory / source / name).is_file()):
         raise WrongArgument(f"{file} is a file: give the name of its module, {file.removesuffix('.py')}")
     wanted = {APP: ",".join(names), APP_FROM: source, **({SECRETS: directory} if directory else {})}
     if env_file:
         wanted[ENV_FILE] = env_file
     if project.lacks_application_role():
         wanted[APP_PASS] = secrets.token_urlsafe(SECRET_BYTES)
-    found = {name: value for name, value in wanted.items() if project.variables.get(name) != value}
-    if exported := sorted(found.keys() & environ.keys()):
+    changed = {name: value for name, value in wanted.items() if project.variables.get(name) != value}
+    if exported := sorted(changed.keys() & environ.keys()):
         raise ConfigurationError(f"{', '.join(exported)} is set in the environment, where it wins over .env. Unset it")
-    return found
+    return changed
 
 
 def how_to_submit(project: Project, dotenv: Path) -> str:
-    """Without the password."""
+    """Return a line that says how applications connect to submit tasks. It names the password, but does not show it."""
     variables = project.variables
     user = quote(variables.get(table.POSTGRES_APP_USER.name) or str(table.POSTGRES_APP_USER.default), safe="")
     if not project.has_postgres:

@@ -1,4 +1,7 @@
-"""What a checkout gives to those who deploy, without one: the stack's files, and the image."""
+"""Provides what a checkout would, for those who deploy without one: the stack's files, and the image build.
+
+Both come from the `assets` of the installed package. The module also generates example configurations for HAProxy.
+"""
 
 import os
 import shutil
@@ -19,18 +22,29 @@ from rmqcluster.deploy.swarm.facts import MEMBERS
 from rmqcluster.deploy.swarm.project.ports import AMQP_PORTS, CONSOLE_PORTS
 from rmqcluster.deploy.swarm.project.wanted import COMPOSE, EXAMPLE, PUBLISH, TASKS
 
-BUILD, MONITORING = "scripts/build.sh", "compose.monitoring.yml"
+BUILD = "scripts/build.sh"
+MONITORING = "compose.monitoring.yml"
 
 
 def names() -> list[str]:
-    """The files that `env` and `up` read, and those of the monitoring stack."""
-    configs = [one for name in (COMPOSE, MONITORING) for one in stack_file.read(assets.ROOT / name)["configs"].values()]
-    return [EXAMPLE, COMPOSE, TASKS, PUBLISH, MONITORING, *(str(one["file"]).removeprefix("./") for one in configs)]
+    """Return the names of the files that `env` and `up` read, and of those of the monitoring stack."""
+    configs = [
+        config for name in (COMPOSE, MONITORING) for config in stack_file.read(assets.ROOT / name)["configs"].values()
+    ]
+    return [
+        EXAMPLE,
+        COMPOSE,
+        TASKS,
+        PUBLISH,
+        MONITORING,
+        *(str(config["file"]).removeprefix("./") for config in configs),
+    ]
 
 
 def compare(directory: Path) -> tuple[list[str], list[str]]:
-    """Names of the files that `directory` does not have, and of those that have another content there."""
-    missing, different = [], []
+    """Return the names of the shipped files that `directory` lacks, and of those that have other content there."""
+    missing = []
+    different = []
     for name in names():
         path = directory / name
         if not path.exists():
@@ -41,7 +55,7 @@ def compare(directory: Path) -> tuple[list[str], list[str]]:
 
 
 def copy(names: Iterable[str], directory: Path) -> None:
-    """Write these files, over those that are there."""
+    """Copy these shipped files into the directory, overwriting any that are there."""
     for name in names:
         path = directory / name
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -51,25 +65,28 @@ def copy(names: Iterable[str], directory: Path) -> None:
 def usual_proxy(size: int, tls: TlsStage) -> ProxySetup:
     """Describe a proxy for AMQP, in front of members with the usual names and ports."""
     mode = {TlsStage.ONLY: TlsMode.ONLY, TlsStage.BOTH: TlsMode.BOTH}.get(tls, TlsMode.OFF)
-    is_only = mode is TlsMode.ONLY
-    console = CONSOLE_PORTS.tls if is_only else CONSOLE_PORTS.plain
-    members = [ProxyMember(name, name, console, int(str(table.HTTP_PORT.default))) for name in MEMBERS[:size]]
+    is_tls_only = mode is TlsMode.ONLY
+    console_port = CONSOLE_PORTS.tls if is_tls_only else CONSOLE_PORTS.plain
+    members = [ProxyMember(name, name, console_port, int(str(table.HTTP_PORT.default))) for name in MEMBERS[:size]]
     listeners = same_ports(members, client_ports(mode, (), (), *AMQP_PORTS))
-    return ProxySetup(members, listeners, is_management_tls=is_only, uses_docker_dns=True)
+    return ProxySetup(members, listeners, is_management_tls=is_tls_only, uses_docker_dns=True)
 
 
 def haproxy(size: int, tls: TlsStage = TlsStage.OFF) -> str:
-    """The example for HAProxy, with a server for each member. It passes TLS through, and so needs no key."""
+    """Return an example haproxy.cfg with a server for each member. It passes TLS through, and so needs no key."""
     return configuration(usual_proxy(size, tls))
 
 
 def haproxy_outside_swarm(servers: Mapping[str, str], tls: TlsStage, bind: str = "") -> str:
-    """For programs of earlier releases. `servers` has each member's `HOST:PORT check port PORT` by its name."""
+    """Return a haproxy.cfg for members at the given addresses. It is kept for programs written for earlier releases.
+
+    `servers` has a text `HOST:PORT check port PORT` for each member, by its name.
+    """
     usual = usual_proxy(1, tls)
     members = []
     ports = {}
-    for name, words in servers.items():
-        address, *_, http_port = words.split()
+    for name, server_line in servers.items():
+        address, *_, http_port = server_line.split()
         host, _, port = address.rpartition(":")
         members.append(replace(usual.members[0], name=name, host=host, http_port=int(http_port)))
         ports[name] = int(port)
@@ -79,8 +96,8 @@ def haproxy_outside_swarm(servers: Mapping[str, str], tls: TlsStage, bind: str =
 
 def build(directory: Path, dotenv: Path) -> int:
     """Build the image as `make build` does, from the files of this installation. Returns the exit code."""
-    with TemporaryDirectory(prefix="rmqcluster-build-") as place:
-        context = Path(place, "context")
+    with TemporaryDirectory(prefix="rmqcluster-build-") as temporary_directory:
+        context = Path(temporary_directory, "context")
         shutil.copytree(assets.ROOT, context, ignore=shutil.ignore_patterns("__init__.py", "__pycache__"))
         shutil.copytree(assets.ROOT.parent, context / "rmqcluster", ignore=shutil.ignore_patterns("__pycache__"))
         environment = {**os.environ, "ENV_FILE": str(dotenv.absolute()), "BUILD_PYTHON": sys.executable}

@@ -21,7 +21,7 @@ from rmqcluster.errors import ConfigurationError
 NAME = ".gitignore"
 HEADING = "# Passwords, keys and backups of rmqcluster. To commit one anyway, put ! before its line."
 PATTERNS = (
-    *("*.env", "/*.env.*", "!/.env.example", "/*.env~"),  # with the copies that a rotation or an editor leaves
+    *("*.env", "/*.env.*", "!/.env.example", "/*.env~"),  # including the copies that a rotation or an editor leaves
     ".*.new",  # what a killed command was writing
     *("/tls/", "/secrets/", "/*.zip", "/backups/", "/postgres.sql", "/postgres.tar", DEFAULT_DEMO_DIRECTORY),
 )
@@ -29,57 +29,74 @@ GIT_SECONDS = 10.0
 
 
 def protect(directory: Path, environ: Mapping[str, str], also: Iterable[Path] = ()) -> list[str]:
-    """Adds the lines that `.gitignore` lacks. Returns what to tell the user, including what git takes all the same.
+    """Add the patterns for secrets that the directory's `.gitignore` lacks, and return messages for the user.
 
+    `also` names further files to keep out. The messages include a warning if git would take a secret all the same.
     Raises ConfigurationError if `.env` cannot be read.
     """
-    top, said = directory.resolve(), []
-    private = sorted({*_below(top, [*_private(top, environ), *also])})
-    if top != assets.ROOT.parents[1]:  # a checkout's file is under version control, and has the patterns
+    root = directory.resolve()
+    messages = []
+    private_paths = sorted({*_below(root, [*_private(root, environ), *also])})
+    # In a checkout of rmqcluster, .gitignore is under version control, and has the patterns already.
+    if root != assets.ROOT.parents[1]:
         try:
-            if added := _complete(top / NAME, [*_patterns(top, private)]):
-                said.append(printable(f"{directory / NAME} keeps secrets out of git; added: {' '.join(added)}"))
+            if added := _complete(root / NAME, [*_patterns(root, private_paths)]):
+                messages.append(printable(f"{directory / NAME} keeps secrets out of git; added: {' '.join(added)}"))
         except (ConfigurationError, OSError) as error:
-            why = error.strerror if isinstance(error, OSError) else error
-            said.append(f"warning: {directory / NAME} was not changed ({why}). Keep .env, keys and backups out of git")
-    if taken := _taken_by_git(top, private):
-        said.append(
-            f"warning: git does not ignore {printable(', '.join(taken), 400)}. Name each in {NAME}; if it was added, "
+            reason = error.strerror if isinstance(error, OSError) else error
+            messages.append(
+                f"warning: {directory / NAME} was not changed ({reason}). Keep .env, keys and backups out of git"
+            )
+    if exposed := _taken_by_git(root, private_paths):
+        names = printable(", ".join(exposed), 400)
+        messages.append(
+            f"warning: git does not ignore {names}. Name each in {NAME}; if it was added, "
             f"type:  git rm --cached FILE  and replace the secrets that were pushed:  {Command('rotate --all')}"
         )
-    return said
+    return messages
 
 
-def _private(top: Path, environ: Mapping[str, str]) -> Iterator[Path]:
-    """Those whose names are the user's choice."""
-    variables = project.variables_here(top, environ)
-    yield project.dotenv(top, environ)
+def _private(root: Path, environ: Mapping[str, str]) -> Iterator[Path]:
+    """Yield the paths with secrets whose names the user has chosen, so that PATTERNS may not cover them."""
+    variables = project.variables_here(root, environ)
+    yield project.dotenv(root, environ)
     yield from (
-        top / variables[name] for name in (SECRETS, ENV_FILE, "TLS_KEY", "TLS_PUBLIC_KEY") if variables.get(name)
+        root / variables[name] for name in (SECRETS, ENV_FILE, "TLS_KEY", "TLS_PUBLIC_KEY") if variables.get(name)
     )
-    for path in top.glob("*"):
+    for path in root.glob("*"):
         with suppress(OSError):
             if path.suffix != ".py" and path.is_file() and private_files.kind(path) in (Private.KEY, Private.BACKUP):
                 yield path
 
 
-def _below(top: Path, paths: Iterable[Path]) -> Iterator[Path]:
-    """Of a link, git stores only where it points."""
-    real = (Path(os.path.realpath(path)) for path in paths)
-    return (path.relative_to(top) for path in real if top in path.parents)
+def _below(root: Path, paths: Iterable[Path]) -> Iterator[Path]:
+    """Return those paths that are inside `root`, relative to it.
+
+    Links are resolved first: git stores only where a link points, so it is the target that matters.
+    """
+    real_paths = (Path(os.path.realpath(path)) for path in paths)
+    return (path.relative_to(root) for path in real_paths if root in path.parents)
 
 
-def _patterns(top: Path, private: Iterable[Path]) -> Iterator[str]:
-    """The directory may be an application's too, with a package named `tls`."""
-    general = [line for line in PATTERNS if not (line.endswith("/") and any(top.glob(f"{line[1:]}*.py")))]
+def _patterns(root: Path, private: Iterable[Path]) -> Iterator[str]:
+    """Yield the general patterns, and then one for each private path that they do not cover.
+
+    A directory with Python files is not ignored: the stack may share its directory with an application that has a
+    package named `tls`.
+    """
+    general = [line for line in PATTERNS if not (line.endswith("/") and any(root.glob(f"{line[1:]}*.py")))]
     yield from general
     for path in private:
         if not any(fnmatchcase(path.parts[0], line.strip("/")) for line in general):
+            # Escape what is special in a pattern. A line end cannot be escaped, so a ? matches it.
             yield "/" + re.sub(r"[\r\n]", "?", re.sub(r"[\\*?\[ ]", r"\\\g<0>", str(path)))
 
 
 def _complete(file: Path, patterns: Iterable[str]) -> list[str]:
-    """Every byte that is there stays. Raises ConfigurationError and OSError."""
+    """Append the patterns that the file lacks, and return them. Its existing content stays byte for byte.
+
+    A pattern that the user has negated counts as present. Raises ConfigurationError or OSError.
+    """
     if file.is_symlink():
         raise ConfigurationError("git does not follow the link")
     content = files.read_bytes(file) if file.exists() else b""
@@ -88,18 +105,21 @@ def _complete(file: Path, patterns: Iterable[str]) -> list[str]:
     present = {line.removeprefix("!") for line in files.decode(content).splitlines()}
     missing = [line for line in patterns if line.removeprefix("!") not in present]
     if missing:
-        end = "\r\n" if b"\r\n" in content else "\n"
+        line_end = "\r\n" if b"\r\n" in content else "\n"
         lines = [*([""] if content else ()), *(() if HEADING in present else [HEADING]), *missing, ""]
         with file.open("ab") as out:
-            out.write(os.fsencode(end.join(lines)))
+            out.write(os.fsencode(line_end.join(lines)))
     return missing
 
 
-def _taken_by_git(top: Path, private: Iterable[Path]) -> list[str]:
-    """An ignore file does nothing for what git tracks already. Empty without git, or outside a repository."""
+def _taken_by_git(root: Path, private: Iterable[Path]) -> list[str]:
+    """Return the private files that git tracks or would add. An ignore file does nothing for a tracked file.
+
+    The list is empty if git is not installed, or outside a repository.
+    """
     names = [*map(str, private)]
     argv = ["git", "--literal-pathspecs", "ls-files", "-z", "--cached", "--others", "--exclude-standard", "--", *names]
     with suppress(OSError):
-        if names and (done := programs.run(argv, GIT_SECONDS, cwd=top)).code == 0:
-            return [name for name in os.fsdecode(done.stdout).split("\0")[:-1] if Path(name).name != NAME]
+        if names and (result := programs.run(argv, GIT_SECONDS, cwd=root)).code == 0:
+            return [name for name in os.fsdecode(result.stdout).split("\0")[:-1] if Path(name).name != NAME]
     return []

@@ -1,4 +1,4 @@
-"""The options of `init`, as settings of `.env`. Pure."""
+"""Translates the options of `init` into settings of `.env`. It does no I/O."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -6,7 +6,7 @@ from typing import Any
 from rmqcluster.base.config import parse, table
 from rmqcluster.deploy.swarm.project.wiring import given
 
-# How each is read, and what holds without its line.
+# For each setting: its parser, and the value that applies if .env does not have it.
 _MEANINGS: dict[str, tuple[parse.Parser[Any], object]] = {
     "SINGLE_HOST": (parse.boolean, False),
     "TASKS": (parse.boolean, False),
@@ -16,6 +16,7 @@ _MEANINGS: dict[str, tuple[parse.Parser[Any], object]] = {
 
 
 def as_settings(*, single_host: bool, quorum_vhosts: str | None, no_tasks: bool) -> dict[str, str]:
+    """Return the variables that these options set."""
     choices = {}
     if single_host:
         choices["SINGLE_HOST"] = "1"
@@ -27,7 +28,7 @@ def as_settings(*, single_host: bool, quorum_vhosts: str | None, no_tasks: bool)
 
 
 def unmet(choices: Mapping[str, str], variables: Mapping[str, str]) -> list[str]:
-    """Names of the choices for which `variables` mean something else. Raises ConfigurationError for a bad value."""
+    """Return the names of the choices that `variables` contradict. Raises ConfigurationError for an invalid value."""
     return [
         name for name in choices if given(variables, name, *_MEANINGS[name]) != given(choices, name, *_MEANINGS[name])
     ]

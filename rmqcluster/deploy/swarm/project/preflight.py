@@ -1,4 +1,8 @@
-"""The prerequisites of a deployment, and the command that fixes a missing one. Pure."""
+"""Checks the prerequisites of a deployment, and gives the command that fixes each missing one.
+
+The checks return the prerequisites that are *missing*. They do no I/O themselves: the caller passes in what Swarm
+reports. Here, a *node* is a host of the Swarm.
+"""
 
 import re
 import shlex
@@ -14,14 +18,16 @@ from rmqcluster.deploy.swarm.facts import PROXY_ROLE, Node
 _CONSTRAINT = re.compile(r"^\s*(?P<key>[\w.-]+)\s*(?P<how>==|!=)\s*(?P<value>.*?)\s*$")
 _PLACE = re.compile(r"(?:[\w+]+://(?:[^/]*@)?)?(?P<host>[^:/?,]+)(?::(?P<port>[0-9]+))?")
 _LABEL = "node.labels."
-_OUR_LABEL = re.compile(r"node\.labels\.(?:manager-|worker[0-9])")  # SINGLE_HOST does without these
-# Swarm's rule for names of services; the longest name of a secret, which has the stack's in front, is full with these.
+# the shipped files' node labels, which SINGLE_HOST does not need
+_OUR_LABEL = re.compile(r"node\.labels\.(?:manager-|worker[0-9])")
+# This is Swarm's rule for the names of services. A stack's name may have only 28 characters, because it is put in
+# front of the names of secrets, and the longest of those then reaches Swarm's limit.
 _STACK = re.compile(r"(?=.{1,28}$)[A-Za-z0-9]+([-_]+[A-Za-z0-9]+)*")
 
 
 @dataclass(frozen=True, slots=True)
 class Prerequisite:
-    """Something that is missing, and what to type."""
+    """Something that is missing (`what`), and the command that fixes it."""
 
     what: str
     fix: str
@@ -30,31 +36,35 @@ class Prerequisite:
 def placements(
     services: Mapping[str, Mapping[str, Any]], nodes: Sequence[Node], *, single_host: bool = False
 ) -> list[Prerequisite]:
-    """One for every placement that no ready node fulfils; equal ones are reported once."""
-    found: dict[str, Prerequisite] = {}
-    free = [node.name for node in nodes if node.is_manager and node.is_ready and not node.labels]
+    """Report each placement that no ready node fulfils. Services with the same constraints are reported once."""
+    missing: dict[str, Prerequisite] = {}
+    free_managers = [node.name for node in nodes if node.is_manager and node.is_ready and not node.labels]
     for service in filter(_needs_a_host, services.values()):
         constraints = _constraints(service)
-        words = " and ".join(constraints)
-        there = [node for node in nodes if fulfils(node, constraints)]
-        if words in found or any(node.is_ready for node in there):
+        placement = " and ".join(constraints)
+        matching_nodes = [node for node in nodes if fulfils(node, constraints)]
+        if placement in missing or any(node.is_ready for node in matching_nodes):
             continue
-        if there:
-            found[words] = _not_ready(there[0], words)
-        elif len(nodes) == 1 and not single_host and _OUR_LABEL.search(words):
-            what = "this Swarm has one host, and the stack is meant for several"
-            return [Prerequisite(what, str(Command("up", "SINGLE_HOST=1")))]
+        if matching_nodes:
+            missing[placement] = _not_ready(matching_nodes[0], placement)
+        elif len(nodes) == 1 and not single_host and _OUR_LABEL.search(placement):
+            problem = "this Swarm has one host, and the stack is meant for several"
+            return [Prerequisite(problem, str(Command("up", "SINGLE_HOST=1")))]
         else:
-            found[words] = Prerequisite(f"no node with {words}", _fix(constraints, free))
-    return list(found.values())
+            missing[placement] = Prerequisite(f"no node with {placement}", _fix(constraints, free_managers))
+    return list(missing.values())
 
 
 def _constraints(service: Mapping[str, Any]) -> list[str]:
-    return [str(one) for one in service.get("deploy", {}).get("placement", {}).get("constraints", ())]
+    return [str(constraint) for constraint in service.get("deploy", {}).get("placement", {}).get("constraints", ())]
 
 
 def _needs_a_host(service: Mapping[str, Any]) -> bool:
-    """A global service runs wherever it can, which may be nowhere; but applications count on the proxy."""
+    """Tell whether it is an error if no host can run the service.
+
+    A global service runs wherever it can, which may be nowhere. The proxy is the exception, because applications count
+    on it.
+    """
     if role(service) == PROXY_ROLE:
         return True
     deploy = service.get("deploy", {})
@@ -62,25 +72,31 @@ def _needs_a_host(service: Mapping[str, Any]) -> bool:
 
 
 def one_host(nodes: Sequence[Node]) -> list[Prerequisite]:
-    """For SINGLE_HOST: on several managers Swarm spreads the services, and may later start one away from its data."""
+    """Report if a SINGLE_HOST stack would be deployed to a Swarm with several managers.
+
+    Swarm would spread the services over them, and might later start one away from its data.
+    """
     managers = [node.name for node in nodes if node.is_manager]
     if len(managers) < 2:
         return []
-    what = f"SINGLE_HOST is for a Swarm with one manager, and this one has {', '.join(managers)}"
-    return [Prerequisite(what, f"{UP}  (without it; or set each …_PLACEMENT in .env)")]
+    problem = f"SINGLE_HOST is for a Swarm with one manager, and this one has {', '.join(managers)}"
+    return [Prerequisite(problem, f"{UP}  (without it; or set each …_PLACEMENT in .env)")]
 
 
 def names(stack: str, network: str, owners: Iterable[str]) -> list[Prerequisite]:
-    """`owners` are the stacks, "" for none, of the networks that have this name already."""
-    found = []
+    """Report an invalid stack name, and a network name that is taken.
+
+    `owners` has the stack of each existing network with that name, or "" for one that belongs to no stack.
+    """
+    missing = []
     if not _STACK.fullmatch(stack):
-        what = f"{stack!r} cannot be the name of a stack: letters and digits, - and _ between them, 28 at the most"
-        found.append(Prerequisite(what, f"{Command('up', 'STACK=fog')}  (and correct it in .env)"))
+        problem = f"{stack!r} cannot be the name of a stack: letters and digits, - and _ between them, 28 at the most"
+        missing.append(Prerequisite(problem, f"{Command('up', 'STACK=fog')}  (and correct it in .env)"))
     for owner in set(owners) - {stack}:
-        what = f"a network {network} already exists, {f'of stack {owner}' if owner else 'created by other means'}"
+        problem = f"a network {network} already exists, {f'of stack {owner}' if owner else 'created by other means'}"
         command = Command("up", f"FOG_NETWORK={stack}-network")
-        found.append(Prerequisite(what, f"{command}  (or set it in .env)"))
-    return found
+        missing.append(Prerequisite(problem, f"{command}  (or set it in .env)"))
+    return missing
 
 
 def ports(
@@ -89,125 +105,147 @@ def ports(
     held: Mapping[str, Collection[int]],
     answers: Callable[[str, int], bool],
 ) -> list[Prerequisite]:
-    """One for each port that is taken on a host that its service needs. `held`: ports of the stack itself."""
-    found, given = [], set[tuple[str, int, str]]()
-    ready = [node for node in nodes if node.is_ready]
+    """Report each published port that is not free on enough of the hosts that its service can run on.
+
+    `held` has the ports that the stack's own services publish now, by service. `answers` tells whether something
+    accepts connections at a host and port.
+    """
+    missing = []
+    claimed = set[tuple[str, int, str]]()  # (node id, port, protocol) that services checked so far will occupy
+    ready_nodes = [node for node in nodes if node.is_ready]
     for name, service in services.items():
         deploy = service.get("deploy", {})
-        for one in (one for one in service.get("ports", ()) if "published" in one):
-            port, protocol = int(one["published"]), one.get("protocol", "tcp")
-            is_ingress = one.get("mode") == "ingress"  # every host listens for it
-            hosts = [node for node in ready if is_ingress or fulfils(node, _constraints(service))]
-            needed = len(hosts) if is_ingress or deploy.get("mode") == "global" else deploy.get("replicas", 1)
-            is_probed = protocol == "tcp" and port not in held.get(name, ()) and needed
+        for entry in (entry for entry in service.get("ports", ()) if "published" in entry):
+            port = int(entry["published"])
+            protocol = entry.get("protocol", "tcp")
+            is_ingress = entry.get("mode") == "ingress"  # every host listens on an ingress port
+            hosts = [node for node in ready_nodes if is_ingress or fulfils(node, _constraints(service))]
+            hosts_needed = len(hosts) if is_ingress or deploy.get("mode") == "global" else deploy.get("replicas", 1)
+            is_probed = protocol == "tcp" and port not in held.get(name, ()) and hosts_needed
             taken = [
                 node
                 for node in hosts
-                if (node.id, port, protocol) in given or (is_probed and answers(node.reached_at, port))
+                if (node.id, port, protocol) in claimed or (is_probed and answers(node.reached_at, port))
             ]
             free = [node for node in hosts if node not in taken]
-            if taken and len(free) < needed:
-                what = f"port {port}, which {name} publishes, is taken on {', '.join(node.name for node in taken)}"
+            if taken and len(free) < hosts_needed:
+                problem = f"port {port}, which {name} publishes, is taken on {', '.join(node.name for node in taken)}"
                 fix = f"ss -ltnp sport = :{port}  (there; or set another …_PORT for it in .env)"
-                found.append(Prerequisite(what, fix))
-            elif hosts and len(hosts) < needed:
-                what = f"each of the {needed} replicas of {name} needs port {port} on a host of its own"
-                found.append(Prerequisite(what, "docker node ls  (add hosts, or give the port mode ingress)"))
-            if len(free) == needed:
-                given |= {(node.id, port, protocol) for node in free}
-    return found
+                missing.append(Prerequisite(problem, fix))
+            elif hosts and len(hosts) < hosts_needed:
+                problem = f"each of the {hosts_needed} replicas of {name} needs port {port} on a host of its own"
+                missing.append(Prerequisite(problem, "docker node ls  (add hosts, or give the port mode ingress)"))
+            if len(free) == hosts_needed:
+                claimed |= {(node.id, port, protocol) for node in free}
+    return missing
 
 
 def externals(stack: Stack, made: Collection[str], exists: Callable[[str, str], bool]) -> list[Prerequisite]:
-    """One for each external secret, config or network that a service uses and Swarm does not have.
+    """Report each external secret, config or network that a service uses and Swarm does not have.
 
-    `made` are the secrets that come from `.env`; `exists` takes the kind and the name.
+    `made` names the secrets that we create from `.env`. `exists` is called with the kind and the name.
     """
-    found = []
+    missing = []
     for kind in ("secret", "config", "network"):
-        used = {key for one in stack["services"].values() for key in sources(one, f"{kind}s")}
-        for key, one in stack[f"{kind}s"].items():
-            name = one.get("name", key)
-            if key in used and one.get("external") and name not in made and not exists(kind, name):
-                words = f"--driver overlay {shlex.quote(name)}" if kind == "network" else f"{shlex.quote(name)} FILE"
-                found.append(Prerequisite(f"there is no external {kind} {name}", f"docker {kind} create {words}"))
-    return found
+        used = {key for service in stack["services"].values() for key in sources(service, f"{kind}s")}
+        for key, declaration in stack[f"{kind}s"].items():
+            name = declaration.get("name", key)
+            if key in used and declaration.get("external") and name not in made and not exists(kind, name):
+                args = f"--driver overlay {shlex.quote(name)}" if kind == "network" else f"{shlex.quote(name)} FILE"
+                missing.append(Prerequisite(f"there is no external {kind} {name}", f"docker {kind} create {args}"))
+    return missing
 
 
 def own_servers(
     variables: Mapping[str, str], leaving: Mapping[str, Collection[int]], nodes: Sequence[Node]
 ) -> list[Prerequisite]:
-    """`.env` may name the stack's own Redis or PostgreSQL by a published port, which looks like an external one.
+    """Report a setting that names the stack's own Redis or PostgreSQL by its published port.
 
-    `leaving`: the published ports of running services that are no longer described.
+    Such an address looks external, so the very server that it names would be removed. `leaving` has the published ports
+    of the running services that are no longer wanted.
     """
-    found = []
-    hosts = {_short(one) for node in nodes for one in (node.name, node.address)}
+    missing = []
+    hosts = {_short(host_name) for node in nodes for host_name in (node.name, node.address)}
     for name, url, host, port in (
         ("redis", table.REDIS_URL, table.REDIS_HOST, table.REDIS_PORT),
         ("postgres", table.DATABASE_URL, table.POSTGRES_HOST, table.POSTGRES_PORT),
     ):
         setting = url if variables.get(url.name) else host
-        place = _PLACE.match(variables.get(setting.name, ""))
-        number = (setting is host and variables.get(port.name)) or (place and place["port"]) or port.default
-        if place and _short(place["host"]) in hosts and str(number) in map(str, leaving.get(name, ())):
-            what = f"{setting.name} names the stack's own {name}, which would be removed in favour of itself"
-            found.append(Prerequisite(what, f"{UP}  (after removing {setting.name} from .env)"))
-    return found
+        address = _PLACE.match(variables.get(setting.name, ""))
+        port_number = (setting is host and variables.get(port.name)) or (address and address["port"]) or port.default
+        if address and _short(address["host"]) in hosts and str(port_number) in map(str, leaving.get(name, ())):
+            problem = f"{setting.name} names the stack's own {name}, which would be removed in favour of itself"
+            missing.append(Prerequisite(problem, f"{UP}  (after removing {setting.name} from .env)"))
+    return missing
 
 
 def _short(host: str) -> str:
-    """Swarm may know a host with or without its domain."""
+    """Return a host name without its domain, because Swarm may know a host with or without it."""
     return host if parse.is_ip_address(host) else host.lower().partition(".")[0]
 
 
-def _not_ready(node: Node, words: str) -> Prerequisite:
-    what = f"{node.name} ({words}) is not ready"
+def _not_ready(node: Node, placement: str) -> Prerequisite:
+    """Report that the node which fulfils a placement is down, or takes no tasks."""
+    problem = f"{node.name} ({placement}) is not ready"
     if node.is_up:
-        return Prerequisite(f"{what}: it takes no tasks", f"docker node update --availability active {node.name}")
-    return Prerequisite(f"{what}: it is {node.state}", "docker node ls  (start that host)")
+        return Prerequisite(f"{problem}: it takes no tasks", f"docker node update --availability active {node.name}")
+    return Prerequisite(f"{problem}: it is {node.state}", "docker node ls  (start that host)")
 
 
 def fulfils(node: Node, constraints: Iterable[str]) -> bool:
-    """Swarm's constraints on node.id, node.hostname, node.role and node.labels.*; others count as fulfilled."""
+    """Tell whether the node meets all the placement constraints.
+
+    Those on node.id, node.hostname, node.role and node.labels.* are evaluated. Any other counts as met.
+    """
     for constraint in constraints:
         match = _CONSTRAINT.match(constraint)
         if match is None:
             continue
-        known = {
+        attributes = {
             "node.id": node.id,
             "node.hostname": node.name,
             "node.role": "manager" if node.is_manager else "worker",
         }
         key = match["key"]
-        have = node.labels.get(key.removeprefix(_LABEL), "") if key.startswith(_LABEL) else known.get(key)
-        if have is not None and (have.casefold() == match["value"].casefold()) != (match["how"] == "=="):
+        actual = node.labels.get(key.removeprefix(_LABEL), "") if key.startswith(_LABEL) else attributes.get(key)
+        if actual is not None and (actual.casefold() == match["value"].casefold()) != (match["how"] == "=="):
             return False
     return True
 
 
-def _fix(constraints: Sequence[str], free: list[str]) -> str:
-    """Add the first missing label, preferably to a manager without one; each manager is suggested once."""
+def _fix(constraints: Sequence[str], free_managers: list[str]) -> str:
+    """Return the command that gives a host the first label that the constraints ask for.
+
+    It suggests a manager without labels if there is one, and removes that from the list so that each is suggested once.
+    """
     for constraint in constraints:
         match = _CONSTRAINT.match(constraint)
         if match is not None and match["key"].startswith(_LABEL) and match["how"] == "==":
             label = f"{match['key'].removeprefix(_LABEL)}={match['value']}"
-            return f"docker node update --label-add {label} {free.pop(0) if free else 'HOST'}"
+            return f"docker node update --label-add {label} {free_managers.pop(0) if free_managers else 'HOST'}"
     return "docker node ls  (and fix the placement in .env)"
 
 
 def secrets(names: Sequence[str]) -> list[Prerequisite]:
+    """Report these secrets as having no value in `.env`."""
     if not names:
         return []
     return [Prerequisite(f"no value for {', '.join(names)} in .env", f"{INIT}  (it adds random ones), or write them")]
 
 
 def images(missing: Sequence[str]) -> list[Prerequisite]:
-    return [Prerequisite(f"this host has no image {one}", f"{BUILD}  (or docker load, docker pull)") for one in missing]
+    """Report these images as missing on this host."""
+    return [
+        Prerequisite(f"this host has no image {name}", f"{BUILD}  (or docker load, docker pull)") for name in missing
+    ]
 
 
 def to_load(names: Sequence[str], nodes: Sequence[Node], me: str, *, everywhere: bool = False) -> str:
-    """The commands for hosts that cannot pull these images; "" on a single host."""
+    """Return the commands that copy these images, which no registry has, to the other hosts.
+
+    The result is "" if there is no such image or host. `me` is the id of this node. Unless the images are needed
+    `everywhere`, only managers and labelled nodes are named.
+    """
     others = [node.name for node in nodes if node.id != me and (everywhere or node.is_manager or node.labels)]
     if not others or not names:
         return ""

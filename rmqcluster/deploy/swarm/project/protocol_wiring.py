@@ -1,4 +1,7 @@
-"""The ports of MQTT, STOMP, streams and WebSockets on the hosts. Pure; it changes a normalised stack in place."""
+"""Publishes the members' ports for MQTT, STOMP, streams and WebSockets on the hosts.
+
+The functions change the normalised stack in a `Wiring` in place, and do no I/O.
+"""
 
 from collections.abc import Collection, Sequence
 from typing import Any
@@ -12,7 +15,8 @@ from rmqcluster.deploy.swarm.project.ports import Twins
 from rmqcluster.deploy.swarm.project.wiring import Wiring, given
 
 SETTING = "PUBLISH_PROTOCOLS"
-# The first member's; the others count up. Several of the usual ports would meet each other, or the consoles.
+# These are the first member's ports on its host, and further members count up from them. Some are not the
+# standard ports, because those would then collide with each other or with the management consoles.
 HOST_PORTS = {
     MQTT: Twins(1883, 8883),
     STOMP: Twins(61613, 61623),
@@ -23,32 +27,39 @@ HOST_PORTS = {
 
 
 def publish(wired: Wiring, member: str, enabled: Collection[str], stage: TlsStage, wanted: TlsStage) -> None:
-    """The open ports of the member's protocols. Web MQTT starts MQTT too, which is no reason to expose that."""
+    """Publish a member's plain port, and its TLS port unless TLS is off, for each protocol in `enabled`.
+
+    Except for streams, a plugin has to be listed itself: Web MQTT starts the MQTT plugin too, which is no reason to
+    expose that.
+    """
     service = wired.stack["services"][member]
-    for plugin, first in HOST_PORTS.items():
+    for plugin, first_member_ports in HOST_PORTS.items():
         if not (plugin.runs(enabled) if plugin is STREAM else plugin.is_listed(enabled)):
             continue
-        stem = f"{member}_{plugin.name}".upper()
+        prefix = f"{member}_{plugin.name}".upper()
         wired.used.add(SETTING)
-        _add(wired, member, plugin.plain_port, f"{stem}_PORT", first.plain)
-        if wanted is not TlsStage.OFF:  # warnings are made before the stage is known
-            wired.used.add(f"{stem}_TLS_PORT")
+        _add(wired, member, plugin.plain_port, f"{prefix}_PORT", first_member_ports.plain)
+        if wanted is not TlsStage.OFF:  # this goes by `wanted`, as warnings are made before the stage is known
+            wired.used.add(f"{prefix}_TLS_PORT")
         if stage is TlsStage.OFF:
             continue
-        tls_port = _add(wired, member, plugin.tls_port, f"{stem}_TLS_PORT", first.tls)
+        tls_port = _add(wired, member, plugin.tls_port, f"{prefix}_TLS_PORT", first_member_ports.tls)
         if plugin is STREAM and "published" in tls_port:
             service["environment"].setdefault(table.ADVERTISED_STREAM_TLS_PORT.name, str(tls_port["published"]))
 
 
 def close_plain(wired: Wiring, member: str, conf: Sequence[ConfSetting]) -> None:
-    """Also those that the stack's files publish."""
+    """Stop publishing a member's plain protocol ports, including those that the stack files publish."""
     service = wired.stack["services"][member]
     if closed := {plugin.plain_port for plugin in _closed_by_tls(service, conf)}:
         service["ports"] = [port for port in service["ports"] if port["target"] not in closed]
 
 
 def warn_of_unreachable(wired: Wiring, member: str, conf: Sequence[ConfSetting]) -> None:
-    """For a stack without the setting: a port that nobody asked for is not opened."""
+    """Warn of each protocol whose published plain port TLS closes, and whose TLS port is not published.
+
+    This is for a stack without PUBLISH_PROTOCOLS, where we do not open a port that nobody asked for.
+    """
     service = wired.stack["services"][member]
     wired.warnings += [
         f"TLS=1 closes port {plugin.plain_port} of {plugin.title}; to publish its TLS port, set {SETTING}=1"
@@ -58,7 +69,10 @@ def warn_of_unreachable(wired: Wiring, member: str, conf: Sequence[ConfSetting])
 
 
 def _closed_by_tls(service: dict[str, Any], conf: Sequence[ConfSetting]) -> list[ListeningPlugin]:
-    """Of those with a published plain port. The operator may have moved a TLS listener onto that."""
+    """Return the plugins whose plain port is published, and closes once only TLS is allowed.
+
+    A port stays open if the operator's rabbitmq.conf has moved a TLS listener onto it.
+    """
     reused = {port for plugin in HOST_PORTS for port in plugin.own_ports(conf, is_tls=True)}
     return [
         plugin for plugin in HOST_PORTS if _port(service, plugin.plain_port) and str(plugin.plain_port) not in reused
@@ -66,11 +80,15 @@ def _closed_by_tls(service: dict[str, Any], conf: Sequence[ConfSetting]) -> list
 
 
 def _port(service: dict[str, Any], target: int) -> dict[str, Any] | None:
+    """Return the service's entry for this port of its container, or None."""
     return next((port for port in service.get("ports", ()) if port["target"] == target), None)
 
 
 def _add(wired: Wiring, member: str, target: int, variable: str, first: int) -> dict[str, Any]:
-    """A port that the stack's files publish stays as it is."""
+    """Publish a member's port `target`, unless the stack files already do, and return its entry.
+
+    The port on the host is the value of `variable`, or else counted up from `first`.
+    """
     service = wired.stack["services"][member]
     port = _port(service, target)
     if port is None:

@@ -1,4 +1,7 @@
-"""HAProxy on every host. Pure. It needs nothing of the stack's files, so that those of any release follow it."""
+"""Adds a service to the normalised stack that runs HAProxy on every host, in front of the members.
+
+It needs nothing about the proxy in the stack files, so the files of any release work. It does no I/O.
+"""
 
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
@@ -19,14 +22,16 @@ from rmqcluster.errors import ConfigurationError
 IMAGE = "PROXY_IMAGE"
 PLACEMENT = "PROXY_PLACEMENT"
 OFFICIAL_IMAGE = "haproxy:3.2-alpine"
-OWN_HOST = f"{{{{.Node.ID}}}}.{PROXY}.internal"  # Swarm fills it in, also in an application's environment
-CERTIFIED_NAMES = (PROXY, f"*.{PROXY}.internal")
-# A variable, since a config of Swarm needs a file, which `render` would have to leave behind.
+# The host name of one host's proxy. Swarm fills in the template, and does so in an application's environment too.
+OWN_HOST = f"{{{{.Node.ID}}}}.{PROXY}.internal"
+CERTIFIED_NAMES = (PROXY, f"*.{PROXY}.internal")  # the members' certificate has to cover these
+# HAProxy's configuration is passed in this variable. A Swarm config would need a file, which `render` would have
+# to leave behind.
 CONFIGURATION = "HAPROXY_CONFIGURATION"
 HOST_PORTS = {haproxy.AMQP: Twins(5682, 5681), "mqtt": Twins(1893, 8893), "stomp": Twins(61633, 61634)}
 LISTENER_LABEL = "rmqcluster.published."  # followed by a listener's name; its value is the port on the hosts
 _SCRATCH = "/tmp"  # noqa: S108 - a tmpfs of this container alone
-# Only its master process handles SIGTERM as process 1.
+# -W starts a master process, because only that handles SIGTERM when HAProxy is process 1.
 _START = f"printenv {CONFIGURATION} >{_SCRATCH}/haproxy.cfg && exec haproxy -W -db -f {_SCRATCH}/haproxy.cfg"
 _MODES = {TlsStage.UNUSED: TlsMode.BOTH, TlsStage.BOTH: TlsMode.BOTH, TlsStage.ONLY: TlsMode.ONLY}
 
@@ -37,15 +42,17 @@ def setup(
     """Describe the proxy for members with this environment, these plugins and this rabbitmq.conf."""
 
     def value(setting: Setting[Any]) -> Any:
+        """Return the members' value for a setting, or its default, parsed."""
         return given({setting.name: str(environment.get(setting.name) or setting.default)}, setting.name, setting.parse)
 
     mode = _MODES.get(stage) or value(table.TLS)
-    is_by_hand = mode is TlsMode.OFF and is_tls_alone(conf)
-    is_tls = is_by_hand or mode is TlsMode.ONLY
-    management = value(table.MANAGEMENT_TLS_PORT if is_tls else table.MANAGEMENT_PORT)
-    if is_by_hand and (moved := find(conf, "management.ssl.port")):
-        management = given({moved.key: moved.value}, moved.key, parse.port, management)
-    members = [ProxyMember(name, name, management, value(table.HTTP_PORT)) for name in MEMBERS[:size]]
+    # The operator may have put the management API behind TLS in rabbitmq.conf, without our TLS setting.
+    is_tls_by_hand = mode is TlsMode.OFF and is_tls_alone(conf)
+    is_tls = is_tls_by_hand or mode is TlsMode.ONLY
+    management_port = value(table.MANAGEMENT_TLS_PORT if is_tls else table.MANAGEMENT_PORT)
+    if is_tls_by_hand and (port_setting := find(conf, "management.ssl.port")):
+        management_port = given({port_setting.key: port_setting.value}, port_setting.key, parse.port, management_port)
+    members = [ProxyMember(name, name, management_port, value(table.HTTP_PORT)) for name in MEMBERS[:size]]
     ports = haproxy.client_ports(mode, enabled, conf, value(table.NODE_PORT), value(table.AMQPS_PORT))
     return ProxySetup(
         members,
@@ -57,7 +64,7 @@ def setup(
 
 
 def host_ports(wired: Wiring, proxy: ProxySetup, *, has_amqp: bool, has_protocols: bool) -> dict[str, int]:
-    """Choose the port on the hosts of each listener that is published, by its name."""
+    """Return the port on the hosts for each of the proxy's listeners that is published, by the listener's name."""
     listeners = {listener.name for listener in proxy.listeners}
     ports = {}
     for protocol, defaults in HOST_PORTS.items():
@@ -71,7 +78,7 @@ def host_ports(wired: Wiring, proxy: ProxySetup, *, has_amqp: bool, has_protocol
 
 
 def wire(wired: Wiring, proxy: ProxySetup, published: Mapping[str, int]) -> None:
-    """Add the service, with the networks, the logging and the limit of open files that the members have.
+    """Add the proxy's service, with the networks, the logging and the limit of open files that the members have.
 
     It has no health check: the container ends with HAProxy, and Swarm withholds a name until a check has passed.
     """
@@ -90,7 +97,7 @@ def wire(wired: Wiring, proxy: ProxySetup, published: Mapping[str, int]) -> None
         "networks": list(member.get("networks") or ["default"]),
         "ports": [{"target": targets[name], "published": port} for name, port in published.items()],
         "volumes": [{"type": "tmpfs", "target": _SCRATCH, "tmpfs": {"size": 2**20}}],
-        "stop_signal": "SIGTERM",  # the image's own waits for the clients, which never leave
+        "stop_signal": "SIGTERM",  # the image's own stop signal waits for the clients, which never leave
         "read_only": True,
         "cap_drop": ["ALL"],
         **{key: member[key] for key in ("logging", "ulimits") if key in member},

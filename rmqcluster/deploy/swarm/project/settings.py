@@ -1,4 +1,4 @@
-"""Settings with which the members would refuse to start, found before anything is restarted."""
+"""Finds, before anything is restarted, the settings that the members or `docker stack deploy` would refuse."""
 
 import shutil
 from collections.abc import Collection, Mapping
@@ -18,8 +18,8 @@ from rmqcluster.deploy.swarm.project.wiring import APP_PASS, NOTIFY_CA_KEY
 from rmqcluster.errors import ConfigurationError
 
 SECRETS = PurePosixPath("/run/secrets")
-FILLED_IN_BY_SWARM = "{{"
-# In the place of a secret that is not made from .env: only the member can check that.
+FILLED_IN_BY_SWARM = "{{"  # marks a template, such as {{.Node.Hostname}}, whose value is unknown here
+# These placeholders stand in for secrets that are not made from .env. Only a member can check their real values.
 UNREAD = "the-value-of-a-secret"
 UNREAD_URLS = {
     table.REDIS_URL.name: "redis://unread",
@@ -30,16 +30,19 @@ ANSWER_SECONDS = 30.0
 
 
 def check(project: Project, stack: Stack) -> None:
-    """Raises ConfigurationError with every invalid or unknown setting, or with Docker's objection."""
+    """Load each member's settings as the member would, and let Docker's loader check the stack.
+
+    Raises ConfigurationError with every invalid or unknown setting, or with Docker's objection.
+    """
     variables = project.secret_variables()
     values = {key: project.variables.get(name, "") for key, name in variables.items()}
-    odd = sorted(name for key, name in variables.items() if _is_ours(name) and not values[key].isprintable())
-    if odd:  # Redis' would end in its log
-        raise ConfigurationError(f"not ready: a line end or another control character is in {', '.join(odd)}")
-    unknown = {name: text for name, text in project.variables.items() if misspelt([name], OWN_PREFIX)}
+    unprintable = sorted(name for key, name in variables.items() if _is_ours(name) and not values[key].isprintable())
+    if unprintable:  # Redis would write such a password into its log
+        raise ConfigurationError(f"not ready: a line end or another control character is in {', '.join(unprintable)}")
+    misspelt_variables = {name: text for name, text in project.variables.items() if misspelt([name], OWN_PREFIX)}
     for name in brokers(stack):
         service = stack["services"][name]
-        environment = {**unknown, **_of_member(service, values)}
+        environment = {**misspelt_variables, **_of_member(service, values)}
         try:
             member = load(environment, None, hostname=str(service.get("hostname") or name))
         except ConfigurationError as error:
@@ -59,43 +62,49 @@ def check(project: Project, stack: Stack) -> None:
 
 
 def _is_ours(variable: str) -> bool:
-    """A secret of the user's own may be anything, such as a key of several lines."""
+    """Tell whether rmqcluster knows the variable. A user's own secret may be anything, even a key of several lines."""
     return table.is_known(variable) or variable in (REDIS_ADMIN, "POSTGRES_PASS", APP_PASS)
 
 
 def _of_member(service: Mapping[str, Any], secrets: Mapping[str, str]) -> dict[str, str]:
-    """The settings as in the container, with the secrets themselves instead of their files."""
-    mounts = [one if isinstance(one, dict) else {"source": one} for one in service.get("secrets", ())]
-    keys = {SECRETS / (one.get("target") or one["source"]): one["source"] for one in mounts}
-    found = {}
+    """Return a member's environment, with the value of each secret setting in place of its `…_FILE` variable."""
+    mounts = [mount if isinstance(mount, dict) else {"source": mount} for mount in service.get("secrets", ())]
+    keys_by_path = {SECRETS / (mount.get("target") or mount["source"]): mount["source"] for mount in mounts}
+    environment = {}
     for name, value in service["environment"].items():
-        key = keys.get(PurePosixPath(str(value)))
+        key = keys_by_path.get(PurePosixPath(str(value)))
         if key and name.endswith("_FILE") and table.is_known(name.removesuffix("_FILE")):
-            secret = name.removesuffix("_FILE")
-            found[secret] = secrets.get(key, UNREAD_URLS.get(secret, UNREAD))
+            setting = name.removesuffix("_FILE")
+            environment[setting] = secrets.get(key, UNREAD_URLS.get(setting, UNREAD))
         elif value is not None and FILLED_IN_BY_SWARM not in str(value):
-            found[name] = str(value)
-    return found
+            environment[name] = str(value)
+    return environment
 
 
 def objection(text: str, directory: Path, secrets: Collection[str] = ()) -> str | None:
-    """Why `docker stack deploy` would refuse the file; "" if it would not, None if that is unknown."""
+    """Ask `docker stack config` why `docker stack deploy` would refuse the stack file `text`.
+
+    Returns "" if it would accept the file, and None if that cannot be found out. A reason that contains one of
+    `secrets` is withheld.
+    """
     program = shutil.which("docker")
     if program is None:
         return None
-    with TemporaryDirectory(prefix="rmqcluster-loader-") as nowhere:
-        environment = {"DOCKER_HOST": f"unix://{nowhere}/none", "HOME": str(Path.home())}  # it would greet its engine
+    with TemporaryDirectory(prefix="rmqcluster-loader-") as empty_directory:
+        # The program would contact its engine, so point it to a socket that does not exist.
+        environment = {"DOCKER_HOST": f"unix://{empty_directory}/none", "HOME": str(Path.home())}
         argv = [program, "stack", "config", "-c", "-"]
         ask = partial(programs.run, argv, ANSWER_SECONDS, env=environment, cwd=directory)
         try:
-            done = ask(text=text)
-            if done.code == 0:
+            result = ask(text=text)
+            if result.code == 0:
                 return ""
-            if done.timed_out or ask(text='version: "3.9"\nservices: {}\n').code:  # no such command before Docker 23
+            # If even an empty stack fails, the command is missing: it came with Docker 23.
+            if result.timed_out or ask(text='version: "3.9"\nservices: {}\n').code:
                 return None
         except OSError:
             return None
-    said = " ".join(done.err.split())
-    if any(one and " ".join(one.split()) in said for one in secrets):
+    reason = " ".join(result.err.split())
+    if any(secret and " ".join(secret.split()) in reason for secret in secrets):
         return "its reason is not shown, as it has a secret in it"
-    return printable(said) or f"it exited with {done.code}"
+    return printable(reason) or f"it exited with {result.code}"

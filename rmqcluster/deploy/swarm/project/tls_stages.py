@@ -1,4 +1,9 @@
-"""How far TLS is switched on in a stack, and what the next change deploys. Pure; the only record is in labels."""
+"""Tracks how far TLS is switched on in a stack, and decides what the next change deploys. It does no I/O.
+
+Switching TLS takes two changes, so that a port opens before anything uses it: off -> both -> only, or only -> unused ->
+off (see `TlsStage`). The only record is in the labels of the services. Each has its stage and the CAs that it trusts,
+and a server also has the CAs that others need to verify it.
+"""
 
 import shlex
 from collections.abc import Iterator, Mapping
@@ -13,17 +18,24 @@ from rmqcluster.deploy.rollout.tls import TlsStage
 from rmqcluster.deploy.swarm.facts import BROKER_ROLE, POSTGRES_ROLE, REDIS_ROLE, ROLE_LABEL, Service
 
 STAGE_LABEL = "rmqcluster.tls"
-TRUSTS, NEEDS, EXPIRES, ORIGIN = (f"{STAGE_LABEL}-{what}" for what in ("trusts", "needs", "expires", "origin"))
-PUBLIC, PUBLIC_NAMES = f"{STAGE_LABEL}-public", f"{STAGE_LABEL}-public-names"
+# Further labels: the first three hold the fields of `Trust`, and ORIGIN is GENERATED or GIVEN.
+TRUSTS, NEEDS, EXPIRES, ORIGIN = (f"{STAGE_LABEL}-{suffix}" for suffix in ("trusts", "needs", "expires", "origin"))
+PUBLIC = f"{STAGE_LABEL}-public"  # label with the fingerprint of the certificate for clients outside the stack
+PUBLIC_NAMES = f"{STAGE_LABEL}-public-names"
 PUBLIC_SECRETS = ("tls_public_cert", "tls_public_key")
-TLS_CA_FILE = "/run/secrets/tls_ca"  # in each container that has TLS
-GENERATED, GIVEN = "generated", "given"
-SERVERS, CLIENTS = (BROKER_ROLE, REDIS_ROLE, POSTGRES_ROLE), ("scheduler", "worker")
+TLS_CA_FILE = "/run/secrets/tls_ca"  # the path of the CA bundle in each container that has TLS
+GENERATED = "generated"  # the certificates come from the local CA
+GIVEN = "given"  # the operator provides the certificate
+SERVERS = (BROKER_ROLE, REDIS_ROLE, POSTGRES_ROLE)
+CLIENTS = ("scheduler", "worker")
 
 
 @dataclass(frozen=True, slots=True)
 class TlsSetup:
-    """What the next change deploys, on the way to `wanted`. `files` and `trust` are by the role of a server."""
+    """The TLS that the next change deploys: `stage`, which may be only a step on the way to `wanted`.
+
+    `files` and `trust` have an entry for each server's role.
+    """
 
     stage: TlsStage
     wanted: TlsStage
@@ -34,51 +46,66 @@ class TlsSetup:
 
     @property
     def ca(self) -> str:
+        """The path of the CA bundle on this host."""
         return str(self.files[BROKER_ROLE].ca)
 
     def labels(self, role: str) -> dict[str, str]:
-        """Each role's differ only between stages that it runs differently in: another label means a restart."""
-        is_same = role in CLIENTS or (role != BROKER_ROLE and self.stage is TlsStage.UNUSED)
-        found = {STAGE_LABEL: str(TlsStage.BOTH if is_same else self.stage)}
-        found[TRUSTS] = " ".join(sorted(self.trust[BROKER_ROLE].trusts))
-        if own := self.trust.get(role):
-            found |= {NEEDS: " ".join(sorted(own.needs)), EXPIRES: own.expires.isoformat(), ORIGIN: self.origin}
+        """Return the TLS labels for a service with this role.
+
+        A changed label means a restart. So stages in which a role runs the same way all get the label `both`.
+        """
+        runs_as_in_both = role in CLIENTS or (role != BROKER_ROLE and self.stage is TlsStage.UNUSED)
+        labels = {STAGE_LABEL: str(TlsStage.BOTH if runs_as_in_both else self.stage)}
+        labels[TRUSTS] = " ".join(sorted(self.trust[BROKER_ROLE].trusts))
+        if own_trust := self.trust.get(role):
+            labels |= {
+                NEEDS: " ".join(sorted(own_trust.needs)),
+                EXPIRES: own_trust.expires.isoformat(),
+                ORIGIN: self.origin,
+            }
         if self.public and role == BROKER_ROLE:
-            found |= {PUBLIC: self.public.fingerprint, PUBLIC_NAMES: " ".join(self.public.names)}
-        return found
+            labels |= {PUBLIC: self.public.fingerprint, PUBLIC_NAMES: " ".join(self.public.names)}
+        return labels
 
 
 def stage_of(service: Service) -> str:
+    """Return the TLS stage in which a service is deployed."""
     return service.labels.get(STAGE_LABEL, TlsStage.OFF)
 
 
 def having_role(services: Mapping[str, Service], *roles: str) -> list[Service]:
-    return [one for _, one in sorted(services.items()) if one.labels.get(ROLE_LABEL) in roles]
+    """Return the services that have any of these roles, sorted by name."""
+    return [service for _, service in sorted(services.items()) if service.labels.get(ROLE_LABEL) in roles]
 
 
 def next_stage(wanted: TlsStage, services: Mapping[str, Service]) -> TlsStage:
-    roles = (BROKER_ROLE,), CLIENTS, (REDIS_ROLE, POSTGRES_ROLE)
-    return tls.next_stage(wanted, *(set(map(stage_of, having_role(services, *group))) for group in roles))
+    """Return the stage to deploy next on the way to `wanted`, given the stages in which the services run."""
+    role_groups = (BROKER_ROLE,), CLIENTS, (REDIS_ROLE, POSTGRES_ROLE)
+    return tls.next_stage(wanted, *(set(map(stage_of, having_role(services, *group))) for group in role_groups))
 
 
 def together(service: Service, setup: TlsSetup | None, now: datetime) -> str:
-    """Why this member could not talk to one that has been restarted; "" if it could."""
+    """Return the reason why all members have to restart together, or "" if they can restart one by one.
+
+    They have to if this member could not talk to one that has already been restarted with `setup`.
+    """
     has_expired = stage_of(service) == TlsStage.ONLY and (expiry(service) or now) < now
-    why = tls.together(stage_of(service), setup.stage if setup else TlsStage.OFF)
-    return why or ("their certificate has expired" if has_expired else "")
+    reason = tls.together(stage_of(service), setup.stage if setup else TlsStage.OFF)
+    return reason or ("their certificate has expired" if has_expired else "")
 
 
 def expiry(service: Service) -> datetime | None:
+    """Return when the service's certificate expires according to its label, or None if the label does not tell."""
     with suppress(ValueError):
         return datetime.fromisoformat(service.labels.get(EXPIRES, "")).astimezone(UTC)
     return None
 
 
 def distrust(setup: TlsSetup, services: Mapping[str, Service]) -> str:
-    """Which deployed service and the new certificates would refuse each other; "" for none."""
+    """Explain why a deployed service and the new certificates would refuse each other, or return "" if none would."""
     trusts = setup.trust[BROKER_ROLE].trusts
-    needs = {one for trust in setup.trust.values() for one in trust.needs}
-    for service in (one for one in having_role(services, *SERVERS, *CLIENTS) if TRUSTS in one.labels):
+    needs = {authority for trust in setup.trust.values() for authority in trust.needs}
+    for service in (candidate for candidate in having_role(services, *SERVERS, *CLIENTS) if TRUSTS in candidate.labels):
         if not needs <= set(service.labels[TRUSTS].split()):
             return f"{service.name} does not trust the CA of the new certificate"
         if not set(service.labels.get(NEEDS, "").split()) <= trusts:
@@ -87,17 +114,17 @@ def distrust(setup: TlsSetup, services: Mapping[str, Service]) -> str:
 
 
 def is_trusted_as_deployed(setup: TlsSetup, services: Mapping[str, Service]) -> bool:
-    """Does every service have these CAs, and every server a certificate from the one that issues now?"""
+    """Tell whether every service trusts exactly these CAs, and every server has a certificate from the current one."""
     return all(
-        one.labels.get(key) == setup.labels(one.labels[ROLE_LABEL]).get(key)
-        for one in having_role(services, *SERVERS, *CLIENTS)
-        if TRUSTS in one.labels
+        service.labels.get(key) == setup.labels(service.labels[ROLE_LABEL]).get(key)
+        for service in having_role(services, *SERVERS, *CLIENTS)
+        if TRUSTS in service.labels
         for key in (TRUSTS, NEEDS)
     )
 
 
 def notes(setup: TlsSetup | None, services: Mapping[str, Service]) -> Iterator[str]:
-    """For the plan: which of the two changes this is, and what clients outside the stack have to do."""
+    """Yield lines for the plan: which of the two changes this is, and what clients outside the stack have to do."""
     deployed = having_role(services, *SERVERS)
     stages = set(map(stage_of, deployed)) - {TlsStage.OFF}
     if setup is None:
@@ -108,7 +135,7 @@ def notes(setup: TlsSetup | None, services: Mapping[str, Service]) -> Iterator[s
     elif setup.stage is TlsStage.ONLY and stages - {TlsStage.ONLY}:
         yield "TLS on, change 2 of 2: the plain ports close. Clients that still use them are cut off."
     needs = setup.labels(BROKER_ROLE)[NEEDS]
-    if not stages or any(one.labels.get(NEEDS, needs) != needs for one in deployed):
+    if not stages or any(service.labels.get(NEEDS, needs) != needs for service in deployed):
         exception = ", unless they use a name of the public certificate" if setup.public else ""
         yield f"Clients outside the stack have to trust {setup.ca}{exception}."
     if setup.public and setup.public.fingerprint not in {service.labels.get(PUBLIC) for service in deployed}:
@@ -117,7 +144,7 @@ def notes(setup: TlsSetup | None, services: Mapping[str, Service]) -> Iterator[s
 
 
 def reminders(setup: TlsSetup | None) -> Iterator[str]:
-    """For the end of `up`, when the plan has scrolled away."""
+    """Yield what the operator still has to know at the end of `up`, when the plan has scrolled away."""
     if setup and setup.wanted is not TlsStage.OFF:
         yield f"clients verify the servers with:  export RMQCLUSTER_TLS_CA={shlex.quote(setup.ca)}"
         if setup.public:
@@ -127,7 +154,7 @@ def reminders(setup: TlsSetup | None) -> Iterator[str]:
 
 
 def _remaining(setup: TlsSetup) -> str:
-    """What the first of two changes leaves to do."""
+    """Describe the first of the two changes, and what is left to do after it."""
     if setup.wanted is TlsStage.ONLY:
         return (
             "TLS on, change 1 of 2: TLS ports beside the plain ones. Next, move your clients to them; then "

@@ -1,4 +1,8 @@
-"""TLS in a normalised stack. Pure. It needs nothing of the stack's files, so that those of any release follow it."""
+"""Configures TLS in the services of a normalised stack, in place. It does no I/O.
+
+It needs nothing about TLS in the stack files, so the files of any release work. The servers are the members, Redis and
+PostgreSQL; the clients are the schedulers and workers. `TlsStage` explains the stages.
+"""
 
 import shlex
 from collections.abc import Mapping
@@ -19,10 +23,13 @@ from rmqcluster.deploy.swarm.project.wiring import Wiring, given
 from rmqcluster.errors import ConfigurationError
 
 _SCRATCH = "/tmp"  # noqa: S108 - a tmpfs of PostgreSQL's container alone
-_OWN_KEY, _RULES = f"{_SCRATCH}/tls.key", f"{_SCRATCH}/pg_hba.conf"
-# PostgreSQL wants to own its key, and a secret's owner is a number that differs between images.
+_OWN_KEY = f"{_SCRATCH}/tls.key"
+_RULES = f"{_SCRATCH}/pg_hba.conf"
+# PostgreSQL has to own its key file. A secret's owner can only be given as a uid, which differs between images,
+# so the key is copied instead.
 _COPY_KEY = f"(umask 077 && cat /run/secrets/tls_postgres_key >{_OWN_KEY})"
-# The first rule that matches wins. At the very first start the volume has no rules yet.
+# This puts rules that reject plain connections in front of pg_hba.conf, where the first matching rule wins. At
+# the very first start the volume has no such file yet, so default rules follow instead.
 _REFUSE_PLAIN = (
     "{ printf 'hostnossl %s all all reject\\n' all replication; "
     'if [ -e "$PGDATA/pg_hba.conf" ]; then cat "$PGDATA/pg_hba.conf"; '
@@ -32,26 +39,29 @@ _REFUSE_PLAIN = (
 
 
 def wire(wired: Wiring, setup: TlsSetup) -> None:
-    """Changes the stack in place. Raises ConfigurationError for a service that cannot be given TLS."""
+    """Give each server and client its TLS labels, certificates, settings and ports.
+
+    Raises ConfigurationError for a service that cannot be given TLS.
+    """
     services = wired.stack["services"]
-    own = {name for name, one in services.items() if role(one) == name}
+    own_servers = {name for name, service in services.items() if role(service) == name}
     for name, service in services.items():
-        whose = role(service)
-        if whose not in SERVERS and (whose not in CLIENTS or setup.stage is TlsStage.UNUSED):
+        service_role = role(service)
+        if service_role not in SERVERS and (service_role not in CLIENTS or setup.stage is TlsStage.UNUSED):
             continue
-        service["deploy"]["labels"] |= setup.labels(whose)
+        service["deploy"]["labels"] |= setup.labels(service_role)
         _mount(wired, service, "tls_ca", setup.ca)
-        if whose in CLIENTS:
-            _client(name, service, has_postgres=POSTGRES_ROLE in own)
+        if service_role in CLIENTS:
+            _client(name, service, has_postgres=POSTGRES_ROLE in own_servers)
             continue
-        files = setup.files[whose]
-        cert = _mount(wired, service, f"tls_{whose}_cert", str(files.cert))
-        key = _mount(wired, service, f"tls_{whose}_key", str(files.key))
-        if whose == BROKER_ROLE:
-            _member(name, service, setup.stage, (cert, key), has_redis=REDIS_ROLE in own)
+        files = setup.files[service_role]
+        cert = _mount(wired, service, f"tls_{service_role}_cert", str(files.cert))
+        key = _mount(wired, service, f"tls_{service_role}_key", str(files.key))
+        if service_role == BROKER_ROLE:
+            _member(name, service, setup.stage, (cert, key), has_redis=REDIS_ROLE in own_servers)
             if setup.public:
                 _public_certificate(wired, name, service, setup.public)
-        elif whose == REDIS_ROLE:
+        elif service_role == REDIS_ROLE:
             _redis(service, setup.stage, cert, key)
         else:
             _postgres(service, setup.stage, cert)
@@ -59,7 +69,10 @@ def wire(wired: Wiring, setup: TlsSetup) -> None:
 
 
 def close_plain_streams(wired: Wiring) -> None:
-    """The port on the host stays, since members advertise it."""
+    """Lead each member's published stream port to the TLS listener.
+
+    The port on the host keeps its number, because the members advertise it to clients.
+    """
     for service in wired.stack["services"].values():
         for port in service.get("ports", ()) if role(service) == BROKER_ROLE else ():
             if port["target"] == STREAM_PORT:
@@ -67,13 +80,15 @@ def close_plain_streams(wired: Wiring) -> None:
 
 
 def _mount(wired: Wiring, service: dict[str, Any], key: str, file: str) -> str:
+    """Declare a file as the secret `key`, mount it into the service, and return its path in the container."""
     if wired.stack["secrets"].setdefault(key, {"file": file}) != {"file": file}:
         raise ConfigurationError(f"compose.yml: secrets.{key}: TLS in .env needs this name. Rename that secret")
-    service["secrets"] = [*(one for one in service.get("secrets", ()) if one != key), key]
+    service["secrets"] = [*(mount for mount in service.get("secrets", ()) if mount != key), key]
     return f"/run/secrets/{key}"
 
 
 def _set(name: str, service: dict[str, Any], values: Mapping[str, str]) -> None:
+    """Set variables of a service. Raises ConfigurationError if the stack files give one of them another value."""
     for variable, value in values.items():
         if (service["environment"].get(variable) or value) != value:
             raise ConfigurationError(
@@ -83,19 +98,23 @@ def _set(name: str, service: dict[str, Any], values: Mapping[str, str]) -> None:
 
 
 def _member(name: str, service: dict[str, Any], stage: TlsStage, files: tuple[str, str], *, has_redis: bool) -> None:
+    """Set a member's TLS variables. `files` has the paths of its certificate and its key."""
     values = {table.TLS.name: "only" if stage is TlsStage.ONLY else "both", table.TLS_CA.name: TLS_CA_FILE}
     values |= {table.TLS_CERT.name: files[0], table.TLS_KEY.name: files[1]}
     environment = service["environment"]
-    is_elsewhere = environment.keys() & {"REDIS_URL", "REDIS_URL_FILE"} or environment.get("REDIS_HOST") != REDIS_ROLE
-    if has_redis and not is_elsewhere and stage is not TlsStage.UNUSED:
+    is_redis_external = (
+        environment.keys() & {"REDIS_URL", "REDIS_URL_FILE"} or environment.get("REDIS_HOST") != REDIS_ROLE
+    )
+    if has_redis and not is_redis_external and stage is not TlsStage.UNUSED:
         values |= {table.REDIS_TLS.name: "1", table.REDIS_PORT.name: str(REDIS_PORTS.tls)}
     _set(name, service, values)
-    if stage is TlsStage.ONLY:  # for rabbitmqctl in the operator's shell
+    if stage is TlsStage.ONLY:  # rabbitmqctl needs TLS too, when the operator runs it in the container
         tls = TlsSettings(TlsMode.ONLY, Path(TLS_CA_FILE), Path(files[0]), Path(files[1]))
         environment[TOOL_ARGUMENTS] = tool_arguments(tls, str(environment.get(TOOL_ARGUMENTS) or ""))
 
 
 def _public_certificate(wired: Wiring, name: str, service: dict[str, Any], public: PublicCertificate) -> None:
+    """Give a member the certificate that it offers to clients outside the stack."""
     cert_secret, key_secret = PUBLIC_SECRETS
     cert = _mount(wired, service, cert_secret, str(public.cert))
     key = _mount(wired, service, key_secret, str(public.key))
@@ -103,6 +122,7 @@ def _public_certificate(wired: Wiring, name: str, service: dict[str, Any], publi
 
 
 def _client(name: str, service: dict[str, Any], *, has_postgres: bool) -> None:
+    """Make a scheduler or worker use TLS towards the brokers, and towards the stack's own PostgreSQL."""
     values = {table.TLS_CA.name: TLS_CA_FILE}
     servers = str(service["environment"].get(table.SERVERS.name) or "")
     if "amqps://" not in servers or "amqp://" in servers:
@@ -110,51 +130,69 @@ def _client(name: str, service: dict[str, Any], *, has_postgres: bool) -> None:
     if has_postgres and service["environment"].get("POSTGRES_HOST") == POSTGRES_ROLE:
         values |= {"PGSSLMODE": "verify-full", "PGSSLROOTCERT": TLS_CA_FILE}
     _set(name, service, values)
-    # In the URL: as variables they would also apply to a database of the application's own.
+    # A worker gets these options in its URL. As variables, they would also apply to the application's own
+    # database.
     database = str(service["environment"].get(table.WORKER_DATABASE.name) or "")
     if has_postgres and f"@{POSTGRES_ROLE}:" in database and "?" not in database:
         service["environment"][table.WORKER_DATABASE.name] = f"{database}?sslmode=verify-full&sslrootcert={TLS_CA_FILE}"
 
 
 def _redis(service: dict[str, Any], stage: TlsStage, cert: str, key: str) -> None:
-    """Every release's start script hands its arguments to Redis, where they win over redis.conf."""
+    """Add the TLS options to Redis' command and to its health check.
+
+    The start script of every release hands its arguments to Redis, where they win over redis.conf.
+    """
     options = ["--tls-port", str(REDIS_PORTS.tls), "--tls-cert-file", cert, "--tls-key-file", key]
     options += ["--tls-auth-clients", "no", *(["--port", "0"] if stage is TlsStage.ONLY else [])]
     service["command"] = [*_arguments(REDIS_ROLE, service), *options]
     if test := service.get("healthcheck", {}).get("test"):
-        tool = ["redis-cli", "--tls", "--cacert", TLS_CA_FILE, "-p", str(REDIS_PORTS.tls)]
-        words = ["CMD-SHELL", test] if isinstance(test, str) else test
-        if words[0] == "CMD-SHELL":
-            words = [one.replace(tool[0], " ".join(tool)) for one in words]
+        tls_cli = ["redis-cli", "--tls", "--cacert", TLS_CA_FILE, "-p", str(REDIS_PORTS.tls)]
+        check = ["CMD-SHELL", test] if isinstance(test, str) else test
+        if check[0] == "CMD-SHELL":
+            check = [argument.replace(tls_cli[0], " ".join(tls_cli)) for argument in check]
         else:
-            words = [new for one in words for new in (tool if one == tool[0] else [one])]
-        service["healthcheck"] = {**service["healthcheck"], "test": words}
+            check = [
+                replacement for argument in check for replacement in (tls_cli if argument == tls_cli[0] else [argument])
+            ]
+        service["healthcheck"] = {**service["healthcheck"], "test": check}
 
 
 def _postgres(service: dict[str, Any], stage: TlsStage, cert: str) -> None:
-    has_scratch = not service.get("read_only") or any(one["target"] == _SCRATCH for one in service.get("volumes", ()))
+    """Add the TLS settings to PostgreSQL's command, and wrap its entrypoint to prepare the files that they name."""
+    has_scratch = not service.get("read_only") or any(
+        mount["target"] == _SCRATCH for mount in service.get("volumes", ())
+    )
     if not service.get("user") or not has_scratch:
         raise ConfigurationError(
             f"services.postgres: for TLS it needs `user: postgres` and a tmpfs at {_SCRATCH}. Add them to compose.yml, "
             f"or take this version's files:  {Command('init --overwrite')}"
         )
-    steps, settings = [_COPY_KEY], ["ssl=on", f"ssl_cert_file={cert}", f"ssl_key_file={_OWN_KEY}"]
+    steps = [_COPY_KEY]
+    settings = ["ssl=on", f"ssl_cert_file={cert}", f"ssl_key_file={_OWN_KEY}"]
     if stage is TlsStage.ONLY:
-        steps, settings = [*steps, _REFUSE_PLAIN], [*settings, f"hba_file={_RULES}"]
-    service["command"] = [*_arguments(POSTGRES_ROLE, service), *(word for one in settings for word in ("-c", one))]
-    start = _words(service.get("entrypoint")) or ["docker-entrypoint.sh"]
-    service["entrypoint"] = ["/bin/sh", "-c", " && ".join([*steps, 'exec "$@"']), "tls", *start]
+        steps = [*steps, _REFUSE_PLAIN]
+        settings = [*settings, f"hba_file={_RULES}"]
+    service["command"] = [
+        *_arguments(POSTGRES_ROLE, service),
+        *(argument for setting in settings for argument in ("-c", setting)),
+    ]
+    entrypoint = _words(service.get("entrypoint")) or ["docker-entrypoint.sh"]
+    service["entrypoint"] = ["/bin/sh", "-c", " && ".join([*steps, 'exec "$@"']), "tls", *entrypoint]
 
 
 def _words(command: str | list[str] | None) -> list[str]:
+    """Return a `command` or `entrypoint` as a list of arguments."""
     return shlex.split(command) if isinstance(command, str) else list(command or ())
 
 
 def _arguments(name: str, service: Mapping[str, Any]) -> list[str]:
-    """A command to which the server's options can be added."""
+    """Return the service's command as a list, to which options for the server can be added.
+
+    Raises ConfigurationError if it has none, or if it runs through `sh -c`, which would swallow the options.
+    """
     command = _words(service.get("command"))
-    whole = [*_words(service.get("entrypoint")), *command]
-    if not command or (whole[0].endswith("sh") and whole[1:2] in (["-c"], ["-ec"])):
+    command_line = [*_words(service.get("entrypoint")), *command]
+    if not command or (command_line[0].endswith("sh") and command_line[1:2] in (["-c"], ["-ec"])):
         raise ConfigurationError(
             f"services.{name}: TLS adds options to its command, so that has to be the server's own, without sh -c. "
             f"Change it in compose.yml, or take this version's files:  {Command('init --overwrite')}"
@@ -163,14 +201,17 @@ def _arguments(name: str, service: Mapping[str, Any]) -> list[str]:
 
 
 def _publish(variables: Mapping[str, str], name: str, service: dict[str, Any], stage: TlsStage) -> None:
-    """Beside each published plain port, then in its place. Members count down, as their plain ports count up."""
+    """Publish a TLS port beside each published plain port, or instead of it in the stage ONLY.
+
+    By default, the members' TLS ports count down from the standard one, because their plain ports count up.
+    """
     kinds = {"TLS_PUBLISHED": REDIS_PORTS} if role(service) == REDIS_ROLE else {}
     kinds |= {"AMQPS": AMQP_PORTS, "TLS_CONSOLE": CONSOLE_PORTS} if role(service) == BROKER_ROLE else {}
-    for what, (plain, tls) in kinds.items():
-        ports = {one["target"]: one for one in service.get("ports", ())}
+    for kind, (plain, tls) in kinds.items():
+        ports = {port["target"]: port for port in service.get("ports", ())}
         if plain in ports and tls not in ports:
             default = tls + 1 - member_number(name) if role(service) == BROKER_ROLE else tls
-            number = given(variables, f"{name.upper()}_{what}_PORT", parse.port, default)
+            number = given(variables, f"{name.upper()}_{kind}_PORT", parse.port, default)
             service["ports"] = [*service["ports"], {**ports[plain], "target": tls, "published": number}]
         if plain in ports and stage is TlsStage.ONLY:
-            service["ports"] = [one for one in service["ports"] if one["target"] != plain]
+            service["ports"] = [port for port in service["ports"] if port["target"] != plain]

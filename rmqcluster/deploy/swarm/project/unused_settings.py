@@ -1,4 +1,4 @@
-"""Settings in `.env` that do not reach the stack, each with the reason."""
+"""Warns of the settings in `.env` that have no effect on the stack, and gives the reason for each."""
 
 import difflib
 import re
@@ -14,13 +14,13 @@ from rmqcluster.deploy.swarm.project.environment import ALIASES
 from rmqcluster.deploy.swarm.project.ports import AMQP_PORTS, CONSOLE_PORTS, REDIS_PORTS
 from rmqcluster.deploy.swarm.project.wiring import APP_PASS, vhost_owner
 
-# The commands read these themselves.
+# The commands read these variables themselves, so they are in use even though no service gets them.
 OF_COMMANDS = (
     *("STACK", "NETWORK", "FOG_NETWORK", "SINGLE_HOST", "PUBLISH", "TASKS", "POSTGRES", "RMQCLUSTER_SIZE"),
     *("REGISTRY", "RABBITMQ_BASE", "RABBITMQ_SERIES", "RABBITMQ_VARIANT", "PUBLISH_PROTOCOLS", "PROXY"),
     *("TLS", "TLS_CA", "TLS_CERT", "TLS_KEY", "TLS_NAMES", "TLS_PUBLIC_CA", "TLS_PUBLIC_CERT", "TLS_PUBLIC_KEY"),
 )
-# Every .env has them, whatever its stack has.
+# Every .env has these passwords, whether or not its stack needs them.
 _GENERATED = ("POSTGRES_PASS", APP_PASS, "REDIS_PASS", "REDIS_ADMIN_PASS")
 _OF_MEMBER = re.compile(r"RABBITMQ(?P<number>[0-9]+)_(?P<what>PLACEMENT|ADVERTISED_HOST|\w+_PORT)")
 _OF_TLS = re.compile(
@@ -29,7 +29,7 @@ _OF_TLS = re.compile(
     r"_(?P<what>AMQPS|TLS_CONSOLE|TLS_PUBLISHED)_PORT"
 )
 _PLAIN_PORTS = {"AMQPS": AMQP_PORTS.plain, "TLS_CONSOLE": CONSOLE_PORTS.plain, "TLS_PUBLISHED": REDIS_PORTS.plain}
-LIKENESS = 0.88  # TASK for TASKS, not REDIS_DB for REDIS_URL
+LIKENESS = 0.88  # a similarity that suggests TASKS for TASK, but not REDIS_URL for REDIS_DB
 _STREAMS = "it needs PUBLISH=1 or PUBLISH_PROTOCOLS=1, and rabbitmq_stream in enabled_plugins"
 _PROTOCOLS = "PUBLISH_PROTOCOLS=1, and that protocol's plugin in enabled_plugins"
 
@@ -37,15 +37,20 @@ _PROTOCOLS = "PUBLISH_PROTOCOLS=1, and that protocol's plugin in enabled_plugins
 def warnings(
     given: Mapping[str, str], used: Collection[str], stack: Stack, *, is_published: bool, uses_tls: bool
 ) -> Iterator[str]:
-    """`given` is what `.env` sets. A value that holds anyway needs no warning."""
-    example = dict(
-        re.findall(r"^#?([A-Z][A-Z0-9_]*)=(.*)$", (assets.ROOT / ".env.example").read_text("utf-8"), re.MULTILINE)
-    )
+    """Yield a warning for each variable in `given`, the content of `.env`, that has no effect.
+
+    `used` names the variables that took effect while the stack was rendered. There is no warning for a value that
+    applies anyway, such as the default.
+    """
+    example_text = (assets.ROOT / ".env.example").read_text("utf-8")
+    example = dict(re.findall(r"^#?([A-Z][A-Z0-9_]*)=(.*)$", example_text, re.MULTILINE))
     defaults = example | {name: row.default for name, row in table.ROWS.items()}
-    of_brokers = variables.HARMLESS | variables.SERVER_ONLY | variables.NOT_USED.keys() | variables.REFUSED.keys()
-    environments = [one["environment"] for one in stack["services"].values()]
+    rabbitmq_variables = (
+        variables.HARMLESS | variables.SERVER_ONLY | variables.NOT_USED.keys() | variables.REFUSED.keys()
+    )
+    environments = [service["environment"] for service in stack["services"].values()]
     for name, value in given.items():
-        is_known = name in example or name in of_brokers or table.is_known(name) or _OF_MEMBER.fullmatch(name)
+        is_known = name in example or name in rabbitmq_variables or table.is_known(name) or _OF_MEMBER.fullmatch(name)
         if value and name not in used and (_OF_TLS.fullmatch(name) or name == table.TLS.name):
             yield from _of_tls(name, stack, uses_tls=uses_tls)
             continue
@@ -60,37 +65,53 @@ def warnings(
         if name == table.VHOST.name and (owner := vhost_owner(given)):
             yield f"{name}: not used, {owner} gives that virtual host to one application; give one of them another"
             continue
-        there = {str(one[name]) for one in environments if one.get(name)}
-        if value not in (there or {defaults.get(name) or ""}):
-            yield f"{name}: not used, {_why(name, stack, is_there=bool(there), is_published=is_published)}"
+        values_in_stack = {str(environment[name]) for environment in environments if environment.get(name)}
+        if value not in (values_in_stack or {defaults.get(name) or ""}):
+            yield f"{name}: not used, {_why(name, stack, is_in_stack=bool(values_in_stack), is_published=is_published)}"
 
 
 def _of_tls(name: str, stack: Stack, *, uses_tls: bool) -> Iterator[str]:
-    """`stack` has no TLS yet: that is added once it is known what runs."""
-    found = _OF_TLS.fullmatch(name)
-    if found is None:
+    """Yield a warning if a TLS variable has no effect.
+
+    `stack` does not have TLS yet, because that is added only once it is known what is running. So a TLS port is judged
+    by whether its plain port is published.
+    """
+    match = _OF_TLS.fullmatch(name)
+    if match is None:
         yield f"{name}: not used, the stack sets it for its members; set TLS=1"
     elif not uses_tls:
         yield f"{name}: not used, TLS is off; set TLS=1, or remove it once the TLS ports are closed"
-    elif found["service"]:
-        ports = stack["services"].get(found["service"].lower(), {}).get("ports", ())
-        if all(one["target"] != _PLAIN_PORTS[found["what"]] for one in ports):
+    elif match["service"]:
+        ports = stack["services"].get(match["service"].lower(), {}).get("ports", ())
+        if all(port["target"] != _PLAIN_PORTS[match["what"]] for port in ports):
             yield f"{name}: not used, the stack does not publish that port; see PUBLISH and RMQCLUSTER_SIZE"
 
 
-def _misspelt(name: str, known: Collection[str]) -> Iterator[str]:
-    """`.env` may hold variables of other programs, so only a close likeness counts."""
-    is_said_elsewhere = name.startswith((OWN_PREFIX, ACCOUNTS_PREFIX)) or table.is_known(name.upper())
-    if not is_said_elsewhere and name not in ALIASES:
-        for meant in difflib.get_close_matches(name.upper(), known, n=1, cutoff=LIKENESS):
-            yield f"{printable(name, 80)}: not used; did you mean {meant}?"
+def _misspelt(name: str, known_names: Collection[str]) -> Iterator[str]:
+    """Yield a warning if an unknown variable looks like a typo for a known one.
+
+    `.env` may hold the variables of other programs, so only a close likeness counts.
+    """
+    is_reported_elsewhere = name.startswith((OWN_PREFIX, ACCOUNTS_PREFIX)) or table.is_known(name.upper())
+    if not is_reported_elsewhere and name not in ALIASES:
+        for suggestion in difflib.get_close_matches(name.upper(), known_names, n=1, cutoff=LIKENESS):
+            yield f"{printable(name, 80)}: not used; did you mean {suggestion}?"
 
 
-def _why(name: str, stack: Stack, *, is_there: bool, is_published: bool) -> str:
-    member, size = _OF_MEMBER.fullmatch(name), len(brokers(stack))
-    roles = {role(one) for one in stack["services"].values()}
+def _why(name: str, stack: Stack, *, is_in_stack: bool, is_published: bool) -> str:
+    """Return the first reason that explains why a known variable has no effect.
+
+    `is_in_stack` says that some service has the variable, with another value.
+    """
+    member = _OF_MEMBER.fullmatch(name)
+    size = len(brokers(stack))
+    roles = {role(service) for service in stack["services"].values()}
     of_tasks = {row.name for row in table.ROWS.values() if {"scheduler", "worker"} & set(row.services)}
-    server = "redis" if "REDIS_" in name else "postgres" if re.search("POSTGRES_|DATABASE_", name) else ""
+    server = ""  # the server that the variable is about
+    if "REDIS_" in name:
+        server = "redis"
+    elif re.search("POSTGRES_|DATABASE_", name):
+        server = "postgres"
     reasons = (
         (name in table.SOURCE_PASSWORD.names, "`migrate` takes it from its environment; do not keep it here"),
         (name.endswith("_FILE") and table.is_known(name[:-5]), f"the stack takes the value itself, from {name[:-5]}"),
@@ -108,8 +129,8 @@ def _why(name: str, stack: Stack, *, is_there: bool, is_published: bool) -> str:
         ("scheduler" not in roles and (name in of_tasks or name.startswith(("WORKER_", "SCHEDULER_"))), "TASKS is off"),
         (server and server not in roles, f"the stack runs no {server}, and the address of another does not need it"),
         (server and table.is_known(name), f"the stack has its own {server}; only a host outside it replaces that"),
-        (is_there, "the stack's files give it another value"),
-        (any(name == one.name for one in table.CLIENT_SETTINGS), "it is for applications outside the stack"),
+        (is_in_stack, "the stack's files give it another value"),
+        (any(name == setting.name for setting in table.CLIENT_SETTINGS), "it is for applications outside the stack"),
         (table.is_known(name), "the stack is built on its default; to change that, edit compose.yml"),
     )
-    return next((words for holds, words in reasons if holds), "no service in the stack's files takes it")
+    return next((reason for applies, reason in reasons if applies), "no service in the stack's files takes it")

@@ -1,6 +1,7 @@
-"""Keeps a second Redis or PostgreSQL off the volume. Pure. It wraps the entrypoint, so the files of any release get it.
+"""Keeps a second Redis or PostgreSQL from starting on a volume that is in use. It does no I/O.
 
-Redis has no lock, and PostgreSQL's compares process ids, which mean nothing in another container.
+Redis has no lock of its own, and PostgreSQL's compares process ids, which mean nothing in another container. So each
+server's entrypoint is wrapped in a script that locks the volume. This works with the stack files of any release.
 """
 
 import shlex
@@ -13,11 +14,14 @@ from rmqcluster.deploy.swarm.facts import POSTGRES_ROLE, REDIS_ROLE
 from rmqcluster.deploy.swarm.project.wiring import Wiring
 
 NAME = "lock-volume"  # the script's $0
-WAIT_SECONDS = 25  # less than Redis' health check allows; Swarm then starts it again
+# The script waits this long for the lock, which is less than Redis' health check allows. Then it exits, and Swarm
+# starts it again.
+WAIT_SECONDS = 25
 _DATA = {REDIS_ROLE: "/data", POSTGRES_ROLE: "/var/lib/postgresql/data"}
-# The directory itself is locked: a file could be deleted, needs room, and would make initdb refuse the directory.
-# Each process of the server inherits the descriptor. BusyBox's flock has no timeout, and one exit code for all
-# failures; it is silent only if the lock is taken. Without the trap, process 1 would ignore the stop signal.
+# The script locks the directory itself, because a lock file could be deleted, needs space, and would make initdb
+# refuse the directory. Each process of the server inherits the locked descriptor.
+# BusyBox's flock has no timeout, and one exit code for all failures; it prints nothing only if somebody else holds the
+# lock. Without the trap, process 1 would ignore the stop signal.
 _LOCK = """\
 volume=$1 seconds=$2 waited=0
 shift 2
@@ -35,38 +39,45 @@ until trouble=$(flock -n 9 2>&1); do
   waited=$((waited + 1))
 done
 """
-# runc 1.3.3 mounts it with mode 0755, and a stack's file cannot give a tmpfs a mode. System V's memory needs no mount.
+# runc 1.3.3 mounts /dev/shm with mode 0755, and a stack file cannot set the mode of a tmpfs. In that case
+# PostgreSQL falls back to System V shared memory, which needs no mount.
 _SHARED_MEMORY = '[ -w /dev/shm ] || set -- "$@" -c dynamic_shared_memory_type=sysv\n'
 
 
 def wire(wired: Wiring) -> None:
-    """Changes the stack in place. Call it after TLS is wired, which refuses an entrypoint with `sh -c`."""
+    """Wrap the entrypoints of Redis and PostgreSQL in the locking script, or warn where that is not possible.
+
+    Call it after TLS has been wired, because that step refuses an entrypoint with `sh -c`.
+    """
     for name, service in wired.stack["services"].items():
         if role(service) not in _DATA:
             continue
         is_postgres = _words(service, "command")[:1] == ["postgres"]
-        start = _words(service, "entrypoint") or (["docker-entrypoint.sh"] if is_postgres else [])
+        entrypoint = _words(service, "entrypoint") or (["docker-entrypoint.sh"] if is_postgres else [])
         volume = _volume(service)
-        if volume is None or not start or not start[0].endswith("sh"):  # its image may have no shell
+        # Unless the entrypoint is a shell or a shell script, the image may have no shell to run ours.
+        if volume is None or not entrypoint or not entrypoint[0].endswith("sh"):
             wired.warnings.append(
                 f"compose.yml: services.{name}: its data is not locked against a second server. That needs a shell "
                 f"script as its entrypoint, and a volume that holds {_data(service)}"
             )
             continue
         script = _LOCK + (_SHARED_MEMORY if is_postgres else "") + 'exec "$@"'
-        service["entrypoint"] = ["/bin/sh", "-c", script, NAME, volume, str(WAIT_SECONDS), *start]
+        service["entrypoint"] = ["/bin/sh", "-c", script, NAME, volume, str(WAIT_SECONDS), *entrypoint]
 
 
 def _data(service: Mapping[str, Any]) -> PurePosixPath:
+    """Return the directory in which the server keeps its data."""
     return PurePosixPath(str(service["environment"].get("PGDATA") or _DATA[role(service)]))
 
 
 def _volume(service: Mapping[str, Any]) -> str | None:
-    """Where the volume with the data is mounted."""
+    """Return the mount point of the volume that holds the server's data, or None if there is no such volume."""
     targets = [str(mount["target"]) for mount in service.get("volumes", ()) if mount.get("source")]
     return max(filter(_data(service).is_relative_to, targets), key=len, default=None)
 
 
 def _words(service: Mapping[str, Any], key: str) -> list[str]:
+    """Return the service's `command` or `entrypoint` as a list of arguments."""
     command = service.get(key) or ()
     return shlex.split(command) if isinstance(command, str) else list(command)

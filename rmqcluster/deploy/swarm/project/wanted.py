@@ -1,4 +1,12 @@
-"""The stack as its files and `.env` describe it: variables, names of secrets and configs, services."""
+"""Builds the *wanted* stack, which `up` compares with the running one, from the stack files and `.env`.
+
+A `Project` is the directory with those files, together with its variables. To *render* it is to merge the files, fill
+in the variables, apply the *wiring* (the changes that `.env` makes beyond its variables: see `wiring`), and give
+secrets and configs their names in Swarm. Those names contain a hash of the content, because Swarm cannot change a
+secret or config.
+
+A *key* is the name under which the stack file declares a secret or config.
+"""
 
 import re
 import shlex
@@ -48,7 +56,10 @@ from rmqcluster.deploy.swarm.project.tls_stages import TlsSetup
 from rmqcluster.deploy.swarm.project.wiring import APP_PASS, Wiring, given, vhost_owner
 from rmqcluster.errors import ConfigurationError
 
-COMPOSE, PUBLISH, TASKS, EXAMPLE = "compose.yml", "compose.publish.yml", "compose.tasks.yml", ".env.example"
+COMPOSE = "compose.yml"
+PUBLISH = "compose.publish.yml"
+TASKS = "compose.tasks.yml"
+EXAMPLE = ".env.example"
 REDIS_ADMIN = "REDIS_ADMIN_PASS"
 ON_ANY_MANAGER = "node.role == manager"
 SINGLE_HOST_PLACEMENTS = dict.fromkeys(
@@ -58,13 +69,15 @@ SINGLE_HOST_PLACEMENTS = dict.fromkeys(
     ),
     ON_ANY_MANAGER,
 )
-SECRET_MIN = 6  # characters; what is shorter, as in USE_TOKEN=1, is part of too much other text
-STREAM_PLUGINS = {"rabbitmq_stream", "rabbitmq_stream_management"}  # unused here, but a release offered it
+# A value with fewer characters, as in USE_TOKEN=1, is not hidden as a secret: it occurs in too much other text.
+SECRET_MIN = 6
+# unused here, but an earlier release offered this name
+STREAM_PLUGINS = {"rabbitmq_stream", "rabbitmq_stream_management"}
 
 
 @dataclass(frozen=True, slots=True)
 class Project:
-    """One checkout with its variables: the environment first, then `.env`.
+    """A directory with stack files, and the variables for them, from the environment or else from `.env`.
 
     Properties and methods raise ConfigurationError for a setting or a file that is not valid.
     """
@@ -72,25 +85,27 @@ class Project:
     directory: Path
     variables: Mapping[str, str]
     warnings: tuple[str, ...] = ()
-    tls: TlsSetup | None = None  # depends on what is deployed: see `tls.settled`
+    tls: TlsSetup | None = None  # depends on what is deployed, so `deploy.tls.settled` fills it in later
 
     @property
     def stack(self) -> str:
+        """The stack's name."""
         return self.variables.get("STACK") or "fog"
 
     @property
     def network(self) -> str:
+        """The name of the stack's overlay network."""
         return self.variables.get("NETWORK") or self.variables.get("FOG_NETWORK") or "fog-network"
 
     @property
     def vhost(self) -> str:
-        """The shared one, of the shipped topology and of tasks."""
-        named = None if vhost_owner(self.variables) else self.variables.get(table.VHOST.name)
-        return named or str(table.VHOST.default)
+        """The shared virtual host, which holds the shipped topology and that of tasks."""
+        configured = None if vhost_owner(self.variables) else self.variables.get(table.VHOST.name)
+        return configured or str(table.VHOST.default)
 
     @property
     def size(self) -> int:
-        """RMQCLUSTER_SIZE, else as many members as `compose.yml` names."""
+        """The number of members: RMQCLUSTER_SIZE, or else as many as `compose.yml` names."""
         size = given(self.variables, table.SIZE.name, _size)
         path = self.directory / COMPOSE
         if size is None and path.exists():
@@ -105,94 +120,114 @@ class Project:
 
     @property
     def is_published(self) -> bool:
-        """With more than the consoles on the ports of the hosts?"""
+        """Whether PUBLISH is on: the hosts then publish AMQP and other ports, not only the management consoles."""
         return bool(given(self.variables, "PUBLISH", parse.boolean))
 
     @property
     def has_tasks(self) -> bool:
-        """With schedulers and workers?"""
+        """Whether the stack has schedulers and workers."""
         return bool(given(self.variables, "TASKS", parse.boolean))
 
     @property
     def has_proxy(self) -> bool:
-        """With HAProxy on every host?"""
+        """Whether the stack runs HAProxy on every host."""
         if environment.is_web_proxy(self.variables.get(environment.PROXY_SWITCH, "")):
             return False
         return bool(given(self.variables, environment.PROXY_SWITCH, parse.boolean))
 
     @property
     def wanted_tls(self) -> TlsStage:
-        found: TlsStage = given(self.variables, "TLS", parse_stage, TlsStage.OFF)
-        return found
+        """The stage that the variable TLS asks for. The next deployment may be only a step towards it."""
+        stage: TlsStage = given(self.variables, "TLS", parse_stage, TlsStage.OFF)
+        return stage
 
     @property
     def uses_tls(self) -> bool:
-        """Are clients meant to use the TLS ports?"""
+        """Whether clients are meant to use the TLS ports."""
         return self.wanted_tls is not TlsStage.OFF
 
     @property
     def has_redis(self) -> bool:
-        """Does the stack run a Redis of its own?"""
+        """Whether the stack runs a Redis of its own."""
         return REDIS_ROLE in map(stack_file.role, self._wired().stack["services"].values())
 
     @property
     def has_postgres(self) -> bool:
-        """Does the stack run a PostgreSQL of its own?"""
+        """Whether the stack runs a PostgreSQL of its own."""
         return POSTGRES_ROLE in map(stack_file.role, self._wired().stack["services"].values())
 
     def having(self, more: Mapping[str, str]) -> "Project":
+        """Return a copy of the project with these variables added or replaced."""
         return replace(self, variables={**self.variables, **more})
 
     def without_secrets(self) -> list[str]:
-        """Secrets of the stack that have no value."""
+        """Return the variables that the stack needs for its secrets, but that have no value."""
         return [name for name in self.secret_variables().values() if not self.variables.get(name)]
 
     def lacks_application_role(self) -> bool:
-        """An older `.env` has no password for it; `up` does without, since no service of ours needs one."""
+        """Tell whether the password is missing with which applications log in to the stack's PostgreSQL.
+
+        An older `.env` does not have it. `up` works without it, since none of our own services needs it.
+        """
         return self.has_tasks and not self.variables.get(APP_PASS) and self.has_postgres
 
     def secret_variables(self) -> dict[str, str]:
-        """Key in the stack -> the variable with its value, for the secrets that are made from `.env`."""
+        """Return the secrets that are made from variables, as key in the stack -> name of the variable."""
         return self._wired().secrets
 
     def secrets(self) -> dict[str, str]:
-        """Name in Swarm -> value, for those made from `.env`. `docker stack deploy` makes those from files."""
+        """Return the secrets that are made from variables, as name in Swarm -> value.
+
+        Those that are made from files are left to `docker stack deploy`.
+        """
         wired = self._wired()
         return {wired.stack["secrets"][key]["name"]: self.variables[name] for key, name in wired.secrets.items()}
 
     def secret_values(self) -> set[str]:
-        """What must never be shown."""
-        named = set(self.secret_variables().values())
-        values = {name: text for name, text in self.variables.items() if name != worker_wiring.SECRETS}  # a path
-        likely = {text for name, text in values.items() if len(text) >= SECRET_MIN and is_secret(name, text)}
-        return likely | {self.variables[name] for name in named if self.variables.get(name)}
+        """Return the values that must never be shown: the stack's secrets, and variables that look like secrets."""
+        secret_names = set(self.secret_variables().values())
+        # WORKER_SECRETS sounds like a secret, but is only a path.
+        values = {name: text for name, text in self.variables.items() if name != worker_wiring.SECRETS}
+        likely_secrets = {text for name, text in values.items() if len(text) >= SECRET_MIN and is_secret(name, text)}
+        return likely_secrets | {self.variables[name] for name in secret_names if self.variables.get(name)}
 
     def private_files(self) -> list[Path]:
-        """Those that the stack's files name as a secret or as an `env_file`."""
+        """Return the files that the stack files name as a secret or as an `env_file`."""
         stack, _ = self._merged(self._files(), self.size, [])
-        listed = [one.get("path", "") for service in stack["services"].values() for one in service.get("env_file", ())]
-        secrets = [one.get("file") for one in stack["secrets"].values()]
-        return [self.directory / name for name in (*listed, *secrets) if name]
+        env_files = [
+            env_file.get("path", "")
+            for service in stack["services"].values()
+            for env_file in service.get("env_file", ())
+        ]
+        secret_files = [secret.get("file") for secret in stack["secrets"].values()]
+        return [self.directory / name for name in (*env_files, *secret_files) if name]
 
     def render(self, members: int | None = None) -> Stack:
-        """The stack in its normal form, with `members` brokers, by default `size`. Each expects `size` members."""
+        """Return the wanted stack in its normal form, with `members` brokers, by default `size`.
+
+        However many there are, each is configured for a cluster of `size` members.
+        """
         return self._rendered(members).stack
 
     def members_file(self, stack: Stack, setting: Setting[Path], member: str = "") -> Path | None:
-        """The file here that a member, by default the first, has at the path of this setting; None without one."""
+        """Return the local file that a member gets mounted at the path in `setting`, or None if there is none.
+
+        `member` is by default the first one.
+        """
         service = stack["services"][member or brokers(stack)[0]]
         target = PurePosixPath(service["environment"].get(setting.name) or str(setting.default))
-        for one in service.get("configs", ()):
-            if isinstance(one, dict) and PurePosixPath("/", one.get("target", "")) == target:
-                file = stack["configs"].get(one["source"], {}).get("file")
+        for mount in service.get("configs", ()):
+            if isinstance(mount, dict) and PurePosixPath("/", mount.get("target", "")) == target:
+                file = stack["configs"].get(mount["source"], {}).get("file")
                 return self.directory / file if file else None
         return None
 
     def proxy_setup(self) -> ProxySetup:
-        """Describe the proxy as it runs once TLS is as wanted."""
+        """Describe the proxy as it will run once TLS has reached the wanted stage."""
         return self._proxy_setup(self._wired().stack, self.wanted_tls)
 
     def _proxy_setup(self, stack: Stack, stage: TlsStage) -> ProxySetup:
+        """Describe the proxy for this TLS stage, going by the first member's plugins and configuration."""
         first = MEMBERS[0]
         file = self.members_file(stack, table.ENABLED_PLUGINS, first)
         enabled = plugins.listed(file) if file else {}
@@ -200,33 +235,41 @@ class Project:
         return proxy_wiring.setup(self.size, stage, stack["services"][first]["environment"], enabled, conf)
 
     def _wire_proxy(self, wired: Wiring) -> None:
-        # Warnings about unused ports are made before the stage is known.
+        """Add the proxy's service to the stack."""
+        # `find` renders for its warnings about unused ports before the stage is known. Assume the wanted one
+        # then.
         setup = self._proxy_setup(wired.stack, self.tls.stage if self.tls else self.wanted_tls)
         has_protocols = bool(given(self.variables, protocol_wiring.SETTING, parse.boolean))
         published = proxy_wiring.host_ports(wired, setup, has_amqp=self.is_published, has_protocols=has_protocols)
         proxy_wiring.wire(wired, setup, published)
 
     def _rendered(self, count: int | None) -> Wiring:
+        """Finish what `_wired` begins: add all that needs other files or the TLS stage, and check the result."""
         wired = self._wired(count)
         stack = wired.stack
-        of_tasks = [one for one in stack["services"].values() if stack_file.role(one) in ("scheduler", "worker")]
-        wanted = {key for one in of_tasks for key in stack_file.sources(one, "secrets") if key.startswith("mq_")}
-        if missing := sorted(one.upper() for one in wanted - stack["secrets"].keys()):
+        task_services = [
+            service for service in stack["services"].values() if stack_file.role(service) in ("scheduler", "worker")
+        ]
+        account_secrets = {
+            key for service in task_services for key in stack_file.sources(service, "secrets") if key.startswith("mq_")
+        }
+        if missing := sorted(key.upper() for key in account_secrets - stack["secrets"].keys()):
             raise ConfigurationError(
                 f"TASKS=1 needs accounts for scheduler and workers, and .env has no {', '.join(missing)}. "
                 f"Set TASKS=no; or take their lines from {EXAMPLE}, then type {INIT}"
             )
         worker_wiring.mount_secrets(wired, self.directory)
         worker_wiring.mount_env_file(wired, self.directory)
-        given(self.variables, "TLS", parse_stage)
+        given(self.variables, "TLS", parse_stage)  # raises if the value is invalid
         if self.tls:
             tls_wiring.wire(wired, self.tls)
         volume_lock.wire(wired)
         if problems := list(stack_rules.problems(stack, self.stack)):
-            raise ConfigurationError("\n".join(f"{self.directory / COMPOSE}: {one}" for one in problems))
+            raise ConfigurationError("\n".join(f"{self.directory / COMPOSE}: {problem}" for problem in problems))
         stack_contents.name_all(stack, self.directory, self.stack)
         for name in brokers(stack) if self.has_tasks else ():
-            # Only where it is needed, so that switching TASKS restarts no broker with the shipped definitions.
+            # Set this only if the definitions lack the topology for tasks. With the shipped definitions,
+            # switching TASKS then restarts no broker.
             file = self.members_file(stack, table.DEFINITIONS, name)
             if file and task_topology.is_missing(file, self.vhost):
                 stack["services"][name]["environment"][table.TASKS.name] = "true"
@@ -236,6 +279,7 @@ class Project:
         return wired
 
     def _wire_protocols(self, wired: Wiring) -> None:
+        """Publish or close the members' ports for streams, MQTT, STOMP and WebSockets, as the variables and TLS ask."""
         publishes_all = given(self.variables, protocol_wiring.SETTING, parse.boolean)
         stage = self.tls.stage if self.tls else TlsStage.OFF
         names = [name for name in brokers(wired.stack) if name in MEMBERS]
@@ -257,13 +301,17 @@ class Project:
                 protocol_wiring.close_plain(wired, name, self._broker_settings(wired.stack, name))
 
     def _broker_settings(self, stack: Stack, member: str) -> tuple[ConfSetting, ...]:
+        """Return the settings in a member's rabbitmq.conf, or none if that file is missing or invalid."""
         file = self.members_file(stack, table.CONFIG_FILE, member)
-        with suppress(ConfigurationError):  # the check of the files reports it
+        with suppress(ConfigurationError):  # the validation of the files reports this later
             return written_in(file, read_bytes(file)) if file else ()
         return ()
 
     def _wired(self, count: int | None = None) -> Wiring:
-        """The files together, with what the variables change; the files of configs and secrets may be missing."""
+        """Merge the stack files for `count` members, and apply the wiring for accounts, servers and workers.
+
+        This works even if the files of configs and secrets are missing.
+        """
         size = self.size
         count = size if count is None else count
         if not 1 <= count <= len(MEMBERS):
@@ -279,7 +327,7 @@ class Project:
         for service in stack["services"].values():
             stack_contents.resolve_environment(service, self.directory, self.variables, warnings)
         wired = Wiring(stack, self.stack, self.variables, secrets, warnings)
-        wired.accounts(needs_token=self.is_published)  # the status page asks for it
+        wired.accounts(needs_token=self.is_published)  # the published status page asks for the token
         wired.settings(size)
         wired.notify_ca(self.directory)
         wired.redis()
@@ -287,63 +335,79 @@ class Project:
         wired.application_role()
         worker_wiring.wire(wired)
         wired.without_unused_secrets()
+        # We create the secrets that come from variables ourselves, so to `docker stack deploy` they are external.
         for key, name in secrets.items():
-            one = stack["secrets"][key]
-            if not one.get("external"):
+            declaration = stack["secrets"][key]
+            if not declaration.get("external"):
                 digest = self._hash(name)
-                own = stack_contents.hashed_name(one.get("name") or f"{self.stack}_{key}", digest)
-                stack["secrets"][key] = {"external": True, "name": own}
+                swarm_name = stack_contents.hashed_name(declaration.get("name") or f"{self.stack}_{key}", digest)
+                stack["secrets"][key] = {"external": True, "name": swarm_name}
+        # A variable counts as used if it is mentioned in what remains of the files.
         for file in files.values():
-            kept = stack_file.part(members.resized(file, count), stack["services"])
-            wired.used |= set(re.findall(r"\$\{?(\w+)", repr(kept)))
+            remaining = stack_file.part(members.resized(file, count), stack["services"])
+            wired.used |= set(re.findall(r"\$\{?(\w+)", repr(remaining)))
         return wired
 
     def _files(self) -> dict[str, Stack]:
+        """Read the stack files that the variables switch on, and return them by file name."""
         names = [COMPOSE, *([TASKS] if self.has_tasks else []), *([PUBLISH] if self.is_published else [])]
         return {name: stack_file.read(self.directory / name) for name in names}
 
     def _merged(self, files: Mapping[str, Stack], count: int, warnings: list[str]) -> tuple[Stack, dict[str, str]]:
-        """With the secrets that are made from variables."""
+        """Fill in the files' variables, and merge the files.
+
+        Returns the stack, and the secrets that are made from variables, as key -> name of the variable.
+        """
         hashes, secrets = self._declared(files)
         variables = {**self.variables, **hashes, "NETWORK": self.network, "FOG_NETWORK": self.network}
         _check_hashes(files, variables)
         if variables.get(worker_wiring.APP) and not variables.get(worker_wiring.IMAGE):
             variables[worker_wiring.IMAGE] = worker_wiring.app_image(variables)
         if self.is_single_host:
-            variables |= {name: one for name, one in SINGLE_HOST_PLACEMENTS.items() if not variables.get(name)}
+            variables |= {
+                name: placement for name, placement in SINGLE_HOST_PLACEMENTS.items() if not variables.get(name)
+            }
         for name in set(secrets.values()) & variables.keys():
             variables[name] = filled_from(variables[name], [name], is_secret=True)
         stack: Stack = {}
         for name, file in files.items():
-            found = members.filled(file, count, variables, str(self.directory / name), warnings)
-            if name == PUBLISH:  # it also has ports for services that are not there
-                whole = [key for key, one in found["services"].items() if "image" in one]
-                found = stack_file.part(found, [*stack["services"], *whole])
-            stack = stack_file.merged(stack, found)
-        stack["services"] = {name: normal_form.service(one) for name, one in stack["services"].items()}
+            filled = members.filled(file, count, variables, str(self.directory / name), warnings)
+            if name == PUBLISH:  # this file also has ports for services that the stack may not have
+                complete_services = [key for key, service in filled["services"].items() if "image" in service]
+                filled = stack_file.part(filled, [*stack["services"], *complete_services])
+            stack = stack_file.merged(stack, filled)
+        stack["services"] = {name: normal_form.service(service) for name, service in stack["services"].items()}
         for name in members.named(stack):
             stack["services"][name]["deploy"]["labels"][ROLE_LABEL] = BROKER_ROLE
         return stack, secrets
 
     def _declared(self, files: Mapping[str, Stack]) -> tuple[dict[str, str], dict[str, str]]:
-        """The variables HASH_…, and the variable of each secret that is made from one."""
-        hashes, secrets = {}, {}
+        """Return the variables `HASH_<KEY>`, and the variable of each secret that is made from one.
+
+        The stack files use `HASH_<KEY>` to put a hash of the content into the name of a config or secret.
+        """
+        hashes = {}
+        secrets = {}
         for kind in ("configs", "secrets"):
-            for key, one in _declarations(files, kind).items():
-                variable, name = f"HASH_{key.upper()}", str(one.get("name") or "")
-                if one.get("file"):
-                    hashes[variable] = "unreadable"
-                    with suppress(ConfigurationError):  # said later, if the stack needs the file
-                        file = stack_file.fill(str(one["file"]), self.variables, COMPOSE)
-                        hashes[variable] = stack_contents.file_hash(self.directory, self.stack, kind, file)
+            for key, declaration in _declarations(files, kind).items():
+                hash_variable = f"HASH_{key.upper()}"
+                name = str(declaration.get("name") or "")
+                if declaration.get("file"):
+                    hashes[hash_variable] = "unreadable"
+                    with suppress(ConfigurationError):  # reported later, if the stack needs the file
+                        file = stack_file.fill(str(declaration["file"]), self.variables, COMPOSE)
+                        hashes[hash_variable] = stack_contents.file_hash(self.directory, self.stack, kind, file)
                 elif kind == "secrets" and (
-                    one.get("environment") or variable in name or (name and self.variables.get(key.upper()))
+                    declaration.get("environment")
+                    or hash_variable in name
+                    or (name and self.variables.get(key.upper()))
                 ):
-                    secrets[key] = str(one.get("environment") or key.upper())
-                    hashes[variable] = self._hash(secrets[key])
+                    secrets[key] = str(declaration.get("environment") or key.upper())
+                    hashes[hash_variable] = self._hash(secrets[key])
         return hashes, secrets
 
     def _hash(self, variable: str) -> str:
+        """Return the slow hash of a variable's value, for the name of its secret."""
         return slow_hash(self.stack, self.variables.get(variable, "").encode(errors="surrogateescape"))
 
 
@@ -354,13 +418,21 @@ def _size(text: str) -> int:
 
 
 def _declarations(files: Mapping[str, Stack], kind: str) -> dict[str, dict[str, Any]]:
-    """Of files that are not normalised yet; what has another shape is refused when they are."""
+    """Return the secrets or configs that the files declare, by key.
+
+    The files are not normalised yet. A malformed declaration is skipped here, and refused when they are.
+    """
     sections = [file[kind] for file in files.values() if isinstance(file.get(kind), dict)]
-    return {str(key): one for section in sections for key, one in section.items() if isinstance(one, dict)}
+    return {
+        str(key): declaration
+        for section in sections
+        for key, declaration in section.items()
+        if isinstance(declaration, dict)
+    }
 
 
 def _check_hashes(files: Mapping[str, Stack], variables: Mapping[str, str]) -> None:
-    """Refuses an external secret whose hash would be empty: Swarm would never get a new value of it."""
+    """Refuse an external secret whose name has a `HASH_…` that would be empty: Swarm would never get a new value."""
     for key, secret in _declarations(files, "secrets").items():
         for variable in re.findall(r"\$\{(HASH_\w+):-\}", str(secret.get("name"))):
             if secret.get("external") and variable not in variables:
@@ -371,47 +443,58 @@ def _check_hashes(files: Mapping[str, Stack], variables: Mapping[str, str]) -> N
 
 
 def dotenv(directory: Path, environ: Mapping[str, str]) -> Path:
-    """`.env`, or what ENV_FILE names: one for each stack where there are several."""
+    """Return the path of `.env`, or of the file that ENV_FILE names, so that several stacks can each have their own."""
     return directory / (environ.get("ENV_FILE") or ".env")
 
 
 def variables_here(directory: Path, environ: Mapping[str, str]) -> dict[str, str]:
-    """As `find`, but inspecting a running stack needs no `.env`."""
+    """Return the stack's variables, or only the environment's if there is no `.env`.
+
+    Unlike `find`, this serves commands that only inspect a running stack, which need no `.env`.
+    """
     path = dotenv(directory, environ)
     return environment.read(path, environ) if path.exists() else dict(environ)
 
 
 def find(directory: Path, environ: Mapping[str, str]) -> Project:
-    """The project in `directory`, with warnings about all that has no effect. Raises ConfigurationError without `.env`.
+    """Load the project in `directory`, with a warning for each setting that has no effect.
 
-    An older `.env` without a password for Redis' administrator gets one.
+    If an older `.env` has no password for Redis' administrator, one is derived from the cookie; the file is not
+    changed. Raises ConfigurationError if there is no `.env`.
     """
     path = dotenv(directory, environ)
     variables, warnings = environment.read_with_warnings(path, environ)
     if not variables.get(REDIS_ADMIN) and (cookie := variables.get("RABBITMQ_ERLANG_COOKIE")):
         variables = {**variables, REDIS_ADMIN: keyed_hash(Secret(cookie), "admin of Redis")}
-    found = Project(directory, variables)
-    if variables.get("FOG_NETWORK") not in (None, "", found.network):
+    project = Project(directory, variables)
+    if variables.get("FOG_NETWORK") not in (None, "", project.network):
         warnings.append("FOG_NETWORK: not used, NETWORK is given and wins")
-    with suppress(ConfigurationError):  # `render` raises it for those who need the stack
-        wired = found._rendered(None)
-        written = {name: variables.get(name, "") for name in environment.read(path, {})}
+    with suppress(ConfigurationError):  # callers that need the stack get this error from `render`
+        wired = project._rendered(None)
+        dotenv_values = {name: variables.get(name, "") for name in environment.read(path, {})}
         warnings += wired.warnings
         warnings += unused_settings.warnings(
-            written, wired.used, wired.stack, is_published=found.is_published, uses_tls=found.uses_tls
+            dotenv_values, wired.used, wired.stack, is_published=project.is_published, uses_tls=project.uses_tls
         )
-    return replace(found, warnings=tuple(dict.fromkeys(warnings)))
+    return replace(project, warnings=tuple(dict.fromkeys(warnings)))
 
 
 def application_login(project: Project) -> tuple[str, str]:
-    """Of the first application's account, else the administrator's: its name, and the variable with its password."""
+    """Return the account that applications should use, as its user name and the variable with its password.
+
+    It is the first application's account, or the administrator's if there is none.
+    """
     names = [name for name, text in project.variables.items() if text]
-    users = [one for one in accounts_in(names) if one.rights is Rights.APPLICATION] or [ACCOUNTS[0]]
-    return project.variables.get(users[0].user.name) or "admin", users[0].password.name
+    accounts = [account for account in accounts_in(names) if account.rights is Rights.APPLICATION] or [ACCOUNTS[0]]
+    return project.variables.get(accounts[0].user.name) or "admin", accounts[0].password.name
 
 
 def shell_reading(project: Project, dotenv: Path, variable: str) -> str | None:
-    """What a shell replaces with the variable's value; None unless `.env` has it in a form that a URL can take."""
+    """Return a shell expression that reads the variable from `.env`, so that advice need not show a password.
+
+    Returns None if the expression would not give the value in a form that a URL can take: for example, if the value is
+    quoted, needs escaping, or comes from the environment.
+    """
     value = project.variables.get(variable)
     if value and dotenv.is_file():
         lines = [line for line in read_bytes(dotenv).split(b"\n") if line.startswith(f"{variable}=".encode())]
@@ -421,9 +504,9 @@ def shell_reading(project: Project, dotenv: Path, variable: str) -> str | None:
 
 
 def amqp_url(project: Project, dotenv: Path, place: str) -> str:
-    """The whole URL of the `application_login`, in its own virtual host if it has one.
+    """Return the AMQP URL for the `application_login` at `place`, in the account's own virtual host if it has one.
 
-    A shell fills in the password, or its name stands in its place.
+    In place of the password, the URL has a shell expression that reads it, or else the name of its variable.
     """
     name, variable = application_login(project)
     password = shell_reading(project, dotenv, variable) or f"<{variable}, percent-encoded>"

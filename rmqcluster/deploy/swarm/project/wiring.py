@@ -1,4 +1,8 @@
-"""What `.env` changes in a normalised stack beyond its variables, so that the files of any release follow it. Pure."""
+"""Applies those settings of `.env` to a normalised stack that take more than filling in a variable.
+
+This *wiring* adds accounts, secrets and settings to services, and removes the servers that are not needed. It is done
+in code, not in the stack files, so that the files of any release follow `.env`. Nothing here talks to Docker.
+"""
 
 import os
 import re
@@ -17,14 +21,18 @@ from rmqcluster.deploy.swarm.compose.stack_label import with_login_in_health_che
 from rmqcluster.deploy.swarm.facts import BROKER_ROLE, MEMBERS, POSTGRES_ROLE, REDIS_ROLE, STREAM_PORT, member_number
 from rmqcluster.errors import ConfigurationError
 
-ADVERTISED_HOST, ADVERTISED_PORT = table.ADVERTISED_HOST.name, table.ADVERTISED_STREAM_PORT.name
+ADVERTISED_HOST = table.ADVERTISED_HOST.name
+ADVERTISED_PORT = table.ADVERTISED_STREAM_PORT.name
 APP_PASS = "POSTGRES_APP_PASS"  # noqa: S105 - a variable
 NOTIFY_CA_KEY = "rmqcluster_notify_ca"
 _URL_HOST = re.compile(r"[\w+]+://(?:[^/]*@)?(\[[^]]*\]|[^:/?,]*)")
 
 
 def given(variables: Mapping[str, str], name: str, parser: parse.Parser[Any], default: Any = None) -> Any:
-    """The parsed value of a variable that is no secret. Raises ConfigurationError, which names it."""
+    """Return the parsed value of a variable, or `default` if it is unset or empty.
+
+    Raises ConfigurationError with the variable's name and value, so do not use it for secrets.
+    """
     text = variables.get(name, "").strip()
     try:
         return parser(text) if text else default
@@ -33,46 +41,56 @@ def given(variables: Mapping[str, str], name: str, parser: parse.Parser[Any], de
 
 
 def vhost_owner(variables: Mapping[str, str]) -> str | None:
-    """The variable that gives RMQCLUSTER_VHOST to one application; then it is a client's setting, as for a member."""
-    vhost, names = variables.get(table.VHOST.name), [name for name, text in variables.items() if text]
-    own = [one.vhost.name for one in accounts_in(names) if one.vhost]
-    return next((name for name in own if vhost and variables.get(name) == vhost), None)
+    """Return the variable that gives the virtual host in RMQCLUSTER_VHOST to one application, or None.
+
+    If there is one, RMQCLUSTER_VHOST is taken as that client's setting, not the cluster's. A member reads it in the
+    same way.
+    """
+    vhost = variables.get(table.VHOST.name)
+    names = [name for name, text in variables.items() if text]
+    vhost_variables = [account.vhost.name for account in accounts_in(names) if account.vhost]
+    return next((name for name in vhost_variables if vhost and variables.get(name) == vhost), None)
 
 
 @dataclass
 class Wiring:
-    """Changes `stack` in place. Methods raise ConfigurationError."""
+    """A stack while it is being wired. The methods change `stack` in place, and may raise ConfigurationError."""
 
     stack: Stack
-    name: str
+    name: str  # the stack's name
     variables: Mapping[str, str]
     secrets: dict[str, str]  # key in the file -> the variable that holds its value
     warnings: list[str]
     used: set[str] = field(default_factory=set)  # variables that have taken effect here
 
     def accounts(self, *, needs_token: bool) -> None:
-        """The members get each account that a variable belongs to, and the token for requests over HTTP."""
+        """Give the members each account that the variables mention, and the HTTP token if `needs_token`."""
         names = [name for name, text in self.variables.items() if text]
-        for one in accounts_in(names):
-            default = f"worker{general(one.user.name)[1]}" if one.rights is Rights.WORKER else ""
-            beside = {one.user.name: self.variables.get(one.user.name) or default}
-            if one.vhost and one.vhost.name in names:
-                beside[one.vhost.name] = self.variables[one.vhost.name]
-            self.used |= {*beside, one.password.name}
+        for account in accounts_in(names):
+            default_user = f"worker{general(account.user.name)[1]}" if account.rights is Rights.WORKER else ""
+            account_settings = {account.user.name: self.variables.get(account.user.name) or default_user}
+            if account.vhost and account.vhost.name in names:
+                account_settings[account.vhost.name] = self.variables[account.vhost.name]
+            self.used |= {*account_settings, account.password.name}
             for service in self._of(BROKER_ROLE):
-                service["environment"] = beside | service["environment"]
-                self._mount(service, one.password.name)
+                service["environment"] = account_settings | service["environment"]
+                self._mount(service, account.password.name)
         if needs_token:
             for service in self._of(BROKER_ROLE):
                 self._mount(service, table.HTTP_TOKEN.name)
 
     def settings(self, size: int) -> None:
-        """A value that the file itself has wins; that of the size does not, as it decides which services there are."""
+        """Pass each setting in the variables on to the services that it is meant for.
+
+        A value in the stack file wins over the variable. The size is the exception, because it decides which services
+        exist.
+        """
         withheld = table.VHOST if vhost_owner(self.variables) else None
         settings = [row for row in table.ROWS.values() if self.variables.get(row.name) and row is not withheld]
         for service in self.stack["services"].values():
             for setting in (row for row in settings if role(service) in row.services):
                 self._pass_on(service, setting)
+        # Check the variables behind each worker's number of slots, so that an error can name them.
         for service in self._of("worker"):
             slots = service["environment"].get(table.WORKER_SLOTS.name)
             for name in slots.variables if isinstance(slots, Filled) else ():
@@ -81,17 +99,23 @@ class Wiring:
             if str(service["environment"].get(table.SIZE.name) or size) != str(size):
                 self.warnings.append(f"compose.yml: {table.SIZE.name} is not used there; set it in .env (now {size})")
             service["environment"][table.SIZE.name] = str(size)
-            # Its default differs between releases. Written out, it is the same on all members, and a plan shows it.
+            # This default differs between releases. Writing it out makes it the same on all members, and shows a
+            # change in the plan.
             if not service["environment"].get(table.PEER_TIMEOUT.name):
                 service["environment"][table.PEER_TIMEOUT.name] = table.PEER_TIMEOUT.default
 
     def _pass_on(self, service: dict[str, Any], setting: Setting[Any]) -> None:
-        """A default is left out: it would restart the service, and an older image refuses a name that is new."""
+        """Give one setting to a service, as a mounted secret or as an environment variable.
+
+        A value that equals the default is left out: it would restart the service, and an older image refuses a setting
+        that it does not know.
+        """
         if setting.secret:
             self._mount(service, setting.name)
             return
-        text, environment = self.variables[setting.name], service["environment"]
-        if role(service) != BROKER_ROLE:  # the members' are checked together
+        text = self.variables[setting.name]
+        environment = service["environment"]
+        if role(service) != BROKER_ROLE:  # the members' settings are checked together, later
             given(self.variables, setting.name, setting.parse)
         if not environment.get(setting.name) and text != setting.default:
             environment[setting.name] = text
@@ -99,13 +123,13 @@ class Wiring:
             self.used.add(setting.name)
 
     def notify_ca(self, directory: Path) -> None:
-        """The variable names a file on this host, of which the members get a copy."""
+        """Give the members a copy of the CA file for notifications, if the variable names one on this host."""
         name = table.NOTIFY_CA.name
         if not (path := self.variables.get(name)):
             return
         if "-----" in path:
             raise ConfigurationError(f"{name} takes the path of a PEM file, not its content. Correct it in .env")
-        file = directory / os.path.expanduser(path)  # noqa: PTH111 - pathlib's can raise
+        file = directory / os.path.expanduser(path)  # noqa: PTH111 - pathlib's expanduser can raise
         if not os.access(file, os.R_OK):
             raise ConfigurationError(f"{name}: {printable(str(file))} cannot be read. Correct the path in .env")
         self.stack["secrets"][NOTIFY_CA_KEY] = {"file": str(file)}
@@ -115,18 +139,19 @@ class Wiring:
             service["environment"][name] = f"/run/secrets/{NOTIFY_CA_KEY}"
 
     def redis(self) -> None:
-        """With the address of another Redis the members use that, and the stack's own is left out."""
+        """Point the members to their Redis. If the variables name an external one, remove the stack's own."""
         address = self._elsewhere(REDIS_ROLE, table.REDIS_URL, table.REDIS_HOST)
         if address is None:
             return self._own_redis()
         self._remove(REDIS_ROLE)
         is_url = address is table.REDIS_URL
         login = self.variables[address.name].partition("://")[2].rpartition("@")[0] if is_url else ""
-        parts: list[Setting[Any]] = [] if is_url else [table.REDIS_HOST, table.REDIS_PORT, table.REDIS_TLS]
-        parts += [] if login.partition(":")[0] else [table.REDIS_USER]
+        settings: list[Setting[Any]] = [] if is_url else [table.REDIS_HOST, table.REDIS_PORT, table.REDIS_TLS]
+        # The separate variables for user and password apply only where the URL does not have them.
+        settings += [] if login.partition(":")[0] else [table.REDIS_USER]
         for service in self._of(BROKER_ROLE):
             self._unset(service, "REDIS_HOST", "REDIS_PORT", "REDIS_USER", "REDIS_PASS_FILE", "REDIS_URL_FILE")
-            self._set(service, parts)
+            self._set(service, settings)
             if is_url:
                 self._mount(service, address.name)
             if self.variables.get(table.REDIS_PASS.name) and not login.partition(":")[2]:
@@ -134,6 +159,7 @@ class Wiring:
         return None
 
     def _own_redis(self) -> None:
+        """Set the user with which members log in to the stack's own Redis, or warn if the stack has none."""
         redis = self.stack["services"].get(REDIS_ROLE)
         for service in self._of(BROKER_ROLE):
             environment = service["environment"]
@@ -144,23 +170,27 @@ class Wiring:
                 continue
             if redis is None:
                 self.warnings.append("the members need Redis, and compose.yml has none; set REDIS_URL or REDIS_HOST")
-            elif "redis_admin_pass" in sources(redis, "secrets"):  # then its default user is off
+            elif "redis_admin_pass" in sources(redis, "secrets"):  # such a Redis has its default user turned off
                 environment.setdefault("REDIS_USER", "rmqcluster")
 
     def postgres(self, *, is_wanted: bool) -> None:
-        """With the address of another PostgreSQL the schedulers use that; then, or if unwanted, ours is left out."""
+        """Point the members and schedulers to their PostgreSQL.
+
+        The stack's own is removed if the variables name an external one, or if it is not wanted.
+        """
         address = self._elsewhere(POSTGRES_ROLE, table.DATABASE_URL, table.POSTGRES_HOST)
         if address is not None or not is_wanted:
             self._remove(POSTGRES_ROLE)
-        services, place = self.stack["services"], (table.POSTGRES_HOST, table.POSTGRES_PORT)
+        services = self.stack["services"]
+        host_and_port = (table.POSTGRES_HOST, table.POSTGRES_PORT)
         if address is None and POSTGRES_ROLE in services:
             services[POSTGRES_ROLE] = with_login_in_health_check(services[POSTGRES_ROLE])
             return
         for service in (*self._of(BROKER_ROLE), *self._of("scheduler")):
             if address is None and service["environment"].get("POSTGRES_HOST") != POSTGRES_ROLE:
-                continue  # the file has another one
+                continue  # the stack file itself names another PostgreSQL
             self._unset(service, "POSTGRES_HOST", "POSTGRES_PORT")
-            self._set(service, place if address is table.POSTGRES_HOST else ())
+            self._set(service, host_and_port if address is table.POSTGRES_HOST else ())
             if role(service) == BROKER_ROLE:
                 continue
             if address is None:
@@ -176,22 +206,33 @@ class Wiring:
                 self._mount(service, table.POSTGRES_PASSWORD.name)
 
     def application_role(self) -> None:
-        """The schedulers create it. A service of the user's own may mount its password too, as postgres_app_pass."""
+        """Give the schedulers the password of the applications' PostgreSQL role, which they create.
+
+        A service of the user's own may mount that password too, as the secret `postgres_app_pass`.
+        """
         for service in self._of("scheduler") if self.variables.get(APP_PASS) else ():
             self._mount(service, APP_PASS, table.POSTGRES_APP_PASSWORD.name)
             self._set(service, [table.POSTGRES_APP_USER])
 
     def streams(self, names: Collection[str]) -> None:
-        """These members publish their stream port, and tell clients the address at which others reach it."""
-        for name in (one for one in brokers(self.stack) if one in names and one in MEMBERS):
-            service, own = self.stack["services"][name], name.upper()
+        """Publish the stream port of these members, and set the address that they advertise to stream clients."""
+        for name in (member for member in brokers(self.stack) if member in names and member in MEMBERS):
+            service = self.stack["services"][name]
+            prefix = name.upper()
             ports = service.setdefault("ports", [])
-            port = next((one for one in ports if one["target"] == STREAM_PORT and "published" in one), None)
+            port = next(
+                (candidate for candidate in ports if candidate["target"] == STREAM_PORT and "published" in candidate),
+                None,
+            )
             if port is None:
-                number = given(self.variables, f"{own}_STREAM_PORT", parse.port, STREAM_PORT + member_number(name) - 1)
+                number = given(
+                    self.variables, f"{prefix}_STREAM_PORT", parse.port, STREAM_PORT + member_number(name) - 1
+                )
                 ports.append(port := {"target": STREAM_PORT, "published": number, "protocol": "tcp", "mode": "host"})
-                self.used.add(f"{own}_STREAM_PORT")
-            variable = f"{own}_ADVERTISED_HOST" if self.variables.get(f"{own}_ADVERTISED_HOST") else ADVERTISED_HOST
+                self.used.add(f"{prefix}_STREAM_PORT")
+            variable = (
+                f"{prefix}_ADVERTISED_HOST" if self.variables.get(f"{prefix}_ADVERTISED_HOST") else ADVERTISED_HOST
+            )
             if ADVERTISED_HOST not in service["environment"]:
                 host = given(self.variables, variable, parse.host, "{{.Node.Hostname}}")
                 service["environment"][ADVERTISED_HOST] = host
@@ -199,54 +240,70 @@ class Wiring:
             service["environment"].setdefault(ADVERTISED_PORT, str(port["published"]))
 
     def without_unused_secrets(self) -> None:
-        """Nobody has to give a value that no service gets."""
+        """Remove the secrets from variables that no service mounts, so that nobody has to give them a value."""
         for key in self.secrets.keys() - self._in_use("secrets"):
             del self.secrets[key], self.stack["secrets"][key]
         self.used |= set(self.secrets.values())
 
     def _elsewhere(self, service: str, url: Setting[str], host: Setting[str]) -> Setting[str] | None:
-        """The setting that names a server outside the stack. Older `.env` files name ours, for use on the manager."""
+        """Return the setting (`url` or `host`) that names a server outside the stack, or None if neither does.
+
+        A loopback address, or the name of the stack's own `service`, does not count: older `.env` files name our own
+        server in that way, for use on the manager.
+        """
         setting = url if self.variables.get(url.name) else host
         if not (text := self.variables.get(setting.name)):
             return None
         if setting is host:
             given(self.variables, host.name, host.parse)
-        found = _URL_HOST.match(text)
-        name = (found[1] if found else text).strip("[]").lower()
-        is_loopback = name in ("localhost", "::1") or (name.startswith("127.") and parse.is_ip_address(name))
-        is_ours = name.removeprefix("tasks.").removeprefix(f"{self.name.lower()}_") == service
+        url_match = _URL_HOST.match(text)
+        hostname = (url_match[1] if url_match else text).strip("[]").lower()
+        is_loopback = hostname in ("localhost", "::1") or (
+            hostname.startswith("127.") and parse.is_ip_address(hostname)
+        )
+        is_ours = hostname.removeprefix("tasks.").removeprefix(f"{self.name.lower()}_") == service
         is_ours = is_ours and role(self.stack["services"].get(service, {})) == service
         return None if is_loopback or is_ours or (setting is host and text == host.default) else setting
 
-    def _of(self, whose: str) -> list[dict[str, Any]]:
-        return [one for one in self.stack["services"].values() if role(one) == whose]
+    def _of(self, wanted_role: str) -> list[dict[str, Any]]:
+        """Return the services that have this role."""
+        return [service for service in self.stack["services"].values() if role(service) == wanted_role]
 
     def _in_use(self, kind: str) -> set[str]:
-        return {key for one in self.stack["services"].values() for key in sources(one, kind)}
+        """Return the keys of the secrets or configs that any service mounts."""
+        return {key for service in self.stack["services"].values() for key in sources(service, kind)}
 
-    def _remove(self, whose: str) -> None:
-        """With the configs that it alone uses."""
-        before = self._in_use("configs")
-        self.stack["services"] = {name: one for name, one in self.stack["services"].items() if role(one) != whose}
-        for key in before - self._in_use("configs"):
+    def _remove(self, unwanted_role: str) -> None:
+        """Remove the services that have this role, and the configs that only they use."""
+        configs_before = self._in_use("configs")
+        self.stack["services"] = {
+            name: service for name, service in self.stack["services"].items() if role(service) != unwanted_role
+        }
+        for key in configs_before - self._in_use("configs"):
             self.stack["configs"].pop(key, None)
 
     def _set(self, service: dict[str, Any], settings: Collection[Setting[Any]]) -> None:
-        for one in settings:
-            if given(self.variables, one.name, one.parse) is not None:
-                service["environment"][one.name] = self.variables[one.name]
-                self.used.add(one.name)
+        """Copy those of the settings that have a value from the variables into the service's environment."""
+        for setting in settings:
+            if given(self.variables, setting.name, setting.parse) is not None:
+                service["environment"][setting.name] = self.variables[setting.name]
+                self.used.add(setting.name)
 
     def _unset(self, service: dict[str, Any], *names: str) -> None:
-        """With the secrets that they name."""
+        """Remove these variables from the service, and unmount the secrets that they point to."""
         files = {service["environment"].pop(name, None) for name in names}
         if "secrets" in service:
-            service["secrets"] = [one for one in service["secrets"] if f"/run/secrets/{one}" not in files]
+            service["secrets"] = [key for key in service["secrets"] if f"/run/secrets/{key}" not in files]
 
     def _mount(self, service: dict[str, Any], variable: str, setting: str = "") -> None:
+        """Give the service the variable's value as a secret, and the secret's path as `<setting>_FILE`.
+
+        `setting` is by default the variable's own name.
+        """
         key = variable.lower()
         if key not in self.stack["secrets"]:
-            self.stack["secrets"][key], self.secrets[key] = {}, variable
+            self.stack["secrets"][key] = {}
+            self.secrets[key] = variable
         if key not in sources(service, "secrets"):
             service["secrets"] = [*service.get("secrets", ()), key]
             service["environment"].setdefault(f"{setting or variable}_FILE", f"/run/secrets/{key}")
