@@ -1,1 +1,1 @@
-"""Compares the wanted stack with the running one, guards the change, and makes it."""
+"""Compares the wanted stack with the running one, refuses unsafe changes, and applies the others."""

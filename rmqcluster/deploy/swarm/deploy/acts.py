@@ -1,4 +1,4 @@
-"""Removes the stack or its volumes. Reports each step and asks nothing."""
+"""Removes a stack, or its volumes. The functions report each step; asking for confirmation is left to the caller."""
 
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -13,20 +13,21 @@ from rmqcluster.deploy.swarm.facts import ROLE_LABEL, STACK_LABEL, WORKER_ROLE, 
 from rmqcluster.deploy.swarm.volumes import MODULE as VOLUMES_MODULE
 from rmqcluster.errors import CommandFailed
 
-DOWN_SECONDS = 90.0  # a stop grace and a half
+DOWN_SECONDS = 90.0  # well above the stop grace periods of the servers
 VOLUMES_SECONDS = 120.0
 POLL_SECONDS = 1.0
 
 
 def is_there(engine: Engine, stack: str) -> bool:
-    """Does anything of it but volumes exist?"""
+    """Tell whether any service, network, secret or config of the stack exists. Volumes do not count."""
     return any(list_of(stack) for list_of in (engine.services, engine.networks, engine.secrets, engine.configs))
 
 
 def down(engine: Engine, stack: str, say: Say) -> None:
-    """Remove services, network, configs and secrets; volumes stay. Brokers shut down together. Raises CommandFailed.
+    """Remove the stack's services, network, configs and secrets, but keep its volumes.
 
-    Workers stop first. A network that other containers use stays as well.
+    The workers stop first, and then all other services, including the brokers, stop together. A network to which other
+    containers are attached is kept. Raises CommandFailed if something does not go away in time.
     """
     services = engine.services(stack)
     guests = sorted({name for network in engine.networks(stack) for name in engine.guests(network, stack)})
@@ -34,12 +35,11 @@ def down(engine: Engine, stack: str, say: Say) -> None:
         say(f"the network stays: {', '.join(guests)} still attached. To remove it, stop them, then type {DOWN} again")
     if services:
         say(f"stopping {', '.join(sorted(services))}")
-    workers = [one.id for one in services.values() if one.labels.get(ROLE_LABEL) == WORKER_ROLE]
-    _remove(engine, workers)
+    worker_ids = [service.id for service in services.values() if service.labels.get(ROLE_LABEL) == WORKER_ROLE]
+    _remove(engine, worker_ids)
     drain.cut_short(engine, stack, say)
-    _remove(
-        engine, [*(one.id for one in services.values() if one.id not in workers), *containers.one_shots(engine, stack)]
-    )
+    other_ids = [service.id for service in services.values() if service.id not in worker_ids]
+    _remove(engine, [*other_ids, *containers.one_shots(engine, stack)])
     _say_lost(engine, stack, say)
     _await_gone(lambda: _containers_left(engine, stack), "containers", stack, say)
     if not guests:
@@ -55,56 +55,67 @@ def _remove(engine: Engine, service_ids: Iterable[str]) -> None:
 
 
 def _lost(engine: Engine) -> dict[str, str]:
-    """Hosts that are down, id -> name: Swarm does not know the state of their containers until they are back."""
+    """Return the names of the hosts that are down, by node id. Swarm does not know the state of their containers."""
     return {node.id: node.name for node in engine.nodes() if node.state == "down"}
 
 
 def _containers_left(engine: Engine, stack: str) -> int:
+    """Count the stack's containers that still run, on hosts that are not down."""
     lost = _lost(engine)
     return sum(task.node_id not in lost for task in engine.tasks_left(stack))
 
 
 def _say_lost(engine: Engine, stack: str, say: Say) -> None:
+    """Name each host that is down, and may still have containers of the stack."""
     lost = _lost(engine)
     for name in sorted({lost[task.node_id] for task in engine.tasks_left(stack) if task.node_id in lost}):
         say(f"{name} is down and not waited for: its containers are stopped when that host is back")
 
 
 def _remove_networks(engine: Engine, stack: str) -> int:
-    """How many remain: they are in use until shortly after the last container on any host is gone."""
-    left = engine.networks(stack)
-    for network in left:
+    """Try to remove the stack's networks, and return how many there were before the attempt.
+
+    A network stays in use until shortly after its last container on any host is gone.
+    """
+    networks = engine.networks(stack)
+    for network in networks:
         with suppress(InUse, Missing):
             engine.remove_network(network)
-    return len(left)
+    return len(networks)
 
 
-def _await_gone(left: Callable[[], int], what: str, stack: str, say: Say) -> None:
-    tell = changes(say)
-    number = Retry(DOWN_SECONDS, POLL_SECONDS).until_gone(left, lambda _: tell(f"waiting until the {what} are gone"))
-    if number:
+def _await_gone(count_remaining: Callable[[], int], kind: str, stack: str, say: Say) -> None:
+    """Poll until `count_remaining` returns 0. Raises CommandFailed after DOWN_SECONDS."""
+    say_once = changes(say)
+    remaining = Retry(DOWN_SECONDS, POLL_SECONDS).until_gone(
+        count_remaining, lambda _: say_once(f"waiting until the {kind} are gone")
+    )
+    if remaining:
         raise CommandFailed(
-            f"{what} of {stack} that remain after {DOWN_SECONDS:g} s: {number}. A host that is down? "
+            f"{kind} of {stack} that remain after {DOWN_SECONDS:g} s: {remaining}. A host that is down? "
             "(docker node ls) Something attached to the network? (docker network inspect) Then try again",
             timed_out=True,
         )
 
 
 def remove_volumes(engine: Engine, stack: str, image: str, say: Say) -> bool:
-    """Remove them on all hosts, and report hosts that could not be reached or failed. True if none is left."""
+    """Remove the stack's volumes on all hosts, by a job that runs in `image`, and return True if none is left.
+
+    For each host that could not be reached or failed, it prints the command for removing them by hand.
+    """
     argv = ["python3", "-m", VOLUMES_MODULE, stack]
-    found = containers.on_hosts(engine, stack, image, argv, VOLUMES_SECONDS)
-    by_hand = f"docker volume ls -q --filter label={STACK_LABEL}={stack} | xargs -r docker volume rm"
-    done = True
+    outcomes = containers.on_hosts(engine, stack, image, argv, VOLUMES_SECONDS)
+    remove_command = f"docker volume ls -q --filter label={STACK_LABEL}={stack} | xargs -r docker volume rm"
+    all_removed = True
     for node in engine.nodes():
-        said = found.get(node.id)
-        if said is not None and said.code == 0:
+        outcome = outcomes.get(node.id)
+        if outcome is not None and outcome.code == 0:
             say(f"  {node.name}: no volume of {stack} is left")
             continue
-        done = False
-        trouble = "unreachable" if said is None else f"not all could be removed ({said.err})"
-        is_its_engine = f"docker info | grep 'NodeID: {node.id}'"
-        say(f"  {node.name}: {trouble}. Type there:  {is_its_engine} && {by_hand}")
-    if not done:
+        all_removed = False
+        trouble = "unreachable" if outcome is None else f"not all could be removed ({outcome.err})"
+        engine_check = f"docker info | grep 'NodeID: {node.id}'"
+        say(f"  {node.name}: {trouble}. Type there:  {engine_check} && {remove_command}")
+    if not all_removed:
         say("  If that prints nothing, it has reached another engine: set DOCKER_HOST to that of the Swarm node")
-    return done
+    return all_removed

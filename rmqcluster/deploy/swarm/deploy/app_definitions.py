@@ -1,4 +1,8 @@
-"""The definitions of the user's functions: read in the workers' image, applied where the schedulers are."""
+"""Reads the task definitions from the user's functions, and applies them to the running stack.
+
+The user's modules are imported only in a confined container of the workers' image, which prints the definitions as
+TOML. That text is then applied from a scheduler's container, which can reach the database.
+"""
 
 import os
 import uuid
@@ -24,9 +28,11 @@ from rmqcluster.tasks.project_name import project_name
 from rmqcluster.tasks.worker.masking import Masker
 
 RUN_SECONDS = 300.0  # large libraries take long to import
-APPLY_SECONDS, POLL_SECONDS = 60.0, 2.0  # schedulers may be restarting, or migrating
+APPLY_SECONDS = 60.0  # the schedulers may be restarting, or migrating their database
+POLL_SECONDS = 2.0
 SHOWN_LINES = 20
-# As a slot has it: no privileges, and no place to write but one.
+# The container is confined much as a task in a worker's slot is: it has no privileges, and can write only to
+# /tmp.
 _CONFINED = (
     "--network=none",
     "--read-only",
@@ -35,7 +41,9 @@ _CONFINED = (
     "--user=65534",
     "--cap-drop=ALL",
 )
-_NO_FUNCTION_TASKS, _NO_ENV_FILE = 3, 4
+# Each probe script below exits with its own code if the image's rmqcluster is too old for a feature.
+_NO_FUNCTION_TASKS = 3
+_NO_ENV_FILE = 4
 _PROBE_ENV_FILE = f"""
 import importlib.util, sys
 sys.exit(0 if importlib.util.find_spec("rmqcluster.config.app_env") else {_NO_ENV_FILE})
@@ -67,7 +75,10 @@ except ConfigurationError as error:
 
 
 def of_stack(prepared: Prepared, engine: Engine) -> str:
-    """As `read`, if the stack has an app; else "". Raises ConfigurationError, also for a secret that no worker gets."""
+    """Return the task definitions of the stack's application as `read` does, or "" if it has no application.
+
+    Raises ConfigurationError as `read` does, and also if a task needs a secret that no worker gets.
+    """
     variables = prepared.project.variables
     if not (prepared.project.has_tasks and variables.get(APP)):
         return ""
@@ -81,61 +92,70 @@ def of_stack(prepared: Prepared, engine: Engine) -> str:
 
 
 def read(engine: Engine, project: Project, image: str, scheduler_image: str) -> str:
-    """As TOML. Raises ConfigurationError if the modules do not import, or a scheduler would refuse them."""
-    modules, env_file = project.variables[APP], worker_wiring.env_file(project.variables, project.directory)
+    """Import the user's modules in the workers' `image`, and return their task definitions as TOML.
+
+    Raises ConfigurationError if the modules cannot be imported, or if a scheduler would refuse the definitions.
+    """
+    modules = project.variables[APP]
+    env_file = worker_wiring.env_file(project.variables, project.directory)
     content = app_env.content_of(env_file) if env_file else b""
     masker = Masker(app_env.secret_values(app_env.parse(content, str(env_file))))
-    # Through its input: `docker inspect` shows a container's variables, and this engine may not see our files.
+    # The variables are passed on standard input: `docker inspect` would show a container's environment, and the
+    # engine may not see the files of this host.
     command = app_files.print_command(modules.replace(",", " ").split(), "-" if content else "")
-    said = in_image(engine, image, command, files.decode(content))
-    if said.code and in_image(engine, image, ["python3", "-c", _PROBE]).code == _NO_FUNCTION_TASKS:
+    result = in_image(engine, image, command, files.decode(content))
+    if result.code and in_image(engine, image, ["python3", "-c", _PROBE]).code == _NO_FUNCTION_TASKS:
         raise ConfigurationError(
             f"the workers' image has an rmqcluster without function tasks. Type:  {BUILD}  (and build an image of "
             f"your own in {IMAGE} again from that)"
         )
-    if said.code and content and in_image(engine, image, ["python3", "-c", _PROBE_ENV_FILE]).code == _NO_ENV_FILE:
+    if result.code and content and in_image(engine, image, ["python3", "-c", _PROBE_ENV_FILE]).code == _NO_ENV_FILE:
         raise ConfigurationError(f"the workers' image has an rmqcluster without --env-file. Type:  {BUILD}")
-    if said.code:
+    if result.code:
         raise ConfigurationError(
             f"{modules} cannot be loaded in the workers' image, and the stack is unchanged:\n"
-            f"{quoted(masker.clean(said.err or said.out), SHOWN_LINES)}\n"
+            f"{quoted(masker.clean(result.err or result.out), SHOWN_LINES)}\n"
             "Is --from the directory that you import from, and does its requirements.txt or pyproject.toml name every "
             "package? During this check a module has the variables of --env-file, but no task secret and no network"
         )
-    checked = in_image(engine, scheduler_image, ["python3", "-c", _VALIDATE, str(BUILD)], said.out)
-    if checked.code:
-        lines = quoted(masker.clean(checked.err), SHOWN_LINES)
+    validation = in_image(engine, scheduler_image, ["python3", "-c", _VALIDATE, str(BUILD)], result.out)
+    if validation.code:
+        lines = quoted(masker.clean(validation.err), SHOWN_LINES)
         raise ConfigurationError(f"the tasks of {modules} were refused, and the stack is unchanged:\n{lines}")
-    return said.out
+    return result.out
 
 
 def apply(inside: Inside, project: Project, text: str, say: Say) -> None:
-    """Also stops the schedules that the application has removed. Raises CommandFailed."""
+    """Apply the task definitions in `text` through a scheduler, retrying for up to APPLY_SECONDS.
+
+    This also stops the schedules that the application has removed. Raises CommandFailed.
+    """
     source = project.directory / project.variables.get(APP_FROM, "")
-    # Relative, as each manager may keep the stack's files in another place.
+    # The path is made relative, because each manager may keep the stack's files in another place.
     name = project_name(source, f"{project.stack}:{os.path.relpath(source, project.directory)}")
 
-    def once() -> str:
-        scheduler = ["exec", "-i", inside.container(SCHEDULER)]
-        command = [*scheduler, "rmqcluster", "task", "definitions", "apply", "--yes", "-"]
-        probe = [*scheduler, "python3", "-c", _PROBE_PROJECTS]
-        said = _docker(inside.engine, [*command, f"--project={name}"], text)
-        if said.code and _docker(inside.engine, probe, "").code == _NO_PROJECTS:
+    def try_to_apply() -> str:
+        exec_args = ["exec", "-i", inside.container(SCHEDULER)]
+        command = [*exec_args, "rmqcluster", "task", "definitions", "apply", "--yes", "-"]
+        probe = [*exec_args, "python3", "-c", _PROBE_PROJECTS]
+        result = _docker(inside.engine, [*command, f"--project={name}"], text)
+        if result.code and _docker(inside.engine, probe, "").code == _NO_PROJECTS:
             say(f"warning: the schedulers' image is too old to stop the schedules that were removed. Type:  {BUILD_UP}")
-            said = _docker(inside.engine, command, text)
-        if said.code:
-            raise CommandFailed((said.err or said.out).strip() or f"it exited with {said.code}")
-        return said.out.strip()
+            result = _docker(inside.engine, command, text)
+        if result.code:
+            raise CommandFailed((result.err or result.out).strip() or f"it exited with {result.code}")
+        return result.out.strip()
 
     try:
-        done = Retry(APPLY_SECONDS, POLL_SECONDS, (CommandFailed, EngineUnavailable)).call(once)
+        output = Retry(APPLY_SECONDS, POLL_SECONDS, (CommandFailed, EngineUnavailable)).call(try_to_apply)
     except (CommandFailed, EngineUnavailable) as error:
-        words = f"the workers have the code, but its definitions were not applied: {error}. Type:  {UP}"
-        raise CommandFailed(words) from error
-    say("\n".join(["task definitions:", *(f"  {line}" for line in done.splitlines())]))
+        message = f"the workers have the code, but its definitions were not applied: {error}. Type:  {UP}"
+        raise CommandFailed(message) from error
+    say("\n".join(["task definitions:", *(f"  {line}" for line in output.splitlines())]))
 
 
 def in_image(engine: Engine, image: str, argv: Sequence[str], text: str = "") -> Completed:
+    """Run a command in a new, confined container of the image, with `text` as its input, and remove the container."""
     name = f"rmqcluster-check-{uuid.uuid4().hex[:8]}"
     options = ["-i", f"--name={name}", "--log-driver=none", "--no-healthcheck", *_CONFINED, f"--entrypoint={argv[0]}"]
     try:
@@ -146,4 +166,5 @@ def in_image(engine: Engine, image: str, argv: Sequence[str], text: str = "") ->
 
 
 def _docker(engine: Engine, arguments: Sequence[str], text: str) -> Completed:
+    """Run the `docker` program with `text` as its input."""
     return programs.run([engine.program(), *arguments], RUN_SECONDS, env=engine.program_environment(), text=text)

@@ -1,4 +1,8 @@
-"""What a manager adds to a member's status: the services that were changed by hand. It is a warning, not a verdict."""
+"""Adds a warning to the output of `status` if services were changed by hand, as with `docker service update`.
+
+Only a Swarm manager can see that, so the warning is added to the status that a member reports. It does not change the
+verdict.
+"""
 
 from dataclasses import dataclass
 
@@ -12,13 +16,16 @@ from rmqcluster.errors import ExitCode
 
 @dataclass(frozen=True, slots=True)
 class ChangedServices:
+    """What was changed by hand in a stack's services."""
+
     changes: dict[str, list[str]] | None  # by service; None if Swarm does not answer
 
     def exit_code(self, code: int, fail_on_warning: bool) -> int:
+        """Return the exit code of `status`, raised to DEGRADED if there are changes and warnings count as failures."""
         return max(code, int(ExitCode.DEGRADED)) if self.changes and fail_on_warning else code
 
     def after(self, text: str) -> str:
-        """The text of a status, with the warning if there is one."""
+        """Return the text of a status, followed by the warning if there is one."""
         if not self.changes:
             return text
         lines = [f"  {printable(name + ': ' + ', '.join(changes), 300)}" for name, changes in self.changes.items()]
@@ -26,10 +33,12 @@ class ChangedServices:
         return "\n".join([text, "", "WARNING services were changed by hand", *lines, *advice])
 
     def within(self, document: object) -> object:
+        """Return the JSON document of a status, with the changes added to it."""
         return document | {"changed_by_hand": self.changes} if isinstance(document, dict) else document
 
 
 def read(engine: Engine, stack: str) -> ChangedServices:
+    """Ask Swarm for the stack's services, and find what was changed by hand in each."""
     try:
         services = sorted(engine.services(stack).items())
     except EngineUnavailable:

@@ -1,4 +1,9 @@
-"""How a running service differs from its description, in the operator's terms."""
+"""Describes, in the operator's terms, how a running service differs from the wanted one.
+
+The raw differences come from comparing the wanted service with the label that records what it was deployed from. Each
+has a dotted key, such as `environment.REDIS_HOST`. A key `names.KEY` means that a secret or config has a new name in
+Swarm, and so new content. This module turns those differences into the lines of a plan.
+"""
 
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -24,12 +29,15 @@ SIZE = "environment.RMQCLUSTER_SIZE"
 TLS_STAGE = f"deploy.labels.{STAGE_LABEL}"
 _PUBLIC = f"deploy.labels.{PUBLIC}"
 _PUBLIC_KEYS = ("names.tls_public_", "environment.RMQCLUSTER_TLS_PUBLIC_")
-# What TLS sets in a service: some keys as a whole, and in others the items that match.
+# These match what switching TLS changes in a service: _TLS_KEYS are changed as a whole, and _TLS_LISTS in the
+# items that match _TLS_ITEMS.
 _TLS_KEYS = re.compile(
     r"deploy\.labels\.rmqcluster\.tls|names\.tls_"
     r"|environment\.(RMQCLUSTER_TLS|RMQCLUSTER_SERVERS|REDIS_TLS|REDIS_PORT|PGSSL|RABBITMQ_CTL_ERL_ARGS)"
 )
-_TLS_LISTS, _TLS_ITEMS = ("command", "entrypoint", "secrets", "healthcheck.test"), re.compile("tls|_file=|--port")
+_TLS_LISTS = ("command", "entrypoint", "secrets", "healthcheck.test")
+_TLS_ITEMS = re.compile("tls|_file=|--port")
+# The names by which `rotate` knows the secrets of TLS.
 _OF_TLS = {"tls_ca": AUTHORITY, "tls_broker_cert": CERTIFICATES, "tls_broker_key": CERTIFICATES}
 PROXY_RESTARTS = "its clients are disconnected, on one host after the other, and have to reconnect"
 PROXY_REMOVED = "its clients are disconnected, and cannot reconnect until they are given the members' addresses"
@@ -44,58 +52,78 @@ def differences(
     of_definitions: bool = False,
     is_fresh: bool = False,
 ) -> tuple[str, ...]:
-    """The size apart, which the planner compares itself. `content` reads a config of Swarm by its name.
+    """Return a line for each way in which the service differs from what is wanted.
 
-    Those of a member's definitions, which need no restart, are asked for separately. A service that this command
-    has deployed `is_fresh`: if Docker stored it in a form that we misread, it must not be restarted without end.
+    The cluster's size is left out, because the planner compares that itself. Differences in a member's definitions need
+    no restart, so they are returned separately, with `of_definitions`. `content` reads a Swarm config by its name.
+
+    `is_fresh` says that this command has deployed the service. It is then not checked for changes by hand: if Docker
+    has stored it in a form that we misread, it would be restarted without end.
     """
-    stack, directory = prepared.largest, prepared.project.directory
+    stack = prepared.largest
+    directory = prepared.project.directory
     label = service.labels.get(stack_file.RENDERED_LABEL)
-    changed = stack_file.differences(stack_file.described(stack, service.name), label, prepared.secret_values)
-    handed = prepared.definitions if service.name in MEMBERS else None
-    keys = {f"environment.{QUORUM_VHOSTS.name}", *(f"names.{key}" for key in handed.configs)} if handed else set()
-    chosen = [change for change in _without_wiring(changed or ()) if (change.key in keys) == of_definitions]
-    lines = (line for change in chosen for line in _words(change, stack, directory, content))
+    raw_changes = stack_file.differences(stack_file.described(stack, service.name), label, prepared.secret_values)
+    definitions = prepared.definitions if service.name in MEMBERS else None
+    definition_keys = (
+        {f"environment.{QUORUM_VHOSTS.name}", *(f"names.{key}" for key in definitions.configs)}
+        if definitions
+        else set()
+    )
+    selected = [
+        change for change in _without_wiring(raw_changes or ()) if (change.key in definition_keys) == of_definitions
+    ]
+    lines = (line for change in selected for line in _words(change, stack, directory, content))
     if of_definitions:
         return tuple(lines)
     edits = [] if is_fresh or service.replicas == 0 else by_hand.changes(service) or []
-    found = [UNKNOWN] if changed is None else [*(f"changed by hand: {edit}" for edit in edits), *lines]
+    all_lines = [UNKNOWN] if raw_changes is None else [*(f"changed by hand: {edit}" for edit in edits), *lines]
     if service.is_proxy:
-        return (*dict.fromkeys(found), PROXY_RESTARTS) if changed != [] or edits else ()
+        return (*dict.fromkeys(all_lines), PROXY_RESTARTS) if raw_changes != [] or edits else ()
     is_stopped = service.replicas == 0 and stack_file.expected_tasks(stack["services"][service.name])
-    return tuple(dict.fromkeys([*(["was scaled to zero"] if is_stopped else []), *found]))
+    return tuple(dict.fromkeys([*(["was scaled to zero"] if is_stopped else []), *all_lines]))
 
 
 def changed_plugins(prepared: Prepared, service: Service, content: Callable[[str], bytes | None]) -> PluginChange:
-    """Of a member. Nothing is known of one that was deployed by other means, or whose list is no file here."""
-    stack, project = prepared.largest, prepared.project
+    """Return how a member's `enabled_plugins` changes.
+
+    The result is empty if that is unknown: the member was deployed by other means, or its list is not a file on this
+    host.
+    """
+    stack = prepared.largest
+    project = prepared.project
     file = project.members_file(stack, ENABLED_PLUGINS, service.name) if service.name in stack["services"] else None
     if file is None:
         return PluginChange()
-    keys = {f"names.{key}" for key, one in stack["configs"].items() if project.directory / one.get("file", "") == file}
+    plugin_keys = {
+        f"names.{key}" for key, config in stack["configs"].items() if project.directory / config.get("file", "") == file
+    }
     label = service.labels.get(stack_file.RENDERED_LABEL)
-    changed = stack_file.differences(stack_file.described(stack, service.name), label, prepared.secret_values)
-    before = next((old for key, old, _ in changed or () if key in keys and isinstance(old, str)), None)
-    return plugin_change(content(before), file.read_bytes()) if before else PluginChange()
+    raw_changes = stack_file.differences(stack_file.described(stack, service.name), label, prepared.secret_values)
+    old_config = next((old for key, old, _ in raw_changes or () if key in plugin_keys and isinstance(old, str)), None)
+    return plugin_change(content(old_config), file.read_bytes()) if old_config else PluginChange()
 
 
 def changed_secrets(prepared: Prepared, service: Service) -> tuple[str, ...]:
-    """The secrets that it has with another value, as `rotate` names them."""
+    """Return the secrets that the service has with another value than the wanted one, as `rotate` names them."""
     stack = prepared.largest
     if service.name not in stack["services"]:
         return ()
     try:
-        before = dict(parse_json(service.labels.get(stack_file.RENDERED_LABEL, ""))["names"])
+        deployed_names = dict(parse_json(service.labels.get(stack_file.RENDERED_LABEL, ""))["names"])
     except (ValueError, KeyError, TypeError):
         return ()
-    used = stack_file.sources(stack["services"][service.name], "secrets")
-    names = {key: stack["secrets"][key].get("name", key) for key in used}
-    changed = [key for key, name in names.items() if before.get(key, name) != name]
+    keys = stack_file.sources(stack["services"][service.name], "secrets")
+    wanted_names = {key: stack["secrets"][key].get("name", key) for key in keys}
+    changed = [key for key, name in wanted_names.items() if deployed_names.get(key, name) != name]
     return tuple(sorted({_OF_TLS.get(key, key.upper()) for key in changed if key not in PUBLIC_SECRETS}))
 
 
 def _without_wiring(changed: Sequence[ServiceChange]) -> Sequence[ServiceChange]:
-    """Without those that only repeat what TLS changes in a service."""
+    """Drop the changes that merely follow from a change of the TLS stage or of the public certificate.
+
+    The other TLS labels are dropped too, unless nothing else has changed.
+    """
     if stage := [change for change in changed if change.key == TLS_STAGE]:
         return [*stage, *(change for change in changed if not _is_wiring(change))]
     others = [change for change in changed if not change.key.startswith(f"{TLS_STAGE}-")]
@@ -105,6 +133,7 @@ def _without_wiring(changed: Sequence[ServiceChange]) -> Sequence[ServiceChange]
 
 
 def _is_public_wiring(change: ServiceChange) -> bool:
+    """Tell whether the change is part of adding, replacing or removing the public certificate."""
     key, *sides = change
     if key == "secrets":
         return all(isinstance(side, list) and all(mount in PUBLIC_SECRETS for mount in side) for side in sides)
@@ -112,6 +141,7 @@ def _is_public_wiring(change: ServiceChange) -> bool:
 
 
 def _is_wiring(change: ServiceChange) -> bool:
+    """Tell whether the change is one that switching TLS makes."""
     key, *sides = change
     return bool(_TLS_KEYS.match(key)) or (key in _TLS_LISTS and any(_TLS_ITEMS.search(shown(side)) for side in sides))
 
@@ -119,15 +149,17 @@ def _is_wiring(change: ServiceChange) -> bool:
 def _words(
     change: ServiceChange, stack: Mapping[str, Any], directory: Path, content: Callable[[str], bytes | None]
 ) -> Iterator[str]:
+    """Yield the plan's lines for one change. There are none if it is reported in another way."""
     key, before, after = change
-    named = key.removeprefix("names.")
-    is_said_elsewhere = key == SIZE or key.startswith(f"deploy.labels.{LISTENER_LABEL}")
-    if is_said_elsewhere or (key == "secrets" and _only_of_tasks(before) and _only_of_tasks(after)):
+    declared_key = key.removeprefix("names.")
+    is_name = declared_key != key
+    is_reported_elsewhere = key == SIZE or key.startswith(f"deploy.labels.{LISTENER_LABEL}")
+    if is_reported_elsewhere or (key == "secrets" and _only_of_tasks(before) and _only_of_tasks(after)):
         return
     if key == TLS_STAGE:
         yield str(ServiceChange("TLS", *(TlsStage.OFF if side is NOT_SET else side for side in (before, after))))
     elif key == _PUBLIC:
-        yield f"public certificate: {'added' if before is NOT_SET else 'removed' if after is NOT_SET else 'replaced'}"
+        yield f"public certificate: {_verb(change, 'replaced')}"
     elif key == f"environment.{CONFIGURATION}":
         yield "its configuration follows the members"
     elif key == "image":
@@ -136,28 +168,31 @@ def _words(
         yield from ports
     elif key == "deploy.placement.constraints":
         yield str(ServiceChange("placement", before, after))
-    elif named != key and named.startswith(KEY_PREFIX):
-        what = "added" if before is NOT_SET else "removed" if after is NOT_SET else "changed"
-        yield f"task secret {named.removeprefix(KEY_PREFIX)}: {what}"
-    elif named != key and named in stack.get("secrets", ()):
-        yield f"secret {named.upper()}: {'added' if before is NOT_SET else 'changed'}"
-    elif named != key and (file := (stack.get("configs", {}).get(named) or {}).get("file")):
-        old = content(before) if isinstance(before, str) else None
-        yield from file_differences(Path(file).name, old, (directory / file).read_bytes())
+    elif is_name and declared_key.startswith(KEY_PREFIX):
+        yield f"task secret {declared_key.removeprefix(KEY_PREFIX)}: {_verb(change, 'changed')}"
+    elif is_name and declared_key in stack.get("secrets", ()):
+        yield f"secret {declared_key.upper()}: {'added' if before is NOT_SET else 'changed'}"
+    elif is_name and (file := (stack.get("configs", {}).get(declared_key) or {}).get("file")):
+        old_content = content(before) if isinstance(before, str) else None
+        yield from file_differences(Path(file).name, old_content, (directory / file).read_bytes())
     elif key.startswith("environment.") and not (before in ("", NOT_SET) and after in ("", NOT_SET)):
-        yield str(
-            ServiceChange(
-                key.removeprefix("environment."), *(NOT_SET if side == "" else side for side in (before, after))
-            )
-        )
-        yield from setting_notes(key.removeprefix("environment."), shown(after))
+        variable = key.removeprefix("environment.")
+        yield str(ServiceChange(variable, *(NOT_SET if side == "" else side for side in (before, after))))
+        yield from setting_notes(variable, shown(after))
     else:
         is_new_lock = key == "entrypoint" and isinstance(after, list) and volume_lock.NAME in after
         yield "entrypoint: locks its volume against a second server" if is_new_lock else str(change)
 
 
+def _verb(change: ServiceChange, otherwise: str) -> str:
+    """Return "added" or "removed" if one side of the change is not set, or else `otherwise`."""
+    if change.before is NOT_SET:
+        return "added"
+    return "removed" if change.after is NOT_SET else otherwise
+
+
 def _only_of_tasks(mounts: Any) -> bool:
-    """Each task secret has a line of its own."""
+    """Tell whether all these mounts are task secrets, each of which gets a line of its own."""
     try:
         return all(mount["source"].startswith(KEY_PREFIX) for mount in mounts)
     except (KeyError, TypeError):
@@ -165,15 +200,16 @@ def _only_of_tasks(mounts: Any) -> bool:
 
 
 def _ports(before: Any, after: Any) -> list[str]:
-    """Nothing if more than the ports' numbers differs."""
+    """Return a line for each port that is closed or published, or nothing if more than the ports' numbers differs."""
     try:
         old, new = ({f"{port['published']} for {port['target']}" for port in side} for side in (before, after))
     except (KeyError, TypeError):
         return []
-    closed = [f"port {one}: no longer published" for one in sorted(old - new)]
-    return [] if old & new else [*closed, *(f"port {one}: published" for one in sorted(new - old))]
+    closed = [f"port {port}: no longer published" for port in sorted(old - new)]
+    return [] if old & new else [*closed, *(f"port {port}: published" for port in sorted(new - old))]
 
 
 def _short(image: Any) -> str:
+    """Return an image's reference with its digest cut to 12 characters."""
     name, marker, digest = shown(image).partition("sha256:")
     return f"{name}{marker}{digest[:12]}"

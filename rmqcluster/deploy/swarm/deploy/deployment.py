@@ -1,4 +1,8 @@
-"""What comes before and after a rollout on Swarm: the lock, the plan with what only Swarm knows, and the tidying up."""
+"""The steps around a rollout on Swarm: taking the lock, planning, and tidying up afterwards.
+
+The plan itself comes from `deploy.rollout`. This module adds the refusals and warnings that only Swarm knows of.
+`Prepared` is the wanted stack, and `Inside` runs commands in the running one.
+"""
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -23,6 +27,7 @@ from rmqcluster.errors import CommandFailed, OperationRefused
 
 
 def deployed_members(here: Inside) -> list[str]:
+    """Return the names of the members that are deployed. Raises OperationRefused if there are none."""
     services = here.engine.services(here.stack)
     deployed = [name for name in MEMBERS if name in services]
     if not deployed:
@@ -32,7 +37,10 @@ def deployed_members(here: Inside) -> list[str]:
 
 @contextmanager
 def stack_platform(here: Inside, prepared: Prepared | None, command: str, say: Say) -> Iterator[SwarmPlatform]:
-    """With the stack's lock for a `command`; without one, it may only be observed."""
+    """Yield the platform on which a rollout runs, and hold the stack's lock in the name of `command`.
+
+    If `command` is empty, no lock is taken, and the caller may only observe.
+    """
     platform = SwarmPlatform(here.engine, here.stack, prepared, say)
     if not command:
         with platform.probe:
@@ -44,23 +52,27 @@ def stack_platform(here: Inside, prepared: Prepared | None, command: str, say: S
 
 
 def plan(prepared: Prepared, platform: SwarmPlatform, inside: Inside, *, remove_leftovers: bool = False) -> RolloutPlan:
-    """Changes nothing. The files are validated if a member would be started with them, or get them."""
-    engine, project = inside.engine, prepared.project
+    """Return the plan for the rollout, with all refusals and warnings. Nothing is changed.
+
+    The configuration files are validated only if a step would start a member with them, or apply the definitions.
+    """
+    engine = inside.engine
+    project = prepared.project
     services = engine.services(project.stack)
-    refused = tuple(refusals.refusals(prepared, services, inside))
-    found = Observer(platform, remove_leftovers=remove_leftovers).plan()
-    checked = validation.Validated()
-    if any(step.kind is StepKind.DEFINE or set(step.names) & set(MEMBERS) for step in found.steps):
-        checked = validation.validate(engine, prepared.stack, project.directory)
-    unbuilt = image_changes.unbuilt(prepared.member_image, prepared.given.variables)
+    swarm_refusals = tuple(refusals.refusals(prepared, services, inside))
+    basic_plan = Observer(platform, remove_leftovers=remove_leftovers).plan()
+    validated = validation.Validated()
+    if any(step.kind is StepKind.DEFINE or set(step.names) & set(MEMBERS) for step in basic_plan.steps):
+        validated = validation.validate(engine, prepared.stack, project.directory)
+    image_warnings = image_changes.unbuilt(prepared.member_image, prepared.given.variables)
     return replace(
-        found,
-        refusals=(*checked.problems, *refused, *found.refusals),
-        afterwards=(*found.afterwards, *(tls_stages.notes(project.tls, services) if found.steps else ())),
+        basic_plan,
+        refusals=(*validated.problems, *swarm_refusals, *basic_plan.refusals),
+        afterwards=(*basic_plan.afterwards, *(tls_stages.notes(project.tls, services) if basic_plan.steps else ())),
         warnings=(
-            *unbuilt,
-            *checked.warnings,
-            *found.warnings,
+            *image_warnings,
+            *validated.warnings,
+            *basic_plan.warnings,
             *_strays(prepared, services),
             *tls.warnings(project, services),
         ),
@@ -68,54 +80,72 @@ def plan(prepared: Prepared, platform: SwarmPlatform, inside: Inside, *, remove_
 
 
 def _strays(prepared: Prepared, services: Mapping[str, Service]) -> Iterator[str]:
+    """Yield a warning for each service of the user's own that is deployed, but not in the stack's files."""
     for name, service in sorted(services.items()):
         if name not in prepared.largest["services"] and ROLE_LABEL not in service.labels:
-            full = f"{prepared.project.stack}_{name}"
-            yield f"{name} is not in the stack's files, and keeps running. To remove it:  docker service rm {full}"
+            full_name = f"{prepared.project.stack}_{name}"
+            yield f"{name} is not in the stack's files, and keeps running. To remove it:  docker service rm {full_name}"
 
 
 def about_images(prepared: Prepared, engine: Engine) -> list[str]:
-    """Of the images that some service has yet to get: which are stand-ins, and which each host has to load."""
-    deployed = {name: one.image for name, one in engine.services(prepared.project.stack).items()}
-    due = {one["image"] for name, one in prepared.stack["services"].items() if one["image"] != deployed.get(name)}
-    new = [one for one in prepared.chosen if one.reference in due]
+    """Return notes on the images that are about to be deployed: which are stand-ins, and which hosts must load."""
+    deployed = {name: service.image for name, service in engine.services(prepared.project.stack).items()}
+    new_references = {
+        service["image"]
+        for name, service in prepared.stack["services"].items()
+        if service["image"] != deployed.get(name)
+    }
+    new_images = [image for image in prepared.chosen if image.reference in new_references]
     lines = [
-        f"{one.variable}: {one.name}, a stand-in from Debian packages for the official image"
-        for one in new
-        if one.is_standin
+        f"{image.variable}: {image.name}, a stand-in from Debian packages for the official image"
+        for image in new_images
+        if image.is_standin
     ]
-    loaded = [one.name for one in new if one.is_local]
-    everywhere = any(image.is_local and image.variable == proxy_wiring.IMAGE for image in new)
-    return [*lines, *filter(None, [preflight.to_load(loaded, engine.nodes(), engine.my_node(), everywhere=everywhere)])]
+    local_names = [image.name for image in new_images if image.is_local]
+    everywhere = any(image.is_local and image.variable == proxy_wiring.IMAGE for image in new_images)
+    load_commands = preflight.to_load(local_names, engine.nodes(), engine.my_node(), everywhere=everywhere)
+    return [*lines, load_commands] if load_commands else lines
 
 
 def finish(prepared: Prepared, platform: SwarmPlatform, inside: Inside, previous: Path | None = None) -> None:
-    """Wait for the other services, and remove old versions of secrets and configs. Raises NotRunning, CommandFailed.
+    """Complete a rollout: wait for the other services, and remove old versions of secrets and configs.
 
-    `previous` is the file that may hold the secrets from before a rotation.
+    `previous` is the file that may hold the secrets from before a rotation. It is deleted once they are no longer
+    needed. Raises NotRunning or CommandFailed.
     """
-    engine, name, stack = inside.engine, prepared.project.stack, prepared.stack
+    engine = inside.engine
+    stack_name = prepared.project.stack
+    stack = prepared.stack
     platform.note_schedulers()
-    platform.probe.close()  # it has borrowed secrets and configs
-    platform.await_companions([one for one in stack["services"] if one not in platform.deployed.intersection(EARLY)])
-    drain.stop_replaced(engine, name)
-    kept = previous if previous and previous.exists() else None
-    if POSTGRES in platform.deployed or (kept and POSTGRES in stack["services"]):
-        _log_in_to_postgres(inside, kept)
-    secrets, configs = ({str(one["name"]) for one in stack[kind].values()} for kind in ("secrets", "configs"))
-    engine.remove_secrets([key for one, key in engine.secrets(name).items() if one not in secrets])
-    engine.remove_configs([key for one, key in engine.configs(name).items() if one not in configs])
+    platform.probe.close()  # the probe's container has mounted secrets and configs, which may be removed below
+    platform.await_companions(
+        [service for service in stack["services"] if service not in platform.deployed.intersection(EARLY)]
+    )
+    drain.stop_replaced(engine, stack_name)
+    old_secrets_file = previous if previous and previous.exists() else None
+    if POSTGRES in platform.deployed or (old_secrets_file and POSTGRES in stack["services"]):
+        _log_in_to_postgres(inside, old_secrets_file)
+    secrets, configs = ({str(entry["name"]) for entry in stack[kind].values()} for kind in ("secrets", "configs"))
+    engine.remove_secrets(
+        [secret_id for secret, secret_id in engine.secrets(stack_name).items() if secret not in secrets]
+    )
+    engine.remove_configs(
+        [config_id for config, config_id in engine.configs(stack_name).items() if config not in configs]
+    )
     if previous:
         previous.unlink(missing_ok=True)
     end_rotation(platform)
 
 
 def _log_in_to_postgres(inside: Inside, previous: Path | None) -> None:
-    """Its volume may be older: the user, password and database of the first start stay."""
-    said = inside.run(POSTGRES, postgres_tool("psql", "-qAtc", "select 1"))
-    if said.code != 0:
+    """Check that the login in `.env` opens PostgreSQL, and raise CommandFailed if it does not.
+
+    Its volume may be older than `.env`, and keeps the user, password and database of its first start.
+    """
+    result = inside.run(POSTGRES, postgres_tool("psql", "-qAtc", "select 1"))
+    if result.code != 0:
         raise CommandFailed(
-            f"PostgreSQL runs, but the login in .env does not work: {said.err.strip()}. Its volume keeps the "
+            f"PostgreSQL runs, but the login in .env does not work: {result.err.strip()}. Its volume keeps the "
             f"POSTGRES_USER, POSTGRES_PASS and POSTGRES_DB of its first start: put those back and type {UP}"
             + (f". Those from before the last rotation are in {previous}" if previous else "")
             + f". If the password is lost, type:  {RECLAIM}"

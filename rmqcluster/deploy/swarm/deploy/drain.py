@@ -1,4 +1,8 @@
-"""Workers that Swarm has told to stop, and that still finish their tasks: waits for them, or ends their drain."""
+"""Waits for draining workers, or cuts their drain short.
+
+A worker drains when Swarm has told it to stop, and it is still finishing its tasks. Two kinds of task appear here: a
+`SwarmTask` is a worker's container, while the tasks that a worker finishes are the application's.
+"""
 
 import math
 import time
@@ -20,45 +24,64 @@ from rmqcluster.deploy.swarm.project.worker_wiring import LAST_SECONDS
 from rmqcluster.errors import CommandFailed
 
 POLL_SECONDS = 1.0
-QUIET_SECONDS = 4.0  # an idle worker is gone by then, and a busy one has reported that it drains
-ASK_SECONDS, REPEAT_SECONDS = 5.0, 300.0
+# The first report waits this long. By then an idle worker is gone, and a busy one has announced that it is
+# draining.
+QUIET_SECONDS = 4.0
+ASK_SECONDS = 5.0  # how often a scheduler is asked for the running tasks
+REPEAT_SECONDS = 300.0  # how often an unchanged report is repeated
 MARGIN_SECONDS = 60.0
-BRIEF_SECONDS = 10.0  # what `down` gives running tasks
+BRIEF_SECONDS = 10.0  # how long `down` lets running tasks go on
 END_SECONDS = 30.0
 TASKS_SHOWN = 20
 CANCEL = Command("task cancel ID")
 
 
 def draining(engine: Engine, stack: str) -> list[SwarmTask]:
-    """Also of services that were removed. What runs on a host that is down is unknown, and is not waited for."""
-    found = [one for one in engine.tasks_left(stack) if one.drain_seconds is not None and one.is_unwanted]
-    up = {node.id for node in engine.nodes() if node.is_up} if found else set()
-    return [one for one in found if one.node_id in up]
+    """Return the containers of the workers that are draining, including those of removed services.
+
+    Hosts that are not up are left out: nobody knows what runs there, so it is not waited for.
+    """
+    stopping = [task for task in engine.tasks_left(stack) if task.drain_seconds is not None and task.is_unwanted]
+    live_nodes = {node.id for node in engine.nodes() if node.is_up} if stopping else set()
+    return [task for task in stopping if task.node_id in live_nodes]
 
 
 def stop_replaced(engine: Engine, stack: str) -> None:
-    """If a new worker failed at first, Swarm paused its update, and would keep the old one beside it for good.
+    """Make Swarm stop the old workers that still run beside their replacements.
 
-    Raises CommandFailed.
+    If a new worker failed at first, Swarm has paused the update, and would keep the old worker for good. This resumes
+    such updates. Raises CommandFailed if an old worker is still not told to stop.
     """
 
     def doubled() -> list[Service]:
-        workers = [one for one in engine.services(stack).values() if one.labels.get(ROLE_LABEL) == WORKER_ROLE]
-        return [one for one in workers if sum(task.runs for task in engine.tasks(one.id)) > one.replicas]
+        """Return the worker services that run more containers than they have replicas."""
+        workers = [
+            service for service in engine.services(stack).values() if service.labels.get(ROLE_LABEL) == WORKER_ROLE
+        ]
+        return [
+            service for service in workers if sum(task.runs for task in engine.tasks(service.id)) > service.replicas
+        ]
 
-    paused = {one.id for one in doubled() if one.update == "paused"}
-    for service_id in paused:
+    paused_ids = {service.id for service in doubled() if service.update == "paused"}
+    for service_id in paused_ids:
         specs.resume(engine, service_id)
-    for left in Retry(END_SECONDS, POLL_SECONDS).until_gone(lambda: [one for one in doubled() if one.id in paused]):
-        raise CommandFailed(f"an old worker of {left.name} was not told to stop. Type:  {UP}", timed_out=True)
+    retry = Retry(END_SECONDS, POLL_SECONDS)
+    for stuck in retry.until_gone(lambda: [service for service in doubled() if service.id in paused_ids]):
+        raise CommandFailed(f"an old worker of {stuck.name} was not told to stop. Type:  {UP}", timed_out=True)
 
 
 def await_drained(inside: Inside, say: Say, monotonic: Callable[[], float] = time.monotonic) -> None:
-    """Reports the tasks that they wait for. Raises CommandFailed for one that outlasts its grace period."""
-    engine, stack = inside.engine, inside.stack
+    """Wait until no worker is draining, and report meanwhile which tasks they are waiting for.
+
+    Raises CommandFailed if a worker outlasts its stop grace period.
+    """
+    engine = inside.engine
+    stack = inside.stack
     workers = draining(engine, stack)
-    seconds = max((one.drain_seconds or 0 for one in workers), default=0) + LAST_SECONDS + MARGIN_SECONDS
-    ask_at, repeat_at, shown = monotonic() + QUIET_SECONDS, math.inf, None
+    seconds = max((worker.drain_seconds or 0 for worker in workers), default=0) + LAST_SECONDS + MARGIN_SECONDS
+    ask_at = monotonic() + QUIET_SECONDS
+    repeat_at = math.inf
+    last_state = None
 
     def poll() -> list[SwarmTask]:
         nonlocal workers
@@ -67,16 +90,19 @@ def await_drained(inside: Inside, say: Say, monotonic: Callable[[], float] = tim
         return workers
 
     def report(_: object) -> None:
-        nonlocal ask_at, repeat_at, shown
+        """Print the running tasks if they or the number of workers have changed, or after REPEAT_SECONDS."""
+        nonlocal ask_at, repeat_at, last_state
         if monotonic() < ask_at:
             return
         tasks = _tasks(inside)
-        now = len(workers), tasks and [one["id"] for one in tasks]
-        if now != shown or monotonic() >= repeat_at:
+        state = len(workers), tasks and [task["id"] for task in tasks]
+        if state != last_state or monotonic() >= repeat_at:
             how_to_stop = f"To stop waiting: {CANCEL} ends a task; after Ctrl-C the workers drain all the same"
-            hint = [how_to_stop] if shown is None or not shown[1] else []
+            # The hint is shown unless the last report already listed tasks.
+            hint = [how_to_stop] if last_state is None or not last_state[1] else []
             say("\n".join([*waiting_lines(workers, tasks, datetime.now(UTC)), *(hint if tasks != [] else ())]))
-            repeat_at, shown = monotonic() + REPEAT_SECONDS, now
+            repeat_at = monotonic() + REPEAT_SECONDS
+            last_state = state
         ask_at = monotonic() + ASK_SECONDS
 
     if workers and Retry(seconds, POLL_SECONDS, monotonic=monotonic).until_gone(poll, report):
@@ -87,52 +113,62 @@ def await_drained(inside: Inside, say: Say, monotonic: Callable[[], float] = tim
 
 
 def waiting_lines(workers: Sequence[SwarmTask], tasks: Sequence[dict[str, Any]] | None, now: datetime) -> list[str]:
-    """`tasks` as `draining_tasks` prints them; None is unknown."""
-    left = max(_drain_left(one, now) for one in workers)
-    who = "an old worker" if len(workers) == 1 else f"{len(workers)} old workers"
-    head = f"waiting for {who} to finish running tasks, at most {duration(left)} more (WORKER_DRAIN)"
+    """Return the lines that say how long the workers may still drain, and which tasks they run.
+
+    `tasks` is the output of the module `draining_tasks`, or None if that is unknown.
+    """
+    seconds_left = max(_drain_left(worker, now) for worker in workers)
+    subject = "an old worker" if len(workers) == 1 else f"{len(workers)} old workers"
+    heading = f"waiting for {subject} to finish running tasks, at most {duration(seconds_left)} more (WORKER_DRAIN)"
     if tasks is None:
-        return [head, "  which tasks is unknown: no scheduler of this version answers"]
+        return [heading, "  which tasks is unknown: no scheduler of this version answers"]
     rows = [
         (
-            *(printable(str(one[key]), 100) for key in ("name", "id", "worker")),
-            f"has run {duration(one['seconds'])}",
-            f"may run {duration(min(left, (one['limit'] or math.inf) - one['seconds']))} more",
+            *(printable(str(task[key]), 100) for key in ("name", "id", "worker")),
+            f"has run {duration(task['seconds'])}",
+            f"may run {duration(min(seconds_left, (task['limit'] or math.inf) - task['seconds']))} more",
         )
-        for one in tasks[:TASKS_SHOWN]
+        for task in tasks[:TASKS_SHOWN]
     ]
-    more = [f"and {len(tasks) - TASKS_SHOWN} more"] if len(tasks) > TASKS_SHOWN else []
-    return [head, *(f"  {line}" for line in (*(aligned(rows) if rows else ()), *more))]
+    overflow = [f"and {len(tasks) - TASKS_SHOWN} more"] if len(tasks) > TASKS_SHOWN else []
+    return [heading, *(f"  {line}" for line in (*(aligned(rows) if rows else ()), *overflow))]
 
 
 def cut_short(engine: Engine, stack: str, say: Say) -> None:
-    """While the brokers still serve, so that tasks which outlast a few seconds are given back and lose no try."""
-    left = Retry(BRIEF_SECONDS, POLL_SECONDS).until_gone(lambda: draining(engine, stack))
-    if not left:
+    """Give draining workers a few seconds, and then make them stop the tasks that still run.
+
+    Call this while the brokers still serve, so that those tasks are given back and do not lose a try.
+    """
+    remaining = Retry(BRIEF_SECONDS, POLL_SECONDS).until_gone(lambda: draining(engine, stack))
+    if not remaining:
         return
     say(f"stopping the tasks that still run; those that may run again do so after {UP}")
-    for node in sorted({one.node_id for one in left}):
-        there = [one for one in left if one.node_id == node]
-        argv = ["python3", "-m", "rmqcluster.swarm.end_drain", *(one.container for one in there)]
-        ended = containers.on_hosts(engine, stack, there[0].image, argv, END_SECONDS, [node]).get(node)
-        if ended is None or ended.code != 0:
-            host = next((known.name for known in engine.nodes() if known.id == node), node)
-            by_hand = f"docker kill --signal TERM {' '.join(task.container for task in there)}"
-            say(f"  {host}: its workers go on ({ended.err if ended else 'no answer'}). Type there:  {by_hand}")
+    for node in sorted({task.node_id for task in remaining}):
+        on_node = [task for task in remaining if task.node_id == node]
+        argv = ["python3", "-m", "rmqcluster.swarm.end_drain", *(task.container for task in on_node)]
+        outcome = containers.on_hosts(engine, stack, on_node[0].image, argv, END_SECONDS, [node]).get(node)
+        if outcome is None or outcome.code != 0:
+            host = next((candidate.name for candidate in engine.nodes() if candidate.id == node), node)
+            kill_command = f"docker kill --signal TERM {' '.join(task.container for task in on_node)}"
+            say(f"  {host}: its workers go on ({outcome.err if outcome else 'no answer'}). Type there:  {kill_command}")
     Retry(END_SECONDS, POLL_SECONDS).until_gone(lambda: draining(engine, stack))
 
 
 def _drain_left(worker: SwarmTask, now: datetime) -> float:
-    """Swarm last changed its record of the task when it told it to stop."""
+    """Return the seconds that remain of a worker's drain.
+
+    The drain began when Swarm told the worker to stop, which is when Swarm last changed its record of the container.
+    """
     try:
-        passed = (now - datetime.fromisoformat(f"{worker.changed[:19]}+00:00")).total_seconds()
+        elapsed = (now - datetime.fromisoformat(f"{worker.changed[:19]}+00:00")).total_seconds()
     except ValueError:
-        passed = 0.0
-    return (worker.drain_seconds or 0.0) - max(0.0, passed)
+        elapsed = 0.0
+    return (worker.drain_seconds or 0.0) - max(0.0, elapsed)
 
 
 def _tasks(inside: Inside) -> list[dict[str, Any]] | None:
+    """Ask a scheduler for the tasks that run on draining workers. Return None if no scheduler can tell."""
     with suppress(EngineUnavailable, ValueError):
-        found = parse_json(inside.run(SCHEDULER, ["python3", "-m", "rmqcluster.swarm.draining_tasks"]).out)
-        return found if isinstance(found, list) else None
+        tasks = parse_json(inside.run(SCHEDULER, ["python3", "-m", "rmqcluster.swarm.draining_tasks"]).out)
+        return tasks if isinstance(tasks, list) else None
     return None

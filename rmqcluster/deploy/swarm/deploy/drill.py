@@ -1,7 +1,9 @@
-"""`drill` inside the stack, in a one-shot container: a change replaces those of the members.
+"""Runs `rmqcluster drill` inside the stack, in a one-shot container: a temporary copy of a member's service.
 
-A container's secrets never change, so the drill reads the administrator's password from a copy, which follows a
-rotation. The password passes through this process, and is in no command line.
+A member's own container will not do, because a change during the drill replaces it.
+
+A container's secrets never change, so the drill reads the administrator's password from a copy, which is updated after
+a rotation. The password passes through this process, but appears in no command line.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -19,17 +21,22 @@ from rmqcluster.deploy.swarm.facts import MEMBERS, EngineUnavailable, Service
 from rmqcluster.errors import PlatformUnavailable
 
 POLL_SECONDS = 2.0
-LIFE_SECONDS = 90_000  # the longest drill, and an hour to count
+LIFE_SECONDS = 90_000  # enough for the longest drill, plus an hour for counting its messages
 PASSWORD_KEY = "mq_admin_pass"  # noqa: S105 - the name of a secret
-_COPY, _PID = "/tmp/drill.password", "/tmp/drill.pid"  # noqa: S108 - in a container of its own
+_COPY = "/tmp/drill.password"  # noqa: S108 - in a container of its own
+_PID = "/tmp/drill.pid"  # noqa: S108 - in a container of its own
 _RECORDING_PID = ("sh", "-c", f'echo $$ >{_PID}; exec "$@"', "sh")
 _REPLACE_COPY = f"umask 077 && cat >{_COPY}.new && mv {_COPY}.new {_COPY}"
 _INTERRUPT = f"pid=$(cat {_PID}) && kill -INT $pid && while kill -0 $pid; do sleep 1; done"
 
 
 def run(inside: Inside, arguments: Sequence[str], warn: Say, *, terminal: bool) -> int:
-    """The drill's exit code. Raises PlatformUnavailable, and OperationRefused without a stack."""
-    engine, member = inside.engine, deployed_members(inside)[0]
+    """Run the drill with this process' own input and output, and return its exit code.
+
+    Raises OperationRefused if the stack is not deployed, and PlatformUnavailable if it cannot be reached.
+    """
+    engine = inside.engine
+    member = deployed_members(inside)[0]
     secret = _password_secret(engine.services(inside.stack)[member])
     overrides = containers.Overrides(environment={"MQ_ADMIN_PASS_FILE": _COPY} if secret else {})
     argv = ("sleep", str(LIFE_SECONDS))
@@ -41,7 +48,8 @@ def run(inside: Inside, arguments: Sequence[str], warn: Say, *, terminal: bool) 
                 command = [*_RECORDING_PID, "rmqcluster", "drill", *arguments]
                 return inside.attach_to(container, command, terminal=terminal)
         except (KeyboardInterrupt, SystemExit):
-            # Without a terminal, Docker passes no signal on, and the drill has yet to remove its queues.
+            # Without a terminal, Docker does not pass signals on. Interrupt the drill ourselves, and wait for it
+            # to remove its queues.
             with suppress(EngineUnavailable):
                 containers.run(engine, container, ["sh", "-c", _INTERRUPT])
             raise
@@ -49,23 +57,25 @@ def run(inside: Inside, arguments: Sequence[str], warn: Say, *, terminal: bool) 
 
 @contextmanager
 def _following_rotations(inside: Inside, container: str, first_secret: str, warn: Say) -> Iterator[None]:
-    ended, tell = Event(), changes(warn)
+    """Keep the container's copy of the password up to date from a background thread, while the block runs."""
+    ended = Event()
+    warn_once = changes(warn)
 
-    def follow(copied: str) -> None:
-        while copied and not ended.wait(POLL_SECONDS):
+    def follow(copied_secret: str) -> None:
+        while copied_secret and not ended.wait(POLL_SECONDS):
             try:
                 services = inside.engine.services(inside.stack)
-            except EngineUnavailable:  # Swarm's managers may be electing: hosts are lost during a drill
+            except EngineUnavailable:  # Swarm's managers may be electing, since hosts are lost during a drill
                 continue
             members = [services[name] for name in MEMBERS if name in services]
-            if (secret := common_secret(members)) in ("", copied):
+            if (secret := common_secret(members)) in ("", copied_secret):
                 continue
             try:
                 with containers.one_shot(inside.engine, inside.stack, members[0].name) as source:
                     _copy_password(inside, source, container)
-                copied = secret
+                copied_secret = secret
             except PlatformUnavailable as error:
-                tell(f"the drill has not got the new password yet; trying again: {error}")
+                warn_once(f"the drill has not got the new password yet; trying again: {error}")
 
     thread = Thread(target=follow, args=(first_secret,), name="password", daemon=True)
     thread.start()
@@ -77,22 +87,29 @@ def _following_rotations(inside: Inside, container: str, first_secret: str, warn
 
 
 def common_secret(members: Iterable[Service]) -> str:
-    """The password's secret; "" while the members differ, as the brokers keep the old one until the last restart."""
+    """Return the name of the password's secret if all members have the same one, otherwise "".
+
+    While they differ, the brokers still have the old password: they keep it until the last member has restarted.
+    """
     secrets = set(map(_password_secret, members))
     return secrets.pop() if len(secrets) == 1 else ""
 
 
 def _password_secret(member: Service) -> str:
-    """Its name in Swarm, which changes with the password; "" for a member that has none."""
+    """Return the Swarm name of the secret with the administrator's password, or "" if the member has none.
+
+    The name changes with the password.
+    """
     mounts = parse_json(member.template)[0]["ContainerSpec"].get("Secrets") or ()
     return next((mount["SecretName"] for mount in mounts if mount.get("File", {}).get("Name") == PASSWORD_KEY), "")
 
 
 def _copy_password(inside: Inside, source: str, target: str) -> None:
+    """Copy the password from the secret in the container `source` to the drill's copy in the container `target`."""
     engine = inside.engine
-    done = containers.run(engine, source, ["cat", containers.mounted(PASSWORD_KEY)])
-    if done.code == 0:
+    result = containers.run(engine, source, ["cat", containers.mounted(PASSWORD_KEY)])
+    if result.code == 0:
         command = [engine.program(), "exec", "-i", target, "sh", "-c", _REPLACE_COPY]
-        done = programs.run(command, containers.COMMAND_SECONDS, env=engine.program_environment(), text=done.out)
-    if done.code != 0:
-        raise PlatformUnavailable(f"the administrator's password cannot be copied for the drill: {done.err.strip()}")
+        result = programs.run(command, containers.COMMAND_SECONDS, env=engine.program_environment(), text=result.out)
+    if result.code != 0:
+        raise PlatformUnavailable(f"the administrator's password cannot be copied for the drill: {result.err.strip()}")

@@ -1,4 +1,8 @@
-"""The health of a stack's services, as a member sees it."""
+"""Builds the health report of a stack.
+
+A member writes most of it, through `rmqcluster health`. Members cannot see Swarm, so the state of the proxies,
+schedulers and workers is found out here, and passed to the member as options.
+"""
 
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import printable
@@ -11,38 +15,46 @@ POLL_SECONDS = 2.0
 
 
 def health_report(here: Inside, has_tasks: bool, *options: str) -> tuple[int, str]:
-    """The exit code, and a line for each service."""
-    told = [*options, *next(iter(service_options(here, has_tasks)), [])]
+    """Return the exit code of the health check, and its report, which has a line for each service."""
+    newest_form: list[str] = next(iter(service_options(here, has_tasks)), [])
+    all_options = [*options, *newest_form]
     try:
-        said = here.rmqcluster("health", *told)
-        if told and said.code == ExitCode.USAGE:  # an earlier release
-            said = here.rmqcluster("health")
+        result = here.rmqcluster("health", *all_options)
+        if all_options and result.code == ExitCode.USAGE:  # a member of an earlier release does not know the options
+            result = here.rmqcluster("health")
     except EngineUnavailable as error:
         return unreachable_report(error)
-    of_tasks = report.schedulers_and_workers(here.engine, here.stack) if has_tasks else []
-    return said.code, "\n".join([(said.out or said.err).rstrip(), *_of_proxy(here), *of_tasks])
+    task_lines = report.schedulers_and_workers(here.engine, here.stack) if has_tasks else []
+    return result.code, "\n".join([(result.out or result.err).rstrip(), *_of_proxy(here), *task_lines])
 
 
 def service_options(here: Inside, has_tasks: bool) -> list[list[str]]:
-    """The ways to tell a member of proxies, schedulers and workers, that of the newest release first."""
+    """Return the options that tell a member about the state of proxies, schedulers and workers.
+
+    The result lists alternatives: first the form for the newest release, then one that earlier releases understand. It
+    is empty if there is nothing to tell.
+    """
     try:
         stopped = _stopped_services(here)
         proxies = report.proxy_count(here.engine, here.stack)
     except EngineUnavailable as error:
         if not _covers_workers(here, has_tasks):
             return []
-        why = printable(str(error), 200)
-        return [[f"--swarm-error={why}"], [f"--stopped=possibly the workers, as Swarm did not answer: {why}"]]
-    options = [f"--stopped={words}" for words in stopped]
+        reason = printable(str(error), 200)
+        return [[f"--swarm-error={reason}"], [f"--stopped=possibly the workers, as Swarm did not answer: {reason}"]]
+    options = [f"--stopped={service}" for service in stopped]
     if proxies is None:
         return [options] if options else []
     running, wanted = proxies
-    earlier = [*options, f"--stopped={PROXY} ({wanted - running} of {wanted})"] if running < wanted else options
-    return [[*options, "--proxies", str(running), str(wanted)], *([earlier] if earlier else [])]
+    older_form = [*options, f"--stopped={PROXY} ({wanted - running} of {wanted})"] if running < wanted else options
+    return [[*options, "--proxies", str(running), str(wanted)], *([older_form] if older_form else [])]
 
 
 def _covers_workers(here: Inside, has_tasks: bool) -> bool:
-    """Swarm never answers on a worker node, so `status` covers only the members there."""
+    """Tell whether the status is expected to cover the workers, so that Swarm's silence is worth reporting.
+
+    On a host that is not a Swarm manager, Swarm never answers, so `status` covers only the members there.
+    """
     try:
         return has_tasks and not here.engine.is_on_worker_node()
     except EngineUnavailable:
@@ -50,8 +62,12 @@ def _covers_workers(here: Inside, has_tasks: bool) -> bool:
 
 
 def _stopped_services(here: Inside) -> list[str]:
-    """Schedulers and workers, which the members do not know. Raises EngineUnavailable."""
-    stopped, engine = [], here.engine
+    """Describe each scheduler or worker service that lacks containers, as `NAME (MISSING of WANTED)`.
+
+    Raises EngineUnavailable.
+    """
+    stopped = []
+    engine = here.engine
     for name, service in sorted(engine.services(here.stack).items()):
         if service.labels.get(ROLE_LABEL) in (SCHEDULER_ROLE, WORKER_ROLE):
             missing = service.replicas - sum(task.runs for task in engine.tasks(service.id))
@@ -60,21 +76,24 @@ def _stopped_services(here: Inside) -> list[str]:
 
 
 def _of_proxy(here: Inside) -> list[str]:
+    """Return the report's line on the proxy, or no line if there is no proxy."""
     try:
         count = report.proxy_count(here.engine, here.stack)
-    except EngineUnavailable:  # as on a worker node; it is not even known whether there is one
+    except EngineUnavailable:  # as on a host that is no manager; it is not even known whether there is a proxy
         return []
     return [f"{PROXY}: {count[0]} of {count[1]} running"] if count else []
 
 
 def unreachable_report(error: EngineUnavailable) -> tuple[int, str]:
+    """Return the exit code and the report for a stack that cannot be reached."""
     lines = [f"{name}: unreachable" for name in (*BROKERS, REDIS, POSTGRES)]
     return int(ExitCode.UNAVAILABLE), "\n".join(["Service Health", *lines, f"why: {error}"])
 
 
 def settled_health(here: Inside, has_tasks: bool, seconds: float) -> tuple[int, str]:
-    """The first report that is not degraded, or the one after `seconds`."""
-    options = ["--without-grace"] if seconds else []  # or a scheduler that has just started would pass for working
+    """Repeat the health check until it is no longer degraded, for at most `seconds`, and return the last result."""
+    # Without this option, a scheduler that has only just started would pass for a working one.
+    options = ["--without-grace"] if seconds else []
     retry = Retry(seconds, POLL_SECONDS)
     return retry.until(
         lambda: health_report(here, has_tasks, *options), lambda outcome: outcome[0] != ExitCode.DEGRADED

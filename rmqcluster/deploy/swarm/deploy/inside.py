@@ -1,4 +1,8 @@
-"""Queries inside the stack: in the containers of this host, else in one-shot containers in their place."""
+"""Runs commands inside the running stack, where its network and its secrets are available.
+
+A command runs in the service's own container if that is on this host. Otherwise it runs in a *one-shot* container: a
+temporary copy of the service, without its data, that Swarm starts on this host.
+"""
 
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
@@ -16,11 +20,13 @@ from rmqcluster.deploy.swarm.facts import MEMBERS, EngineUnavailable, Missing
 from rmqcluster.deploy.swarm.project.ports import REDIS_PORTS
 from rmqcluster.deploy.swarm.project.tls_stages import TLS_CA_FILE
 
-REDIS, POSTGRES, SCHEDULER = "redis", "postgres", "scheduler"
-# Passwords come from the container's secrets, and are in no argument.
+REDIS = "redis"
+POSTGRES = "postgres"
+SCHEDULER = "scheduler"
+# These scripts read the passwords from the container's secrets, so that none appears in a command line.
 _REDIS_CLI = (
     "user=admin; file=/run/secrets/redis_admin_pass; "
-    '[ -e "$file" ] || { user=default; file=/run/secrets/redis_pass; }; '  # a stack deployed by an older version
+    '[ -e "$file" ] || { user=default; file=/run/secrets/redis_pass; }; '  # older releases deployed no admin user
     f'[ ! -e /run/secrets/tls_redis_cert ] || set -- --tls --cacert {TLS_CA_FILE} -p {REDIS_PORTS.tls} "$@"; '
     'REDISCLI_AUTH="$(cat "$file")" exec redis-cli -h redis --user "$user" "$@"'
 )
@@ -39,76 +45,86 @@ MEMBER_SHELL = ("sh", "-c", _MEMBER_SHELL)
 
 
 def redis_cli(*arguments: str) -> list[str]:
+    """Return the command that runs redis-cli against the stack's Redis, for a container of that service."""
     return ["sh", "-c", _REDIS_CLI, "redis-cli", *arguments]
 
 
 def postgres_tool(tool: str, *arguments: str) -> list[str]:
+    """Return the command that runs a tool such as psql against the stack's PostgreSQL, in a container of it."""
     return ["sh", "-c", _POSTGRES_TOOL, "postgres", tool, *arguments]
 
 
 class Inside(ExitStack):
-    """One-shot containers are kept until `close`, so that a watcher needs only one; one that has ended is replaced.
+    """Runs commands in the containers of one stack. Its methods may raise EngineUnavailable.
 
-    Methods raise EngineUnavailable.
+    One-shot containers are kept until `close`, so that a command that polls needs only one. One that has ended is
+    replaced.
     """
 
     def __init__(self, engine: Engine, stack: str) -> None:
         super().__init__()
-        self.engine, self.stack = engine, stack
-        self._visits: dict[str, str] = {}
+        self.engine = engine
+        self.stack = stack
+        self._visits: dict[str, str] = {}  # container ids, by the service that each stands in for
 
     def container(self, *services: str) -> str:
-        """One of these services on this host, else a one-shot container in place of the first that is deployed."""
+        """Return the container of the first of these services that runs on this host, or else a one-shot container."""
         for service in services:
-            found = containers.local(self.engine, self.stack, service)
-            if found is not None:
-                return found
+            container = containers.local(self.engine, self.stack, service)
+            if container is not None:
+                return container
         return self.one_shot(*services)
 
     def one_shot(self, *services: str) -> str:
-        """A container in place of the first of these that is deployed; it outlives a restart of that service."""
+        """Return a one-shot container that stands in for the first of these services that is deployed.
+
+        It outlives a restart of that service. Raises Missing if none of them is deployed.
+        """
         deployed = self.engine.services(self.stack)
         chosen = next((service for service in services if service in deployed), None)
         if chosen is None:
-            what = "rabbitmq" if services[0] in MEMBERS else " and ".join(services)
-            raise Missing(f"{what} of stack {self.stack} is not deployed. Type:  {UP}")
+            subject = "rabbitmq" if services[0] in MEMBERS else " and ".join(services)
+            raise Missing(f"{subject} of stack {self.stack} is not deployed. Type:  {UP}")
         if chosen not in self._visits or not containers.is_running(self.engine, self._visits[chosen]):
             nodes = ",".join(f"rabbit@{name}" for name in MEMBERS if name in deployed)
-            own = containers.Overrides(environment={MEMBERS_VARIABLE: nodes} if chosen in MEMBERS else {})
-            visit = containers.one_shot(self.engine, self.stack, chosen, overrides=own)
-            self._visits[chosen] = self.enter_context(visit)
+            overrides = containers.Overrides(environment={MEMBERS_VARIABLE: nodes} if chosen in MEMBERS else {})
+            starter = containers.one_shot(self.engine, self.stack, chosen, overrides=overrides)
+            self._visits[chosen] = self.enter_context(starter)
         return self._visits[chosen]
 
     def run(self, service: str, argv: Sequence[str]) -> Completed:
+        """Run a command in the service's container, or in a one-shot container that stands in for it."""
         return containers.run(self.engine, self.container(service), argv)
 
     def member(self, *argv: str, seconds: float | None = None) -> Completed:
-        """Run a command in the place of a member."""
+        """Run a command in a member's container, or in a one-shot container that stands in for a member."""
         return containers.run(self.engine, self.container(*MEMBERS), argv, seconds, self._operators_shell)
 
     def rmqcluster(self, *arguments: str) -> Completed:
+        """Run a command of rmqcluster where `member` would run it."""
         return self.member("rmqcluster", *arguments)
 
     @property
     def _operators_shell(self) -> dict[str, str]:
-        """With these, a command's questions name the stack, and its advice can be pasted on this host."""
+        """Variables that make a command name the stack in its questions, and give advice that works on this host."""
         return {STACK_VARIABLE: self.stack, COMMAND_VARIABLE: Here.shell.prefix}
 
     def status(self) -> Mapping[str, Any] | None:
-        """`status --json`; None while no member answers."""
+        """Return the parsed output of `status --json`, or None while no member answers."""
         try:
-            found = parse_json(self.rmqcluster("status", "--json").out)
+            document = parse_json(self.rmqcluster("status", "--json").out)
         except (EngineUnavailable, ValueError):
             return None
-        return found if isinstance(found, dict) else None
+        return document if isinstance(document, dict) else None
 
     def attach(self, services: Sequence[str], argv: Sequence[str], *, terminal: bool = False) -> int:
-        """A command with this process' own input and output; its exit code."""
+        """Run a command for one of these services with this process' own input and output, and return its exit code."""
         return self.attach_to(self.container(*services), argv, terminal=terminal)
 
     def attach_to(
         self, container: str, argv: Sequence[str], *, terminal: bool, variables: Mapping[str, str] | None = None
     ) -> int:
+        """Run a command in this container with this process' own input and output, and return its exit code."""
         flags = ["-i", "-t"] if terminal else ["-i"]
         flags += [f"--env={name}={value}" for name, value in {**self._operators_shell, **(variables or {})}.items()]
         command = [self.engine.program(), "exec", *flags, container, *argv]

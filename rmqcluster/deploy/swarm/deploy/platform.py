@@ -1,4 +1,15 @@
-"""Swarm as the platform of a rollout: members are services, and the intent is a label."""
+"""Implements a rollout's `Platform` for Swarm: it observes the stack, and makes the moves that were planned.
+
+The terms are those of `deploy.rollout.model`:
+
+- A *seat* is one possible member, as it is deployed and as it is wanted. Each member is a Swarm service.
+- A *companion* is any other service. An *early* one is deployed before the members.
+- A *credential* is a new secret that its server has to accept before any client uses it.
+- The *intent* is what a rollout has to remember because it cannot be observed. It is a label of the config
+  `STACK_change`.
+
+The *probe* is a temporary container in which the rollout runs its commands, and a *task* is one container of a service.
+"""
 
 import hashlib
 import threading
@@ -62,52 +73,67 @@ from rmqcluster.deploy.swarm.project.wanted import brokers
 from rmqcluster.errors import ExitCode, OperationRefused
 
 INTENT_LABEL = "rmqcluster.intent"
-EARLY = (REDIS, POSTGRES)
+EARLY = (REDIS, POSTGRES)  # the servers that have to run before the members start
 RUN_SECONDS = 300.0
-OF_ROLLOUT = "rollout"  # what the probe of a command that holds the lock stands for
-LIFE_SECONDS = 86400
+OF_ROLLOUT = "rollout"  # labels the probe of a command that holds the stack's lock
+LIFE_SECONDS = 86400  # such a probe ends by itself after this time
 
 
 class SwarmPlatform:
-    """Without `prepared`, everything is wanted as it is deployed. `guard` is called before each change."""
+    """The platform for a rollout of one stack.
+
+    `prepared` is the wanted stack. Without it, everything is wanted as it is deployed. `guard` is called before each
+    change: a command that holds the stack's lock sets it to a check that it still does.
+    """
 
     def __init__(self, engine: Engine, stack: str, prepared: Prepared | None, say: Say) -> None:
-        self._engine, self._stack, self._prepared, self._say = engine, stack, prepared, say
+        self._engine = engine
+        self._stack = stack
+        self._prepared = prepared
+        self._say = say
         self._wanted: Mapping[str, Any] = prepared.stack["services"] if prepared else {}
         self._fingerprints = rotation.fingerprints(prepared.project) if prepared else {}
-        self._ignored: dict[str, set[str]] = {}  # tasks, by service
-        self._versions: dict[str, str | None] = {}  # by image
-        self._old_tasks: dict[str, str] = {}
-        self._had_members = self._is_probe_outdated = False
-        self._installed: dict[str, str] = {}  # credential -> the task of its server, where a restart loses it
+        self._ignored: dict[str, set[str]] = {}  # by service: ids of earlier tasks, whose failures do not count
+        self._versions: dict[str, str | None] = {}  # RabbitMQ's version, by image
+        self._old_tasks: dict[str, str] = {}  # by service: the id of the task that a deployment replaces
+        self._had_members = False
+        self._is_probe_outdated = False
+        # The credentials that this command has installed. Redis loses a new password when it restarts, so its
+        # entry has the id of its task at that time. The other entries are empty.
+        self._installed: dict[str, str] = {}
         self._content = cache(partial(specs.config_content, engine))
         self._last_version = cache(partial(image_facts.last_version, engine, stack, prepared.stack if prepared else {}))
-        self.deployed: set[str] = set()  # by this command
+        self.deployed: set[str] = set()  # the services that this command has deployed
         self.guard: Callable[[], None] = lambda: None
         services = engine.services(stack)
-        known = [name for name in MEMBERS if name in self._wanted or name in services]
-        environment = {MEMBERS_VARIABLE: ",".join(map(_node, known))}
+        members = [name for name in MEMBERS if name in self._wanted or name in services]
+        environment = {MEMBERS_VARIABLE: ",".join(map(_node, members))}
         if prepared:
             environment["RMQCLUSTER_SIZE"] = str(prepared.project.size)
         self.probe = Probe(engine, stack, self._wanted[MEMBERS[0]]["image"] if prepared else "", environment)
 
     def observe(self) -> Deployment:
-        services, prepared = self._engine.services(self._stack), self._prepared
+        """Return what is deployed and what is wanted.
+
+        Raises OperationRefused if the stack has been removed since the last call.
+        """
+        services = self._engine.services(self._stack)
+        prepared = self._prepared
         has_members = not services.keys().isdisjoint(MEMBERS)
         if self._had_members and not has_members:
             raise OperationRefused(f"stack {self._stack} was removed in the meantime. Type:  {UP}")
         self._had_members = has_members
         hosts = {node.id: node.name for node in self._engine.nodes()}
-        record = specs.find_config(self._engine, f"{self._stack}_change")
+        intent_config = specs.find_config(self._engine, f"{self._stack}_change")
         seats = tuple(self._seat(name, services.get(name), hosts) for name in MEMBERS)
-        intent = Intent.from_text(specs.labels_of(record).get(INTENT_LABEL, "")) if record else Intent()
-        due = self._due(services, seats, intent)
-        companions = self._companions(services, due) if prepared else ()
+        intent = Intent.from_text(specs.labels_of(intent_config).get(INTENT_LABEL, "")) if intent_config else Intent()
+        due_credentials = self._due(services, seats, intent)
+        companions = self._companions(services, due_credentials) if prepared else ()
         has_proxy = PROXY in services and services[PROXY].is_proxy
         keeps_proxy = has_proxy and all(companion.name != PROXY for companion in companions)
         return Deployment(
             seats=seats,
-            credentials=self._credentials(due),
+            credentials=self._credentials(due_credentials),
             size=prepared.project.size if prepared else None,
             version=prepared.version if prepared else None,
             companions=companions,
@@ -119,30 +145,38 @@ class SwarmPlatform:
         )
 
     def invoke(self, arguments: Sequence[str], seconds: float) -> Completed:
+        """Run a command of rmqcluster in the probe."""
         return self.probe.invoke(self._source(arguments), arguments, seconds)
 
     def note_schedulers(self) -> None:
-        """Through Redis, since a setting would restart the brokers whenever TASKS is switched."""
+        """Tell the members how many schedulers to expect.
+
+        This goes through Redis, because a setting would restart the brokers whenever TASKS is switched.
+        """
         service = self._wanted.get(SCHEDULER_ROLE)
         count = stack_file.expected_tasks(service) if service else 0
-        count = 1 if count is None else count  # as of a global service
+        count = 1 if count is None else count  # the file gives no number, as for a global service
         answer = self.invoke(("survey", f"--schedulers={count}"), RUN_SECONDS)
-        if answer.code not in (ExitCode.OK, ExitCode.USAGE):  # an earlier release has no use for it
+        if answer.code not in (ExitCode.OK, ExitCode.USAGE):  # an earlier release does not know the option
             self._say(f"the members could not be told whether to expect schedulers. Once Redis answers, type:  {UP}")
 
     def define(self, arguments: Sequence[str], say: Say) -> Completed:
-        handed = self._prepared.definitions if self._prepared else None
-        assert handed is not None
-        if self._is_probe_outdated:  # the definitions depend on the members' settings
+        """Run `provision` on the wanted definitions in the probe, and pass its progress to `say`."""
+        definitions = self._prepared.definitions if self._prepared else None
+        assert definitions is not None
+        if self._is_probe_outdated:  # the definitions depend on the members' settings, which have changed
             self._is_probe_outdated = False
             self.probe.renew()
-        words = ("provision", "--file=-", f"--quorum-vhosts={handed.quorum_vhosts}", *arguments)
-        return self.probe.follow(self._source(arguments), words, handed.content, say)
+        command = ("provision", "--file=-", f"--quorum-vhosts={definitions.quorum_vhosts}", *arguments)
+        return self.probe.follow(self._source(arguments), command, definitions.content, say)
 
     def remember(self, intent: Intent) -> None:
+        """Store the intent in Swarm, where every manager can read it. An empty intent removes the record."""
         self.guard()
-        name, text = f"{self._stack}_change", intent.as_text()
-        record, labels = specs.find_config(self._engine, name), {STACK_LABEL: self._stack, INTENT_LABEL: text}
+        name = f"{self._stack}_change"
+        text = intent.as_text()
+        record = specs.find_config(self._engine, name)
+        labels = {STACK_LABEL: self._stack, INTENT_LABEL: text}
         if record is not None and text:
             specs.relabel_config(self._engine, record, labels)
         elif record is not None:
@@ -152,44 +186,55 @@ class SwarmPlatform:
                 self._engine.api.create_config(name, b"an unfinished change: see the labels\n", labels=labels)
 
     def deploy(self, names: Sequence[str]) -> None:
+        """Deploy these services as they are wanted, and wait until Redis and PostgreSQL run if they are among them.
+
+        A member that is deployed already is restarted even if nothing about it has changed.
+        """
         self.guard()
-        engine, before = self._engine, self._engine.services(self._stack)
+        engine = self._engine
+        before = self._engine.services(self._stack)
         for name in names:
             self._ignore_tasks(name, before.get(name))
-        gone: dict[str, str] = {}
+        replaced_tasks: dict[str, str] = {}
         if self._prepared:
-            gone = replaced(engine, self._stack, names, partial(self._deploy, self._prepared, names))
-            self._old_tasks |= gone
-        # Only if Swarm replaces no task by itself: it rolls back one update, and would not undo the first of two.
-        for name, now in engine.services(self._stack).items():
+            replaced_tasks = replaced(engine, self._stack, names, partial(self._deploy, self._prepared, names))
+            self._old_tasks |= replaced_tasks
+        # Force a member's restart only if Swarm replaces no task by itself. A rollback undoes just one update, so
+        # after two updates it would leave the first in place.
+        for name, new in engine.services(self._stack).items():
             old = before.get(name) if name in names and name in MEMBERS else None
-            if old and now.template == old.template and not (name in gone and now.constraints != old.constraints):
-                engine.force(now)
+            if old and new.template == old.template:
+                is_moving = name in replaced_tasks and new.constraints != old.constraints
+                if not is_moving:
+                    engine.force(new)
         self.deployed.update(names)
         self._is_probe_outdated |= MEMBERS[0] in names and MEMBERS[0] in before
         self.await_companions([name for name in names if name in EARLY])
 
     def install(self, credential: str) -> None:
+        """Make the running members, Redis or PostgreSQL accept the new value of a credential."""
         assert self._prepared is not None
         self.guard()
         self._make_secrets(self._prepared)
         secret = self._fingerprints[credential]
-        server = self._redis_task(self._engine.services(self._stack)) if credential == REDIS_PASS else ""
+        redis_task = self._redis_task(self._engine.services(self._stack)) if credential == REDIS_PASS else ""
         if credential == COOKIE:
             check_switched(self.invoke(("switch-cookie", containers.mounted(secret), "--yes", "--json"), RUN_SECONDS))
         elif credential == REDIS_PASS:
             credentials.add_to_redis(self._engine, self._stack, secret, self._wanted[MEMBERS[0]]["environment"])
         else:
             credentials.set_in_postgres(self._engine, self._stack, secret)
-        self._installed[credential] = server
+        self._installed[credential] = redis_task
 
     def roll_back(self, name: str) -> None:
+        """Restart a member as it was before its last update."""
         self.guard()
         if service := self._engine.services(self._stack).get(name):
             self._ignore_tasks(name, service)
             specs.roll_back(self._engine, service.id)
 
     def remove(self, names: Sequence[str]) -> None:
+        """Remove these services. Their volumes stay."""
         self.guard()
         for name, service in self._engine.services(self._stack).items():
             if name in names:
@@ -197,13 +242,16 @@ class SwarmPlatform:
                     self._engine.remove_service(service.id)
 
     def await_companions(self, names: Sequence[str]) -> None:
-        """Until they run, as far as they are meant to keep running. Raises NotRunning."""
+        """Wait until these companions run, skipping any that are not meant to keep running. Raises NotRunning."""
         lasting = [name for name in names if name not in MEMBERS and stack_file.expected_tasks(self._wanted[name])]
         lasting += [name for name in names if stack_file.role(self._wanted[name]) == PROXY_ROLE]
         await_running(self._engine, self._stack, lasting, RUN_SECONDS, self._say, self._old_tasks)
 
     def _source(self, arguments: Sequence[str]) -> tuple[str, str]:
-        """For the probe that is to run a command."""
+        """Return the member to copy the probe from, and a text that changes with its secrets or TLS stage.
+
+        If the command has `--yes`, and so will change something, this calls `guard` first.
+        """
         if "--yes" in arguments:
             self.guard()
         services = self._engine.services(self._stack)
@@ -215,7 +263,10 @@ class SwarmPlatform:
         return source.name, str(borrowed)
 
     def _deploy(self, prepared: Prepared, names: Sequence[str]) -> None:
-        """These alone: a broker that was changed by hand would otherwise be restarted out of turn."""
+        """Run `docker stack deploy` for only these services.
+
+        With the whole stack, a broker that was changed by hand would be restarted out of turn.
+        """
         self._make_secrets(prepared)
         for name, service in self._engine.services(self._stack).items():
             if name in names and by_hand.IMAGE in (by_hand.changes(service) or ()):
@@ -224,33 +275,51 @@ class SwarmPlatform:
         self._engine.deploy(self._stack, text, str(prepared.project.directory))
 
     def _make_secrets(self, prepared: Prepared) -> None:
-        there = self._engine.secrets(self._stack)
+        """Create those of the secrets from `.env` that Swarm does not have yet."""
+        existing = self._engine.secrets(self._stack)
         for name, value in prepared.project.secrets().items():
-            if name not in there:
+            if name not in existing:
                 self._engine.make_secret(self._stack, name, value)
 
     def _due(self, services: Mapping[str, Service], seats: Sequence[Seat], intent: Intent) -> dict[str, str]:
-        """New secrets whose server runs with the old one, and the task that would lose them by restarting."""
-        # A server may have taken the value of a rotation that the operator has turned away from.
-        abandoned = {name for name, begun in intent.rotating.items() if self._fingerprints.get(name, begun) != begun}
-        due = {COOKIE: ""} if COOKIE in abandoned or any(COOKIE in one.secrets for one in seats) else {}
-        if REDIS_PASS in self._secrets(services.get(REDIS)) and any(one.deployed for one in seats):
+        """Return the credentials whose server is still deployed with the old value.
+
+        Redis' password maps to the id of Redis' running task, because a restart would lose it. The others map to "".
+        """
+        # A server may already have taken the value of a rotation that the operator has since abandoned.
+        abandoned = {
+            name
+            for name, fingerprint in intent.rotating.items()
+            if self._fingerprints.get(name, fingerprint) != fingerprint
+        }
+        due = {COOKIE: ""} if COOKIE in abandoned or any(COOKIE in seat.secrets for seat in seats) else {}
+        if REDIS_PASS in self._secrets(services.get(REDIS)) and any(seat.deployed for seat in seats):
             due[REDIS_PASS] = self._redis_task(services)
-        login = refusals.login_changes(self._prepared.stack, services) if self._prepared else []
-        if login == [POSTGRES_PASS] or (POSTGRES_PASS in abandoned and POSTGRES in services and not login):
+        login_changes = refusals.login_changes(self._prepared.stack, services) if self._prepared else []
+        if login_changes == [POSTGRES_PASS] or (
+            POSTGRES_PASS in abandoned and POSTGRES in services and not login_changes
+        ):
             due[POSTGRES_PASS] = ""
         return {name: task for name, task in due.items() if name in self._fingerprints}
 
     def _credentials(self, due: Mapping[str, str]) -> tuple[Credential, ...]:
-        return tuple(one for name, one in CREDENTIALS.items() if name in due and self._installed.get(name) != due[name])
+        """Return the due credentials that this command has not installed yet, or that Redis has lost by restarting."""
+        return tuple(
+            credential
+            for name, credential in CREDENTIALS.items()
+            if name in due and self._installed.get(name) != due[name]
+        )
 
     def _redis_task(self, services: Mapping[str, Service]) -> str:
+        """Return the id of Redis' running task, or "" if there is none."""
         return next((task.id for task in self._engine.tasks(services[REDIS].id) if task.runs), "")
 
     def _secrets(self, service: Service | None) -> tuple[str, ...]:
+        """Return the secrets for which the service is to get a new value."""
         return changes.changed_secrets(self._prepared, service) if self._prepared and service else ()
 
     def _seat(self, name: str, service: Service | None, hosts: Mapping[str, str]) -> Seat:
+        """Describe one possible member. `service` is None if it is not deployed; `hosts` has names by node id."""
         wanted = name in self._wanted if self._prepared else service is not None
         if service is None:
             return Seat(name, _node(name), wanted, version=self._last_version(name) if wanted else None)
@@ -281,15 +350,18 @@ class SwarmPlatform:
         )
 
     def _together(self, service: Service) -> str:
+        """Return the reason why a change of TLS needs all members to restart at once, or "" if it does not."""
         return tls_stages.together(service, self._prepared.project.tls, datetime.now(UTC)) if self._prepared else ""
 
     def _version(self, service: Service) -> str | None:
+        """Return the version of RabbitMQ in the service's image, or None if it is unknown."""
         if service.image not in self._versions:
             facts = image_facts.deployed(self._engine, self._stack, service)
             self._versions[service.image] = facts.rabbitmq_version if facts else None
         return self._versions[service.image]
 
     def _differences(self, service: Service, *, of_definitions: bool = False) -> tuple[str, ...]:
+        """List how the service differs from what is wanted: either in its definitions, or in everything else."""
         if self._prepared is None:
             return ()
         return changes.differences(
@@ -301,109 +373,137 @@ class SwarmPlatform:
         )
 
     def _ignore_tasks(self, name: str, service: Service | None) -> None:
-        """Before it gets another description, of which the present tasks say nothing."""
+        """Ignore the service's current tasks from now on: they predate the update that is about to be made."""
         self._ignored[name] = {task.id for task in self._engine.tasks(service.id)} if service else set()
 
     def _failure(self, service: Service, tasks: Sequence[SwarmTask], hosts: Mapping[str, str]) -> str:
-        """Of tasks that failed while this command was watching."""
-        before = self._ignored.setdefault(service.name, {task.id for task in tasks if task.has_failed})
-        failed = [task for task in tasks if task.has_failed and task.id not in before]
+        """Explain why Swarm cannot keep the service running, or return "" if there is no sign of that.
+
+        Only tasks that failed while this command was watching count.
+        """
+        ignored_ids = self._ignored.setdefault(service.name, {task.id for task in tasks if task.has_failed})
+        failed = [task for task in tasks if task.has_failed and task.id not in ignored_ids]
         if len(failed) >= FAILURES_MAX or (failed and service.update == "paused" and not tasks[0].runs):
             return explain(self._engine, self._stack, service, failed[0], hosts)
         return ""
 
     def _can_resume(self, service: Service) -> bool:
-        """Is this the proxy, updated on only some hosts? While one fails, going on would stop the next one too."""
+        """Tell whether this is the proxy, with an update that was paused part-way and can safely go on.
+
+        It cannot while the proxy is failing on any host, because going on would stop the next one too.
+        """
         if not service.is_proxy or service.update != "paused" or service.name in self.deployed:
             return False
         return all(task.runs for task in on_ready_hosts(self._engine.tasks(service.id), self._engine.nodes()))
 
     def _companions(self, services: Mapping[str, Service], due: Mapping[str, str]) -> tuple[Companion, ...]:
+        """Return the services other than members that have to be deployed or removed."""
         assert self._prepared is not None
-        # A restart with the new password would lock out the clients that still have the old one.
+        # A server whose password is changing is not deployed early: a restart with the new password would lock
+        # out the clients that still have the old one.
         early = [name for name, secret in ((REDIS, REDIS_PASS), (POSTGRES, POSTGRES_PASS)) if secret not in due]
         if PROXY in services and services[PROXY].is_proxy and set(brokers(self._prepared.stack)) - services.keys():
             early.append(PROXY)  # it has to know the new members before the old ones restart
-        found = []
+        companions = []
         for name in self._wanted.keys() - brokers(self._prepared.stack):
-            if lines := self._differences(services[name]) if name in services else ("new",):
+            if differences := self._differences(services[name]) if name in services else ("new",):
                 logs_in = stack_file.role(self._wanted[name]) in (SCHEDULER_ROLE, WORKER_ROLE)
                 awaits_account = logs_in and name not in services
-                found.append(Companion(name, lines, early=name in early, awaits_account=awaits_account))
+                companions.append(Companion(name, differences, early=name in early, awaits_account=awaits_account))
             elif self._can_resume(services[name]):
-                found.append(Companion(name, ("its last update is paused", changes.PROXY_RESTARTS)))
+                companions.append(Companion(name, ("its last update is paused", changes.PROXY_RESTARTS)))
         for name, service in services.items():
             if name not in self._wanted and service.labels.get(ROLE_LABEL) not in (None, BROKER_ROLE):
                 effects = (changes.PROXY_REMOVED,) if service.is_proxy else ()
-                found.append(Companion(name, ("no longer wanted", *effects), wanted=False))
-        return tuple(sorted(found, key=lambda one: one.name))
+                companions.append(Companion(name, ("no longer wanted", *effects), wanted=False))
+        return tuple(sorted(companions, key=lambda companion: companion.name))
 
 
 def replaced(engine: Engine, stack: str, names: Collection[str], act: Callable[[], None]) -> dict[str, str]:
-    """Apply the change; returns service -> replaced task. Swarm replaces one only if its description changes.
+    """Call `act` to change these services, and return the id of the task that Swarm will replace, by service.
 
-    Labels and update rules need no new task, and neither does a placement that the task's host still fulfils.
+    Swarm replaces a task only if its template changes, or if its host no longer fulfils the placement. New labels or
+    update rules need no new task.
     """
-    before = {name: one for name, one in engine.services(stack).items() if name in names}
-    tasks = {name: found[0] for name, one in before.items() if (found := _serving_first(engine, one))}
+    before = {name: service for name, service in engine.services(stack).items() if name in names}
+    tasks = {name: ordered[0] for name, service in before.items() if (ordered := _serving_first(engine, service))}
     act()
     after = engine.services(stack)
     hosts = {node.id: node for node in engine.nodes()}
-    gone = {}
+    replaced_tasks = {}
     for name, task in tasks.items():
         if name not in after:
             continue
         host = hosts.get(task.node_id)
-        stays = host is not None and fulfils(host, after[name].constraints)
-        if after[name].template != before[name].template or not stays:
-            gone[name] = task.id
-    return gone
+        may_stay = host is not None and fulfils(host, after[name].constraints)
+        if after[name].template != before[name].template or not may_stay:
+            replaced_tasks[name] = task.id
+    return replaced_tasks
 
 
 def _serving_first(engine: Engine, service: Service) -> Sequence[SwarmTask]:
-    """Its tasks, newest first. Of a server that was scaled by hand, the newest only waits for its port or volume."""
+    """Return the service's tasks, with the one that represents it first. That is normally the newest.
+
+    If a server was scaled up by hand, its newest task is only waiting for the port or the volume, so a running task
+    comes first.
+    """
     tasks = engine.tasks(service.id)
     is_doubled = service.replicas > 1 and service.name in (*MEMBERS, *EARLY)
     return sorted(tasks, key=lambda task: not task.runs) if is_doubled else tasks
 
 
 def _progress(tasks: Sequence[SwarmTask], hosts: Mapping[str, str]) -> str:
-    """Until the last task has released its port, Swarm says of the next that no host is suitable."""
-    last = next((task for task in tasks[1:] if task.state == "running"), None)
-    if last and tasks[0].state == "pending":
-        return f"stopping on {hosts.get(last.node_id, last.node_id)}"
+    """Describe the state of a member's tasks for the operator.
+
+    Until the old task has released its port, Swarm claims that no host is suitable for the new one. That is reported as
+    the old one stopping.
+    """
+    old_task = next((task for task in tasks[1:] if task.state == "running"), None)
+    if old_task and tasks[0].state == "pending":
+        return f"stopping on {hosts.get(old_task.node_id, old_task.node_id)}"
     return in_words(tasks[0] if tasks else None, hosts)
 
 
 def _addresses(service: str) -> dict[str, str]:
+    """Return the service's AMQP and AMQPS addresses on the stack's network."""
     return {AMQP: f"{service}:{AMQP_PORTS.plain}", AMQPS: f"{service}:{AMQP_PORTS.tls}"}
 
 
 def _node(name: str) -> str:
+    """Return the name of a member's RabbitMQ node."""
     return f"rabbit@{name}"
 
 
 def _container(service: Service) -> Mapping[str, Any]:
-    found: Mapping[str, Any] = parse_json(service.template)[0]["ContainerSpec"]
-    return found
+    """Return the service's container specification, as Docker's API has it."""
+    container: Mapping[str, Any] = parse_json(service.template)[0]["ContainerSpec"]
+    return container
 
 
 class Probe(ExitStack):
-    """Runs a rollout's commands in the wanted image: members are restarted, and may run an older rmqcluster.
+    """A temporary container of the wanted image, in which a rollout runs its commands.
 
-    Started on first use, and again when it has ended or the secrets that it borrowed have changed.
+    The members' own containers will not do: they are being restarted, and may run an older rmqcluster. The probe copies
+    the settings and secrets of one member. It is started on first use, and again if it has ended or if those secrets
+    have changed.
     """
 
     def __init__(self, engine: Engine, stack: str, image: str, environment: Mapping[str, str]) -> None:
         super().__init__()
-        self._engine, self._stack, self._image, self._environment = engine, stack, image, environment
+        self._engine = engine
+        self._stack = stack
+        self._image = image
+        self._environment = environment
         self._container = ""
         self._source = ("", "")
         self._label = ""
         self._in_turn = threading.Lock()
 
     def take_over(self) -> None:
-        """Remove the probe of a rollout that was killed, with the command that may still run in it."""
+        """Remove the probe of a rollout that was killed, together with any command that still runs in it.
+
+        Call this only while holding the stack's lock. From now on, this probe is labelled as a rollout's too.
+        """
         self._label = OF_ROLLOUT
         for service_id, stands_for in containers.one_shots(self._engine, self._stack).items():
             if stands_for == OF_ROLLOUT:
@@ -411,24 +511,30 @@ class Probe(ExitStack):
                     self._engine.remove_service(service_id)
 
     def invoke(self, source: tuple[str, str], arguments: Sequence[str], seconds: float) -> Completed:
-        """`source`: the member whose settings it has, and the names of that member's secrets."""
+        """Run a command of rmqcluster in the probe.
+
+        `source` has the member to copy, and a text that identifies its secrets. If it changes, the container is
+        replaced.
+        """
         return containers.run(self._engine, self._running(source), ["rmqcluster", *arguments], seconds)
 
     def follow(self, source: tuple[str, str], arguments: Sequence[str], content: bytes, say: Say) -> Completed:
-        """With `content` as its input, and its progress told as it comes."""
+        """Run a command of rmqcluster with `content` as its input, and pass its progress to `say` as it comes."""
         argv = [self._engine.program(), "exec", "-i", self._running(source), "rmqcluster", *arguments]
         return programs.follow(argv, SILENCE_SECONDS, say, env=self._engine.program_environment(), content=content)
 
     def renew(self) -> None:
-        """The next command gets a new container."""
+        """Make the next command run in a new container."""
         self._source = ("", "")
 
     def _running(self, source: tuple[str, str]) -> str:
+        """Return the id of the probe's container, starting a new one if necessary."""
         with self._in_turn:
             if source != self._source or not containers.is_running(self._engine, self._container):
                 self.close()
                 argv = ("sleep", str(LIFE_SECONDS)) if self._label else ()
-                own = containers.Overrides(self._image, self._environment, self._label)
-                visit = containers.one_shot(self._engine, self._stack, source[0], argv, overrides=own)
-                self._container, self._source = self.enter_context(visit), source
+                overrides = containers.Overrides(self._image, self._environment, self._label)
+                one_shot = containers.one_shot(self._engine, self._stack, source[0], argv, overrides=overrides)
+                self._container = self.enter_context(one_shot)
+                self._source = source
             return self._container

@@ -1,4 +1,8 @@
-"""The stack's certificate for clients outside it: its files, and which clients a change of it affects."""
+"""Loads the stack's *public certificate*, and finds the clients that a change of it affects.
+
+This is an optional second certificate, usually from a public CA. The members offer it to clients outside the stack that
+ask for one of its names.
+"""
 
 import os
 from collections.abc import Iterator, Mapping
@@ -12,20 +16,23 @@ from rmqcluster.deploy.swarm.project.tls_stages import PUBLIC, PUBLIC_NAMES, STA
 from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.errors import ConfigurationError
 
-CA, CERT, KEY = "TLS_PUBLIC_CA", "TLS_PUBLIC_CERT", "TLS_PUBLIC_KEY"
+CA = "TLS_PUBLIC_CA"
+CERT = "TLS_PUBLIC_CERT"
+KEY = "TLS_PUBLIC_KEY"
 
 
 def pem_file(project: Project, variable: str) -> Path:
-    """The file that a variable names. Raises ConfigurationError."""
+    """Return the path that a variable names. Raises ConfigurationError if it holds PEM content instead of a path."""
     if "-----" in project.variables[variable]:
         raise ConfigurationError(f"{variable} takes the path of a PEM file, not its content. Correct it in .env")
     return project.directory / os.path.expanduser(project.variables[variable])  # noqa: PTH111 - pathlib's can raise
 
 
 def wanted(project: Project, services: Mapping[str, Service]) -> PublicCertificate | None:
-    """Raises ConfigurationError for one that clients would refuse.
+    """Return the public certificate that `.env` names, or None if it names none.
 
-    One that the members have already is not verified again, so that its expiry holds up no other change.
+    Raises ConfigurationError if clients would refuse it. A certificate that the members already have is not verified
+    again, so that its expiry does not hold up other changes.
     """
     from rmqcluster.deploy.pki import checks  # the members' image has no `cryptography`
 
@@ -42,7 +49,10 @@ def wanted(project: Project, services: Mapping[str, Service]) -> PublicCertifica
 
 
 def _check_permission(variable: str, path: Path) -> None:
-    """The usual advice, to grant access, would open all of certbot's keys."""
+    """Raise ConfigurationError, with advice that suits certbot, if this user may not read the file.
+
+    The usual advice is to grant access, which would open up all of certbot's keys.
+    """
     try:
         os.close(os.open(path, os.O_RDONLY | os.O_NONBLOCK))
     except PermissionError:
@@ -51,22 +61,24 @@ def _check_permission(variable: str, path: Path) -> None:
             "name a copy that a deploy hook makes: see docs/tls.md"
         ) from None
     except (OSError, ValueError):
-        return  # reading it names the cause
+        return  # reading the file later reports any other error
 
 
 def warnings(setup: TlsSetup, services: Mapping[str, Service]) -> Iterator[str]:
-    """The names that clients may be using, and for which they will get a certificate of another CA."""
+    """Yield a warning about the host names for which clients will get a certificate from another CA than before."""
     members = [member for member in having_role(services, BROKER_ROLE) if STAGE_LABEL in member.labels]
     if not members:
         return
-    before = sorted({name for member in members for name in member.labels.get(PUBLIC_NAMES, "").split()})
-    after = setup.public.names if setup.public else ()
+    old_names = sorted({name for member in members for name in member.labels.get(PUBLIC_NAMES, "").split()})
+    new_names = setup.public.names if setup.public else ()
     own_names = dns_names(setup.files[BROKER_ROLE].cert)
-    both = {name for name in own_names if covers(after, name)} | {name for name in after if covers(own_names, name)}
-    if taken := sorted(name for name in both if not covers(before, name)):
+    shared_names = {name for name in own_names if covers(new_names, name)} | {
+        name for name in new_names if covers(own_names, name)
+    }
+    if taken_over := sorted(name for name in shared_names if not covers(old_names, name)):
         yield (
-            f"clients of {', '.join(taken)} will get the public certificate. "
+            f"clients of {', '.join(taken_over)} will get the public certificate. "
             f"Those that trust only {setup.ca} will refuse it: let them trust both CAs first"
         )
-    if dropped := [name for name in before if not covers(after, name)]:
+    if dropped := [name for name in old_names if not covers(new_names, name)]:
         yield f"clients of {', '.join(dropped)} will no longer get a public certificate"

@@ -1,7 +1,11 @@
-"""A new `.env` on old volumes: recognises that, and with consent makes the two fit.
+"""Handles a new `.env` on old volumes, as after the original file was lost.
 
-The cookie goes from the volumes into `.env`, so all it has signed stays valid and no member's volume is written to.
-PostgreSQL keeps only a hash of its password, so it gets the new one. RabbitMQ and Redis take theirs when they start.
+`up` detects that and refuses. If the operator then asks to *reclaim* the volumes, the two are made to fit:
+
+- The Erlang cookie is copied from the volumes into `.env`. All that it has signed stays valid, and no member's volume
+  is written to.
+- PostgreSQL keeps only a hash of its password, so it is given the new one.
+- RabbitMQ and Redis take their new passwords when they start.
 """
 
 import shlex
@@ -27,7 +31,8 @@ from rmqcluster.deploy.swarm.images import image_facts
 from rmqcluster.deploy.swarm.project import preflight
 from rmqcluster.errors import CommandFailed, ConfigurationError
 
-# PostgreSQL trusts its own socket, and its container has the new password as a secret.
+# This needs no old password, because PostgreSQL trusts its own Unix socket. Its container has the new one as a
+# secret.
 _SET_PASSWORD = (
     'new=$(cat "$POSTGRES_PASSWORD_FILE"); printf "%s\\n%s\\n" "$new" "$new" | '  # noqa: S105 - a script
     'psql -w -U "$POSTGRES_USER" -d "$POSTGRES_DB" -qc "\\password"'
@@ -36,15 +41,20 @@ _SET_PASSWORD = (
 
 @dataclass(frozen=True, slots=True)
 class MemberVolume:
-    place: str
-    cookies: tuple[Secret, ...] = ()  # its own, then those of an unfinished rotation
-    trouble: str = ""  # why it is unknown what it holds
+    """What was found in one member's volume on one host."""
+
+    place: str  # the volume and its host, for messages
+    cookies: tuple[Secret, ...] = ()  # its own cookie, then those of an unfinished rotation
+    trouble: str = ""  # why the volume could not be read
     member: str = ""
-    read_marker: Callable[[], bytes] = bytes  # each reading takes a job on its host
+    read_marker: Callable[[], bytes] = bytes  # reads on demand, because each call starts a job on the host
 
 
 def member_volumes(engine: Engine, prepared: Prepared) -> Iterator[MemberVolume]:
-    """Those that have a cookie, or may have one, on the hosts where their members may run. This host's come first."""
+    """Yield the members' volumes that have a cookie or cannot be read, beginning with those on this host.
+
+    Each volume is looked for on every host where its member may run.
+    """
     stack = prepared.project.stack
     own_node = engine.my_node()
     for node in sorted(engine.nodes(), key=lambda node: node.id != own_node):
@@ -67,7 +77,10 @@ def member_volumes(engine: Engine, prepared: Prepared) -> Iterator[MemberVolume]
 
 
 def refusal(engine: Engine, prepared: Prepared, deployed: Collection[str]) -> str | None:
-    """Members that are deployed learn a new cookie by a rotation."""
+    """Return a refusal if the cookie in `.env` does not fit the existing volumes, otherwise None.
+
+    This applies only while no member is deployed. Deployed members learn a new cookie through a rotation.
+    """
     project = prepared.project
     if any(name in deployed for name in MEMBERS) or COOKIE not in project.secret_variables().values():
         return None
@@ -75,7 +88,10 @@ def refusal(engine: Engine, prepared: Prepared, deployed: Collection[str]) -> st
 
 
 def mismatch(cookie: Secret, volumes: Iterable[MemberVolume]) -> str | None:
-    """One volume that fits is enough: the others may have missed a rotation, which their supervisors can tell."""
+    """Return a refusal if the volumes have cookies, but none has this one, otherwise None.
+
+    One volume that fits is enough: the others may have missed a rotation, which their supervisors can tell.
+    """
     places = []
     for volume in volumes:
         if cookie in volume.cookies:
@@ -92,7 +108,7 @@ def mismatch(cookie: Secret, volumes: Iterable[MemberVolume]) -> str | None:
 
 
 def common_cookie(volumes: Sequence[MemberVolume]) -> Secret:
-    """That of most volumes. Raises ConfigurationError."""
+    """Return the cookie that more than half of the volumes have. Raises ConfigurationError if there is none."""
     counts = Counter(volume.cookies[0] for volume in volumes if volume.cookies)
     for cookie, count in counts.items():
         if 2 * count > len(volumes):
@@ -113,7 +129,10 @@ def common_cookie(volumes: Sequence[MemberVolume]) -> Secret:
 
 
 def last_size(volumes: Iterable[MemberVolume]) -> int | None:
-    """The member with the lowest number is believed, since those that `scale` has removed keep their old volumes."""
+    """Return the size that the cluster last had according to the volumes' markers, or None if none can be read.
+
+    The member with the lowest number is believed, because members that `scale` has removed keep their outdated volumes.
+    """
     for volume in sorted(volumes, key=lambda volume: volume.member):
         with suppress(EngineUnavailable, KeyError, TypeError, ValueError):
             nodes = parse_json(volume.read_marker())["members"]
@@ -123,7 +142,10 @@ def last_size(volumes: Iterable[MemberVolume]) -> int | None:
 
 
 def edits(engine: Engine, prepared: Prepared, environ: Mapping[str, str]) -> tuple[dict[str, str], list[str]]:
-    """What `.env` has to get, and the lines for the plan. Changes nothing. Raises ConfigurationError."""
+    """Return the values that `.env` needs to fit the volumes, and lines for the plan. Nothing is changed.
+
+    Raises ConfigurationError if the volumes have no common cookie, or belong to a cluster of another size.
+    """
     notes = ["PostgreSQL gets POSTGRES_PASS of .env."] if POSTGRES in prepared.stack["services"] else []
     if COOKIE not in prepared.project.secret_variables().values():
         return {}, notes
@@ -145,18 +167,18 @@ def edits(engine: Engine, prepared: Prepared, environ: Mapping[str, str]) -> tup
 
 
 def reset_postgres_password(engine: Engine, prepared: Prepared) -> None:
-    """The running server gets the password that its service has. Raises CommandFailed."""
+    """Set the running PostgreSQL's password to the one that its service has as a secret. Raises CommandFailed."""
     stack = prepared.project.stack
     task = next((task for task in engine.tasks(engine.services(stack)[POSTGRES].id) if task.runs), None)
     if task is None:
         raise CommandFailed(f"PostgreSQL does not run. See:  {Command('logs postgres')}  Then type:  {RECLAIM}")
     image = prepared.stack["services"][MEMBERS[0]]["image"]
-    words = (task.container, "sh", "-c", _SET_PASSWORD)
-    argv = host_job.command(host_job.run_in_container.__name__, *words)
-    ended = containers.on_hosts(engine, stack, image, argv, containers.START_SECONDS, [task.node_id]).get(task.node_id)
-    if ended is None or ended.code != 0:
+    exec_args = (task.container, "sh", "-c", _SET_PASSWORD)
+    argv = host_job.command(host_job.run_in_container.__name__, *exec_args)
+    result = containers.on_hosts(engine, stack, image, argv, containers.START_SECONDS, [task.node_id]).get(task.node_id)
+    if result is None or result.code != 0:
         raise CommandFailed(
-            f"PostgreSQL did not take the new password ({ended.err if ended else 'no answer'}). If POSTGRES_USER or "
+            f"PostgreSQL did not take the new password ({result.err if result else 'no answer'}). If POSTGRES_USER or "
             f"POSTGRES_DB is not that of its first start, correct it and type:  {Command('down')} && {RECLAIM}  "
-            f"Otherwise type on its host:  docker exec {shlex.join(words)}  and then here:  {UP}"
+            f"Otherwise type on its host:  docker exec {shlex.join(exec_args)}  and then here:  {UP}"
         )

@@ -1,4 +1,9 @@
-"""Changes that no rolling update can apply to a stack; they are refused before anything is changed."""
+"""Refuses, before anything is changed, the changes that no rolling update can apply to a stack.
+
+The checks compare each wanted service with the label that records what it was deployed from. A difference has a dotted
+key, such as `environment.REDIS_HOST`; `names.KEY` stands for the content of a secret, config or network. Each check
+returns its message, or None if it has no objection.
+"""
 
 from collections.abc import Collection, Iterator, Mapping
 from itertools import permutations
@@ -22,10 +27,12 @@ from rmqcluster.deploy.swarm.project.worker_wiring import ENV_FILE, ENV_FILE_KEY
 
 ANSWER_SECONDS = 90.0
 _REDIS_PORT = "environment.REDIS_PORT"
+# Members find each other through Redis, so they all have to agree on these.
 _MEETING_PLACE = ("environment.RMQCLUSTER_PREFIX", "environment.REDIS_HOST", _REDIS_PORT, "names.redis_url")
-# A member may move between the two ports of the stack's Redis, which has both by then.
+# A member may move between the plain and the TLS port of the stack's Redis, which listens on both by then.
 _PORT_MOVES = [ServiceChange(_REDIS_PORT, *sides) for sides in permutations((NOT_SET, str(REDIS_PORTS.tls)))]
-# What PostgreSQL's volume keeps, and where the description of its service has it.
+# The variables that PostgreSQL's volume keeps from its first start, each with its key in the service's
+# description.
 _OF_FIRST_START = {
     "POSTGRES_PASS": "names.postgres_pass",
     "POSTGRES_USER": "environment.POSTGRES_USER",
@@ -34,8 +41,11 @@ _OF_FIRST_START = {
 
 
 def refusals(prepared: Prepared, services: Mapping[str, Service], inside: Inside) -> Iterator[str]:
-    engine, project, stack = inside.engine, prepared.project, prepared.stack
-    own = (
+    """Yield every reason why the wanted stack cannot be rolled out over the deployed `services`."""
+    engine = inside.engine
+    project = prepared.project
+    stack = prepared.stack
+    reasons = (
         _cluster_split(stack, services),
         _tls_with_rotation(stack, services),
         _lost_task_secrets(project, stack, services),
@@ -43,14 +53,14 @@ def refusals(prepared: Prepared, services: Mapping[str, Service], inside: Inside
         _first_start(stack, services, inside),
         reclaim.refusal(engine, prepared, services),
     )
-    yield from filter(None, own)
+    yield from filter(None, reasons)
     yield from rotation.refusals(prepared, services)
     yield from image_facts.refusals(engine, prepared.given, stack, services)
     yield from _external_volumes(engine, project.stack, stack, services)
 
 
 def _differences(stack: stack_file.Stack, services: Mapping[str, Service], name: str) -> list[ServiceChange]:
-    """Nothing for a service that is new or no longer wanted, or was deployed by other means."""
+    """Return how a service would change: nothing if it is new, no longer wanted, or was deployed by other means."""
     if name not in services or name not in stack["services"]:
         return []
     label = services[name].labels.get(stack_file.RENDERED_LABEL)
@@ -58,20 +68,26 @@ def _differences(stack: stack_file.Stack, services: Mapping[str, Service], name:
 
 
 def login_changes(stack: stack_file.Stack, services: Mapping[str, Service]) -> list[str]:
-    """The variables of PostgreSQL's login that its service has with another value."""
+    """Return the variables of PostgreSQL's login whose values differ between the deployed and the wanted service."""
     changed = {change.key for change in _differences(stack, services, POSTGRES)}
     return [name for name, key in _OF_FIRST_START.items() if key in changed]
 
 
 def _first_start(stack: stack_file.Stack, services: Mapping[str, Service], inside: Inside) -> str | None:
-    """PostgreSQL's volume keeps user, password and database of its first start: others have to exist in it already."""
+    """Refuse a new login for PostgreSQL if a trial shows that its volume does not have it.
+
+    The volume keeps the user, password and database of its first start, so others have to be created there first.
+    """
     changed = login_changes(stack, services)
-    if changed in ([], ["POSTGRES_PASS"]):  # that alone is a rotation
+    if changed in ([], ["POSTGRES_PASS"]):  # a new password alone is a rotation
         return None
-    new, options = stack["services"][POSTGRES]["environment"], {"POSTGRES_USER": "-U", "POSTGRES_DB": "-d"}
-    login = [f"{options[name]}{new[name]}" for name in changed if name in options]
-    said = inside.run(POSTGRES, postgres_tool("psql", *login, "-qAtc", "select 1"))  # with the password of now
-    if said.code == 0 if "POSTGRES_PASS" in changed else "FATAL" in said.err:
+    environment = stack["services"][POSTGRES]["environment"]
+    options = {"POSTGRES_USER": "-U", "POSTGRES_DB": "-d"}
+    login = [f"{options[name]}{environment[name]}" for name in changed if name in options]
+    result = inside.run(POSTGRES, postgres_tool("psql", *login, "-qAtc", "select 1"))  # this uses the deployed password
+    # If the password changes too, a login with the old one shows that the volume does not have the new one yet.
+    is_out_of_step = result.code == 0 if "POSTGRES_PASS" in changed else "FATAL" in result.err
+    if is_out_of_step:
         return (
             f"{' and '.join(changed)} in .env differs from PostgreSQL's volume, which keeps those of its first start. "
             f"Put the old one back; or change it there first, in  {Command('shell postgres')}  "
@@ -81,14 +97,20 @@ def _first_start(stack: stack_file.Stack, services: Mapping[str, Service], insid
 
 
 def _tls_with_rotation(stack: stack_file.Stack, services: Mapping[str, Service]) -> str | None:
-    """Redis restarts before the members for new ports, and after them for a password."""
+    """Refuse to change TLS and Redis' password at once.
+
+    Redis has to restart before the members to open new ports, but after them for a new password.
+    """
     if {change.key for change in _differences(stack, services, REDIS)} >= {"names.redis_pass", TLS_STAGE}:
         return f"TLS and REDIS_PASS cannot change at once. Finish one with {UP} and then begin the other"
     return None
 
 
 def _lost_task_secrets(project: Project, stack: stack_file.Stack, services: Mapping[str, Service]) -> str | None:
-    """The `.env` of this manager may be from before `swarm app`."""
+    """Refuse to remove the workers' task secrets just because `.env` does not mention them.
+
+    This manager's `.env` may be from before `swarm app` was run.
+    """
     for name in () if project.variables.get(SECRETS) else sorted(services):
         removed = [change.key for change in _differences(stack, services, name) if change.after is NOT_SET]
         if any(key.startswith(f"names.{KEY_PREFIX}") for key in removed):
@@ -100,6 +122,7 @@ def _lost_task_secrets(project: Project, stack: stack_file.Stack, services: Mapp
 
 
 def _lost_env_file(project: Project, stack: stack_file.Stack, services: Mapping[str, Service]) -> str | None:
+    """Refuse to remove the application's variables from the workers just because `.env` does not name their file."""
     for name in () if project.variables.get(ENV_FILE) else sorted(services):
         removed = [change.key for change in _differences(stack, services, name) if change.after is NOT_SET]
         if f"names.{ENV_FILE_KEY}" in removed:
@@ -111,7 +134,7 @@ def _lost_env_file(project: Project, stack: stack_file.Stack, services: Mapping[
 
 
 def _cluster_split(stack: stack_file.Stack, services: Mapping[str, Service]) -> str | None:
-    """With another network, Redis or prefix, updated members would not find the others."""
+    """Refuse a change of the network, Redis or the key prefix: updated members would not find the others."""
     networks = tuple(f"names.{key}." for key in stack.get("networks", ()))
     for name in sorted(services):
         keys = _MEETING_PLACE if name in stack_file.brokers(stack) else ()
@@ -124,20 +147,28 @@ def _cluster_split(stack: stack_file.Stack, services: Mapping[str, Service]) -> 
     return None
 
 
-def _external_volumes(engine: Engine, name: str, stack: stack_file.Stack, deployed: Collection[str]) -> Iterator[str]:
-    """Swarm would create a missing one, and share one that is in use. Each host that may get such a member is asked."""
-    for member in (one for one in stack_file.brokers(stack) if one not in deployed):
+def _external_volumes(
+    engine: Engine, stack_name: str, stack: stack_file.Stack, deployed: Collection[str]
+) -> Iterator[str]:
+    """Yield a refusal for each external volume of a new member that is not confirmed to exist and be unused.
+
+    Swarm would create a missing volume, and share one that is in use. Each host that may get the member is asked.
+    """
+    for member in (broker for broker in stack_file.brokers(stack) if broker not in deployed):
         service = stack["services"][member]
         constraints = (service["deploy"].get("placement") or {}).get("constraints") or ()
-        keys = [one.get("source") for one in service.get("volumes") or ()]
+        keys = [mount.get("source") for mount in service.get("volumes") or ()]
         declared = {key: (stack.get("volumes") or {}).get(key) or {} for key in keys}
-        for volume in (one.get("name") or key for key, one in declared.items() if one.get("external")):
+        external = (entry.get("name") or key for key, entry in declared.items() if entry.get("external"))
+        for volume in external:
             argv = ["python3", "-m", volumes.MODULE, volumes.IS_FREE, volume]
-            for node in (one for one in engine.nodes() if one.is_ready and preflight.fulfils(one, constraints)):
-                said = containers.on_hosts(engine, name, service["image"], argv, ANSWER_SECONDS, [node.id]).get(node.id)
-                if said is None or said.code != 0:
+            for node in (host for host in engine.nodes() if host.is_ready and preflight.fulfils(host, constraints)):
+                outcomes = containers.on_hosts(engine, stack_name, service["image"], argv, ANSWER_SECONDS, [node.id])
+                outcome = outcomes.get(node.id)
+                if outcome is None or outcome.code != 0:
+                    reason = outcome.err if outcome else "no answer"
                     yield (
                         f"the external volume {volume} of {member} has to exist on {node.name}, unused by any running "
-                        f"container, and that was not confirmed ({said.err if said else 'no answer'}). There, see: "
+                        f"container, and that was not confirmed ({reason}). There, see: "
                         f"docker volume inspect {volume}; docker ps --filter volume={volume}"
                     )

@@ -1,8 +1,10 @@
 """Recognises a secret that was rotated out, so that files from before a rotation do not bring it back unnoticed.
 
-A version of a secret is its name in Swarm, which has a slow hash of the value and is public already; that of a CA is
-its fingerprint. Replaced versions are the labels of a config that every manager reads. It does not have the stack's
-label, so it outlasts `down`, and the tidying up of earlier releases.
+A *version* of a secret is its name in Swarm, which contains a slow hash of the value and is public already. The version
+of a CA is its fingerprint.
+
+Replaced versions are recorded as the labels of the config `replaced.STACK`, which every manager can read. That config
+does not have the stack's label, so it outlasts `down`, and the tidying up that earlier releases do.
 """
 
 from collections.abc import Iterable, Mapping
@@ -20,14 +22,15 @@ from rmqcluster.deploy.swarm.engine.client import Engine, docker_errors
 from rmqcluster.deploy.swarm.facts import BROKER_ROLE, Service
 from rmqcluster.deploy.swarm.project.tls_stages import SERVERS, TRUSTS
 
-VERSIONS_MAX = 2000  # the newest are kept: over a hundred rotations of everything
+VERSIONS_MAX = 2000  # only the newest are kept, which covers over a hundred rotations of all secrets
 _TLS_KEYS = tuple(f"tls_{role}_key" for role in SERVERS)
-Versions = Mapping[str, frozenset[str]]  # by the key of a secret in the stack; several only for the trusted CAs
+# Versions by the key of a secret in the stack. Only the entry for the trusted CAs has several at the same time.
+Versions = Mapping[str, frozenset[str]]
 
 
 @dataclass(frozen=True, slots=True)
 class ServiceSecrets:
-    """What one service has, and what Swarm still remembers that it had."""
+    """The versions of secrets that one service has now, and those that Swarm still remembers it having."""
 
     now: Versions
     before: Versions
@@ -35,19 +38,23 @@ class ServiceSecrets:
 
 @dataclass(frozen=True, slots=True)
 class SecretHistory:
-    returning: tuple[str, ...]  # the wanted secrets that were rotated out, as `rotate` names them
+    """The result of comparing the wanted secrets with the current and the former ones."""
+
+    returning: tuple[str, ...]  # secrets whose wanted value was rotated out before, as `rotate` names them
     recorded: Mapping[str, str]  # version -> when it was found to be replaced
-    replaced: frozenset[str]  # the versions that are, once the wanted ones are deployed
+    replaced: frozenset[str]  # the versions that count as replaced once the wanted ones are deployed
 
 
 def read(engine: Engine, prepared: Prepared, deployment: Deployment) -> SecretHistory:
-    """Changes nothing."""
-    project, declared = prepared.project, prepared.stack["secrets"]
+    """Compare the wanted secrets with the record, and with what the services have and had. Nothing is changed."""
+    project = prepared.project
+    declared = prepared.stack["secrets"]
     names = {key: name for key, name in project.secret_variables().items() if group_of(name)}
     names |= {key: CERTIFICATES for key in _TLS_KEYS if project.tls and key in declared}
     wanted = {key: frozenset({declared[key]["name"]}) for key in names}
     if project.tls:
-        names[AUTHORITY], wanted[AUTHORITY] = AUTHORITY, project.tls.trust[BROKER_ROLE].trusts
+        names[AUTHORITY] = AUTHORITY
+        wanted[AUTHORITY] = project.tls.trust[BROKER_ROLE].trusts
     rotating = deployment.intent.rotating
     arriving = {name for name, version in rotating.items() if version == deployment.fingerprints.get(name, "")}
     record = specs.find_config(engine, _record_name(project.stack))
@@ -62,8 +69,13 @@ def compared(
     recorded: Mapping[str, str],
     arriving: set[str],
 ) -> SecretHistory:
-    """Pure. `arriving` names what an unfinished rotation brings: a service that was rolled back has had that, too."""
-    returning, replaced = set(), set(recorded)
+    """Work out which wanted secrets are returning, and which versions are replaced. This does no I/O.
+
+    `names` has the name that `rotate` uses for each key. `arriving` names the secrets that an unfinished rotation is
+    bringing in. A service that was rolled back has had those too, which does not make them old.
+    """
+    returning = set()
+    replaced = set(recorded)
     for key, versions in wanted.items():
         users = [service for service in services if key in service.now]
         former = {version for user in users for version in user.before.get(key, frozenset()) - user.now[key]}
@@ -75,7 +87,10 @@ def compared(
 
 
 def record(engine: Engine, stack: str, history: SecretHistory) -> None:
-    """Before the first service changes, so that an interrupted rotation counts as well."""
+    """Store the replaced versions in Swarm.
+
+    Call this before the first service changes, so that an interrupted rotation is recorded too.
+    """
     now = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
     dated = sorted((history.recorded.get(version, now), version) for version in history.replaced)
     labels = {version: date for date, version in dated[-VERSIONS_MAX:]}
@@ -89,6 +104,7 @@ def record(engine: Engine, stack: str, history: SecretHistory) -> None:
 
 
 def forget(engine: Engine, stack: str) -> None:
+    """Delete the stack's record of replaced secrets."""
     if config := specs.find_config(engine, _record_name(stack)):
         engine.remove_configs([str(config["ID"])])
 
@@ -98,17 +114,24 @@ def _record_name(stack: str) -> str:
 
 
 def _held(engine: Engine, service: Service) -> ServiceSecrets:
-    """Earlier releases kept no record, but Swarm has a service's previous description and its last tasks."""
-    tasks, now = engine.tasks(service.id), _in_labels(service.labels)
-    if all(key == AUTHORITY for key, _ in now):  # a label that cannot be read does not mean that it has no secrets
-        now += [pair for task in tasks if not task.is_unwanted for pair in task.secrets]
+    """Return the versions of secrets that a service has and had.
+
+    Earlier releases kept no record, so the former ones are taken from the service's previous labels and its last tasks,
+    which Swarm still has.
+    """
+    tasks = engine.tasks(service.id)
+    current = _in_labels(service.labels)
+    # An unreadable label does not mean that the service has no secrets, so look at its tasks then.
+    if all(key == AUTHORITY for key, _ in current):
+        current += [pair for task in tasks if not task.is_unwanted for pair in task.secrets]
     mounted = (pair for task in tasks for pair in task.secrets)
-    return ServiceSecrets(_by_key(now), _by_key([*_in_labels(service.previous_labels), *mounted]))
+    return ServiceSecrets(_by_key(current), _by_key([*_in_labels(service.previous_labels), *mounted]))
 
 
 def _in_labels(labels: Mapping[str, str]) -> list[tuple[str, str]]:
+    """Return the (key, version) pairs that a service's labels name, including its trusted CAs."""
     pairs = [(AUTHORITY, fingerprint) for fingerprint in labels.get(TRUSTS, "").split()]
-    with suppress(ValueError, KeyError, TypeError):  # it was deployed by other means
+    with suppress(ValueError, KeyError, TypeError):  # the service was deployed by other means
         described = dict(parse_json(labels.get(RENDERED_LABEL, ""))["names"])
         pairs += [(key, name) for key, name in described.items() if isinstance(name, str) and key != AUTHORITY]
     return pairs

@@ -1,4 +1,8 @@
-"""Swarm's view of the stack: where each service runs, since when, or why not; and hosts that are not ready."""
+"""Formats Swarm's view of the stack for the operator.
+
+It shows where each service runs and since when, or why it does not; which hosts are not ready; and the addresses that
+the stack publishes. Here, a *task* is one container of a Swarm service.
+"""
 
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
@@ -15,11 +19,12 @@ from rmqcluster.deploy.swarm.project.proxy_wiring import LISTENER_LABEL
 from rmqcluster.deploy.swarm.project.tls_stages import STAGE_LABEL
 
 TASKS_SHOWN = 5
-CONSOLE, PAGE = CONSOLE_PORTS.plain, 15681
+CONSOLE = CONSOLE_PORTS.plain  # the port of RabbitMQ's management UI
+PAGE = 15681  # the port of the supervisor's status page
 
 
 def services_text(engine: Engine, stack: str) -> str:
-    """A line for each service, and one for each host that is not ready. Raises EngineUnavailable."""
+    """Return a line for each service, and one for each host that is not ready. Raises EngineUnavailable."""
     nodes = engine.nodes()
     services = engine.services(stack)
     if not services:
@@ -27,11 +32,11 @@ def services_text(engine: Engine, stack: str) -> str:
     lines = []
     for name, service in sorted(services.items()):
         tasks = engine.tasks(service.id)
-        words = task_words(tasks[0], nodes) if tasks else "no task: Swarm has not placed it yet"
-        everywhere = on_ready_hosts(tasks, nodes) if service.is_proxy else []
-        lines += [f"{name:<10} {task_words(task, nodes)}" for task in everywhere]
-        if not everywhere:
-            lines.append(f"{name:<10} {words if service.replicas else 'scaled to 0 replicas'}")
+        state = task_words(tasks[0], nodes) if tasks else "no task: Swarm has not placed it yet"
+        proxy_tasks = on_ready_hosts(tasks, nodes) if service.is_proxy else []
+        lines += [f"{name:<10} {task_words(task, nodes)}" for task in proxy_tasks]
+        if not proxy_tasks:
+            lines.append(f"{name:<10} {state if service.replicas else 'scaled to 0 replicas'}")
         if service.update == "paused":
             lines.append(f"{'':<10} its update is paused: {service.update_words}")
     lines += [
@@ -46,7 +51,7 @@ def services_text(engine: Engine, stack: str) -> str:
 
 
 def schedulers_and_workers(engine: Engine, stack: str) -> list[str]:
-    """Their lines of the health report: the brokers, which write the rest, do not know them."""
+    """Return the health report's lines on schedulers and workers. The members write the rest, but do not know these."""
     try:
         return [
             f"{name}: {sum(task.runs for task in engine.tasks(service.id))} of {service.replicas} running"
@@ -67,7 +72,7 @@ def proxy_count(engine: Engine, stack: str) -> tuple[int, int] | None:
 
 
 def published_by_proxy(engine: Engine, stack: str) -> dict[str, list[str]]:
-    """List `host:port` of each proxy that runs, by the name of the listener."""
+    """Return the `host:port` of each running proxy, by the name of the published listener."""
     service = engine.services(stack).get(PROXY)
     if service is None:
         return {}
@@ -81,7 +86,7 @@ def published_by_proxy(engine: Engine, stack: str) -> dict[str, list[str]]:
 
 
 def services_or_why(engine: Engine, stack: str) -> str:
-    """As `services_text`, also while Swarm has no leader."""
+    """Return `services_text`, or the reason why Swarm does not answer, as when it has no leader."""
     try:
         return services_text(engine, stack)
     except EngineUnavailable as error:
@@ -89,23 +94,25 @@ def services_or_why(engine: Engine, stack: str) -> str:
 
 
 def why_absent(stack: str, part: str, services: Mapping[str, Service]) -> str:
-    """For a running stack without its `redis`, `postgres` or `scheduler`: what it has instead, and what to do."""
-    described = "".join(one.labels.get(RENDERED_LABEL, "") for one in services.values())
+    """Explain why a running stack has no `redis`, `postgres` or `scheduler` (`part`), and what to do instead."""
+    # Each service's label has the JSON that it was deployed from, which shows the servers that it was pointed to.
+    descriptions = "".join(service.labels.get(RENDERED_LABEL, "") for service in services.values())
     if part == "scheduler":
         return f"stack {stack} runs no schedulers. Set TASKS=1 in .env, remove any POSTGRES=no, then type:  {BUILD_UP}"
-    if part == "redis" and '"REDIS_HOST":"redis"' not in described:
+    if part == "redis" and '"REDIS_HOST":"redis"' not in descriptions:
         return f"stack {stack} uses an external Redis (REDIS_URL or REDIS_HOST in .env). Use redis-cli with that"
-    if part == "redis" or '"POSTGRES_HOST":"postgres"' in described:
+    if part == "redis" or '"POSTGRES_HOST":"postgres"' in descriptions:
         return f"{part} of stack {stack} is not deployed. Type:  {UP}"
-    if '"POSTGRES_HOST":' in described or '"RMQCLUSTER_DATABASE_URL_FILE":' in described:
+    if '"POSTGRES_HOST":' in descriptions or '"RMQCLUSTER_DATABASE_URL_FILE":' in descriptions:
         settings = "POSTGRES_HOST or RMQCLUSTER_DATABASE_URL in .env"
         return f"stack {stack} uses an external PostgreSQL ({settings}). Use psql with that"
     return f"stack {stack} runs no PostgreSQL. For one, set POSTGRES=yes in .env, then type:  {UP}"
 
 
 def history_text(engine: Engine, stack: str, name: str) -> str:
-    """The last tasks of one service with their errors."""
-    services, nodes = engine.services(stack), engine.nodes()
+    """Return a service's image, and a line for each of its last tasks, with any error."""
+    services = engine.services(stack)
+    nodes = engine.nodes()
     if name not in services:
         return f"{name}: not deployed"
     tasks = engine.tasks(services[name].id)[:TASKS_SHOWN]
@@ -113,55 +120,56 @@ def history_text(engine: Engine, stack: str, name: str) -> str:
 
 
 def task_words(task: SwarmTask, nodes: Sequence[Node]) -> str:
-    """`running on manager1 since 03:11:20Z`, `failed on manager1 at 03:11:17Z: …`."""
-    node = next((one for one in nodes if one.id == task.node_id), None)
+    """Describe a task, as in `running on manager1 since 03:11:20Z` or `failed on manager1 at 03:11:17Z: …`."""
+    node = next((candidate for candidate in nodes if candidate.id == task.node_id), None)
     host = node.name if node is not None else "no host"
     if node is not None and not node.is_up and task.state == "running":
         return f"unreachable: {host}, where it ran, is {node.state}"
-    words = f": {task.words}" if task.state not in ("running", "complete") and task.words else ""
-    return f"{task.state} on {host} {'at' if task.is_over else 'since'} {_utc(task.since)}{words}"
+    detail = f": {task.words}" if task.state not in ("running", "complete") and task.words else ""
+    return f"{task.state} on {host} {'at' if task.is_over else 'since'} {_utc(task.since)}{detail}"
 
 
 def _utc(text: str) -> str:
-    """Docker's time with nanoseconds, made readable."""
+    """Shorten one of Docker's timestamps to whole seconds, and leave out the date if it is today."""
     try:
-        at = datetime.fromisoformat(f"{text[:19]}+00:00")
+        moment = datetime.fromisoformat(f"{text[:19]}+00:00")
     except ValueError:
         return text
-    day = "" if at.date() == datetime.now(UTC).date() else f"{at:%Y-%m-%d} "
-    return f"{day}{at:%H:%M:%S}Z"
+    day = "" if moment.date() == datetime.now(UTC).date() else f"{moment:%Y-%m-%d} "
+    return f"{day}{moment:%H:%M:%S}Z"
 
 
 def consoles(engine: Engine, stack: str) -> list[str]:
-    """`rabbitmq1  http://10.0.0.11:15672/` for each broker: on the host where it runs."""
-    found = {name: f"http://{place}/" for name, place in published(engine, stack, CONSOLE)}
-    found |= {name: f"https://{place}/" for name, place in published(engine, stack, CONSOLE_PORTS.tls)}
-    return [f"{name}  {url}" for name, url in sorted(found.items())]
+    """Return the URL of each running broker's management UI, as in `rabbitmq1  http://10.0.0.11:15672/`."""
+    urls = {name: f"http://{address}/" for name, address in published(engine, stack, CONSOLE)}
+    urls |= {name: f"https://{address}/" for name, address in published(engine, stack, CONSOLE_PORTS.tls)}
+    return [f"{name}  {url}" for name, url in sorted(urls.items())]
 
 
 def pages(engine: Engine, stack: str) -> list[str]:
-    """`page of rabbitmq1  http://10.0.0.11:15680/` for each broker whose status page is published."""
-    schemes = {name: "https" for name, one in engine.services(stack).items() if STAGE_LABEL in one.labels}
+    """Return the URL of each published status page, as in `page of rabbitmq1  http://10.0.0.11:15680/`."""
+    schemes = {name: "https" for name, service in engine.services(stack).items() if STAGE_LABEL in service.labels}
     return [f"page of {name}  {schemes.get(name, 'http')}://{place}/" for name, place in published(engine, stack, PAGE)]
 
 
 def protocols(engine: Engine, stack: str) -> list[str]:
-    """`MQTT:  10.0.0.11:1883  10.0.0.12:1884` for each published listener of a protocol's plugin."""
-    targets = {port for service in engine.services(stack).values() for port in service.ports}
+    """Return a line for each published listener of a plugin, as in `MQTT:  10.0.0.11:1883  10.0.0.12:1884`."""
+    container_ports = {port for service in engine.services(stack).values() for port in service.ports}
     lines = []
     for plugin in HOST_PORTS:
         for port in (plugin.tls_port, plugin.plain_port):
-            if port in targets and (places := dict(published(engine, stack, port))):
-                lines.append(address_line(plugin, places.values(), is_tls=port == plugin.tls_port))
+            if port in container_ports and (addresses := dict(published(engine, stack, port))):
+                lines.append(address_line(plugin, addresses.values(), is_tls=port == plugin.tls_port))
     return lines
 
 
 def published(engine: Engine, stack: str, port: int) -> list[tuple[str, str]]:
-    """Each broker that publishes this port of its own, with `host:port` where it runs."""
-    addresses, lines = {node.id: node.reached_at for node in engine.nodes()}, []
+    """Return the name and the `host:port` of each running broker that publishes this port of its container."""
+    addresses = {node.id: node.reached_at for node in engine.nodes()}
+    endpoints = []
     for name, service in sorted(engine.services(stack).items()):
         running = [task for task in engine.tasks(service.id) if task.runs]
         if service.labels.get(ROLE_LABEL) == BROKER_ROLE and port in service.ports and running:
             host = addresses.get(running[0].node_id, "127.0.0.1")
-            lines.append((name, f"{host}:{service.ports[port]}"))
-    return lines
+            endpoints.append((name, f"{host}:{service.ports[port]}"))
+    return endpoints

@@ -1,7 +1,10 @@
-"""TLS of a stack: its certificates, generated or the operator's, and the stage that the next `up` deploys.
+"""Provides a stack's TLS certificates, and decides which TLS stage the next `up` deploys.
 
-Functions raise ConfigurationError, and change nothing but the directory of the local CA. They import `pki` when they
-need it, since the members' image has no `cryptography`.
+The certificates are either *generated* by a local CA, or *given* by the operator. A *leaf* says which host names a
+server's certificate has to cover.
+
+The functions raise ConfigurationError, and change nothing but the directory of the local CA. They import `pki` only
+when they need it, because the members' image has no `cryptography`.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -22,22 +25,28 @@ from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.deploy.swarm.project.wiring import given
 from rmqcluster.errors import ConfigurationError
 
-CA, CERT, KEY, NAMES = "TLS_CA", "TLS_CERT", "TLS_KEY", "TLS_NAMES"
-ANY_MEMBER = "rabbitmq"
+CA = "TLS_CA"
+CERT = "TLS_CERT"
+KEY = "TLS_KEY"
+NAMES = "TLS_NAMES"
+ANY_MEMBER = "rabbitmq"  # the name that all members share on the stack's network
 
 
 def directory(project: Project) -> Path:
-    """Stacks that share a project's directory do not share a CA."""
+    """Return the directory of the stack's local CA. Stacks that share a project's directory each have their own."""
     return project.directory / "tls" / project.stack
 
 
 def is_generated(project: Project) -> bool:
-    """Is TLS wanted, with certificates of the local CA?"""
+    """Tell whether TLS is wanted, with certificates from the local CA."""
     return project.uses_tls and not project.variables.get(CERT)
 
 
 def settled(project: Project, engine: Engine) -> Project:
-    """The project with the TLS that can be deployed now. Missing certificates are issued."""
+    """Return the project with its field `tls` set to what can be deployed now, or unchanged if that is no TLS.
+
+    Missing certificates are issued, and all are checked, also against those that the running services have.
+    """
     services = engine.services(project.stack)
     stage = tls_stages.next_stage(project.wanted_tls, services)
     if stage is TlsStage.OFF:
@@ -45,13 +54,15 @@ def settled(project: Project, engine: Engine) -> Project:
     from rmqcluster.deploy.pki.checks import check
 
     if project.variables.get(CERT) or project.variables.get(KEY):
-        leaves = _asked_of_given(project, services)
-        origin, files = GIVEN, dict.fromkeys(tls_stages.SERVERS, _given_files(project))
-        trust = dict.fromkeys(files, check(files[BROKER_ROLE], leaves))
-        _check_proxy_names(project, files[BROKER_ROLE], leaves)
+        required = _asked_of_given(project, services)
+        origin = GIVEN
+        files = dict.fromkeys(tls_stages.SERVERS, _given_files(project))
+        trust = dict.fromkeys(files, check(files[BROKER_ROLE], required))
+        _check_proxy_names(project, files[BROKER_ROLE], required)
     else:
-        origin, files = GENERATED, _generated_files(project, engine, services)
-        trust = {one.name: check(files[one.name], one) for one in _leaves(project, ())}
+        origin = GENERATED
+        files = _generated_files(project, engine, services)
+        trust = {leaf.name: check(files[leaf.name], leaf) for leaf in _leaves(project, ())}
     setup = TlsSetup(stage, project.wanted_tls, files, trust, origin, public_certificate.wanted(project, services))
     _refuse_other_certificates(project, setup, services)
     return replace(project, tls=setup)
@@ -64,9 +75,10 @@ def renew(project: Project, engine: Engine) -> None:
 
 
 def advance_authority(project: Project, engine: Engine) -> AuthorityStage:
-    """The stage of replacing the local CA that `up` has to deploy next; SINGLE is the last.
+    """Take the replacement of the local CA one stage further, and return the stage that `up` has to deploy next.
 
-    It goes on only once the present stage is deployed, so an interrupted replacement continues where it was.
+    It advances only once the current stage is deployed, so an interrupted replacement continues where it was. The last
+    stage is SINGLE.
     """
     from rmqcluster.deploy.pki import local
 
@@ -78,15 +90,15 @@ def advance_authority(project: Project, engine: Engine) -> AuthorityStage:
 
 
 def warnings(project: Project, services: Mapping[str, Service]) -> Iterator[str]:
-    """What TLS does or leaves as it is, although the operator may expect otherwise."""
+    """Yield warnings where TLS does something, or leaves something unencrypted, that the operator may not expect."""
     variables = project.variables
     if project.tls is None:
         return
     yield from public_certificate.warnings(project.tls, services)
     if variables.get(CA) and not variables.get(CERT):
         yield f"{CA} without {CERT} and {KEY}: it is trusted beside the local CA, which issues the certificates"
-    is_encrypted = variables.get("REDIS_URL", "").startswith("rediss") or given(variables, "REDIS_TLS", parse.boolean)
-    if not project.has_redis and not is_encrypted:
+    redis_has_tls = variables.get("REDIS_URL", "").startswith("rediss") or given(variables, "REDIS_TLS", parse.boolean)
+    if not project.has_redis and not redis_has_tls:
         yield "TLS does not cover a Redis outside the stack: give a rediss:// URL, or REDIS_TLS=1"
     if (
         project.has_tasks
@@ -97,25 +109,33 @@ def warnings(project: Project, services: Mapping[str, Service]) -> Iterator[str]
 
 
 def _hosts(text: str) -> tuple[str, ...]:
+    """Parse the value of TLS_NAMES."""
     try:
-        return tuple(parse.host(one) for one in text.replace(",", " ").split())
+        return tuple(parse.host(host) for host in text.replace(",", " ").split())
     except ValueError:
         raise ValueError("host names and IP addresses, separated by commas") from None
 
 
 def _leaves(project: Project, nodes: Sequence[Node]) -> list[Leaf]:
-    """For every size, and for each host: a published port is on whichever one runs the service."""
-    known = [one for node in nodes for one in (node.name, node.reached_at)]
-    usable = [one for one in known if parse.HOST.fullmatch(one) or parse.is_ip_address(one)]
-    outside = (*given(project.variables, NAMES, _hosts, ()), *usable, "localhost", "127.0.0.1")
+    """Describe the certificates that the local CA issues for the members, Redis and PostgreSQL.
+
+    The members' certificate covers a cluster of any size. All cover each of `nodes`, because a published port is on
+    whichever host runs the service.
+    """
+    node_names = [name for node in nodes for name in (node.name, node.reached_at)]
+    valid_names = [name for name in node_names if parse.HOST.fullmatch(name) or parse.is_ip_address(name)]
+    external_names = (*given(project.variables, NAMES, _hosts, ()), *valid_names, "localhost", "127.0.0.1")
     return [
-        Leaf(BROKER_ROLE, (*MEMBERS, ANY_MEMBER, *_proxy_names(project), *outside), is_client=True),
-        *(Leaf(name, (name, *outside)) for name in (REDIS_ROLE, POSTGRES_ROLE)),
+        Leaf(BROKER_ROLE, (*MEMBERS, ANY_MEMBER, *_proxy_names(project), *external_names), is_client=True),
+        *(Leaf(name, (name, *external_names)) for name in (REDIS_ROLE, POSTGRES_ROLE)),
     ]
 
 
 def _asked_of_given(project: Project, services: Mapping[str, Service]) -> Leaf:
-    """One certificate serves all. Members that leave are restarted with it, too."""
+    """Describe what the operator's own certificate has to cover. That one certificate serves all servers.
+
+    It also has to cover the members that are about to leave, because they are restarted with it too.
+    """
     members = [name for name in MEMBERS if name in MEMBERS[: project.size] or name in services]
     others = [name for name, runs in ((REDIS_ROLE, project.has_redis), (POSTGRES_ROLE, project.has_postgres)) if runs]
     hosts = (*members, ANY_MEMBER, *others, *given(project.variables, NAMES, _hosts, ()))
@@ -127,6 +147,7 @@ def _proxy_names(project: Project) -> tuple[str, ...]:
 
 
 def _check_proxy_names(project: Project, files: PemFiles, leaf: Leaf) -> None:
+    """Raise ConfigurationError if the stack has a proxy, and the operator's certificate lacks the proxy's names."""
     from rmqcluster.deploy.pki.checks import check
 
     try:
@@ -137,6 +158,7 @@ def _check_proxy_names(project: Project, files: PemFiles, leaf: Leaf) -> None:
 
 
 def _given_files(project: Project) -> PemFiles:
+    """Return the operator's own CA, certificate and key. Raises ConfigurationError unless all three are set."""
     if missing := [name for name in (CA, CERT, KEY) if not project.variables.get(name)]:
         raise ConfigurationError(f"your own certificate needs {CA}, {CERT} and {KEY}. Set {missing[0]} in .env")
     return PemFiles(*(pem_file(project, name) for name in (CA, CERT, KEY)))
@@ -145,38 +167,47 @@ def _given_files(project: Project) -> PemFiles:
 def _generated_files(
     project: Project, engine: Engine, services: Mapping[str, Service], *, anew: bool = False
 ) -> dict[str, PemFiles]:
+    """Have the local CA issue the certificates that are due, or all if `anew`, and return the files by role."""
     from rmqcluster.deploy.pki import local
 
-    place, origins = directory(project), {one.labels.get(ORIGIN) for one in services.values()}
-    if GENERATED in origins and not local.has_authority(place):
+    path = directory(project)
+    origins = {service.labels.get(ORIGIN) for service in services.values()}
+    if GENERATED in origins and not local.has_authority(path):
         raise ConfigurationError(
-            f"stack {project.stack} runs with certificates from {place}, and this host does not have that CA. Copy the "
+            f"stack {project.stack} runs with certificates from {path}, and this host does not have that CA. Copy the "
             f"directory from the manager that deployed. If it is lost, accept an outage and a new CA:  {DOWN_UP}"
         )
     if GIVEN in origins and not project.uses_tls:
         raise ConfigurationError(f"the TLS ports stay open for one more change. Until then keep {CA}, {CERT} and {KEY}")
-    more = pem_file(project, CA) if project.variables.get(CA) else None
-    return local.ensure(place, _leaves(project, engine.nodes()), renew=anew, also_trusted=more)
+    extra_ca = pem_file(project, CA) if project.variables.get(CA) else None
+    return local.ensure(path, _leaves(project, engine.nodes()), renew=anew, also_trusted=extra_ca)
 
 
 def _refuse_other_certificates(project: Project, setup: TlsSetup, services: Mapping[str, Service]) -> None:
+    """Raise ConfigurationError if the new certificates do not fit those that are deployed.
+
+    That is the case if the two would not trust each other, or if the members have newer ones from the local CA than
+    this host, whose copy of the CA's directory is then outdated.
+    """
     members = tls_stages.having_role(services, BROKER_ROLE)
-    ours = [one for one in members if one.labels.get(ORIGIN) == GENERATED == setup.origin]
-    copy = f"{directory(project)} is not the one that the stack was last deployed with. Copy it from that manager"
-    if why := tls_stages.distrust(setup, services):
+    with_local_ca = [member for member in members if member.labels.get(ORIGIN) == GENERATED == setup.origin]
+    copy_advice = (
+        f"{directory(project)} is not the one that the stack was last deployed with. Copy it from that manager"
+    )
+    if reason := tls_stages.distrust(setup, services):
         steps = (
             f"Change the CA in three steps, with {UP} after each: 1. {CA} names a file with the old and the new CA "
             f"(the local one is {directory(project) / 'ca.pem'}); 2. the new {CERT} and {KEY}; "
             f"3. only the new CA in {CA}"
         )
-        raise ConfigurationError(f"{why}. {copy if ours else steps}")
+        raise ConfigurationError(f"{reason}. {copy_advice if with_local_ca else steps}")
     expires = setup.trust[BROKER_ROLE].expires
-    if any((tls_stages.expiry(one) or expires) > expires for one in ours):
-        raise ConfigurationError(f"the members have newer certificates. {copy}")
+    if any((tls_stages.expiry(member) or expires) > expires for member in with_local_ca):
+        raise ConfigurationError(f"the members have newer certificates. {copy_advice}")
 
 
 def refuse_unless_generated(project: Project) -> None:
-    """Before `renew` and `advance_authority`."""
+    """Raise ConfigurationError unless the local CA is in use, which `renew` and `advance_authority` require."""
     if not project.uses_tls:
         raise ConfigurationError(
             "TLS is off, so there are no certificates to replace. To turn it on, set TLS=1 in .env"

@@ -1,4 +1,8 @@
-"""What `up` deploys: the project with this Swarm's images and limits, once all prerequisites are there."""
+"""Checks the prerequisites of `up`, and prepares the stack that it deploys.
+
+A `Project` is only the stack files with their variables. `prepare` adds what depends on this Swarm: the exact images,
+the TLS stage, and the limit of open files.
+"""
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -25,13 +29,14 @@ from rmqcluster.deploy.swarm.project import preflight, settings
 from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.errors import ConfigurationError
 
-PORT_SECONDS = 1.0  # until a silent port counts as free
-NOFILE, NOFILE_WANTED = "BROKER_NOFILE", 65536
+PORT_SECONDS = 1.0  # a port that does not answer within this time counts as free
+NOFILE = "BROKER_NOFILE"
+NOFILE_WANTED = 65536
 
 
 @dataclass(frozen=True, slots=True)
 class HandedDefinitions:
-    """What a running cluster can take without a restart."""
+    """The definitions file and its setting, which can be handed to a running cluster without a restart."""
 
     content: bytes = field(repr=False)
     quorum_vhosts: str
@@ -40,21 +45,21 @@ class HandedDefinitions:
 
 @dataclass(frozen=True)
 class Prepared:
-    """A project with what depends on this Swarm: images by digest or id, limits."""
+    """The wanted stack, completed with what depends on this Swarm, such as images by digest or id, and limits."""
 
-    given: Project  # as the operator wrote it
-    project: Project
-    chosen: tuple[Chosen, ...]
-    stack: stack_file.Stack
+    given: Project  # the project as the operator wrote it
+    project: Project  # the same, with the images, TLS and limits filled in
+    chosen: tuple[Chosen, ...]  # the images
+    stack: stack_file.Stack  # rendered from `project`
     version: str | None = None  # of RabbitMQ in the members' image
-    labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict)  # of services, on their images
+    labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict)  # by service: labels that describe its image
     member_image: ImageFacts = field(default_factory=ImageFacts)
 
     @cached_property
     def largest(self) -> stack_file.Stack:
-        """With every possible member: those beyond the size are deployed only in order to leave."""
-        more = self.project.render(len(MEMBERS))
-        return {**more, "services": {**more["services"], **self.stack["services"]}}
+        """The stack with every possible member. Those beyond the wanted size are deployed only to leave."""
+        full_size = self.project.render(len(MEMBERS))
+        return {**full_size, "services": {**full_size["services"], **self.stack["services"]}}
 
     @cached_property
     def secret_values(self) -> set[str]:
@@ -68,18 +73,22 @@ class Prepared:
 
     @cached_property
     def definitions(self) -> HandedDefinitions | None:
-        """None unless all members have the same, from a file here."""
+        """The members' definitions, or None unless all members get the same ones, from a file on this host."""
         services = {name: self.stack["services"][name] for name in stack_file.brokers(self.stack)}
         paths = {self.project.members_file(self.stack, table.DEFINITIONS, name) for name in services}
-        settings = {str(one["environment"].get(table.QUORUM_VHOSTS.name) or "none") for one in services.values()}
+        settings = {
+            str(service["environment"].get(table.QUORUM_VHOSTS.name) or "none") for service in services.values()
+        }
         if len(paths) != 1 or len(settings) != 1 or (path := paths.pop()) is None:
             return None
         declared = self.stack["configs"].items()
-        keys = [key for key, one in declared if one.get("file") and self.project.directory / one["file"] == path]
+        keys = [
+            key for key, config in declared if config.get("file") and self.project.directory / config["file"] == path
+        ]
         return HandedDefinitions(read_bytes(path), settings.pop(), frozenset(keys))
 
     def deployable(self, stack: stack_file.Stack) -> stack_file.Stack:
-        """With the labels by which the next deployment tells what differs."""
+        """Return the stack with the labels from which the next deployment can tell what has changed."""
         marked = stack_file.marked(stack)
         for name, service in marked["services"].items():
             service["deploy"]["labels"] |= self.labels.get(name, {})
@@ -88,7 +97,10 @@ class Prepared:
 
 
 def prepare(project: Project, engine: Engine) -> Prepared:
-    """Check all prerequisites. Raises ConfigurationError with all that are missing and their fixes."""
+    """Check all prerequisites, and return the stack that is to be deployed.
+
+    Raises ConfigurationError with all the prerequisites that are missing, and their fixes.
+    """
     if any(map(_signs_nothing, engine.services(project.stack).values())):
         raise ConfigurationError(
             f"the members of stack {project.stack} run an older rmqcluster that does not sign what it writes to Redis. "
@@ -96,51 +108,58 @@ def prepare(project: Project, engine: Engine) -> Prepared:
             f"`{UP}`: the volumes stay, with all messages, and the cluster is unavailable for about a minute"
         )
     chosen, missing = images.of_project(project, engine.image)
-    given, project = project, project.having({one.variable: one.reference for one in chosen})
+    original = project
+    project = project.having({image.variable: image.reference for image in chosen})
     stack = check(project, engine, missing)
     if (project := tls.settled(project, engine)).tls:
         stack = project.render()
     if NOFILE not in project.variables:
-        limit = containers.open_files_limit(engine, next(one.reference for one in chosen if one.variable == "IMAGE"))
+        member_image = next(image.reference for image in chosen if image.variable == "IMAGE")
+        limit = containers.open_files_limit(engine, member_image)
         project = project.having({NOFILE: str(min(NOFILE_WANTED, limit))})
         stack = project.render()
     facts = image_facts.inspect(engine, stack["services"][MEMBERS[0]]["image"]) or ImageFacts()
     labels = image_facts.service_labels(engine, project.render(len(MEMBERS)))
-    return Prepared(given, project, tuple(chosen), stack, facts.rabbitmq_version, labels, facts)
+    return Prepared(original, project, tuple(chosen), stack, facts.rabbitmq_version, labels, facts)
 
 
 def _signs_nothing(service: Service) -> bool:
+    """Tell whether the service is a member from a release that did not yet sign its records in Redis."""
     label = service.labels.get(stack_file.RENDERED_LABEL)
     return service.labels.get(ROLE_LABEL) == BROKER_ROLE and stack_label.signs_nothing(label)
 
 
 def check(project: Project, engine: Engine, missing_images: Sequence[str] = ()) -> stack_file.Stack:
-    """Swarm, secrets, placements, settings; the stack as it would be. Raises ConfigurationError, as `prepare`."""
-    images.variant(project.variables)
+    """Check the Swarm, the secrets, placements, ports and settings, and return the stack as it would be deployed.
+
+    Raises ConfigurationError with all the prerequisites that are missing, and their fixes.
+    """
+    images.variant(project.variables)  # raises if the variant is unknown
     trouble = engine.swarm_trouble()
     if trouble:
         raise ConfigurationError(f"not ready: {trouble}")
     project = tls.settled(project, engine)
-    stack, nodes = project.render(), engine.nodes()
+    stack = project.render()
+    nodes = engine.nodes()
     refuse_plain_stack(project.stack, stack, engine.services(project.stack))
     missing = [*preflight.secrets(project.without_secrets()), *preflight.images(missing_images)]
     missing += preflight.placements(stack["services"], nodes, single_host=project.is_single_host)
     missing += preflight.one_host(nodes) if project.is_single_host else []
     missing += preflight.names(project.stack, project.network, engine.network_owners(project.network))
-    held = {name: one.ports.values() for name, one in engine.services(project.stack).items()}
-    missing += preflight.ports(stack["services"], nodes, held, answers)
-    leaving = {name: ports for name, ports in held.items() if name not in stack["services"]}
+    held_ports = {name: service.ports.values() for name, service in engine.services(project.stack).items()}
+    missing += preflight.ports(stack["services"], nodes, held_ports, answers)
+    leaving = {name: ports for name, ports in held_ports.items() if name not in stack["services"]}
     missing += preflight.own_servers(project.variables, leaving, nodes)
-    made = {stack["secrets"][key]["name"] for key in project.secret_variables()}
-    missing += preflight.externals(stack, made, partial(_exists, engine))
+    own_secrets = {stack["secrets"][key]["name"] for key in project.secret_variables()}
+    missing += preflight.externals(stack, own_secrets, partial(_exists, engine))
     if missing:
-        raise ConfigurationError("\n".join(["not ready:", *(f"  {one.what}. Type:  {one.fix}" for one in missing)]))
+        raise ConfigurationError("\n".join(["not ready:", *(f"  {item.what}. Type:  {item.fix}" for item in missing)]))
     settings.check(project, stack)
     return stack
 
 
 def refuse_plain_stack(name: str, stack: stack_file.Stack, services: Mapping[str, Service]) -> None:
-    """Raises ConfigurationError if `up` would replace services of a stack that was deployed from another file."""
+    """Raise ConfigurationError if `up` would replace the services of a stack that was deployed from another file."""
     replaced = sorted(services.keys() & stack["services"].keys())
     if replaced and not any(map(_is_rendered, services.values())):
         raise ConfigurationError(
@@ -151,6 +170,7 @@ def refuse_plain_stack(name: str, stack: stack_file.Stack, services: Mapping[str
 
 
 def _is_rendered(service: Service) -> bool:
+    """Tell whether the service was deployed from our stack files, going by its labels or else by its variables."""
     if service.labels.keys() & {ROLE_LABEL, stack_file.RENDERED_LABEL}:
         return True
     variables = parse_json(service.template)[0]["ContainerSpec"].get("Env") or ()
@@ -158,29 +178,32 @@ def _is_rendered(service: Service) -> bool:
 
 
 def _exists(engine: Engine, kind: str, name: str) -> bool:
-    """Does Swarm have a secret, config or network with this name, of whichever stack?"""
+    """Tell whether Swarm has a secret, config or network with this name, in whichever stack."""
     if kind == "network":
         return bool(engine.network_owners(name))
     with docker_errors():
-        found = (engine.api.secrets if kind == "secret" else engine.api.configs)(filters={"name": name})
-    return any(one["Spec"]["Name"] == name for one in found)  # the filter matches by prefix
+        matches = (engine.api.secrets if kind == "secret" else engine.api.configs)(filters={"name": name})
+    return any(match["Spec"]["Name"] == name for match in matches)  # the filter matches by prefix
 
 
 def answers(host: str, port: int) -> bool:
-    """Does anything there accept connections?"""
+    """Tell whether anything accepts connections at this host and port."""
     with suppress(OSError), connect(host, port, PORT_SECONDS):
         return True
     return False
 
 
 def broker_image(project: Project, engine: Engine) -> str:
-    """The image that the members run, else their image on this host. Raises ConfigurationError."""
+    """Return the image that the members run, or else the one that they would get from this host.
+
+    Raises ConfigurationError if there is neither.
+    """
     services = engine.services(project.stack).values()
-    deployed = [one.image for one in services if one.labels.get(ROLE_LABEL) == BROKER_ROLE]
+    deployed = [service.image for service in services if service.labels.get(ROLE_LABEL) == BROKER_ROLE]
     chosen, _ = images.choose(project.variables, engine.image)
-    found = [*deployed, *(one.reference for one in chosen if one.variable == "IMAGE")]
-    if not found:
+    candidates = [*deployed, *(image.reference for image in chosen if image.variable == "IMAGE")]
+    if not candidates:
         raise ConfigurationError(
             f"this host does not have the members' image, which is needed for this. Type:  {BUILD}"
         )
-    return found[0]
+    return candidates[0]

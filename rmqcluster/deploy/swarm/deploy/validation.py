@@ -1,6 +1,7 @@
-"""Runs `rmqcluster validate` in the members' image, with their settings and files, before any of them gets them.
+"""Validates the members' settings and files before any member gets them, by `rmqcluster validate` in their image.
 
-The container has no network and no volume, and stand-ins for the secrets of `.env`: nothing is created in Swarm.
+The container has no network and no volume, and gets placeholders for the secrets of `.env`. Nothing is created in
+Swarm.
 """
 
 import io
@@ -24,31 +25,40 @@ from rmqcluster.errors import ExitCode
 
 SECONDS = 180.0
 STAND_IN = b"stands-in-for-a-secret-while-validating"
+# Where Docker mounts a config or secret whose target is not an absolute path.
 PLACES = {"configs": PurePosixPath("/"), "secrets": PurePosixPath("/run/secrets")}
+# Every member has these mounts. Any other is the operator's, and may hold files that the check cannot see.
 OWN_MOUNTS = ("/var/lib/rabbitmq", "/tmp")  # noqa: S108 - compared, not used
 OLD_IMAGE = "the image has an older rmqcluster, so RabbitMQ's own parser has not read the configuration"
 
 
 class Validated(NamedTuple):
+    """The result of a validation. Problems stop a rollout, while warnings are only shown."""
+
     problems: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
 
 
 def validate(engine: Engine, stack: Stack, directory: Path) -> Validated:
-    """Once for each distinct description of a member. Raises EngineUnavailable."""
-    distinct = {}
+    """Validate the members, running one container for each distinct configuration. Raises EngineUnavailable."""
+    distinct = {}  # configuration -> the first member that has it
     for name in reversed(brokers(stack)):
         service = stack["services"][name]
         settings = {key: value for key, value in _environment(service).items() if "_ADVERTISED_" not in key}
         distinct[json.dumps([settings, *(service.get(key) for key in ("image", *PLACES))])] = name
-    found = [_of_member(engine, stack, name, directory) for name in distinct.values()]
-    return Validated(*(tuple(dict.fromkeys(line for one in found for line in one[part])) for part in (0, 1)))
+    results = [_of_member(engine, stack, name, directory) for name in distinct.values()]
+    problems = dict.fromkeys(line for result in results for line in result.problems)
+    warnings = dict.fromkeys(line for result in results for line in result.warnings)
+    return Validated(tuple(problems), tuple(warnings))
 
 
 def without_image(project: Project, stack: Stack) -> Validated:
-    """What can be told without a RabbitMQ, of a first member that has the three usual files."""
+    """Run the checks that need no RabbitMQ on the first member's configuration, plugins and definitions.
+
+    Nothing is checked unless all three are files on this host.
+    """
     settings = (table.CONFIG_FILE, table.ENABLED_PLUGINS, table.DEFINITIONS)
-    conf, plugins, definitions = (project.members_file(stack, one) for one in settings)
+    conf, plugins, definitions = (project.members_file(stack, setting) for setting in settings)
     if not (conf and plugins and definitions):
         return Validated()
     problems, warnings = static_problems(conf, plugins, definitions, project.vhost)
@@ -56,6 +66,7 @@ def without_image(project: Project, stack: Stack) -> Validated:
 
 
 def _of_member(engine: Engine, stack: Stack, name: str, directory: Path) -> Validated:
+    """Validate one member in a container. A problem that may be due to a file missing there becomes a warning."""
     service = stack["services"][name]
     files = dict(_files(engine, stack, service, directory))
     code, out, err = _run(engine, service, name, files)
@@ -63,57 +74,64 @@ def _of_member(engine: Engine, stack: Stack, name: str, directory: Path) -> Vali
         return Validated(warnings=(f"{OLD_IMAGE}: {BUILD}",))
     try:
         answer = parse_json(out)
-        problems, warnings = list(answer["problems"]), list(answer["warnings"])
+        problems = list(answer["problems"])
+        warnings = list(answer["warnings"])
     except (ValueError, KeyError, TypeError):
         return Validated((f"the image of {name} could not check the configuration (exit {code}): {err[-500:]}",))
-    # What only the member's host has cannot be judged from here.
-    mounts = [one["target"] for one in service.get("volumes") or () if one["target"] not in OWN_MOUNTS]
-    unseen = [*(path for path, content in files.items() if content is None), *mounts]
-    of_plugins = answer.get("of_plugins", [line for line in problems if "plugin" in line])  # images up to 3e90991c
-    doubtful = [line for line in problems if any(path in line for path in unseen) or (mounts and line in of_plugins)]
+    # Files that only the member's own host has cannot be judged from here.
+    mounts = [mount["target"] for mount in service.get("volumes") or () if mount["target"] not in OWN_MOUNTS]
+    unseen_paths = [*(path for path, content in files.items() if content is None), *mounts]
+    # Older images do not say which problems are about plugins, so guess it from the text.
+    plugin_problems = answer.get("of_plugins", [line for line in problems if "plugin" in line])
+    doubtful = [
+        line for line in problems if any(path in line for path in unseen_paths) or (mounts and line in plugin_problems)
+    ]
     warnings += [f"{line} (perhaps only because the member's mounts are missing in this check)" for line in doubtful]
     certain = [line for line in problems if line not in doubtful]
-    names = {path: one["file"] for _, path, one in _mounted(stack, service) if one.get("file")}
-    return Validated(*(tuple(_as_here(line, names) for line in lines) for lines in (certain, warnings)))
+    local_files = {
+        path: declaration["file"] for _, path, declaration in _mounted(stack, service) if declaration.get("file")
+    }
+    return Validated(*(tuple(_as_here(line, local_files) for line in lines) for lines in (certain, warnings)))
 
 
-def _as_here(line: str, names: Mapping[str, str]) -> str:
-    """With the name of the file that the operator edits, not that of its copy in the container."""
-    path = next((one for one in names if re.match(rf"{re.escape(one)}[ ,:]", line)), None)
-    return str(PurePosixPath(names[path])) + line.removeprefix(path) if path else line
+def _as_here(line: str, local_files: Mapping[str, str]) -> str:
+    """Replace the container's path at the start of a message by the name of the file that the operator edits."""
+    path = next((candidate for candidate in local_files if re.match(rf"{re.escape(candidate)}[ ,:]", line)), None)
+    return str(PurePosixPath(local_files[path])) + line.removeprefix(path) if path else line
 
 
 def _environment(service: Mapping[str, Any]) -> dict[str, str]:
-    """Without what Swarm fills in."""
-    given = service.get("environment") or {}
-    return {name: str(value) for name, value in given.items() if value is not None and "{{" not in str(value)}
+    """Return the service's variables, except those without a value and the templates that Swarm fills in."""
+    environment = service.get("environment") or {}
+    return {name: str(value) for name, value in environment.items() if value is not None and "{{" not in str(value)}
 
 
 def _files(
     engine: Engine, stack: Stack, service: Mapping[str, Any], directory: Path
 ) -> Iterator[tuple[str, bytes | None]]:
-    """Path in the container, and content; None for a secret that cannot be read."""
+    """Yield the path in the container and the content of each config and secret, or None if it cannot be read."""
     urls = {_environment(service).get(f"{setting}_FILE"): url for setting, url in UNREAD_URLS.items()}
     for kind, path, declared in _mounted(stack, service):
         if declared.get("file"):
             yield path, (directory / declared["file"]).read_bytes()
-        elif path in urls:  # the usual stand-in would be refused
+        elif path in urls:  # the usual placeholder is no URL, and would be refused
             yield path, urls[path].encode()
         else:
             yield path, specs.config_content(engine, declared["name"]) if kind == "configs" else None
 
 
 def _mounted(stack: Stack, service: Mapping[str, Any]) -> Iterator[tuple[str, str, Mapping[str, Any]]]:
-    """Of each config and secret: its kind, its path in the container, and its declaration."""
-    for kind, place in PLACES.items():
-        for one in service.get(kind) or ():
-            source, target = (one["source"], one.get("target")) if isinstance(one, dict) else (one, None)
-            yield kind, str(place / (target or source)), {"name": source, **stack[kind][source]}
+    """Yield the kind, the path in the container and the declaration of each of the service's configs and secrets."""
+    for kind, base in PLACES.items():
+        for mount in service.get(kind) or ():
+            source, target = (mount["source"], mount.get("target")) if isinstance(mount, dict) else (mount, None)
+            yield kind, str(base / (target or source)), {"name": source, **stack[kind][source]}
 
 
 def _run(
     engine: Engine, service: Mapping[str, Any], name: str, files: Mapping[str, bytes | None]
 ) -> tuple[int, str, str]:
+    """Run `rmqcluster validate` in a container with these files. Return its exit code, output and error output."""
     with docker_errors():
         container = engine.client.containers.create(
             service["image"],
@@ -129,18 +147,21 @@ def _run(
             container.put_archive("/", _archive(list(files.items())))
             container.start()
             code = int(container.wait(timeout=SECONDS)["StatusCode"])
-            out, err = (bytes(container.logs(stdout=first, stderr=not first)) for first in (True, False))
+            out = bytes(container.logs(stdout=True, stderr=False))
+            err = bytes(container.logs(stdout=False, stderr=True))
         finally:
             container.remove(v=True, force=True)
     return code, out.decode("utf-8", "replace"), err.decode("utf-8", "replace").strip()
 
 
 def _archive(files: Sequence[tuple[str, bytes | None]]) -> bytes:
+    """Pack the files into a tar archive, with a placeholder for each whose content is unknown."""
     out = io.BytesIO()
     with tarfile.open(fileobj=out, mode="w") as archive:
-        for path, given in files:
-            content = STAND_IN if given is None else given
+        for path, known_content in files:
+            content = STAND_IN if known_content is None else known_content
             entry = tarfile.TarInfo(path.lstrip("/"))
-            entry.size, entry.mode = len(content), 0o444
+            entry.size = len(content)
+            entry.mode = 0o444
             archive.addfile(entry, io.BytesIO(content))
     return out.getvalue()
