@@ -1,1 +1,1 @@
-"""Deploys the stack to Docker Swarm and manages it from outside: the code behind the make targets."""
+"""Deploys the stack to Docker Swarm, and manages it from outside. This is the code behind the make targets."""

@@ -1,6 +1,10 @@
-"""Builds the workers' image with the user's code and requirements.
+"""Builds the workers' image, which holds the user's task code and its requirements.
 
-`python -m rmqcluster.deploy.swarm.app_image DIRECTORY` does so for scripts/build.sh.
+Up to three images are built, and each is reused while its inputs are unchanged: one that builds the user's
+`pyproject.toml` project, one with the requirements installed, and the final one with the code. A `Context` holds the
+files of a Docker build context by their path.
+
+`scripts/build.sh` runs this module as `python -m rmqcluster.deploy.swarm.app_image DIRECTORY`.
 """
 
 import hashlib
@@ -32,7 +36,7 @@ from rmqcluster.deploy.swarm.project.worker_wiring import APP, IMAGE, app_image
 from rmqcluster.errors import CommandFailed, ConfigurationError, RmqclusterError
 from rmqcluster.tasks.application import app_project
 
-INPUTS_LABEL = "rmqcluster.app-inputs"
+INPUTS_LABEL = "rmqcluster.app-inputs"  # on an image: the hash of all that it was built from
 BUILD_SECONDS = 3600.0
 SHOWN_LINES = 25
 INSTALLER = "image/install-python.sh"
@@ -44,9 +48,10 @@ MUSL_ADVICE = (
     "{base} is based on Alpine, where pip can use only wheels for musl (musllinux). If it found no version of a "
     "package, or tried to compile one, that package probably has none. {remedy}"
 )
-_INSTALLED = re.compile(r"project(/(?!\.\.(/|$))[^/]+)+")  # no path that leads out of the context
+_INSTALLED = re.compile(r"project(/(?!\.\.(/|$))[^/]+)+")  # a path below project/, without a .. that leads out of it
 _METADATA = re.compile(r"project/[^/]+\.dist-info/METADATA")
-# What the builders say of their own steps, around the output of the one that failed.
+# Matches the lines in which Docker's builders report their own steps. Removing them leaves the output of the step
+# that failed.
 _STEPS = re.compile(
     r"^(Step \d|Removing interm|The command '| ---> | > \[|Dockerfile:\d| *\d+ \| |\d+\.\d+ ).*"
     r'|^.*process "/bin/sh .*|^-{6,}$|^#\d+ \d+\.\d+ ',
@@ -55,29 +60,38 @@ _STEPS = re.compile(
 
 
 def build(project: Project, engine: Engine, say: Say) -> None:
-    """The image gets its name only once the modules import in it. With the same inputs it stays as it is.
+    """Build the workers' image, unless its inputs are unchanged, and push it if REGISTRY is set.
 
-    Raises ConfigurationError, CommandFailed and EngineUnavailable.
+    The image is built under a temporary tag, and gets its real name only once the user's modules can be imported in it.
+    Raises ConfigurationError, CommandFailed or EngineUnavailable.
     """
     chosen, missing = images.choose({**project.variables, APP: ""}, engine.image, has_tasks=True)
-    names = {one.variable: one.name for one in chosen}
-    if not names.keys() >= {IMAGE, "SCHEDULER_IMAGE"}:
-        raise ConfigurationError("\n".join(f"{one.what}. Type:  {one.fix}" for one in preflight.images(missing)))
-    sources, base, name = app_context.gather(project, say), names[IMAGE], app_image(project.variables)
-    installed, more = _project(project, engine, base, sources, say)
+    image_names = {image.variable: image.name for image in chosen}
+    if not image_names.keys() >= {IMAGE, "SCHEDULER_IMAGE"}:
+        raise ConfigurationError(
+            "\n".join(f"{problem.what}. Type:  {problem.fix}" for problem in preflight.images(missing))
+        )
+    sources = app_context.gather(project, say)
+    base = image_names[IMAGE]
+    name = app_image(project.variables)
+    project_files, dependencies = _project(project, engine, base, sources, say)
     install = partial(_with_requirements, project, engine, base, sources, say)
-    base = app_project.install(sources.pyproject, sources.lines, more, install, say)
-    context, scheduler = {**sources.code, **installed, **_dockerfile("app")}, names["SCHEDULER_IMAGE"]
-    inputs, unchecked = _inputs(engine, [base, scheduler], context), f"rmqcluster-unchecked:{project.stack}"
+    base = app_project.install(sources.pyproject, sources.lines, dependencies, install, say)
+    context = {**sources.code, **project_files, **_dockerfile("app")}
+    scheduler_image = image_names["SCHEDULER_IMAGE"]
+    inputs = _inputs(engine, [base, scheduler_image], context)
+    temporary_tag = f"rmqcluster-unchecked:{project.stack}"
     if _built_from(engine, name) != inputs:
         say(f"building {name} with {len(sources.code)} files of {app_context.source(project)}")
-        _build(engine, unchecked, base, context, inputs, "See why above", f"--build-arg=SCHEDULER={scheduler}")
+        _build(
+            engine, temporary_tag, base, context, inputs, "See why above", f"--build-arg=SCHEDULER={scheduler_image}"
+        )
         try:
-            app_definitions.read(engine, project, unchecked, scheduler)
-            _docker(engine, ["tag", unchecked, name], "Try again")
+            app_definitions.read(engine, project, temporary_tag, scheduler_image)
+            _docker(engine, ["tag", temporary_tag, name], "Try again")
         finally:
             with suppress(Missing), docker_errors():
-                engine.api.remove_image(unchecked, noprune=True)
+                engine.api.remove_image(temporary_tag, noprune=True)
     if registry := project.variables.get("REGISTRY", "").strip().rstrip("/"):
         say(f"pushing {registry}/{name}")
         _docker(engine, ["tag", name, f"{registry}/{name}"], "Correct REGISTRY in .env")
@@ -85,53 +99,63 @@ def build(project: Project, engine: Engine, say: Say) -> None:
 
 
 def _project(project: Project, engine: Engine, base: str, sources: AppSources, say: Say) -> tuple[Context, list[str]]:
-    """The files of the installed project, and its dependencies."""
+    """Build the user's `pyproject.toml` project if necessary, and return its installed files and dependencies.
+
+    If a project with a `src` layout is not built, the files below `src` take the place of the installed ones.
+    """
     if (pyproject := sources.pyproject) is None:
         return {}, []
     installed: dict[str, bytes] = {}
 
-    def built() -> str:
+    def build_and_read_metadata() -> str:
+        """Build the project, keep its files in `installed`, and return its package metadata."""
         installed.update(_built_project(engine, f"rmqcluster-project:{project.stack}", base, sources, say))
         return "".join(text.decode("utf-8", "replace") for name, text in installed.items() if _METADATA.fullmatch(name))
 
-    metadata = app_project.metadata_of_build(pyproject, built, say)
-    more = app_project.dependencies(pyproject, metadata, say, app_context.TASKS_EXTRA)
-    return sources.of_src() if metadata is None and pyproject.is_in_src else installed, more
+    metadata = app_project.metadata_of_build(pyproject, build_and_read_metadata, say)
+    dependencies = app_project.dependencies(pyproject, metadata, say, app_context.TASKS_EXTRA)
+    if metadata is None and pyproject.is_in_src:
+        return sources.of_src(), dependencies
+    return installed, dependencies
 
 
 def _built_project(engine: Engine, tag: str, base: str, sources: AppSources, say: Say) -> dict[str, bytes]:
-    """By path in the context of the workers' image. Raises CommandFailed."""
-    options = sources.requirements(app_project.index_options(sources.lines))
-    context = {**sources.code, **options, INSTALLER: assets.ROOT / INSTALLER, **_dockerfile("project")}
+    """Build and install the project in an image of its own, and return the installed files.
+
+    The keys are the paths that the files get in the build context of the workers' image. Raises CommandFailed.
+    """
+    index_options = sources.requirements(app_project.index_options(sources.lines))
+    context = {**sources.code, **index_options, INSTALLER: assets.ROOT / INSTALLER, **_dockerfile("project")}
     if _built_from(engine, tag) != (inputs := _inputs(engine, [base], context)):
         say(f"building the project of {app_project.PYPROJECT} on {base}")
         _build(engine, tag, base, context, inputs, "If the build needs a file that was left out, see above")
-    done = app_definitions.in_image(engine, tag, ["tar", "-c", "-f", "-", "-C", "/opt", "project"])
-    if done.code:
-        raise CommandFailed(f"the project cannot be read from {tag}:\n{quoted(done.err, SHOWN_LINES)}")
-    with tarfile.open(fileobj=BytesIO(done.stdout)) as archive:
-        members = [member for member in archive if member.isfile() and _INSTALLED.fullmatch(member.name)]
-        return {member.name: file.read() for member in members if (file := archive.extractfile(member))}
+    result = app_definitions.in_image(engine, tag, ["tar", "-c", "-f", "-", "-C", "/opt", "project"])
+    if result.code:
+        raise CommandFailed(f"the project cannot be read from {tag}:\n{quoted(result.err, SHOWN_LINES)}")
+    with tarfile.open(fileobj=BytesIO(result.stdout)) as archive:
+        entries = [entry for entry in archive if entry.isfile() and _INSTALLED.fullmatch(entry.name)]
+        return {entry.name: file.read() for entry in entries if (file := archive.extractfile(entry))}
 
 
 def _with_requirements(
     project: Project, engine: Engine, base: str, sources: AppSources, say: Say, lines: Sequence[str]
 ) -> str:
-    """The name of an image that has them."""
+    """Return the name of an image that is `base` with these requirements installed, and build it if necessary."""
     if not lines:
         return base
     context = {**sources.requirements(lines), INSTALLER: assets.ROOT / INSTALLER, **_dockerfile("requirements")}
-    packages, inputs = f"rmqcluster-requirements:{project.stack}", _inputs(engine, [base], context)
-    if _built_from(engine, packages) != inputs:
+    tag = f"rmqcluster-requirements:{project.stack}"
+    inputs = _inputs(engine, [base], context)
+    if _built_from(engine, tag) != inputs:
         say(f"installing the requirements on {base}")
         try:
-            _build(engine, packages, base, context, inputs, PIP_ADVICE)
+            _build(engine, tag, base, context, inputs, PIP_ADVICE)
         except CommandFailed as error:
             if error.timed_out or not _is_alpine(engine, base):
                 raise
             advice = MUSL_ADVICE.format(base=base, remedy=_way_to_glibc(project.variables))
             raise CommandFailed(f"{error}\n{advice}") from None
-    return packages
+    return tag
 
 
 def _is_alpine(engine: Engine, image: str) -> bool:
@@ -139,6 +163,7 @@ def _is_alpine(engine: Engine, image: str) -> bool:
 
 
 def _way_to_glibc(variables: Mapping[str, str]) -> str:
+    """Return advice on moving from Alpine to a base image with glibc, for which pip finds the usual wheels."""
     if variables.get(IMAGE):
         return f"Build the image of {IMAGE} on the Ubuntu variant, or remove that setting"
     setting = "set RABBITMQ_VARIANT=ubuntu"
@@ -151,11 +176,16 @@ def _way_to_glibc(variables: Mapping[str, str]) -> str:
 
 
 def _dockerfile(name: str) -> Context:
+    """Return a build context that holds only the shipped Dockerfile with this name."""
     return {"Dockerfile": assets.ROOT / f"image/{name}.Dockerfile"}
 
 
 def _inputs(engine: Engine, bases: Sequence[str], context: Context) -> str:
-    """Docker's cache would not do: without it, the same inputs give an image with another id, and workers restart."""
+    """Return a hash of all that an image is built from: its base images, and the files of its context.
+
+    Docker's build cache is not enough to avoid a rebuild. Once the cache is gone, the same inputs give an image with
+    another id, and the workers would restart.
+    """
     digest = hashlib.sha256("".join(image.id for image in map(engine.image, bases) if image).encode())
     for name, content in sorted(context.items()):
         digest.update(repr((name, _mode(content), hashlib.sha256(_read(content)).digest())).encode())
@@ -163,6 +193,7 @@ def _inputs(engine: Engine, bases: Sequence[str], context: Context) -> str:
 
 
 def _built_from(engine: Engine, name: str) -> str | None:
+    """Return the hash of the inputs that an image was built from, or None if the image or its label is missing."""
     with suppress(Missing), docker_errors():
         return ((engine.api.inspect_image(name).get("Config") or {}).get("Labels") or {}).get(INPUTS_LABEL)
     return None
@@ -176,51 +207,78 @@ def _read(content: Path | bytes) -> bytes:
 
 
 def _mode(content: Path | bytes) -> int:
-    """Each slot's user has to read it, whatever the umask here."""
+    """Return the mode that a file gets in the image.
+
+    The user of each slot has to be able to read it, whatever the umask on this host is.
+    """
     return 0o755 if isinstance(content, Path) and os.access(content, os.X_OK) else 0o644
 
 
-def _build(engine: Engine, tag: str, base: str, context: Context, inputs: str, advice: str, *more: str) -> None:
+def _build(
+    engine: Engine, tag: str, base: str, context: Context, inputs: str, advice: str, *extra_options: str
+) -> None:
+    """Write the context to a temporary directory, and run `docker build` on it.
+
+    The image is labelled with the hash `inputs`. `advice` ends the error message if the build fails.
+    """
     network = engine.environment.get("BUILD_NETWORK")
-    options = ["--tag", tag, "--build-arg", f"BASE={base}", "--label", f"{INPUTS_LABEL}={inputs}", "--force-rm", *more]
-    with TemporaryDirectory(prefix="rmqcluster-app-") as place:
-        top = Path(place, "context")
+    options = [
+        "--tag",
+        tag,
+        "--build-arg",
+        f"BASE={base}",
+        "--label",
+        f"{INPUTS_LABEL}={inputs}",
+        "--force-rm",
+        *extra_options,
+    ]
+    with TemporaryDirectory(prefix="rmqcluster-app-") as temporary_directory:
+        context_directory = Path(temporary_directory, "context")
         try:
-            _write(top, context)
+            _write(context_directory, context)
         except OSError as error:
-            raise CommandFailed(f"the code cannot be copied to {place}: {error.strerror}. Set TMPDIR") from None
-        _docker(engine, ["build", *options, *(["--network", network] if network else []), str(top)], advice)
+            raise CommandFailed(
+                f"the code cannot be copied to {temporary_directory}: {error.strerror}. Set TMPDIR"
+            ) from None
+        _docker(
+            engine, ["build", *options, *(["--network", network] if network else []), str(context_directory)], advice
+        )
 
 
-def _write(top: Path, context: Context) -> None:
-    for name in ("code", "project"):  # COPY needs them, even if empty
-        (top / name).mkdir(parents=True)
+def _write(root: Path, context: Context) -> None:
+    """Write the files of a build context into a new directory."""
+    for name in ("code", "project"):  # the Dockerfiles copy these directories, so they have to exist even if empty
+        (root / name).mkdir(parents=True)
     for name, content in context.items():
-        path = top / name
+        path = root / name
         path.parent.mkdir(parents=True, exist_ok=True)
         if isinstance(content, bytes):
             path.write_bytes(content)
         else:
             shutil.copyfile(content, path)
         path.chmod(_mode(content))
-    for directory, _, _ in os.walk(top):
+    for directory, _, _ in os.walk(root):
         Path(directory).chmod(0o755)
 
 
 def _docker(engine: Engine, arguments: list[str], advice: str) -> None:
+    """Run the `docker` program. If it fails, raise CommandFailed with the end of its output and the advice."""
     environment = {**engine.program_environment(), "BUILDX_NO_DEFAULT_ATTESTATIONS": "1"}
-    done = programs.run([engine.program(), *arguments], BUILD_SECONDS, env=environment, stderr=programs.MERGED)
-    if done.timed_out:
-        words = f"docker {arguments[0]} did not end within {BUILD_SECONDS:g} s. The stack is unchanged"
-        raise CommandFailed(words, timed_out=True)
-    if done.code:
-        lines = quoted(_STEPS.sub("", "\n".join(done.out.replace("\x1b[0m", "").splitlines())), SHOWN_LINES)
+    result = programs.run([engine.program(), *arguments], BUILD_SECONDS, env=environment, stderr=programs.MERGED)
+    if result.timed_out:
+        message = f"docker {arguments[0]} did not end within {BUILD_SECONDS:g} s. The stack is unchanged"
+        raise CommandFailed(message, timed_out=True)
+    if result.code:
+        output = "\n".join(result.out.replace("\x1b[0m", "").splitlines())
+        lines = quoted(_STEPS.sub("", output), SHOWN_LINES)
         raise CommandFailed(f"docker {arguments[0]} failed, and the stack is unchanged:\n{lines}\n{advice}")
 
 
 def main(place: Path) -> int:
-    def say(words: str) -> None:
-        sys.stderr.write(f"build: {words}\n")
+    """Build the image for the stack whose files are in the directory `place`, and return the exit code."""
+
+    def say(message: str) -> None:
+        sys.stderr.write(f"build: {message}\n")
 
     try:
         with closing(Engine(os.environ)) as engine:

@@ -1,4 +1,7 @@
-"""`python -m rmqcluster.deploy.swarm.build_settings`: what scripts/build.sh needs of `.env`, as shell assignments."""
+"""Prints the settings of `.env` that `scripts/build.sh` needs, as shell assignments.
+
+The script runs it as `python -m rmqcluster.deploy.swarm.build_settings`.
+"""
 
 import os
 import re
@@ -15,26 +18,30 @@ NAMES = ("IMAGE", "SCHEDULER_IMAGE", "REGISTRY", BASE, SERIES, VARIANT, "REDIS_I
 
 
 def settings(project: Project) -> dict[str, str]:
-    """Empty is not set. PARTS are the arguments of scripts/images.sh. Raises ConfigurationError."""
-    found = {name: project.variables.get(name, "").strip() for name in NAMES}
-    if found[SERIES] and not re.fullmatch(r"[0-9]{1,2}\.[0-9]{1,2}", found[SERIES]):
+    """Return the variables for the build script. An empty value means that a variable is not set.
+
+    PARTS lists the images that the stack needs, as arguments for `scripts/images.sh`. Raises ConfigurationError if a
+    setting is invalid.
+    """
+    values = {name: project.variables.get(name, "").strip() for name in NAMES}
+    if values[SERIES] and not re.fullmatch(r"[0-9]{1,2}\.[0-9]{1,2}", values[SERIES]):
         raise ConfigurationError(
-            f"{SERIES}: {found[SERIES][:40]!r} is not a series; give one like 4.3, or name an exact image in {BASE}"
+            f"{SERIES}: {values[SERIES][:40]!r} is not a series; give one like 4.3, or name an exact image in {BASE}"
         )
-    variant(found)
+    variant(values)  # raises if the variant is unknown
     parts = {"broker": True, "redis": project.has_redis, "postgres": project.has_postgres, "proxy": project.has_proxy}
     switches = {"TASKS": project.has_tasks, "HAS_APP": project.has_tasks and project.variables.get(APP)}
-    found |= {name: "yes" if is_on else "" for name, is_on in switches.items()}
-    return found | {"PARTS": " ".join(filter(parts.get, parts))}
+    values |= {name: "yes" if is_on else "" for name, is_on in switches.items()}
+    return values | {"PARTS": " ".join(filter(parts.get, parts))}
 
 
 def main() -> int:
     try:
-        found = settings(Project(Path.cwd(), variables_here(Path.cwd(), os.environ)))
+        values = settings(Project(Path.cwd(), variables_here(Path.cwd(), os.environ)))
     except RmqclusterError as error:
         sys.stderr.write(f"build: {error}\n")
         return int(error.exit_code)
-    sys.stdout.writelines(f"export {name}={shlex.quote(value)}\n" for name, value in found.items())
+    sys.stdout.writelines(f"export {name}={shlex.quote(value)}\n" for name, value in values.items())
     return 0
 
 

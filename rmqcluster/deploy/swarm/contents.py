@@ -1,6 +1,7 @@
-"""`python3 -m rmqcluster.swarm.contents` inside the stack: its queues and permissions, for the administrator.
+"""Prints a stack's queues and the permissions of its users, as the administrator sees them.
 
-The command line of a release up to 0.10 runs it by this name.
+It runs in a container of the stack. The command line of releases up to 0.10 starts it as `python3 -m
+rmqcluster.swarm.contents`.
 """
 
 import sys
@@ -24,21 +25,27 @@ def _show(client: ManagementClient) -> int:
 
 
 def tables(client: ManagementClient) -> str:
-    queues, rights = client.rows("/api/queues"), client.rows("/api/permissions")
-    users = [tuple(str(one[name.lower()]) or "-" for name in RIGHTS) for one in rights]
-    sections = ((QUEUES, map(_queue, queues)), (RIGHTS, users))
-    return "\n\n".join("\n".join(aligned([title, *sorted(rows)])) for title, rows in sections)
+    """Return two tables as text: one of the queues, and one of the permissions."""
+    queues = client.rows("/api/queues")
+    permissions = client.rows("/api/permissions")
+    permission_rows = [tuple(str(permission[name.lower()]) or "-" for name in RIGHTS) for permission in permissions]
+    sections = ((QUEUES, map(_queue, queues)), (RIGHTS, permission_rows))
+    return "\n\n".join("\n".join(aligned([header, *sorted(rows)])) for header, rows in sections)
 
 
-def _queue(found: dict[str, Any]) -> tuple[str, ...]:
-    """Values that the broker does not report, as in the first seconds of a queue, are `?`."""
-    policy = dict(found.get("effective_policy_definition") or {})
-    limit = found["arguments"].get("x-max-length") or policy.get("max-length", "-")
+def _queue(queue: dict[str, Any]) -> tuple[str, ...]:
+    """Return the table row for a queue of the management API.
+
+    A value that the broker does not report, as in the first seconds of a queue, is shown as `?`.
+    """
+    policy = dict(queue.get("effective_policy_definition") or {})
+    limit = queue["arguments"].get("x-max-length") or policy.get("max-length", "-")
     ready, unacked, consumers = (
-        found.get(name, "?") for name in ("messages_ready", "messages_unacknowledged", "consumers")
+        queue.get(name, "?") for name in ("messages_ready", "messages_unacknowledged", "consumers")
     )
-    replicas = f"{len(found.get('online', '1'))} of {len(found.get('members', '1'))}"  # a classic queue has one
-    return f"{found['vhost']} {found['name']}", *map(str, (ready, unacked, limit, consumers)), replicas
+    # A classic queue has neither list. The default, of length 1, stands for its single replica.
+    replicas = f"{len(queue.get('online', '1'))} of {len(queue.get('members', '1'))}"
+    return f"{queue['vhost']} {queue['name']}", *map(str, (ready, unacked, limit, consumers)), replicas
 
 
 if __name__ == "__main__":

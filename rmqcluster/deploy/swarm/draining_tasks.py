@@ -1,6 +1,7 @@
-"""`python3 -m rmqcluster.swarm.draining_tasks` in a scheduler's container: the tasks of draining workers, as JSON.
+"""Prints, as JSON, the tasks that are still running on draining workers.
 
-The command line runs it by this name in containers of other versions, too.
+`up` runs it in a scheduler's container, to show what it is waiting for. It uses the name `python3 -m
+rmqcluster.swarm.draining_tasks`, because the container may be of another release.
 """
 
 import json
@@ -25,6 +26,10 @@ _QUERY = """
 
 
 def find(database: str) -> list[dict[str, Any]]:
+    """Query the database at this URL for the running tasks of draining workers.
+
+    In each entry, `seconds` is how long the current attempt has run, and `limit` is the task's time limit, if any.
+    """
     with closing(connect(database, "rmqcluster swarm up")) as connection:
         rows = connection.execute(_QUERY).fetchall()
     return [

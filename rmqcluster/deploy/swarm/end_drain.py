@@ -1,7 +1,9 @@
-"""`python3 -m rmqcluster.swarm.end_drain CONTAINER…` beside one host's engine: these workers stop draining now.
+"""Ends the drain of the workers in the given containers at once.
 
-Swarm cannot shorten the grace period of a container that runs, but a second SIGTERM ends a worker's drain.
-The command line runs it by this name in images of other versions, too.
+Swarm cannot shorten the stop grace period of a running container, but a second SIGTERM ends a worker's drain.
+
+It runs in a job on the workers' host, with access to that host's Docker engine. The command line starts it as `python3
+-m rmqcluster.swarm.end_drain CONTAINER…`, because the job's image may be of another release.
 """
 
 import sys
@@ -11,4 +13,5 @@ from rmqcluster.deploy.swarm.volumes import ask_engine
 
 if __name__ == "__main__":
     for container in sys.argv[1:]:
-        ask_engine("POST", f"/containers/{quote(container, safe='')}/kill?signal=SIGTERM")  # it may be gone by now
+        # The answer is ignored, because the container may be gone by now.
+        ask_engine("POST", f"/containers/{quote(container, safe='')}/kill?signal=SIGTERM")

@@ -1,6 +1,8 @@
-"""What a job does on one host of the Swarm.
+"""The actions that a job, which is a short-lived Swarm service, carries out on one host.
 
-Its source is the job's command, with that of its one import from us: the job's image may be of any earlier release.
+The job's image may be of any earlier release, so this module is not imported there. Instead, `command` puts its source
+on the job's command line, together with the source of its only import from rmqcluster. The function that is called
+there returns the job's exit code.
 """
 
 import http.client
@@ -17,20 +19,22 @@ from urllib.parse import quote
 from rmqcluster.base.strict_json import parse_json
 
 SOCKET = "/var/run/docker.sock"  # in the job's container
-NODE_VARIABLE = "SWARM_NODE_ID"
-WRONG_ENGINE = 77
-NO_VOLUME = 66
+NODE_VARIABLE = "SWARM_NODE_ID"  # Swarm fills it in with the id of the node that runs the job
+WRONG_ENGINE = 77  # exit code: the socket does not lead to this node's engine
+NO_VOLUME = 66  # exit code: the volume does not exist
 ANSWER_SECONDS = 60.0
 
 
 def command(*arguments: str) -> list[str]:
-    """The command that calls a function of this module: its name, then its arguments."""
-    parser = Path(inspect.getfile(parse_json)).read_text("utf-8")
-    source = Path(__file__).read_text("utf-8").replace(f"from {parse_json.__module__} import parse_json", parser)
+    """Return the command line that calls a function of this module. Pass the function's name, then its arguments."""
+    parser_source = Path(inspect.getfile(parse_json)).read_text("utf-8")
+    source = Path(__file__).read_text("utf-8").replace(f"from {parse_json.__module__} import parse_json", parser_source)
     return ["python3", "-I", "-c", source, *arguments]
 
 
 class _Connection(http.client.HTTPConnection):
+    """An HTTP connection to the Docker engine's Unix socket."""
+
     def connect(self) -> None:
         self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self.sock.settimeout(ANSWER_SECONDS)
@@ -38,7 +42,7 @@ class _Connection(http.client.HTTPConnection):
 
 
 def _ask(method: str, path: str, body: object = None) -> tuple[int, Any]:
-    """The status, and the answer if it is JSON."""
+    """Send a request to the Docker engine, and return the HTTP status and the parsed body (None if it is not JSON)."""
     with closing(_Connection("localhost")) as connection:
         text = None if body is None else json.dumps(body)
         connection.request(method, path, text, {"Content-Type": "application/json"})
@@ -49,7 +53,10 @@ def _ask(method: str, path: str, body: object = None) -> tuple[int, Any]:
 
 
 def beside_own_engine(*argv: str) -> int:
-    """Become this command if the socket leads to the engine that runs the job. A host may have several."""
+    """Replace this process with the command, provided that the socket leads to the engine that runs this job.
+
+    A host may have several engines. Returns WRONG_ENGINE if it is another one, or if that cannot be told.
+    """
     try:
         node = _ask("GET", "/info")[1]["Swarm"]["NodeID"]
     except (OSError, http.client.HTTPException, KeyError, TypeError):
@@ -60,18 +67,23 @@ def beside_own_engine(*argv: str) -> int:
 
 
 def find_volume(name: str) -> int:
+    """Return 0 if the volume exists on this host, NO_VOLUME if it does not, and 1 for any other answer."""
     status, _ = _ask("GET", f"/volumes/{quote(name, safe='')}")
     return {200: 0, 404: NO_VOLUME}.get(status, 1)
 
 
 def run_in_container(container: str, *argv: str) -> int:
+    """Run a command in another container of this host. Return 0 if it succeeds, and 1 otherwise."""
     _, created = _ask("POST", f"/containers/{container}/exec", {"Cmd": argv, "AttachStdout": True})
-    _ask("POST", f"/exec/{created['Id']}/start", {})  # its output ends when it does
+    _ask("POST", f"/exec/{created['Id']}/start", {})  # reading its output waits until the command has ended
     return int(_ask("GET", f"/exec/{created['Id']}/json")[1]["ExitCode"] != 0)
 
 
 def print_encrypted(pad_file: str, *files: str) -> int:
-    """Print the files up to the first that is missing. The output is a log, so a one-time pad hides them."""
+    """Print the contents of the files, encrypted and in hex, stopping at the first file that is missing.
+
+    The output goes to the job's log, so it is encrypted with the one-time pad in `pad_file`.
+    """
     pad = bytes.fromhex(Path(pad_file).read_text("ascii"))
     content = b""
     with suppress(FileNotFoundError):
@@ -82,8 +94,8 @@ def print_encrypted(pad_file: str, *files: str) -> int:
 
 
 def xor(content: bytes, pad: bytes) -> bytes:
-    """Raises ValueError unless both have the same length."""
-    return bytes(left ^ right for left, right in zip(content, pad, strict=True))
+    """Encrypt or decrypt the content with a one-time pad. Raises ValueError unless both have the same length."""
+    return bytes(content_byte ^ pad_byte for content_byte, pad_byte in zip(content, pad, strict=True))
 
 
 if __name__ == "__main__":

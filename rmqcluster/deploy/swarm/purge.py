@@ -1,6 +1,7 @@
-"""`python3 -m rmqcluster.swarm.purge` inside the stack: empties every classic and quorum queue, as the administrator.
+"""Empties every classic and quorum queue of a stack, as the administrator.
 
-The command line of a release up to 0.10 runs it by this name.
+It runs in a container of the stack. The command line of releases up to 0.10 starts it as `python3 -m
+rmqcluster.swarm.purge`.
 """
 
 import os
@@ -25,18 +26,23 @@ def main() -> int:
 
 
 def by_a_broker(act: Callable[[ManagementClient], int], failed: str) -> int:
-    """`act` with the first broker that answers, as the administrator."""
+    """Call `act` with the administrator's management client for one broker after the other, until one answers.
+
+    Returns the exit code that `act` returns. If no broker answers, it prints `failed` with the last error, and returns
+    69 (EX_UNAVAILABLE).
+    """
     user = os.environ["MQ_ADMIN_USER"]
     password = Secret(Path(os.environ["MQ_ADMIN_PASS_FILE"]).read_text().removesuffix("\n"))
-    api, trouble = management_endpoint(load(os.environ, None, role="client")), "no broker answers"
+    api = management_endpoint(load(os.environ, None, role="client"))
+    last_error = "no broker answers"
     for host in MEMBERS[: int(os.environ.get("RMQCLUSTER_SIZE") or DEFAULT_SIZE)]:
         try:
             return act(
                 ManagementClient(f"{host}:{api.port}", user, password, api.tls, ANSWER_SECONDS, ANSWER_BYTES_MAX)
             )
         except BrokerUnavailable as error:
-            trouble = f"{host}: {purge.briefly(error)}"
-    sys.stderr.write(f"{failed}: {trouble}\n")
+            last_error = f"{host}: {purge.briefly(error)}"
+    sys.stderr.write(f"{failed}: {last_error}\n")
     return 69
 
 

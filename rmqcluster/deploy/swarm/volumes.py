@@ -1,7 +1,9 @@
-"""`python3 -m rmqcluster.swarm.volumes STACK` beside one host's engine: removes the stack's volumes there.
+"""Removes a stack's volumes from one host. It runs in a job there, with access to that host's Docker engine.
 
-With `--is-free VOLUME` it only tells by its exit code whether that volume exists and is unused.
-It runs inside the image, which has no Docker SDK.
+Usage: `python3 -m rmqcluster.swarm.volumes STACK`. With `--is-free VOLUME` instead, it removes nothing, and exits with
+0 if that volume exists and no running container uses it.
+
+It speaks HTTP to the engine itself, because the image that it runs in has no Docker SDK.
 """
 
 import http.client
@@ -19,50 +21,55 @@ ANSWER_SECONDS = 20.0
 ANSWER_BYTES_MAX = 16 * 1024 * 1024
 IN_USE_SECONDS = 60.0  # containers of a stack that was just removed may still be stopping
 POLL_SECONDS = 1.0
-IN_USE = 409
-NOT_THERE = 404
-MODULE = "rmqcluster.swarm.volumes"  # its released name, which every image knows
+IN_USE = 409  # HTTP status
+NOT_THERE = 404  # HTTP status
+MODULE = "rmqcluster.swarm.volumes"  # this module's released name, which works in the images of every release
 IS_FREE = "--is-free"
 
 
 class _Connection(http.client.HTTPConnection):
+    """An HTTP connection to the Docker engine's Unix socket."""
+
     def connect(self) -> None:
         self.sock = TimedSocket(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM), ANSWER_SECONDS)
         self.sock.connect(SOCKET)
 
 
 def main(stack: str) -> int:
-    """0: none is left on this host."""
-    left = _names(stack)
+    """Remove the stack's volumes, retrying while any is in use. Return 0 if none is left on this host, otherwise 1."""
+    remaining = _names(stack)
 
     def remove() -> bool:
-        """Is one of them still in use?"""
-        states = {name: ask_engine("DELETE", f"/volumes/{quote(name, safe='')}")[0] for name in left}
-        left[:] = [name for name, state in states.items() if state >= 300 and state != NOT_THERE]
-        return IN_USE in states.values()
+        """Try to remove the remaining volumes, and tell whether any of them is still in use."""
+        statuses = {name: ask_engine("DELETE", f"/volumes/{quote(name, safe='')}")[0] for name in remaining}
+        remaining[:] = [name for name, status in statuses.items() if status >= 300 and status != NOT_THERE]
+        return IN_USE in statuses.values()
 
     Retry(IN_USE_SECONDS, POLL_SECONDS).until_gone(remove)
-    for name in left:
+    for name in remaining:
         sys.stderr.write(f"{name} could not be removed\n")
-    return int(bool(left))
+    return int(bool(remaining))
 
 
 def is_free(volume: str) -> bool:
+    """Tell whether the volume exists, and no running container uses it."""
     if ask_engine("GET", f"/volumes/{quote(volume, safe='')}")[0] != http.client.OK:
         return False
-    state, users = ask_engine("GET", f"/containers/json?filters={quote(json.dumps({'volume': [volume]}))}")
-    return state == http.client.OK and parse_json(users) == []
+    status, body = ask_engine("GET", f"/containers/json?filters={quote(json.dumps({'volume': [volume]}))}")
+    return status == http.client.OK and parse_json(body) == []
 
 
 def _names(stack: str) -> list[str]:
+    """Return the names of the stack's volumes on this host."""
     filters = quote(json.dumps({"label": [f"{STACK_LABEL}={stack}"]}))
-    state, body = ask_engine("GET", f"/volumes?filters={filters}")
-    if state != http.client.OK:
-        raise SystemExit(f"the engine answered HTTP {state}")
-    return [one["Name"] for one in parse_json(body).get("Volumes") or ()]
+    status, body = ask_engine("GET", f"/volumes?filters={filters}")
+    if status != http.client.OK:
+        raise SystemExit(f"the engine answered HTTP {status}")
+    return [volume["Name"] for volume in parse_json(body).get("Volumes") or ()]
 
 
 def ask_engine(method: str, path: str) -> tuple[int, bytes]:
+    """Send a request to this host's Docker engine, and return the HTTP status and the body."""
     return ask(_Connection("localhost"), method, path, most_bytes=ANSWER_BYTES_MAX)
 
 
