@@ -161,7 +161,7 @@ def test_a_new_stack_starts_without_plain_ports_and_replicates_streams(undeploye
 @pytest.fixture
 def gate_without_secrets(monkeypatch: pytest.MonkeyPatch) -> None:
     """The load's gate borrows a member's secrets without needing them, and Swarm removes none that is in use."""
-    visiting = containers._visiting
+    visiting = containers._one_shot_template
 
     def template_of(spec, argv, node, overrides):
         template = visiting(spec, argv, node, overrides)
@@ -169,7 +169,7 @@ def gate_without_secrets(monkeypatch: pytest.MonkeyPatch) -> None:
             del template["ContainerSpec"]["Secrets"]
         return template
 
-    monkeypatch.setattr(containers, "_visiting", template_of)
+    monkeypatch.setattr(containers, "_one_shot_template", template_of)
 
 
 @pytest.mark.release

@@ -50,7 +50,7 @@ def ensure(
         files_by_leaf = {}
         for leaf in leaves:
             path = directory / f"{leaf.name}.pem"
-            if renew or not _serves(path, leaf, authority):
+            if renew or not _can_be_kept(path, leaf, authority):
                 write_file(path, issuing.new_leaf(leaf, authority).as_pem())
             files_by_leaf[leaf.name] = PemFiles(directory / BUNDLE, path, path)
         return files_by_leaf
@@ -100,7 +100,7 @@ def _authority(directory: Path) -> KeyPair:
     return KeyPair(certificate, key)
 
 
-def _serves(path: Path, leaf: Leaf, authority: KeyPair) -> bool:
+def _can_be_kept(path: Path, leaf: Leaf, authority: KeyPair) -> bool:
     """Tell whether the certificate in the file can be kept.
 
     It has to come from this CA, match its key, cover the leaf's hosts, and not expire soon.

@@ -54,20 +54,20 @@ def _remove(engine: Engine, service_ids: Iterable[str]) -> None:
             engine.remove_service(service_id)
 
 
-def _lost(engine: Engine) -> dict[str, str]:
+def _lost_hosts(engine: Engine) -> dict[str, str]:
     """Return the names of the hosts that are down, by node id. Swarm does not know the state of their containers."""
     return {node.id: node.name for node in engine.nodes() if node.state == "down"}
 
 
 def _containers_left(engine: Engine, stack: str) -> int:
     """Count the stack's containers that still run, on hosts that are not down."""
-    lost = _lost(engine)
+    lost = _lost_hosts(engine)
     return sum(task.node_id not in lost for task in engine.tasks_left(stack))
 
 
 def _say_lost(engine: Engine, stack: str, say: Say) -> None:
     """Name each host that is down, and may still have containers of the stack."""
-    lost = _lost(engine)
+    lost = _lost_hosts(engine)
     for name in sorted({lost[task.node_id] for task in engine.tasks_left(stack) if task.node_id in lost}):
         say(f"{name} is down and not waited for: its containers are stopped when that host is back")
 

@@ -71,9 +71,11 @@ def differences(
         else set()
     )
     selected = [
-        change for change in _without_wiring(raw_changes or ()) if (change.key in definition_keys) == of_definitions
+        change
+        for change in _without_tls_details(raw_changes or ())
+        if (change.key in definition_keys) == of_definitions
     ]
-    lines = (line for change in selected for line in _words(change, stack, directory, content))
+    lines = (line for change in selected for line in _plan_lines(change, stack, directory, content))
     if of_definitions:
         return tuple(lines)
     edits = [] if is_fresh or service.replicas == 0 else by_hand.changes(service) or []
@@ -119,20 +121,20 @@ def changed_secrets(prepared: Prepared, service: Service) -> tuple[str, ...]:
     return tuple(sorted({_OF_TLS.get(key, key.upper()) for key in changed if key not in PUBLIC_SECRETS}))
 
 
-def _without_wiring(changed: Sequence[ServiceChange]) -> Sequence[ServiceChange]:
+def _without_tls_details(changed: Sequence[ServiceChange]) -> Sequence[ServiceChange]:
     """Drop the changes that merely follow from a change of the TLS stage or of the public certificate.
 
     The other TLS labels are dropped too, unless nothing else has changed.
     """
     if stage := [change for change in changed if change.key == TLS_STAGE]:
-        return [*stage, *(change for change in changed if not _is_wiring(change))]
+        return [*stage, *(change for change in changed if not _is_tls_detail(change))]
     others = [change for change in changed if not change.key.startswith(f"{TLS_STAGE}-")]
     if public := [change for change in changed if change.key == _PUBLIC]:
-        return [*public, *(change for change in others if not _is_public_wiring(change))]
+        return [*public, *(change for change in others if not _is_public_certificate_detail(change))]
     return others or changed
 
 
-def _is_public_wiring(change: ServiceChange) -> bool:
+def _is_public_certificate_detail(change: ServiceChange) -> bool:
     """Tell whether the change is part of adding, replacing or removing the public certificate."""
     key, *sides = change
     if key == "secrets":
@@ -140,13 +142,13 @@ def _is_public_wiring(change: ServiceChange) -> bool:
     return key.startswith(_PUBLIC_KEYS)
 
 
-def _is_wiring(change: ServiceChange) -> bool:
+def _is_tls_detail(change: ServiceChange) -> bool:
     """Tell whether the change is one that switching TLS makes."""
     key, *sides = change
     return bool(_TLS_KEYS.match(key)) or (key in _TLS_LISTS and any(_TLS_ITEMS.search(shown(side)) for side in sides))
 
 
-def _words(
+def _plan_lines(
     change: ServiceChange, stack: Mapping[str, Any], directory: Path, content: Callable[[str], bytes | None]
 ) -> Iterator[str]:
     """Yield the plan's lines for one change. There are none if it is reported in another way."""
@@ -163,8 +165,8 @@ def _words(
     elif key == f"environment.{CONFIGURATION}":
         yield "its configuration follows the members"
     elif key == "image":
-        yield str(ServiceChange(key, _short(before), _short(after)))
-    elif key == "ports" and (ports := _ports(before, after)):
+        yield str(ServiceChange(key, _short_image(before), _short_image(after)))
+    elif key == "ports" and (ports := _port_lines(before, after)):
         yield from ports
     elif key == "deploy.placement.constraints":
         yield str(ServiceChange("placement", before, after))
@@ -199,7 +201,7 @@ def _only_of_tasks(mounts: Any) -> bool:
         return False
 
 
-def _ports(before: Any, after: Any) -> list[str]:
+def _port_lines(before: Any, after: Any) -> list[str]:
     """Return a line for each port that is closed or published, or nothing if more than the ports' numbers differs."""
     try:
         old, new = ({f"{port['published']} for {port['target']}" for port in side} for side in (before, after))
@@ -209,7 +211,7 @@ def _ports(before: Any, after: Any) -> list[str]:
     return [] if old & new else [*closed, *(f"port {port}: published" for port in sorted(new - old))]
 
 
-def _short(image: Any) -> str:
+def _short_image(image: Any) -> str:
     """Return an image's reference with its digest cut to 12 characters."""
     name, marker, digest = shown(image).partition("sha256:")
     return f"{name}{marker}{digest[:12]}"

@@ -65,7 +65,7 @@ class Inside(ExitStack):
         super().__init__()
         self.engine = engine
         self.stack = stack
-        self._visits: dict[str, str] = {}  # container ids, by the service that each stands in for
+        self._one_shots: dict[str, str] = {}  # container ids, by the service that each stands in for
 
     def container(self, *services: str) -> str:
         """Return the container of the first of these services that runs on this host, or else a one-shot container."""
@@ -85,12 +85,12 @@ class Inside(ExitStack):
         if chosen is None:
             subject = "rabbitmq" if services[0] in MEMBERS else " and ".join(services)
             raise Missing(f"{subject} of stack {self.stack} is not deployed. Type:  {UP}")
-        if chosen not in self._visits or not containers.is_running(self.engine, self._visits[chosen]):
+        if chosen not in self._one_shots or not containers.is_running(self.engine, self._one_shots[chosen]):
             nodes = ",".join(f"rabbit@{name}" for name in MEMBERS if name in deployed)
             overrides = containers.Overrides(environment={MEMBERS_VARIABLE: nodes} if chosen in MEMBERS else {})
             starter = containers.one_shot(self.engine, self.stack, chosen, overrides=overrides)
-            self._visits[chosen] = self.enter_context(starter)
-        return self._visits[chosen]
+            self._one_shots[chosen] = self.enter_context(starter)
+        return self._one_shots[chosen]
 
     def run(self, service: str, argv: Sequence[str]) -> Completed:
         """Run a command in the service's container, or in a one-shot container that stands in for it."""

@@ -107,7 +107,7 @@ class SwarmPlatform:
         self.guard: Callable[[], None] = lambda: None
         services = engine.services(stack)
         members = [name for name in MEMBERS if name in self._wanted or name in services]
-        environment = {MEMBERS_VARIABLE: ",".join(map(_node, members))}
+        environment = {MEMBERS_VARIABLE: ",".join(map(_node_name, members))}
         if prepared:
             environment["RMQCLUSTER_SIZE"] = str(prepared.project.size)
         self.probe = Probe(engine, stack, self._wanted[MEMBERS[0]]["image"] if prepared else "", environment)
@@ -127,13 +127,13 @@ class SwarmPlatform:
         intent_config = specs.find_config(self._engine, f"{self._stack}_change")
         seats = tuple(self._seat(name, services.get(name), hosts) for name in MEMBERS)
         intent = Intent.from_text(specs.labels_of(intent_config).get(INTENT_LABEL, "")) if intent_config else Intent()
-        due_credentials = self._due(services, seats, intent)
+        due_credentials = self._due_credentials(services, seats, intent)
         companions = self._companions(services, due_credentials) if prepared else ()
         has_proxy = PROXY in services and services[PROXY].is_proxy
         keeps_proxy = has_proxy and all(companion.name != PROXY for companion in companions)
         return Deployment(
             seats=seats,
-            credentials=self._credentials(due_credentials),
+            credentials=self._pending_credentials(due_credentials),
             size=prepared.project.size if prepared else None,
             version=prepared.version if prepared else None,
             companions=companions,
@@ -281,7 +281,9 @@ class SwarmPlatform:
             if name not in existing:
                 self._engine.make_secret(self._stack, name, value)
 
-    def _due(self, services: Mapping[str, Service], seats: Sequence[Seat], intent: Intent) -> dict[str, str]:
+    def _due_credentials(
+        self, services: Mapping[str, Service], seats: Sequence[Seat], intent: Intent
+    ) -> dict[str, str]:
         """Return the credentials whose server is still deployed with the old value.
 
         Redis' password maps to the id of Redis' running task, because a restart would lose it. The others map to "".
@@ -293,7 +295,7 @@ class SwarmPlatform:
             if self._fingerprints.get(name, fingerprint) != fingerprint
         }
         due = {COOKIE: ""} if COOKIE in abandoned or any(COOKIE in seat.secrets for seat in seats) else {}
-        if REDIS_PASS in self._secrets(services.get(REDIS)) and any(seat.deployed for seat in seats):
+        if REDIS_PASS in self._changed_secrets(services.get(REDIS)) and any(seat.deployed for seat in seats):
             due[REDIS_PASS] = self._redis_task(services)
         login_changes = refusals.login_changes(self._prepared.stack, services) if self._prepared else []
         if login_changes == [POSTGRES_PASS] or (
@@ -302,7 +304,7 @@ class SwarmPlatform:
             due[POSTGRES_PASS] = ""
         return {name: task for name, task in due.items() if name in self._fingerprints}
 
-    def _credentials(self, due: Mapping[str, str]) -> tuple[Credential, ...]:
+    def _pending_credentials(self, due: Mapping[str, str]) -> tuple[Credential, ...]:
         """Return the due credentials that this command has not installed yet, or that Redis has lost by restarting."""
         return tuple(
             credential
@@ -314,7 +316,7 @@ class SwarmPlatform:
         """Return the id of Redis' running task, or "" if there is none."""
         return next((task.id for task in self._engine.tasks(services[REDIS].id) if task.runs), "")
 
-    def _secrets(self, service: Service | None) -> tuple[str, ...]:
+    def _changed_secrets(self, service: Service | None) -> tuple[str, ...]:
         """Return the secrets for which the service is to get a new value."""
         return changes.changed_secrets(self._prepared, service) if self._prepared and service else ()
 
@@ -322,14 +324,14 @@ class SwarmPlatform:
         """Describe one possible member. `service` is None if it is not deployed; `hosts` has names by node id."""
         wanted = name in self._wanted if self._prepared else service is not None
         if service is None:
-            return Seat(name, _node(name), wanted, version=self._last_version(name) if wanted else None)
+            return Seat(name, _node_name(name), wanted, version=self._last_version(name) if wanted else None)
         tasks = _serving_first(self._engine, service)
         newest = tasks[0] if tasks else None
         environment = dict(line.partition("=")[::2] for line in _container(service).get("Env") or ())
         size = environment.get("RMQCLUSTER_SIZE", "")
         return Seat(
             name,
-            _node(name),
+            _node_name(name),
             wanted,
             deployed=True,
             runs=newest is not None and newest.runs,
@@ -339,17 +341,17 @@ class SwarmPlatform:
             size=int(size) if size.isdecimal() else DEFAULT_SIZE,
             differences=self._differences(service),
             definitions=self._differences(service, of_definitions=True),
-            secrets=self._secrets(service),
+            secrets=self._changed_secrets(service),
             progress=_progress(tasks, hosts),
             failure=self._failure(service, tasks, hosts),
-            together=self._together(service),
+            together=self._why_restart_together(service),
             addresses=_addresses(name),
             plugins=changes.changed_plugins(self._prepared, service, self._content)
             if self._prepared
             else PluginChange(),
         )
 
-    def _together(self, service: Service) -> str:
+    def _why_restart_together(self, service: Service) -> str:
         """Return the reason why a change of TLS needs all members to restart at once, or "" if it does not."""
         return tls_stages.together(service, self._prepared.project.tls, datetime.now(UTC)) if self._prepared else ""
 
@@ -469,7 +471,7 @@ def _addresses(service: str) -> dict[str, str]:
     return {AMQP: f"{service}:{AMQP_PORTS.plain}", AMQPS: f"{service}:{AMQP_PORTS.tls}"}
 
 
-def _node(name: str) -> str:
+def _node_name(name: str) -> str:
     """Return the name of a member's RabbitMQ node."""
     return f"rabbit@{name}"
 
@@ -497,7 +499,7 @@ class Probe(ExitStack):
         self._container = ""
         self._source = ("", "")
         self._label = ""
-        self._in_turn = threading.Lock()
+        self._lock = threading.Lock()
 
     def take_over(self) -> None:
         """Remove the probe of a rollout that was killed, together with any command that still runs in it.
@@ -516,20 +518,20 @@ class Probe(ExitStack):
         `source` has the member to copy, and a text that identifies its secrets. If it changes, the container is
         replaced.
         """
-        return containers.run(self._engine, self._running(source), ["rmqcluster", *arguments], seconds)
+        return containers.run(self._engine, self._running_container(source), ["rmqcluster", *arguments], seconds)
 
     def follow(self, source: tuple[str, str], arguments: Sequence[str], content: bytes, say: Say) -> Completed:
         """Run a command of rmqcluster with `content` as its input, and pass its progress to `say` as it comes."""
-        argv = [self._engine.program(), "exec", "-i", self._running(source), "rmqcluster", *arguments]
+        argv = [self._engine.program(), "exec", "-i", self._running_container(source), "rmqcluster", *arguments]
         return programs.follow(argv, SILENCE_SECONDS, say, env=self._engine.program_environment(), content=content)
 
     def renew(self) -> None:
         """Make the next command run in a new container."""
         self._source = ("", "")
 
-    def _running(self, source: tuple[str, str]) -> str:
+    def _running_container(self, source: tuple[str, str]) -> str:
         """Return the id of the probe's container, starting a new one if necessary."""
-        with self._in_turn:
+        with self._lock:
             if source != self._source or not containers.is_running(self._engine, self._container):
                 self.close()
                 argv = ("sleep", str(LIFE_SECONDS)) if self._label else ()

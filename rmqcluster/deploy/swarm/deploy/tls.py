@@ -54,7 +54,7 @@ def settled(project: Project, engine: Engine) -> Project:
     from rmqcluster.deploy.pki.checks import check
 
     if project.variables.get(CERT) or project.variables.get(KEY):
-        required = _asked_of_given(project, services)
+        required = _leaf_for_own_certificate(project, services)
         origin = GIVEN
         files = dict.fromkeys(tls_stages.SERVERS, _given_files(project))
         trust = dict.fromkeys(files, check(files[BROKER_ROLE], required))
@@ -131,7 +131,7 @@ def _leaves(project: Project, nodes: Sequence[Node]) -> list[Leaf]:
     ]
 
 
-def _asked_of_given(project: Project, services: Mapping[str, Service]) -> Leaf:
+def _leaf_for_own_certificate(project: Project, services: Mapping[str, Service]) -> Leaf:
     """Describe what the operator's own certificate has to cover. That one certificate serves all servers.
 
     It also has to cover the members that are about to leave, because they are restarted with it too.

@@ -91,10 +91,10 @@ def _of_member(engine: Engine, stack: Stack, name: str, directory: Path) -> Vali
     local_files = {
         path: declaration["file"] for _, path, declaration in _mounted(stack, service) if declaration.get("file")
     }
-    return Validated(*(tuple(_as_here(line, local_files) for line in lines) for lines in (certain, warnings)))
+    return Validated(*(tuple(_with_local_name(line, local_files) for line in lines) for lines in (certain, warnings)))
 
 
-def _as_here(line: str, local_files: Mapping[str, str]) -> str:
+def _with_local_name(line: str, local_files: Mapping[str, str]) -> str:
     """Replace the container's path at the start of a message by the name of the file that the operator edits."""
     path = next((candidate for candidate in local_files if re.match(rf"{re.escape(candidate)}[ ,:]", line)), None)
     return str(PurePosixPath(local_files[path])) + line.removeprefix(path) if path else line

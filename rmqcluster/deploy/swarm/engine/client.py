@@ -166,7 +166,7 @@ class Engine:
         the last line is `UNFINISHED_LOG`.
         """
         joined: list[tuple[bytes, bytes]] = []
-        chunks, has_ended = self._said(service_id, lines, since)
+        chunks, has_ended = self._read_log(service_id, lines, since)
         for timestamp, text in chunks:  # a long line arrives in several chunks, which are joined here
             if joined and not joined[-1][1].endswith(b"\n"):
                 timestamp = joined[-1][0]
@@ -175,7 +175,7 @@ class Engine:
         log = [(timestamp, line) for timestamp, text in joined for line in text.decode("utf-8", "replace").splitlines()]
         return log if has_ended else [*log, (_LAST, UNFINISHED_LOG)]
 
-    def _said(self, service_id: str, lines: int | None, since: int) -> tuple[list[tuple[bytes, bytes]], bool]:
+    def _read_log(self, service_id: str, lines: int | None, since: int) -> tuple[list[tuple[bytes, bytes]], bool]:
         """Read the log for at most LOG_SECONDS. Return its chunks with their timestamps, and whether that was all.
 
         A thread does the reading, because the engine never ends its answer while a task waits for a lost host.
@@ -207,7 +207,7 @@ class Engine:
         if not has_ended and not chunks:
             raise EngineUnavailable(f"no host delivered it within {LOG_SECONDS:g} s. Is one down? (docker node ls)")
         # The engine sends the last lines of each task in turn, so they have to be merged by time and cut again.
-        by_time = sorted(map(_timed, chunks), key=lambda timed_chunk: timed_chunk[0])
+        by_time = sorted(map(_split_timestamp, chunks), key=lambda timed_chunk: timed_chunk[0])
         return by_time[-(lines or len(chunks)) :], has_ended
 
     def follow(self, service_id: str, after: bytes, since: int = 0) -> Iterator[tuple[bytes, str]]:
@@ -219,7 +219,7 @@ class Engine:
             chunks = self.api.service_logs(
                 service_id, stdout=True, stderr=True, tail=FOLLOW_LINES, since=since, follow=True, timestamps=True
             )
-            for timestamp, text in map(_timed, chunks):
+            for timestamp, text in map(_split_timestamp, chunks):
                 if timestamp > after:
                     yield from ((timestamp, line) for line in text.decode("utf-8", "replace").splitlines())
 
@@ -387,7 +387,7 @@ def _is_socket_denied(error: BaseException | None) -> bool:
     return False
 
 
-def _timed(chunk: bytes) -> tuple[bytes, bytes]:
+def _split_timestamp(chunk: bytes) -> tuple[bytes, bytes]:
     """Split a chunk of a log into its timestamp and its text.
 
     The engine's own messages have no timestamp, and get one that sorts last.

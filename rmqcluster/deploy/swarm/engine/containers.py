@@ -82,7 +82,7 @@ def run(
         exec_id = str(engine.api.exec_create(container, list(argv), environment=variables)["Id"])
         with _stream(engine, exec_id) as stream:
             frames = _read(stream, f"`{argv[0]}` in container {container[:12]}", seconds or COMMAND_SECONDS)
-    return Completed(_exit_code(engine, exec_id, argv[0]), *_apart(frames))
+    return Completed(_exit_code(engine, exec_id, argv[0]), *_split_output(frames))
 
 
 @contextmanager
@@ -113,7 +113,7 @@ def _read(stream: Any, description: str, seconds: float) -> bytes:
     raise EngineUnavailable(message)
 
 
-def _apart(frames: bytes) -> tuple[bytes, bytes]:
+def _split_output(frames: bytes) -> tuple[bytes, bytes]:
     """Split Docker's multiplexed stream into standard output and standard error.
 
     Each frame has the stream's number, three zero bytes, the length, and then the data. See "attach to a container" in
@@ -189,12 +189,14 @@ def one_shot(
         effective = replace(
             effective, environment={**effective.environment, **cookie_variable}, secrets=(*effective.secrets, *cookies)
         )
-    template = _visiting(spec, argv, own_node, effective)
+    template = _one_shot_template(spec, argv, own_node, effective)
     if effective.secrets:
         extra_secrets = [docker.types.SecretReference(secret_ids[name], name) for name in effective.secrets]
         template["ContainerSpec"]["Secrets"] = [*(template["ContainerSpec"].get("Secrets") or ()), *extra_secrets]
-    with _service(engine, stack, effective.stands_for or service, template, single_replica, endpoint) as service_id:
-        yield _started(engine, service_id, service).container
+    with _temporary_service(
+        engine, stack, effective.stands_for or service, template, single_replica, endpoint
+    ) as service_id:
+        yield _await_started(engine, service_id, service).container
 
 
 def versions(secret: str, secrets: Collection[str]) -> list[str]:
@@ -218,7 +220,7 @@ def _cookies(spec: Mapping[str, Any], secrets: Collection[str]) -> list[str]:
 
 
 @contextmanager
-def _service(
+def _temporary_service(
     engine: Engine, stack: str, stands_for: str, template: Mapping[str, Any], mode: Any, endpoint: Any
 ) -> Iterator[str]:
     """Create a temporary service for a one-shot container or a job, yield its id, and remove it afterwards."""
@@ -251,7 +253,7 @@ def on_hosts(
             "Env": [host_job.NODE_VARIABLE + "={{.Node.ID}}"],
         }
         with _job(engine, stack, image, guarded_argv, constraints, access) as job:
-            return _ended(engine, job, nodes, seconds)
+            return _await_ended(engine, job, nodes, seconds)
 
     pending_nodes = {node.id for node in engine.nodes() if node.is_ready and (not only or node.id in only)}
     placement = [f"node.id == {node}" for node in only]
@@ -286,7 +288,7 @@ def last_line_of_job(
     `access` adds mounts and secrets to the container's specification. Raises EngineUnavailable if the command fails.
     """
     with _job(engine, stack, image, argv, [f"node.id == {node}"], access) as job:
-        task = _ended(engine, job, {node}, START_SECONDS).get(node)
+        task = _await_ended(engine, job, {node}, START_SECONDS).get(node)
         if task is None or task.state != "complete":
             raise EngineUnavailable(task.words if task else "no answer")
         return "".join(Retry(CODE_SECONDS, POLL_SECONDS).until(lambda: engine.logs(job, 1)))
@@ -309,10 +311,10 @@ def _job(
         "Placement": {"Constraints": list(constraints)},
         "LogDriver": {"Name": READABLE_LOG["type"]},
     }
-    return _service(engine, stack, ALL_HOSTS, template, docker.types.ServiceMode("global"), {})
+    return _temporary_service(engine, stack, ALL_HOSTS, template, docker.types.ServiceMode("global"), {})
 
 
-def _visiting(spec: Mapping[str, Any], argv: Sequence[str], node: str, overrides: Overrides) -> dict[str, Any]:
+def _one_shot_template(spec: Mapping[str, Any], argv: Sequence[str], node: str, overrides: Overrides) -> dict[str, Any]:
     """Derive the task template of a one-shot container on `node` from the task template of a service."""
     container = dict(spec["ContainerSpec"])
     if overrides.image:
@@ -322,7 +324,7 @@ def _visiting(spec: Mapping[str, Any], argv: Sequence[str], node: str, overrides
         container["Env"] = [*kept, *(f"{name}={value}" for name, value in overrides.environment.items())]
     for name in ("Hostname", "Healthcheck", "StopSignal", "StopGracePeriod"):
         container.pop(name, None)
-    mounts = [_in_memory(mount) for mount in container.get("Mounts") or ()]
+    mounts = [_as_tmpfs(mount) for mount in container.get("Mounts") or ()]
     argv = list(argv) or ["sleep", str(LIFE_SECONDS)]
     container |= {"Command": argv[:1], "Args": argv[1:], "Mounts": mounts, "Healthcheck": {"Test": ["NONE"]}}
     return {
@@ -334,7 +336,7 @@ def _visiting(spec: Mapping[str, Any], argv: Sequence[str], node: str, overrides
     }
 
 
-def _in_memory(mount: Mapping[str, Any]) -> dict[str, Any]:
+def _as_tmpfs(mount: Mapping[str, Any]) -> dict[str, Any]:
     """Return an empty tmpfs mount to take the place of this mount.
 
     One that was a tmpfs already has to be writable, so it gets an explicit mode: the default depends on runc's version.
@@ -343,7 +345,7 @@ def _in_memory(mount: Mapping[str, Any]) -> dict[str, Any]:
     return {"Type": "tmpfs", "Target": mount["Target"], **options}
 
 
-def _started(engine: Engine, service_id: str, stands_for: str) -> SwarmTask:
+def _await_started(engine: Engine, service_id: str, stands_for: str) -> SwarmTask:
     """Wait until a one-shot service's task runs, and return it. Raises EngineUnavailable if it does not start."""
     task = Retry(START_SECONDS, POLL_SECONDS).until(
         lambda: next((task for task in engine.tasks(service_id) if task.runs or task.is_over), None)
@@ -357,7 +359,7 @@ def _started(engine: Engine, service_id: str, stands_for: str) -> SwarmTask:
     return task
 
 
-def _ended(engine: Engine, service_id: str, nodes: set[str], seconds: float) -> dict[str, SwarmTask]:
+def _await_ended(engine: Engine, service_id: str, nodes: set[str], seconds: float) -> dict[str, SwarmTask]:
     """Wait up to `seconds` for a job to end on all these nodes, and return the tasks that have ended, by node id."""
 
     def ended_tasks() -> dict[str, SwarmTask]:

@@ -58,7 +58,7 @@ class _Watch:
         self._stack = stack
         self._names = names
         self._say = say
-        self._old = old_tasks
+        self._old_tasks = old_tasks
         self._hosts = {node.id: node.name for node in engine.nodes()}
         self._reported: dict[str, str] = {}  # the last state that was printed, by service
         self._failed_before: dict[str, set[str]] = {}  # by service: tasks that had ended before the first poll
@@ -70,7 +70,7 @@ class _Watch:
             services = self._engine.services(self._stack)
             return [name for name in self._names if not self._runs(name, services.get(name))]
         except EngineUnavailable as error:  # Swarm's managers may be electing; the deadline still applies
-            self._tell("Swarm", str(error))
+            self._report("Swarm", str(error))
             return list(self._names)
 
     def trouble(self, name: str, seconds: float) -> str:
@@ -93,11 +93,11 @@ class _Watch:
         if service is not None and service.is_proxy:
             return self._runs_everywhere(service, tasks)
         newest = tasks[0] if tasks else None
-        self._tell(name, in_words(newest, self._hosts))
+        self._report(name, in_words(newest, self._hosts))
         failed = self._new_failures(name, tasks)
-        if service is not None and newest is not None and newest.runs and newest.id != self._old.get(name):
-            is_steady = self._stay_up(service, [newest], tasks)
-            return is_steady and not (name in self._old and _may_have_old_leader(service))
+        if service is not None and newest is not None and newest.runs and newest.id != self._old_tasks.get(name):
+            is_steady = self._have_stayed_up(service, [newest], tasks)
+            return is_steady and not (name in self._old_tasks and _may_have_old_leader(service))
         if service is not None and (len(failed) >= FAILURES_MAX or service.update == "paused"):
             task = failed[0] if failed else newest
             raise NotRunning(explain(self._engine, self._stack, service, task, self._hosts))
@@ -107,14 +107,16 @@ class _Watch:
         """Do what `_runs` does for the proxy, which is a global service and has to run on every ready host."""
         current = on_ready_hosts(tasks, self._engine.nodes())
         not_running = [task for task in current if not task.runs]
-        self._tell(service.name, f"running on {len(current) - len(not_running)} of {len(current)} hosts")
+        self._report(service.name, f"running on {len(current) - len(not_running)} of {len(current)} hosts")
         failed = self._new_failures(service.name, tasks)
         if len(failed) >= FAILURES_MAX or service.update == "paused":
             # Search all tasks: the one that paused the update may have failed before the first poll.
             cause = next((task for task in tasks if _has_ended_unasked(task)), tasks[0] if tasks else None)
             raise NotRunning(explain(self._engine, self._stack, service, cause, self._hosts))
-        is_outdated = service.update == "updating" or any(task.id == self._old.get(service.name) for task in current)
-        return bool(current) and not not_running and not is_outdated and self._stay_up(service, current, tasks)
+        is_outdated = service.update == "updating" or any(
+            task.id == self._old_tasks.get(service.name) for task in current
+        )
+        return bool(current) and not not_running and not is_outdated and self._have_stayed_up(service, current, tasks)
 
     def _new_failures(self, name: str, tasks: Sequence[SwarmTask]) -> list[SwarmTask]:
         """Return the tasks that have ended by themselves since the service was first polled."""
@@ -122,7 +124,7 @@ class _Watch:
         earlier_ids = self._failed_before.setdefault(name, {task.id for task in ended})
         return [task for task in ended if task.id not in earlier_ids]
 
-    def _stay_up(self, service: Service, running: Sequence[SwarmTask], tasks: Sequence[SwarmTask]) -> bool:
+    def _have_stayed_up(self, service: Service, running: Sequence[SwarmTask], tasks: Sequence[SwarmTask]) -> bool:
         """Tell whether the `running` tasks have been up for long enough to count as started.
 
         Without a health check, Swarm reports a task as running as soon as its container starts.
@@ -135,7 +137,7 @@ class _Watch:
                 self._running_since[task.id] = time.monotonic() - age_seconds
         return all(time.monotonic() - self._running_since[task.id] >= STEADY_SECONDS for task in running)
 
-    def _tell(self, name: str, state: str) -> None:
+    def _report(self, name: str, state: str) -> None:
         """Print a service's state, if it differs from the one printed last."""
         if self._reported.get(name) != state:
             self._say(f"  {name:<10} {state}")

@@ -56,7 +56,7 @@ def alone(engine: Engine, stack: str, what: str, say: Say) -> Iterator[Callable[
         with repeating(RENEW_SECONDS, renew):
             yield renew
     finally:
-        _give_back(engine, config_id, say)
+        _release(engine, config_id, say)
 
 
 def _take(engine: Engine, stack: str, claimant: str, say: Say, *, may_take_over: bool = True) -> str:
@@ -101,7 +101,7 @@ def _is_abandoned(engine: Engine, config: Mapping[str, Any], holder: str, say: S
     return not Retry(ABANDONED_SECONDS, POLL_SECONDS).until(is_renewed)
 
 
-def _give_back(engine: Engine, config_id: str, say: Say) -> None:
+def _release(engine: Engine, config_id: str, say: Say) -> None:
     """Release the lock, or print a note if that fails. It retries, as Swarm's managers may be electing a leader."""
     try:
         Retry(GIVE_BACK_SECONDS, POLL_SECONDS, (EngineUnavailable,)).call(lambda: engine.remove_configs([config_id]))

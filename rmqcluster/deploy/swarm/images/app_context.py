@@ -91,7 +91,7 @@ def gather(project: Project, say: Say) -> AppSources:
     """Select the user's code and read its requirements, printing what is left out. Raises ConfigurationError."""
     code_directory = source(project)
     modules = project.variables.get(APP, "").replace(",", " ").split()
-    excluded = [*_of_stack(project), *_private(code_directory)]
+    excluded = [*_stack_files(project), *_private(code_directory)]
     selected = app_code.select(code_directory, modules, excluded)
     if env_file := project.variables.get(ENV_FILE):
         app_env.check_left_out(project.directory / env_file, code_directory, selected.files)
@@ -110,7 +110,7 @@ def gather(project: Project, say: Say) -> AppSources:
     return AppSources(code, lines, pyproject, partial(_requirements, code_directory, files))
 
 
-def _of_stack(project: Project) -> Iterator[Path]:
+def _stack_files(project: Project) -> Iterator[Path]:
     """Yield the stack's own files and secrets, which must stay out of the image.
 
     The stack's directory may be the code's directory, or inside it.

@@ -111,7 +111,7 @@ def service_labels(engine: Engine, stack: Stack) -> dict[str, dict[str, str]]:
 
 def deployed(engine: Engine, stack: str, service: Service) -> ImageFacts | None:
     """Return the facts about the image that a service has now, or None if they cannot be found out on this host."""
-    if stored := _stored(service):
+    if stored := _facts_in_label(service):
         return stored
     if "sha256:" in service.image:
         return inspect(engine, service.image)
@@ -214,7 +214,7 @@ def _as_run(image: ImageFacts, user: object, environment: Mapping[str, str]) -> 
     )
 
 
-def _stored(service: Service) -> ImageFacts | None:
+def _facts_in_label(service: Service) -> ImageFacts | None:
     """Return the facts in the service's label, or None if they are missing, unreadable or about another image."""
     try:
         record = parse_json(service.labels.get(FACTS_LABEL, ""))

@@ -176,11 +176,11 @@ def _postgres(service: dict[str, Any], stage: TlsStage, cert: str) -> None:
         *_arguments(POSTGRES_ROLE, service),
         *(argument for setting in settings for argument in ("-c", setting)),
     ]
-    entrypoint = _words(service.get("entrypoint")) or ["docker-entrypoint.sh"]
+    entrypoint = _as_list(service.get("entrypoint")) or ["docker-entrypoint.sh"]
     service["entrypoint"] = ["/bin/sh", "-c", " && ".join([*steps, 'exec "$@"']), "tls", *entrypoint]
 
 
-def _words(command: str | list[str] | None) -> list[str]:
+def _as_list(command: str | list[str] | None) -> list[str]:
     """Return a `command` or `entrypoint` as a list of arguments."""
     return shlex.split(command) if isinstance(command, str) else list(command or ())
 
@@ -190,8 +190,8 @@ def _arguments(name: str, service: Mapping[str, Any]) -> list[str]:
 
     Raises ConfigurationError if it has none, or if it runs through `sh -c`, which would swallow the options.
     """
-    command = _words(service.get("command"))
-    command_line = [*_words(service.get("entrypoint")), *command]
+    command = _as_list(service.get("command"))
+    command_line = [*_as_list(service.get("entrypoint")), *command]
     if not command or (command_line[0].endswith("sh") and command_line[1:2] in (["-c"], ["-ec"])):
         raise ConfigurationError(
             f"services.{name}: TLS adds options to its command, so that has to be the server's own, without sh -c. "

@@ -52,21 +52,21 @@ def wire(wired: Wiring) -> None:
     for name, service in wired.stack["services"].items():
         if role(service) not in _DATA:
             continue
-        is_postgres = _words(service, "command")[:1] == ["postgres"]
-        entrypoint = _words(service, "entrypoint") or (["docker-entrypoint.sh"] if is_postgres else [])
+        is_postgres = _as_list(service, "command")[:1] == ["postgres"]
+        entrypoint = _as_list(service, "entrypoint") or (["docker-entrypoint.sh"] if is_postgres else [])
         volume = _volume(service)
         # Unless the entrypoint is a shell or a shell script, the image may have no shell to run ours.
         if volume is None or not entrypoint or not entrypoint[0].endswith("sh"):
             wired.warnings.append(
                 f"compose.yml: services.{name}: its data is not locked against a second server. That needs a shell "
-                f"script as its entrypoint, and a volume that holds {_data(service)}"
+                f"script as its entrypoint, and a volume that holds {_data_directory(service)}"
             )
             continue
         script = _LOCK + (_SHARED_MEMORY if is_postgres else "") + 'exec "$@"'
         service["entrypoint"] = ["/bin/sh", "-c", script, NAME, volume, str(WAIT_SECONDS), *entrypoint]
 
 
-def _data(service: Mapping[str, Any]) -> PurePosixPath:
+def _data_directory(service: Mapping[str, Any]) -> PurePosixPath:
     """Return the directory in which the server keeps its data."""
     return PurePosixPath(str(service["environment"].get("PGDATA") or _DATA[role(service)]))
 
@@ -74,10 +74,10 @@ def _data(service: Mapping[str, Any]) -> PurePosixPath:
 def _volume(service: Mapping[str, Any]) -> str | None:
     """Return the mount point of the volume that holds the server's data, or None if there is no such volume."""
     targets = [str(mount["target"]) for mount in service.get("volumes", ()) if mount.get("source")]
-    return max(filter(_data(service).is_relative_to, targets), key=len, default=None)
+    return max(filter(_data_directory(service).is_relative_to, targets), key=len, default=None)
 
 
-def _words(service: Mapping[str, Any], key: str) -> list[str]:
+def _as_list(service: Mapping[str, Any], key: str) -> list[str]:
     """Return the service's `command` or `entrypoint` as a list of arguments."""
     command = service.get(key) or ()
     return shlex.split(command) if isinstance(command, str) else list(command)

@@ -72,11 +72,11 @@ class Wiring:
             if account.vhost and account.vhost.name in names:
                 account_settings[account.vhost.name] = self.variables[account.vhost.name]
             self.used |= {*account_settings, account.password.name}
-            for service in self._of(BROKER_ROLE):
+            for service in self._with_role(BROKER_ROLE):
                 service["environment"] = account_settings | service["environment"]
                 self._mount(service, account.password.name)
         if needs_token:
-            for service in self._of(BROKER_ROLE):
+            for service in self._with_role(BROKER_ROLE):
                 self._mount(service, table.HTTP_TOKEN.name)
 
     def settings(self, size: int) -> None:
@@ -91,11 +91,11 @@ class Wiring:
             for setting in (row for row in settings if role(service) in row.services):
                 self._pass_on(service, setting)
         # Check the variables behind each worker's number of slots, so that an error can name them.
-        for service in self._of("worker"):
+        for service in self._with_role("worker"):
             slots = service["environment"].get(table.WORKER_SLOTS.name)
             for name in slots.variables if isinstance(slots, Filled) else ():
                 given(self.variables, name, table.WORKER_SLOTS.parse)
-        for service in self._of(BROKER_ROLE):
+        for service in self._with_role(BROKER_ROLE):
             if str(service["environment"].get(table.SIZE.name) or size) != str(size):
                 self.warnings.append(f"compose.yml: {table.SIZE.name} is not used there; set it in .env (now {size})")
             service["environment"][table.SIZE.name] = str(size)
@@ -134,13 +134,13 @@ class Wiring:
             raise ConfigurationError(f"{name}: {printable(str(file))} cannot be read. Correct the path in .env")
         self.stack["secrets"][NOTIFY_CA_KEY] = {"file": str(file)}
         self.used.add(name)
-        for service in self._of(BROKER_ROLE):
+        for service in self._with_role(BROKER_ROLE):
             service["secrets"] = [*service.get("secrets", ()), NOTIFY_CA_KEY]
             service["environment"][name] = f"/run/secrets/{NOTIFY_CA_KEY}"
 
     def redis(self) -> None:
         """Point the members to their Redis. If the variables name an external one, remove the stack's own."""
-        address = self._elsewhere(REDIS_ROLE, table.REDIS_URL, table.REDIS_HOST)
+        address = self._external_address(REDIS_ROLE, table.REDIS_URL, table.REDIS_HOST)
         if address is None:
             return self._own_redis()
         self._remove(REDIS_ROLE)
@@ -149,7 +149,7 @@ class Wiring:
         settings: list[Setting[Any]] = [] if is_url else [table.REDIS_HOST, table.REDIS_PORT, table.REDIS_TLS]
         # The separate variables for user and password apply only where the URL does not have them.
         settings += [] if login.partition(":")[0] else [table.REDIS_USER]
-        for service in self._of(BROKER_ROLE):
+        for service in self._with_role(BROKER_ROLE):
             self._unset(service, "REDIS_HOST", "REDIS_PORT", "REDIS_USER", "REDIS_PASS_FILE", "REDIS_URL_FILE")
             self._set(service, settings)
             if is_url:
@@ -161,7 +161,7 @@ class Wiring:
     def _own_redis(self) -> None:
         """Set the user with which members log in to the stack's own Redis, or warn if the stack has none."""
         redis = self.stack["services"].get(REDIS_ROLE)
-        for service in self._of(BROKER_ROLE):
+        for service in self._with_role(BROKER_ROLE):
             environment = service["environment"]
             if (
                 environment.keys() & {"REDIS_URL", "REDIS_URL_FILE"}
@@ -178,7 +178,7 @@ class Wiring:
 
         The stack's own is removed if the variables name an external one, or if it is not wanted.
         """
-        address = self._elsewhere(POSTGRES_ROLE, table.DATABASE_URL, table.POSTGRES_HOST)
+        address = self._external_address(POSTGRES_ROLE, table.DATABASE_URL, table.POSTGRES_HOST)
         if address is not None or not is_wanted:
             self._remove(POSTGRES_ROLE)
         services = self.stack["services"]
@@ -186,7 +186,7 @@ class Wiring:
         if address is None and POSTGRES_ROLE in services:
             services[POSTGRES_ROLE] = with_login_in_health_check(services[POSTGRES_ROLE])
             return
-        for service in (*self._of(BROKER_ROLE), *self._of("scheduler")):
+        for service in (*self._with_role(BROKER_ROLE), *self._with_role("scheduler")):
             if address is None and service["environment"].get("POSTGRES_HOST") != POSTGRES_ROLE:
                 continue  # the stack file itself names another PostgreSQL
             self._unset(service, "POSTGRES_HOST", "POSTGRES_PORT")
@@ -210,7 +210,7 @@ class Wiring:
 
         A service of the user's own may mount that password too, as the secret `postgres_app_pass`.
         """
-        for service in self._of("scheduler") if self.variables.get(APP_PASS) else ():
+        for service in self._with_role("scheduler") if self.variables.get(APP_PASS) else ():
             self._mount(service, APP_PASS, table.POSTGRES_APP_PASSWORD.name)
             self._set(service, [table.POSTGRES_APP_USER])
 
@@ -245,7 +245,7 @@ class Wiring:
             del self.secrets[key], self.stack["secrets"][key]
         self.used |= set(self.secrets.values())
 
-    def _elsewhere(self, service: str, url: Setting[str], host: Setting[str]) -> Setting[str] | None:
+    def _external_address(self, service: str, url: Setting[str], host: Setting[str]) -> Setting[str] | None:
         """Return the setting (`url` or `host`) that names a server outside the stack, or None if neither does.
 
         A loopback address, or the name of the stack's own `service`, does not count: older `.env` files name our own
@@ -265,7 +265,7 @@ class Wiring:
         is_ours = is_ours and role(self.stack["services"].get(service, {})) == service
         return None if is_loopback or is_ours or (setting is host and text == host.default) else setting
 
-    def _of(self, wanted_role: str) -> list[dict[str, Any]]:
+    def _with_role(self, wanted_role: str) -> list[dict[str, Any]]:
         """Return the services that have this role."""
         return [service for service in self.stack["services"].values() if role(service) == wanted_role]
 

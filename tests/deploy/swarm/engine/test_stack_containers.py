@@ -23,7 +23,7 @@ HERE = "rabbitmq1 on this host"
 
 
 def visiting(*argv: str) -> dict[str, Any]:
-    return containers._visiting(SPEC, argv, "id-manager2", containers.Overrides())
+    return containers._one_shot_template(SPEC, argv, "id-manager2", containers.Overrides())
 
 
 def test_a_visitor_has_no_data_and_no_name() -> None:
