@@ -1,4 +1,7 @@
-"""A broker's definitions, by its management API and as an administrator: this needs no local broker."""
+"""Reads and imports a broker's definitions through its management API, logged in as the administrator.
+
+Backups and migrations use it. Unlike `rabbitmqctl`, it needs no broker on this machine.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -15,15 +18,19 @@ from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed, C
 
 NODES_SECONDS = 20.0
 REPLY_SECONDS = 120.0
-ROW_REFUSED = 400  # any other status of an import is a failure of the broker
+ROW_REFUSED = 400  # HTTP status of a refused import; any other error status means that the broker has failed
 _EXCHANGES = "/api/exchanges?disable_stats=true&columns=vhost,name,type,durable,auto_delete,internal,arguments"
-# RabbitMQ limits a request's size, and closes a connection that is idle for 60 s.
+# Definitions are imported in batches, because RabbitMQ limits the size of a request and closes a connection that
+# is idle for 60 s.
 _ROWS_AT_ONCE = {"vhosts": 5, "queues": 25}
 _OTHER_ROWS_AT_ONCE = 200
 
 
 def as_administrator(settings: Settings, address: str, purpose: str) -> ManagementClient:
-    """Raises ConfigurationError, which names the `purpose`."""
+    """Return a client for the management API at `address` that logs in as the administrator.
+
+    Raises ConfigurationError if none is configured. Its message says "only an administrator may `purpose`".
+    """
     logins = administrator_logins(settings)
     if not logins:
         raise ConfigurationError(
@@ -36,7 +43,12 @@ def as_administrator(settings: Settings, address: str, purpose: str) -> Manageme
 
 @contextmanager
 def explained(address: str, refusal: str = "", only: int | None = None) -> Iterator[None]:
-    """Turns a denied login into advice and, given a `refusal`, any other status (or `only` one) into CommandFailed."""
+    """Turn the HTTP errors of a block into errors that an operator can act on.
+
+    A denied login becomes BrokerRefused. If `refusal` is given, any other status becomes CommandFailed, whose message
+    begins with it. If `only` is given too, just that status does, and the others become BrokerUnavailable. ApiClosed,
+    which already names the setting that closes the API, is passed on.
+    """
     try:
         yield
     except ApiClosed:
@@ -56,7 +68,10 @@ def explained(address: str, refusal: str = "", only: int | None = None) -> Itera
 
 
 class AdminApi:
-    """Of the broker at "host:port". Methods raise BrokerUnavailable, and CommandFailed for what RabbitMQ refuses."""
+    """The management API of the broker at "host:port".
+
+    Methods raise BrokerUnavailable, and CommandFailed if RabbitMQ refuses a change.
+    """
 
     def __init__(self, settings: Settings, address: str) -> None:
         client = as_administrator(settings, address, "read and write definitions")
@@ -64,63 +79,68 @@ class AdminApi:
         self._address = address
 
     def nodes(self) -> dict[str, bool]:
-        """The members, and whether this broker sees each running."""
+        """Map each member to whether this broker sees it running."""
         rows = self._rows("/api/nodes?disable_stats=true&columns=name,running", NODES_SECONDS)
         return {str(row.get("name")): row.get("running") is True for row in rows}
 
     def plugins(self) -> list[str] | None:
-        """Those that every member has; None if statistics are off or not there yet.
+        """Return the plugins that every member has, or None if statistics are off or not there yet.
 
-        For some seconds after a boot, the applications lack plugins that are enabled and run.
+        A node's applications and its enabled plugins both count: for some seconds after a boot, the list of
+        applications lacks plugins that already run.
         """
         rows = self._rows("/api/nodes?columns=name,applications,enabled_plugins")
-        known = [
-            {*(one["name"] for one in row["applications"]), *row.get("enabled_plugins", ())}
+        plugins_per_node = [
+            {*(application["name"] for application in row["applications"]), *row.get("enabled_plugins", ())}
             for row in rows
             if row.get("applications")
         ]
-        return sorted(set.intersection(*known)) if known else None
+        return sorted(set.intersection(*plugins_per_node)) if plugins_per_node else None
 
     def enabled_plugins(self) -> list[str]:
-        """Those that some member's enabled_plugins names; none if statistics are off or not there yet."""
+        """Return the plugins in any member's `enabled_plugins`, or [] if statistics are off or not there yet."""
         rows = self._rows("/api/nodes?columns=name,enabled_plugins")
         return sorted({str(plugin) for row in rows for plugin in row.get("enabled_plugins") or ()})
 
     def exchange_types(self) -> list[str] | None:
-        """Those that this broker has; None if it does not say."""
+        """Return the exchange types that this broker supports, or None if it does not list them."""
         overview = self._get("/api/overview?disable_stats=true")
         types = overview.get("exchange_types") if isinstance(overview, dict) else None
         return [str(row.get("name")) for row in types if isinstance(row, dict)] if isinstance(types, list) else None
 
     def queues(self) -> list[dict[str, Any]]:
-        """Type and replicas of each. Without statistics, these come from the metadata and are never late."""
+        """Return each queue with its type and the members that hold its replicas.
+
+        It asks for no statistics, so the answer comes from the metadata store and is never out of date.
+        """
         rows = self._rows("/api/queues?disable_stats=true&columns=vhost,name,type,members")
         return [{**row, "members": row.get("members") or []} for row in rows if row.get("type")]
 
     def message_counts(self) -> dict[tuple[str, str], int]:
-        """By virtual host and name, of the queues that have reported theirs."""
+        """Map (vhost, queue) to its number of messages. Queues that have not reported a count are left out."""
         rows = self._rows("/api/queues?disable_stats=true&enable_queue_totals=true&columns=vhost,name,messages")
         return {(row["vhost"], row["name"]): row["messages"] for row in rows if isinstance(row.get("messages"), int)}
 
     def definitions(self) -> dict[str, Any]:
-        """The export, with what RabbitMQ leaves out of it."""
+        """Export the definitions, including the exchanges and global parameters that RabbitMQ's export omits."""
         export = self._get("/api/definitions")
         listings = self._rows(_EXCHANGES), self._rows("/api/global-parameters")
         try:
             return completed(export, *listings)
         except (AttributeError, TypeError) as error:
-            words = f"the broker at {self._address} reported its definitions in an unknown form"
-            raise BrokerUnavailable(words) from error
+            message = f"the broker at {self._address} reported its definitions in an unknown form"
+            raise BrokerUnavailable(message) from error
 
     def declare(self, definitions: Mapping[str, Sequence[Mapping[str, Any]]]) -> None:
-        """Import them in the given order of sections. May be repeated."""
+        """Import the definitions in batches, in the order of their sections. It is safe to repeat."""
         for section, rows in definitions.items():
-            step, what = _ROWS_AT_ONCE.get(section, _OTHER_ROWS_AT_ONCE), f"the {section.replace('_', ' ')}"
-            for start in range(0, len(rows), step):
-                self._import({section: rows[start : start + step]}, what)
+            batch_size = _ROWS_AT_ONCE.get(section, _OTHER_ROWS_AT_ONCE)
+            subject = f"the {section.replace('_', ' ')}"
+            for start in range(0, len(rows), batch_size):
+                self._import({section: rows[start : start + batch_size]}, subject)
 
     def add_replica(self, vhost: str, queue: str, node: str) -> None:
-        """Of a quorum queue; from RabbitMQ 3.13 on."""
+        """Add a replica of a quorum queue on `node`. This needs RabbitMQ 3.13 or later."""
         path = api_path("queues", "quorum", vhost, queue, "replicas", "add")
         self._post(path, {"node": node}, f"a replica of {printable(queue, 80)} on {node}")
 
@@ -131,9 +151,10 @@ class AdminApi:
         with explained(self._address):
             return replace(self._client, seconds=seconds).get(path)
 
-    def _import(self, definitions: Mapping[str, Sequence[Mapping[str, Any]]], what: str) -> None:
-        self._post("/api/definitions", definitions, what, ROW_REFUSED)
+    def _import(self, definitions: Mapping[str, Sequence[Mapping[str, Any]]], subject: str) -> None:
+        self._post("/api/definitions", definitions, subject, ROW_REFUSED)
 
-    def _post(self, path: str, document: object, what: str, only: int | None = None) -> None:
-        with explained(self._address, f"RabbitMQ refused {what}", only):
+    def _post(self, path: str, document: object, subject: str, only: int | None = None) -> None:
+        """Send a POST. `subject` says in an error what RabbitMQ refused; see `explained` for `only`."""
+        with explained(self._address, f"RabbitMQ refused {subject}", only):
             self._client.send("POST", path, document)

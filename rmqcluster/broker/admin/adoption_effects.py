@@ -1,4 +1,8 @@
-"""What an adoption would do to the queues and exchanges that a cluster has, and what is not known about them. Pure."""
+"""Works out what an adoption would do to a cluster's existing queues and exchanges, and what is unknown about them.
+
+An adoption takes over a RabbitMQ cluster that rmqcluster did not found: its members are restarted under supervisors,
+and our definitions are imported. `adoption_plan` adds these effects to its plan. The functions do no I/O.
+"""
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator
@@ -11,10 +15,14 @@ from rmqcluster.broker.definitions.rows import essence, label
 from rmqcluster.broker.node.existing import ExistingCluster
 from rmqcluster.cluster.core.upkeep import listed
 
-CHECK, CHANGE, REFUSE = "check", "change", "refuse"
+CHECK = "check"  # it needs the operator's attention
+CHANGE = "change"  # the adoption changes it
+REFUSE = "refuse"  # it prevents the adoption
 
 
 class AdoptionEffect(NamedTuple):
+    """One line of the plan: the kind of object, CHECK, CHANGE or REFUSE, the object's name, and an explanation."""
+
     section: str
     action: str
     name: str
@@ -22,14 +30,18 @@ class AdoptionEffect(NamedTuple):
 
 
 def of_plugins(cluster: ExistingCluster, intended: Collection[str]) -> Iterator[AdoptionEffect]:
-    """`intended` are the plugins that converted members have."""
+    """Yield warnings about unknown plugins, and about the exchanges and parameters that depend on a plugin.
+
+    `intended` are the plugins that the members will have once they run under rmqcluster.
+    """
     enabled = {plugin for node in cluster.nodes.values() for plugin in node.plugins}
     for plugin in unknown_plugins(enabled.intersection(intended)):
         detail = "is unknown to rmqcluster: what it stores may not survive a restart, and is in no backup"
         yield AdoptionEffect("plugins", CHECK, plugin, detail)
     for section, field in (("exchanges", "type"), ("parameters", "component")):
         for row in cluster.definitions.get(section, ()):
-            feature, name = str(row.get(field)), label(section, row)
+            feature = str(row.get(field))
+            name = label(section, row)
             if (needed := lacking_plugin(feature, intended)) and not lacking_plugin(feature, enabled):
                 yield AdoptionEffect(section, CHECK, name, f"stops working without {needed} in enabled_plugins")
             elif section == "exchanges" and feature == DELAYED:
@@ -40,6 +52,7 @@ def of_plugins(cluster: ExistingCluster, intended: Collection[str]) -> Iterator[
 
 
 def of_import(cluster: ExistingCluster, wanted: Sections) -> Iterator[AdoptionEffect]:
+    """Yield the effects that importing the `wanted` definitions would have on the existing queues and exchanges."""
     yield from _of_policies(cluster, wanted)
     yield from _of_default_types(cluster, wanted)
     yield from _of_bindings(cluster.definitions, wanted)
@@ -47,6 +60,7 @@ def of_import(cluster: ExistingCluster, wanted: Sections) -> Iterator[AdoptionEf
 
 
 def _of_policies(cluster: ExistingCluster, wanted: Sections) -> Iterator[AdoptionEffect]:
+    """Yield what the new policies change for each queue. A limit that would drop messages at once is refused."""
     facts = {(queue.vhost, queue.name): queue for queue in cluster.queues.queues}
     arguments = {(row["vhost"], row["name"]): row.get("arguments") for row in cluster.definitions.get("queues", ())}
     queues = [
@@ -66,35 +80,46 @@ def _of_policies(cluster: ExistingCluster, wanted: Sections) -> Iterator[Adoptio
 
 
 def _of_default_types(cluster: ExistingCluster, wanted: Sections) -> Iterator[AdoptionEffect]:
-    now, then = (
-        {row["name"]: essence("vhosts", row)["default_queue_type"] for row in side.get("vhosts", ())}
-        for side in (cluster.definitions, wanted)
+    """Yield the durable queues that have their vhost's default queue type now, but no longer after the import."""
+    old_defaults, new_defaults = (
+        {row["name"]: essence("vhosts", row)["default_queue_type"] for row in definitions.get("vhosts", ())}
+        for definitions in (cluster.definitions, wanted)
     )
     for queue in sorted(cluster.queues.queues, key=lambda queue: queue.label):
-        default = then.get(queue.vhost)
-        if default and queue.durable and queue.kind.value == (now.get(queue.vhost) or "classic") != default:
-            detail = f"the default queue type becomes {default}, so declaring it without its type fails"
+        new_default = new_defaults.get(queue.vhost)
+        if (
+            new_default
+            and queue.durable
+            and queue.kind.value == (old_defaults.get(queue.vhost) or "classic") != new_default
+        ):
+            detail = f"the default queue type becomes {new_default}, so declaring it without its type fails"
             yield AdoptionEffect("existing_queues", CHANGE, queue.label, detail)
 
 
 def _of_bindings(present: Sections, wanted: Sections) -> Iterator[AdoptionEffect]:
-    bound = defaultdict(set)
+    """Yield the exchanges that spread messages over their bindings, such as by a hash, and would get another one."""
+    destinations = defaultdict(set)
     for row in present.get("bindings", ()):
-        bound[row["vhost"], row["source"]].add(row["destination"])
-    known = {identity("bindings", row) for row in present.get("bindings", ())}
-    gaining = {
-        (row["vhost"], row["source"]) for row in wanted.get("bindings", ()) if identity("bindings", row) not in known
+        destinations[row["vhost"], row["source"]].add(row["destination"])
+    present_bindings = {identity("bindings", row) for row in present.get("bindings", ())}
+    sources_of_new_bindings = {
+        (row["vhost"], row["source"])
+        for row in wanted.get("bindings", ())
+        if identity("bindings", row) not in present_bindings
     }
     for row in present.get("exchanges", ()):
         name = row["vhost"], row["name"]
         is_spreading = routing(str(row.get("type")), row.get("arguments") or {}) in (Routing.RING, Routing.POSITION)
-        if is_spreading and name in gaining and bound[name]:
-            detail = f"it gets another binding, so some keys leave {listed(tuple(sorted(bound[name])))}"
+        if is_spreading and name in sources_of_new_bindings and destinations[name]:
+            detail = f"it gets another binding, so some keys leave {listed(tuple(sorted(destinations[name])))}"
             yield AdoptionEffect("exchanges", CHANGE, label("exchanges", row), detail)
 
 
 def _of_queue_limits(cluster: ExistingCluster, wanted: Sections) -> Iterator[AdoptionEffect]:
-    """An import checks the limit that is in force before it."""
+    """Refuse the vhosts whose `max-queues` leaves no room for the new queues.
+
+    The present limit counts, because RabbitMQ checks an import against the limit that is in force before it.
+    """
     present = {(queue.vhost, queue.name) for queue in cluster.queues.queues}
     counts = Counter(vhost for vhost, _ in present)
     added = Counter(row["vhost"] for row in wanted.get("queues", ()) if (row["vhost"], row["name"]) not in present)

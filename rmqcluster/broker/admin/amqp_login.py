@@ -1,7 +1,7 @@
-"""One AMQP 0-9-1 login on a plain socket, which reports how far it got.
+"""Performs one AMQP 0-9-1 login on a socket, and reports how far it got. The login check is built on it.
 
-pika would cost a supervisor 2.8 MB, and does not tell a silent broker from a login that hangs. No channel is opened,
-because the fence of a conversion holds channels back.
+It does not use pika, which would cost a supervisor 2.8 MB of memory and cannot tell a silent broker from a login that
+hangs. It opens no channel, because a conversion keeps clients from opening channels while it runs.
 """
 
 import re
@@ -18,16 +18,30 @@ from rmqcluster.base.timed_http import Timed, TimedSocket, connect, secured
 from rmqcluster.cluster.core.logins import LoginOutcome
 
 ANSWER_SECONDS = 10.0  # for each step; RabbitMQ allows a client as long for its whole handshake
-PROMPT_SHARE = 0.2  # of that time: a broker that greets later is too busy for its backend to be blamed
+# A broker that needs more than this share of that time for its greeting is overloaded. If its login then times
+# out, the authentication backend is not to blame.
+PROMPT_SHARE = 0.2
 CONNECTION_NAME = "rmqcluster login check"
 _PROTOCOL = b"AMQP\x00\x00\x09\x01"
 _HEADER = struct.Struct(">BHI")  # type, channel, size
 _TUNING = struct.Struct(">HIH")  # channel_max, frame_max, heartbeat
 _FRAME_BYTES_MAX = 128 * 1024
-_METHOD_FRAME, _FRAME_END, _CONNECTION_CLASS = 1, b"\xce", 10
-_START, _START_OK, _TUNE, _TUNE_OK, _OPEN, _OPEN_OK, _CLOSE, _CLOSE_OK = 10, 11, 30, 31, 40, 41, 50, 51
-_ACCESS_REFUSED, _INTERNAL_ERROR = 403, 541
-# Limits share the code 530 with missing permissions, so only RabbitMQ's words tell them apart.
+_METHOD_FRAME = 1
+_FRAME_END = b"\xce"
+_CONNECTION_CLASS = 10
+# The ids of that class's methods.
+_START = 10
+_START_OK = 11
+_TUNE = 30
+_TUNE_OK = 31
+_OPEN = 40
+_OPEN_OK = 41
+_CLOSE = 50
+_CLOSE_OK = 51
+# Reply codes of `connection.close`.
+_ACCESS_REFUSED = 403
+_INTERNAL_ERROR = 541
+# A connection limit and a missing permission both have the code 530, so only the reply's text tells them apart.
 _LIMIT = re.compile(r"(?P<node>node )?connection limit (\((?P<limit>\d+)\) is reached|cannot be queried)")
 _ACCOUNT = re.compile(r" for user '.*'", re.DOTALL)
 _CERTIFICATE_ALERT = "TLSV13_ALERT_CERTIFICATE_REQUIRED"
@@ -51,18 +65,21 @@ class LoginAddress:
     host: str
     port: int
     tls: ssl.SSLContext | None = None
-    name: str = ""  # that the certificate has to have, if not `host`
+    name: str = ""  # the name that the broker's certificate must have, if that is not `host`
 
 
 class _Ended(Exception):
-    """The attempt has its result."""
+    """Raised to end a login attempt early, with its result."""
 
     def __init__(self, outcome: LoginOutcome, detail: str = "") -> None:
         self.result = LoginResult(outcome, printable(detail, 150))
 
 
 def log_in(address: LoginAddress, account: LoginAccount | None, seconds: float = ANSWER_SECONDS) -> LoginResult:
-    """Connect, log in, open the virtual host and close in order. Without an account, only read the greeting."""
+    """Connect, log in, open the virtual host and close the connection cleanly. A failure is returned as a result.
+
+    Without an account, only read the broker's greeting. `seconds` is the time allowed for each step.
+    """
     try:
         with _connected(address, seconds) as connection:
             return _Handshake(connection, seconds).run(account)
@@ -83,6 +100,7 @@ def log_in(address: LoginAddress, account: LoginAccount | None, seconds: float =
 
 
 def _connected(address: LoginAddress, seconds: float) -> Timed:
+    """Open the connection, with TLS if the address has a context. Raises _Ended or OSError."""
     try:
         plain = connect(address.host, address.port, seconds)
     except TimeoutError:
@@ -93,7 +111,7 @@ def _connected(address: LoginAddress, seconds: float) -> Timed:
         raise
     except OSError as error:  # this process may have run out of descriptors, which says nothing of the broker
         raise _Ended(LoginOutcome.UNKNOWN, error.strerror or str(error)) from None
-    with plain:  # both wrappers detach it
+    with plain:  # closed only after an error: both wrappers take over its descriptor
         plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if address.tls is None:
             return TimedSocket(plain, seconds)
@@ -101,13 +119,16 @@ def _connected(address: LoginAddress, seconds: float) -> Timed:
 
 
 class _Handshake:
+    """The client's side of the AMQP handshake, on an open connection."""
+
     def __init__(self, connection: Timed, seconds: float) -> None:
         self._connection = connection
         self._seconds = seconds
 
     def run(self, account: LoginAccount | None) -> LoginResult:
         began_at = time.monotonic()
-        with suppress(ConnectionError, ssl.SSLEOFError):  # a TLS alert that explains it may still wait to be read
+        # If sending fails, read anyway: a TLS alert with the reason may be waiting.
+        with suppress(ConnectionError, ssl.SSLEOFError):
             self._connection.sendall(_PROTOCOL)
         mechanisms = _mechanisms(self._receive(_START))
         was_prompt = time.monotonic() - began_at < PROMPT_SHARE * self._seconds
@@ -125,7 +146,8 @@ class _Handshake:
         self._send(_TUNE_OK, _TUNING.pack(channel_max, frame_max, 0))
         self._send(_OPEN, _short(account.vhost) + _short("") + b"\0")
         self._receive(_OPEN_OK)
-        with suppress(OSError, _Ended):  # a drain or a fence may close it first
+        # the login has worked, even if a drain or a conversion closes the connection first
+        with suppress(OSError, _Ended):
             self._send(_CLOSE, struct.pack(">H", 200) + _short("") + bytes(4))
             self._receive(_CLOSE_OK)
         return LoginResult(LoginOutcome.ACCEPTED)
@@ -135,7 +157,7 @@ class _Handshake:
         self._connection.sendall(_HEADER.pack(_METHOD_FRAME, 0, len(payload)) + payload + _FRAME_END)
 
     def _receive(self, expected: int) -> bytes:
-        """Return the arguments of the next method. Raises _Ended if it is another one."""
+        """Read the next method and return its arguments. Raises _Ended if it is not the `expected` one."""
         self._connection.allow(self._seconds)
         kind, _, size = _HEADER.unpack(self._read(_HEADER.size))
         if kind != _METHOD_FRAME or size > _FRAME_BYTES_MAX:
@@ -153,6 +175,7 @@ class _Handshake:
         raise _refusal(int.from_bytes(arguments[:2]), reason)
 
     def _read(self, size: int) -> bytes:
+        """Read exactly `size` bytes. Raises _Ended if the broker closes the connection first."""
         buffer = bytearray(size)
         missing = memoryview(buffer)
         while missing:
@@ -164,6 +187,7 @@ class _Handshake:
 
 
 def _refusal(code: int, reason: str) -> _Ended:
+    """Classify the reply code and text with which the broker has closed the connection."""
     if limit := _LIMIT.search(reason):
         if limit["node"] and limit["limit"] == "0":
             return _Ended(LoginOutcome.REFUSED, "connection_max is 0")
@@ -176,7 +200,7 @@ def _refusal(code: int, reason: str) -> _Ended:
 
 
 def _mechanisms(start: bytes) -> list[bytes]:
-    """Read them from `connection.start`, where they follow the version and the server's properties."""
+    """Return the SASL mechanisms in `connection.start`. They follow the version and the server's properties."""
     (properties_size,) = struct.unpack_from(">I", start, 2)
     offset = 6 + properties_size
     (size,) = struct.unpack_from(">I", start, offset)
@@ -184,6 +208,10 @@ def _mechanisms(start: bytes) -> list[bytes]:
 
 
 def _start_ok(account: LoginAccount) -> bytes:
+    """Encode the arguments of `connection.start-ok` for a PLAIN login.
+
+    The capability makes RabbitMQ answer a denied login with `connection.close`, instead of only closing the socket.
+    """
     capabilities = _short("authentication_failure_close") + b"t\x01"
     properties = _short("connection_name") + b"S" + _long(CONNECTION_NAME.encode())
     properties += _short("capabilities") + b"F" + _long(capabilities)
@@ -192,9 +220,11 @@ def _start_ok(account: LoginAccount) -> bytes:
 
 
 def _short(text: str) -> bytes:
+    """Encode an AMQP short string."""
     encoded = text.encode()
     return bytes([len(encoded)]) + encoded
 
 
 def _long(content: bytes) -> bytes:
+    """Encode an AMQP long string or table, both of which begin with a 32-bit length."""
     return len(content).to_bytes(4) + content

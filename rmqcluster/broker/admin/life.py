@@ -1,7 +1,8 @@
-"""Does anything of a member that is taken for lost still answer? Checked directly, without Redis or the local broker.
+"""Checks whether members that are believed to be lost still answer, before `recover` continues without them.
 
-An accepted connection is an answer, whatever follows, even from a hanging supervisor. epmd knows a broker from the
-first moment of its boot. Refused, unreachable and silent are all no answer.
+They are contacted directly, without Redis or the local broker. An accepted connection counts as an answer whatever
+follows, even if the supervisor behind it hangs. So does an entry in epmd, which lists a broker from the first moment of
+its boot. A host that refuses, is unreachable or stays silent has not answered.
 """
 
 import errno
@@ -14,22 +15,25 @@ from rmqcluster.base.timed_http import connect
 from rmqcluster.errors import BrokerUnavailable
 
 ANSWER_SECONDS = 2.0
-NOT_ASKED = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.EACCES, errno.EPERM}  # local trouble
+# These errors arise on this machine, so they say nothing about the member.
+NOT_ASKED = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.EACCES, errno.EPERM}
 
 
 def signs_of_life(lost: Mapping[str, tuple[str, ...]], epmd_port: int) -> tuple[str, ...]:
-    """What of these members (node name -> "host:port" …) answers, as text.
+    """Return a sentence for each answer from the `lost` members, which map a node name to "host:port" addresses.
 
-    All are asked in parallel, within seconds. Raises BrokerUnavailable when this machine cannot ask.
+    All are asked in parallel, so this takes a few seconds at most. Raises BrokerUnavailable if this machine cannot open
+    connections.
     """
-    doors = [(node, where) for node, addresses in lost.items() for where in addresses]
-    with ThreadPoolExecutor(len(doors) + len(lost)) as pool:
-        accepted = pool.map(lambda door: _accepts(*door), doors)
-        registered = pool.map(lambda node: _is_registered(node, epmd_port), lost)
-        return tuple(words for words in chain(accepted, registered) if words)
+    endpoints = [(node, address) for node, addresses in lost.items() for address in addresses]
+    with ThreadPoolExecutor(len(endpoints) + len(lost)) as pool:
+        accepted = pool.map(lambda endpoint: _accepts(*endpoint), endpoints)
+        registered = pool.map(lambda node: _ask_epmd(node, epmd_port), lost)
+        return tuple(sign for sign in chain(accepted, registered) if sign)
 
 
 def _accepts(node: str, address: str) -> str:
+    """Return a sentence if `address` accepts a connection, and "" otherwise."""
     host, _, port = address.rpartition(":")
     connection = _open(host, int(port))
     if connection is None:
@@ -38,8 +42,11 @@ def _accepts(node: str, address: str) -> str:
     return f"{node} answers at {address}"
 
 
-def _is_registered(node: str, port: int) -> str:
-    """PORT_PLEASE2_REQ: the answer is 119, then 0 for a name that is registered."""
+def _ask_epmd(node: str, port: int) -> str:
+    """Return a sentence if the epmd on the node's host lists the node or hangs, and "" otherwise.
+
+    The request is epmd's PORT_PLEASE2_REQ. The reply begins with the byte 119, followed by 0 if the name is registered.
+    """
     name, _, host = node.partition("@")
     connection = _open(host, port)
     if connection is None:
@@ -54,6 +61,7 @@ def _is_registered(node: str, port: int) -> str:
 
 
 def _open(host: str, port: int) -> socket.socket | None:
+    """Connect, or return None if nothing answers. Raises BrokerUnavailable if the fault is this machine's."""
     try:
         return connect(host.strip("[]"), port, ANSWER_SECONDS)
     except OSError as error:

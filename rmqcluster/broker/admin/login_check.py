@@ -1,7 +1,8 @@
-"""Logs in to this member's own broker, on each of its AMQP listeners.
+"""Checks that clients can log in to this member's own broker, on each of its AMQP listeners.
 
-The broker says where it listens, since any of its files may move a listener. It also says which passwords it stores,
-so a password that is being rotated or was changed by hand is never tried, and a denial is the configuration's fault.
+The broker itself is asked where it listens, since any of its configuration files may move a listener. It is also asked
+for its password hashes, and only a matching password is tried. So a password that is being rotated or was changed by
+hand causes no failed login, and a denial is always the fault of the configuration.
 """
 
 import base64
@@ -28,28 +29,34 @@ from rmqcluster.errors import CommandFailed
 
 FACTS_SECONDS = 20.0
 RESOLVE_SECONDS = 3.0
-# Before a denied application's account is tried again. Sooner would raise the warning about refused logins.
+# How long a denied application account is not tried again. Retrying sooner would raise the warning about refused
+# logins.
 DENIED_PAUSE_SECONDS = 600.0
 _FACTS = function("node/login_facts")
 
 
 @dataclass(frozen=True, slots=True)
 class _Listener:
-    name: str
+    name: str  # AMQP or AMQPS
     host: str = ""
     port: int = 0
-    is_moved: bool = False
-    settled: LoginResult | None = None  # if the configuration tells the result
+    is_moved: bool = False  # its port is not the one in our settings
+    settled: LoginResult | None = None  # the result, if it is known without trying a login
 
 
 @dataclass(frozen=True, slots=True)
 class _Target:
+    """The listeners to check, and the accounts to log in with."""
+
     listeners: tuple[_Listener, ...]
-    regular: LoginAccount | None = None  # the monitoring account, if it can be used: it has no connection limit
+    # Tried in every check. If possible it is the monitoring account, which has no connection limit.
+    regular: LoginAccount | None = None
     application: LoginAccount | None = None
 
 
 class LoginChecker:
+    """Runs a supervisor's login checks. `read_json` evaluates an Erlang expression on its broker."""
+
     def __init__(
         self,
         settings: Settings,
@@ -63,10 +70,14 @@ class LoginChecker:
         self._monotonic = monotonic
         self._tls = ReloadingContext(_context, TlsSettings(ca=settings.tls.ca if settings.tls.is_on else None))
         self._target: _Target | None = None
-        self._denied: dict[tuple[str, LoginAccount, LoginOutcome], float] = {}  # until when each denial stands
+        # When the application's login may be tried again, by listener, account and outcome of the regular login.
+        self._denied: dict[tuple[str, LoginAccount, LoginOutcome], float] = {}
 
     def check(self, is_thorough: bool) -> tuple[LoginCheck, ...]:
-        """Log in once on each listener. A thorough check asks the broker first, and adds an application's login."""
+        """Log in on each listener, and return the results.
+
+        A thorough check first asks the broker again for its listeners and accounts, and also logs in as an application.
+        """
         try:
             if is_thorough or self._target is None:
                 self._target = self._read_target()
@@ -82,38 +93,48 @@ class LoginChecker:
         return LoginCheck(result.outcome, listener.name, listener.port, listener.is_moved, result.detail)
 
     def _log_in(self, listener: _Listener, target: _Target, is_thorough: bool) -> LoginResult:
+        """Log in with the regular account and, if that is denied or the check is thorough, as an application too.
+
+        The second login shows whether the broker denies all accounts or only some.
+        """
         tls = self._tls.current() if listener.name == AMQPS else None
         address = LoginAddress(listener.host, listener.port, tls, self._settings.host)
-        regular = self._attempt(address, target.regular)
-        is_denied = regular.outcome is LoginOutcome.DENIED
-        is_due = is_denied or (is_thorough and regular.outcome is LoginOutcome.ACCEPTED)
-        if target.application in (None, target.regular) or not is_due:
-            return regular
+        regular_result = self._attempt(address, target.regular)
+        is_denied = regular_result.outcome is LoginOutcome.DENIED
+        tries_application = is_denied or (is_thorough and regular_result.outcome is LoginOutcome.ACCEPTED)
+        if target.application in (None, target.regular) or not tries_application:
+            return regular_result
         assert target.application is not None
-        denial = (listener.name, target.application, regular.outcome)
-        if self._monotonic() >= self._denied.get(denial, float("-inf")):
-            application = self._attempt(address, target.application)
-            if application.outcome is not LoginOutcome.DENIED:
-                return application if is_denied else regular  # its own connection limit is no fault of the member
-            self._denied[denial] = self._monotonic() + DENIED_PAUSE_SECONDS
-        return regular if is_denied else LoginResult(LoginOutcome.APPLICATION_DENIED)
+        denial_key = (listener.name, target.application, regular_result.outcome)
+        if self._monotonic() >= self._denied.get(denial_key, float("-inf")):
+            application_result = self._attempt(address, target.application)
+            if application_result.outcome is not LoginOutcome.DENIED:
+                # If the regular login worked, an application that has reached its own connection limit is no
+                # fault of the member.
+                return application_result if is_denied else regular_result
+            self._denied[denial_key] = self._monotonic() + DENIED_PAUSE_SECONDS
+        return regular_result if is_denied else LoginResult(LoginOutcome.APPLICATION_DENIED)
 
     def _read_target(self) -> _Target:
-        """Raises CommandFailed."""
+        """Ask the broker for its listeners and accounts, and choose which to use. Raises CommandFailed."""
         settings = self._settings
         names = [MONITOR_USER, *(account.name for account in settings.known_accounts)]
         facts = self._read_json(json_call(_FACTS, as_json(names)), deadline_seconds=FACTS_SECONDS)
         if facts["is_drained"]:
             return _Target((_Listener(AMQP, settled=LoginResult(LoginOutcome.UNKNOWN, "the member is drained")),))
         stored = facts["accounts"]
-        if stored.get(MONITOR_USER, {}).get("vhosts") == [FOUNDING_VHOST]:  # no client may connect yet
+        # not provisioned yet, so no client may connect
+        if stored.get(MONITOR_USER, {}).get("vhosts") == [FOUNDING_VHOST]:
             return _Target((_Listener(AMQP, settled=LoginResult(LoginOutcome.NO_ACCOUNT)),))
         monitor = self._usable(MONITOR_USER, monitor_passwords(settings), stored)
         application = self._application(stored, facts["loopback_users"])
         return _Target(_listeners(settings, facts), monitor or application, application)
 
     def _application(self, stored: Mapping[str, Any], loopback_users: list[str]) -> LoginAccount | None:
-        """Choose the account that is likeliest to be denied. The administrator's may be restricted on purpose."""
+        """Choose the usable account that is likeliest to be denied, or None.
+
+        The administrator is left out, because that account may be restricted on purpose.
+        """
         accounts = [account for account in self._settings.known_accounts if account.rights is not Rights.ADMINISTRATOR]
         accounts.sort(
             key=lambda account: (account.name not in loopback_users, account.rights is not Rights.APPLICATION)
@@ -136,7 +157,10 @@ class LoginChecker:
 
 
 def _listeners(settings: Settings, facts: Mapping[str, Any]) -> tuple[_Listener, ...]:
-    """List one for AMQP and one for AMQPS, as far as the broker has them or RMQCLUSTER_TLS calls for them."""
+    """Choose one AMQP and one AMQPS listener to check, preferring the usual port and a non-loopback address.
+
+    One that the broker lacks is reported as disabled if RMQCLUSTER_TLS calls for it, and is left out otherwise.
+    """
     if not (facts[AMQP] or facts[AMQPS]):
         return (_Listener(AMQP, settled=LoginResult(LoginOutcome.CLOSED, "no AMQP listener is configured")),)
     kinds = ((AMQP, settings.amqp_port, not settings.tls.is_only), (AMQPS, settings.tls.amqp_port, settings.tls.is_on))
@@ -154,14 +178,20 @@ def _listeners(settings: Settings, facts: Mapping[str, Any]) -> tuple[_Listener,
 
 
 def _host(bound: str, own_address: str) -> str:
-    """Choose where to connect. A listener on loopback is tried at the member's name, where clients look for it."""
+    """Choose the address at which to try a listener that is `bound` to this one.
+
+    A listener on loopback is tried at the member's own address, since that is where clients look for it.
+    """
     if bound in ("", "auto", "0.0.0.0", "::"):  # noqa: S104 - compared, not bound
         return own_address or LOOPBACK
     return own_address if own_address and _is_loopback(bound) else bound
 
 
 def _own_address(host: str) -> str:
-    """Find an address of the member's name that is this machine's, and not loopback: no password may leave it."""
+    """Resolve the member's host name to a non-loopback address of this machine, preferring IPv4, or return "".
+
+    Binding to the address proves that it is local, so no password is sent to another host.
+    """
     try:
         addresses = [address for address, _ in resolved(host, 0, RESOLVE_SECONDS) if not _is_loopback(address)]
     except OSError:
@@ -181,7 +211,11 @@ def _is_loopback(host: str) -> bool:
 
 
 def _context(files: TlsSettings) -> ssl.SSLContext:
-    """Offer no certificate, as applications do. One that the operator set up by hand may have any name and issuer."""
+    """Build the TLS context for a login. Like applications, it offers no client certificate.
+
+    Without our CA the broker is not verified: a certificate that the operator set up by hand may have any name and
+    issuer.
+    """
     if files.ca is not None:
         return client_context(files)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

@@ -1,4 +1,4 @@
-"""The accounts with which a command may log in to a management API, and how it tries them in turn."""
+"""Lists the accounts with which a command may log in to a management API, and tries them in turn."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -9,22 +9,28 @@ from rmqcluster.broker.account import MONITOR_USER, monitor_passwords
 from rmqcluster.broker.http import ApiClosed, ManagementClient
 from rmqcluster.errors import BrokerRefused
 
-Logins = Sequence[tuple[str, Secret]]  # each a user and a password
+Logins = Sequence[tuple[str, Secret]]  # pairs of user name and password
 
 
 def administrator_logins(settings: Settings) -> Logins:
-    """One, or none if no administrator is configured here."""
+    """Return the administrator's login as a list of one, or an empty list if none is configured here."""
     admins = (account for account in settings.known_accounts if account.rights is Rights.ADMINISTRATOR)
     return [(admin.name, admin.password) for admin in admins][:1]
 
 
 def monitor_logins(settings: Settings) -> Logins:
-    """Several, because its password follows the cookie; none without a cookie."""
+    """Return the logins of the monitoring account, or an empty list if no cookie is configured here.
+
+    Its password is derived from the cookie, so there are several candidates during a cookie rotation.
+    """
     return [(MONITOR_USER, password) for password in monitor_passwords(settings)]
 
 
 def get_with(logins: Logins, client: ManagementClient, path: str) -> Any:
-    """The next login is tried only if the broker refuses one: a broker that hangs is waited for once."""
+    """GET `path` with the first of `logins` that the broker accepts. Raises BrokerRefused if it accepts none.
+
+    Any other error is raised at once, so a broker that hangs is waited for only once.
+    """
     refusal = BrokerRefused("neither RABBITMQ_ERLANG_COOKIE nor MQ_ADMIN_USER is configured here")
     for user, password in logins:
         try:

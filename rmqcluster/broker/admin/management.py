@@ -1,8 +1,11 @@
-"""What brokers report of their members and alarms: this member's over its socket, the others over their management API.
+"""Asks brokers which members they list and see running, and which alarms are raised. That answer is a `View`.
 
-Reads ask for `disable_stats`: with statistics the answer waits for every member, and one paused peer (SIGSTOP,
-a hanging disk) makes it take 20 s or more. Without, the list of nodes still takes 5 s once on 3.10.8, and 10 s on 4.2.5
-until that peer is given up. Alarms need no peer and are asked first, so a broker that is itself frozen fails early.
+This member's own broker is asked over its Unix socket, and the others over their management API.
+
+Requests set `disable_stats`. With statistics the answer waits for every member, so one paused peer (SIGSTOP, a hanging
+disk) makes it take 20 s or more. Even without them, the list of nodes then takes 5 s once on 3.10.8, and 10 s on 4.2.5
+until that peer is given up. The alarms need no peer and are asked for first, so a broker that is itself frozen fails
+early.
 """
 
 import time
@@ -21,17 +24,18 @@ from rmqcluster.cluster.core.records import BrokerFacts
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable
 
 OWN_VIEW_SECONDS = 20.0
-VIEW_SECONDS = 6.0  # of a peer: others wait for their turn
+VIEW_SECONDS = 6.0  # for a peer's view; shorter, because other requests wait behind it
 READ_SECONDS = 2.0
-_COMMAND_PAUSE_SECONDS = 5.0  # each command starts a process
+_COMMAND_PAUSE_SECONDS = 5.0  # how long a command's answer is reused, since each command starts a process
 _NAME_CHARACTERS_MAX = 255
 
 
 class ManagementApi:
-    """Port `BrokerApi`.
+    """Reads brokers for a supervisor or a command. It implements the supervisor's `BrokerApi` protocol.
 
-    A peer whose management API we cannot use (no plugin, a certificate that we cannot verify, another interface or
-    path, accounts that are kept elsewhere) is queried by a command instead, if one is given: `by_command` takes a node.
+    A management API may be unusable: no plugin, a certificate that we cannot verify, another interface or path, or
+    accounts that are kept elsewhere. That broker is then read with `by_command`, if given, which takes a node name and
+    queries it through Erlang distribution.
     """
 
     def __init__(
@@ -43,16 +47,19 @@ class ManagementApi:
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
         endpoint = management_endpoint(settings)
-        self._own, self._tls = f"{LOOPBACK}:{endpoint.port}", endpoint.tls
-        self._settings, self._password = settings, monitor_password(settings.cookie)
-        self._by_command, self._node = by_command, settings.node
+        self._own = f"{LOOPBACK}:{endpoint.port}"
+        self._tls = endpoint.tls
+        self._settings = settings
+        self._password = monitor_password(settings.cookie)
+        self._by_command = by_command
+        self._node = settings.node
         self._epmd_port = settings.epmd_port
         self._view_socket = view_socket
         self._monotonic = monotonic
-        self._last_command: tuple[float, BrokerFacts] | None = None
+        self._last_command: tuple[float, BrokerFacts] | None = None  # when it answered, and what
 
     def facts(self) -> BrokerFacts:
-        """Read this member's own broker. The management API is asked only if no command can open the socket."""
+        """Read this member's own broker, over its socket if that is open or can be opened, and otherwise over HTTP."""
         if self._view_socket is not None:
             with suppress(NotOpen):
                 answer = self._view_socket.read()
@@ -75,38 +82,42 @@ class ManagementApi:
             return self._last_command[1]
 
     def provisioned(self) -> BrokerFacts:
-        """What only a command can read: over HTTP it would need an account that may set policies."""
+        """Read this member's own broker with a command, whose answer also says what was provisioned.
+
+        Over HTTP, reading that would need an account that may set policies.
+        """
         if self._by_command is None:
             raise BrokerUnavailable(f"no command can query {self._node} here")
         return self._by_command(self._node)
 
     def peer_view(self, node: str, address: str) -> View:
-        """Whom another member's broker lists; of `address`, "host:port" of its management API, only the port counts.
+        """Return the members and alarms that another member's broker lists.
 
-        Without an address it is asked by a command, which needs no account.
+        `address` is the "host:port" of its management API. Only its port is used, with the host in the node's name, so
+        that no password goes elsewhere. Without an address the broker is asked by a command, which needs no account.
         """
-        if not address and self._by_command is not None and (listed := self._by_command(node).view) is not None:
-            return listed
+        if not address and self._by_command is not None and (command_view := self._by_command(node).view) is not None:
+            return command_view
         try:
             return self._view(own_address(node, address) or "", VIEW_SECONDS)
         except BrokerUnavailable as error:
             if self._by_command is None or not _is_closed(error):
                 raise
-            found = self._by_command(node).view
-            if found is None:
+            view = self._by_command(node).view
+            if view is None:
                 raise
-            return found
+            return view
 
     def peer_disk(self, address: str) -> DiskReport:
-        """What another member's supervisor reports of its disk; `address` is "host:port" of its HTTP."""
+        """Ask another member's supervisor about its disk. `address` is the "host:port" of its HTTP server."""
         return parse_disk(ManagementClient(address, seconds=READ_SECONDS).get("/disk"))
 
     def ask_own(self, path: str, seconds: float) -> object:
-        """What this member's own broker answers to `path`, within so many seconds."""
+        """GET `path` from the management API of this member's own broker, within `seconds`."""
         return self._get(self._own, path, seconds)
 
     def signs_of_life(self, lost: Mapping[str, tuple[str, ...]]) -> tuple[str, ...]:
-        """What still answers of members that are taken for lost; `life` defines what counts as an answer."""
+        """Describe what still answers of members that are believed to be lost. The module `life` says what counts."""
         return signs_of_life(lost, self._epmd_port)
 
     def _view(self, address: str, seconds: float) -> View:
@@ -115,37 +126,46 @@ class ManagementApi:
         return parse_view(nodes, alarms)
 
     def _get(self, address: str, path: str, seconds: float, also_accept: int = 200) -> object:
+        """GET `path` as the monitoring account.
+
+        Its password changes with the cookie. If it is refused, try the other candidates, and keep the one that works.
+        """
+
         def ask(password: Secret) -> object:
             return ManagementClient(address, MONITOR_USER, password, self._tls, seconds).get(path, also_accept)
 
         try:
             return ask(self._password)
         except BrokerRefused:
-            for other in [one for one in monitor_passwords(self._settings) if one != self._password]:
+            for other in [password for password in monitor_passwords(self._settings) if password != self._password]:
                 with suppress(BrokerRefused):
-                    answer, self._password = ask(other), other
+                    answer = ask(other)
+                    self._password = other
                     return answer
             raise
 
 
 def _is_closed(error: BrokerUnavailable) -> bool:
-    """Nothing listens, or we are denied. In maintenance 3.10 closes this port, too."""
+    """Tell whether the API denies our login, or nothing listens. RabbitMQ 3.10 also closes the port in maintenance."""
     return isinstance(error, BrokerRefused) or isinstance(error.__cause__, ConnectionRefusedError)
 
 
 def parse_disk(answer: object) -> DiskReport:
-    """Raises BrokerUnavailable if the answer is not that of a supervisor."""
+    """Parse a supervisor's answer to `GET /disk`. Raises BrokerUnavailable if it is malformed."""
     fields = answer if isinstance(answer, Mapping) else {}
     cluster_id, generation, rows = (fields.get(name) for name in ("cluster_id", "generation", "generations"))
-    known: dict[str, int] = dict(rows) if isinstance(rows, Mapping) else {"": -1}
-    counters = [*known.values(), *([] if generation is None else [generation])]
-    if not isinstance(cluster_id, str | None) or not all(type(n) is int and 0 <= n <= 10**12 for n in counters):
+    # The placeholder's negative counter fails the check below.
+    generations: dict[str, int] = dict(rows) if isinstance(rows, Mapping) else {"": -1}
+    counters = [*generations.values(), *([] if generation is None else [generation])]
+    if not isinstance(cluster_id, str | None) or not all(
+        type(counter) is int and 0 <= counter <= 10**12 for counter in counters
+    ):
         raise BrokerUnavailable("the supervisor's answer about its disk is not valid")
-    return DiskReport(cluster_id, generation, tuple(sorted(known.items())))
+    return DiskReport(cluster_id, generation, tuple(sorted(generations.items())))
 
 
 def parse_view(nodes: object, alarms: object) -> View:
-    """Raises BrokerUnavailable if the answer is not RabbitMQ's."""
+    """Build a view from a broker's lists of nodes and of alarms. Raises BrokerUnavailable for malformed nodes."""
     if not isinstance(nodes, list) or not nodes:
         raise BrokerUnavailable("the broker's list of nodes is empty or not a list")
     members: set[str] = set()
@@ -161,12 +181,13 @@ def parse_view(nodes: object, alarms: object) -> View:
 
 
 def _alarms(answer: object) -> tuple[str, ...]:
+    """Return the raised alarms as sorted labels, such as "disk rabbit@rabbitmq1"."""
     rows = answer.get("alarms") if isinstance(answer, Mapping) else None
     if not isinstance(rows, list):
         return ()
-    words = (
+    labels = (
         f"{str(row.get('resource', '')).removesuffix(' space')} {row.get('node', '')}"[:_NAME_CHARACTERS_MAX]
         for row in rows
         if isinstance(row, Mapping)
     )
-    return tuple(sorted(set(words)))
+    return tuple(sorted(set(labels)))

@@ -1,4 +1,8 @@
-"""What imported policies and limits would do to the queues that exist. Pure."""
+"""Works out what importing policies and limits would do to the queues that exist. It does no I/O.
+
+It is not always certain which policy applies to a queue, as when priorities are equal. So each possible *pair* of a
+policy and an operator policy is considered, and a limit counts as lowered if it may be.
+"""
 
 import math
 from collections import defaultdict
@@ -14,8 +18,8 @@ from rmqcluster.cluster.core.versions import is_older
 Row = Mapping[str, Any]
 Sections = Mapping[str, Any]
 PolicyName = tuple[str, str, str]  # section, vhost, name
-_Pairs = Sequence[Sequence[Row]]  # each the definitions of a policy and of an operator policy
-_SECTIONS = ("policies", "parameters")
+_Pairs = Sequence[Sequence[Row]]  # each pair holds the definition of a policy and that of an operator policy
+_SECTIONS = ("policies", "parameters")  # an export lists operator policies as parameters
 _UNSET = "not set"
 _CONSEQUENCES = {
     "max-length": "drops the oldest messages above that number",
@@ -26,20 +30,21 @@ _CONSEQUENCES = {
     "max-age": "drops older messages",
 }
 _OF_CLASSIC = ("max-length", "max-length-bytes", "expires", "message-ttl")
+# The limits that each type of queue supports.
 _KEYS = {"classic": _OF_CLASSIC, "quorum": (*_OF_CLASSIC, "delivery-limit"), "stream": ("max-length-bytes", "max-age")}
 _AGE_SECONDS = {"Y": 365 * 86400, "M": 30 * 86400, "D": 86400, "h": 3600, "m": 60, "s": 1}
 
 
 @dataclass(frozen=True, slots=True)
 class LowerLimit:
-    """A limit at which a queue would lose messages, and that it does not have now."""
+    """A new or lowered limit at which a queue would lose messages."""
 
     vhost: str
     queue: str
-    kind: str
-    key: str
+    kind: str  # the queue's type
+    key: str  # such as "max-length"
     value: int
-    policies: frozenset[PolicyName]  # the new or changed ones that bring it about
+    policies: frozenset[PolicyName]  # the new or changed policies that cause it
 
     @property
     def consequence(self) -> str:
@@ -48,7 +53,12 @@ class LowerLimit:
         return f"the policy {names} lowers {self.key} to {value}, which {_CONSEQUENCES[self.key]}"
 
     def drops(self, messages: int, size_bytes: int, consumers: int | None) -> bool:
-        """For certain, of what waits now? A message keeps the TTL that it got, and a stream drops only segments."""
+        """Tell whether the limit is certain to drop messages that the queue holds now. `consumers` is None if
+        unknown.
+
+        A lower TTL is not, because a message keeps the TTL that it got on arrival. Nor is a stream's limit, because a
+        stream drops only whole segments.
+        """
         if self.kind == "stream" or not messages:
             return False
         if self.key == "expires":
@@ -57,20 +67,28 @@ class LowerLimit:
 
 
 def lower_limits(queues: Iterable[Row], present: Sections, imported: Sections, version: str) -> Iterator[LowerLimit]:
-    """If `imported` is added to the `present` definitions. A queue's row has its "type" too."""
-    for queue, now, then, causes in _affected(queues, present, imported, version):
-        for key, value in _lowered(queue, now, then).items():
+    """Yield each limit that a queue gets, or that is lowered, if `imported` is added to the `present` definitions.
+
+    A row of `queues` needs a "type" besides its vhost, name and arguments. `version` is RabbitMQ's.
+    """
+    for queue, old_pairs, new_pairs, causes in _affected(queues, present, imported, version):
+        for key, value in _lowered(queue, old_pairs, new_pairs).items():
             yield LowerLimit(queue["vhost"], queue["name"], queue["type"], key, value, causes)
 
 
 def other_changes(
     queues: Iterable[Row], present: Sections, imported: Sections, version: str
 ) -> Iterator[tuple[str, str, str]]:
-    """As `lower_limits`: the vhost, the queue and each other change, such as a dead-letter exchange that is lost."""
-    for queue, now, then, _ in _affected(queues, present, imported, version):
-        keys = {key for pair in (*now, *then) for definition in pair for key in definition}
-        for key in sorted(keys - _lowered(queue, now, then).keys()):
-            old, new = (" or ".join(sorted({_shown(queue, key, pair) for pair in side})) for side in (now, then))
+    """Yield (vhost, queue, description) for each change that `lower_limits` does not report for these arguments.
+
+    An example is a dead-letter exchange that the queue loses.
+    """
+    for queue, old_pairs, new_pairs, _ in _affected(queues, present, imported, version):
+        keys = {key for pair in (*old_pairs, *new_pairs) for definition in pair for key in definition}
+        for key in sorted(keys - _lowered(queue, old_pairs, new_pairs).keys()):
+            old, new = (
+                " or ".join(sorted({_shown(queue, key, pair) for pair in pairs})) for pairs in (old_pairs, new_pairs)
+            )
             if key == "delivery-limit" and queue["type"] == "quorum" and not is_older(version, "4.0.0"):
                 old, new = (text.replace(_UNSET, "RabbitMQ's default of 20") for text in (old, new))
             if old != new:
@@ -78,7 +96,7 @@ def other_changes(
 
 
 def queue_limits(parameters: Iterable[Row]) -> dict[str, float]:
-    """The max-queues of each vhost whose limits are among these; infinite if they have none."""
+    """Map each vhost that has limits in `parameters` to its `max-queues`, which is infinite if it is not set."""
     limits = {}
     for row in parameters:
         if row.get("component") == "vhost-limits":
@@ -90,39 +108,60 @@ def queue_limits(parameters: Iterable[Row]) -> dict[str, float]:
 def _affected(
     queues: Iterable[Row], present: Sections, imported: Sections, version: str
 ) -> Iterator[tuple[Row, _Pairs, _Pairs, frozenset[PolicyName]]]:
-    """Each queue that gets other policies, with those that it may have now and then, and the new or changed ones."""
+    """Yield each queue whose policies the import changes.
+
+    It comes with its possible pairs before and after the import, and the new or changed policies among the latter.
+    """
     before = _policies(present)
     changed = {name: policy for name, policy in _policies(imported).items() if policy != before.get(name)}
-    old, new = _by_place(before), _by_place(before | changed)
-    touched = {vhost for _, vhost, _ in changed}
-    for queue in (queue for queue in queues if queue["vhost"] in touched):
+    old = _by_place(before)
+    new = _by_place(before | changed)
+    changed_vhosts = {vhost for _, vhost, _ in changed}
+    for queue in (queue for queue in queues if queue["vhost"] in changed_vhosts):
         places = [(section, queue["vhost"]) for section in _SECTIONS]
-        now, then = (
-            {place: possible_policies(side[place], queue["name"], queue["type"], version) for place in places}
-            for side in (old, new)
+        possible_before, possible_after = (
+            {
+                place: possible_policies(policies_by_place[place], queue["name"], queue["type"], version)
+                for place in places
+            }
+            for policies_by_place in (old, new)
         )
-        if now != then:
-            names = ((*place, policy.name) for place, policies in then.items() for policy in policies if policy)
-            yield queue, _pairs(now.values()), _pairs(then.values()), frozenset(changed.keys() & names)
+        if possible_before != possible_after:
+            names = (
+                (*place, policy.name) for place, policies in possible_after.items() for policy in policies if policy
+            )
+            yield (
+                queue,
+                _pairs(possible_before.values()),
+                _pairs(possible_after.values()),
+                frozenset(changed.keys() & names),
+            )
 
 
 def _pairs(sections: Iterable[Sequence[PolicyRule | None]]) -> _Pairs:
+    """Combine each possible policy with each possible operator policy. An empty definition stands for none."""
     return [[policy.definition if policy else {} for policy in pair] for pair in product(*sections)]
 
 
-def _lowered(queue: Row, now: _Pairs, then: _Pairs) -> dict[str, int]:
-    lowest = {key: min(_limit(queue, key, pair) for pair in then) for key in _KEYS.get(queue["type"], _OF_CLASSIC)}
-    return {key: int(value) for key, value in lowest.items() if value < max(_limit(queue, key, pair) for pair in now)}
+def _lowered(queue: Row, old_pairs: _Pairs, new_pairs: _Pairs) -> dict[str, int]:
+    """Return the limits whose lowest possible new value is below their highest possible old one, with that value."""
+    lowest = {key: min(_limit(queue, key, pair) for pair in new_pairs) for key in _KEYS.get(queue["type"], _OF_CLASSIC)}
+    return {
+        key: int(value) for key, value in lowest.items() if value < max(_limit(queue, key, pair) for pair in old_pairs)
+    }
 
 
 def _values(queue: Row, key: str, policies: Sequence[Row]) -> list[object]:
-    """That of its argument, of its policy and of its operator policy, as far as they have one."""
-    own = (queue.get("arguments") or {}).get(f"x-{key}")
-    return [value for value in (own, *(definition.get(key) for definition in policies)) if value is not None]
+    """Return the values of `key` in the queue's arguments, its policy and its operator policy, where they have one."""
+    argument = (queue.get("arguments") or {}).get(f"x-{key}")
+    return [value for value in (argument, *(definition.get(key) for definition in policies)) if value is not None]
 
 
 def _shown(queue: Row, key: str, policies: Sequence[Row]) -> str:
-    """Of numbers the lowest applies. Queue types differ in which of several texts does."""
+    """Describe the value of `key` that applies to the queue.
+
+    Of several numbers the lowest applies. Other values are all listed, because queue types differ in which one wins.
+    """
     values = _values(queue, key, policies)
     if values and all(type(value) is int for value in values):
         return str(min(values, key=_number))
@@ -130,14 +169,14 @@ def _shown(queue: Row, key: str, policies: Sequence[Row]) -> str:
 
 
 def _policies(definitions: Sections) -> dict[PolicyName, PolicyRule]:
-    """Also the operator's. What is malformed is left to the import, which refuses it."""
-    given = [("policies", row, row) for row in definitions.get("policies", ())]
+    """Read the policies and operator policies of the definitions. Malformed ones are left for the import to refuse."""
+    candidates = [("policies", row, row) for row in definitions.get("policies", ())]
     parameters = (row for row in definitions.get("parameters", ()) if row.get("component") == "operator_policy")
-    given += [("parameters", row, row["value"]) for row in parameters if isinstance(row.get("value"), dict)]
+    candidates += [("parameters", row, row["value"]) for row in parameters if isinstance(row.get("value"), dict)]
     policies: dict[PolicyName, PolicyRule] = {}
-    for section, row, body in given:
-        fields = {"pattern": None, "definition": None, "priority": 0, "apply-to": "all"}
-        policy = {name: body.get(name, default) for name, default in fields.items()}
+    for section, row, body in candidates:
+        defaults = {"pattern": None, "definition": None, "priority": 0, "apply-to": "all"}
+        policy = {name: body.get(name, default) for name, default in defaults.items()}
         if all(map(isinstance, policy.values(), (str, dict, int, str))):
             name = (section, row.get("vhost", ""), row.get("name", ""))
             policies[name] = policy_rule({**policy, "name": name[2]})
@@ -145,6 +184,7 @@ def _policies(definitions: Sections) -> dict[PolicyName, PolicyRule]:
 
 
 def _by_place(policies: Mapping[PolicyName, PolicyRule]) -> Mapping[tuple[str, str], list[PolicyRule]]:
+    """Group the policies by section and vhost. Only one of each group applies to a queue."""
     places = defaultdict(list)
     for (section, vhost, _), policy in policies.items():
         places[section, vhost].append(policy)
@@ -152,11 +192,15 @@ def _by_place(policies: Mapping[PolicyName, PolicyRule]) -> Mapping[tuple[str, s
 
 
 def _limit(queue: Row, key: str, policies: Sequence[Row]) -> float:
-    """With that policy and operator policy. Infinite if there is none, or if it refuses publishers instead."""
+    """Return the queue's limit for `key` under this pair of policies.
+
+    It is infinite if there is none, or if the queue refuses publishers at the limit instead of dropping messages.
+    """
     overflow = _values(queue, "overflow", policies)
     if key.startswith("max-length") and queue["type"] != "stream" and overflow:
         is_classic = queue["type"] == "classic"
-        winner = overflow[0] if is_classic else overflow[-1]  # the argument, or else the policy
+        # In a classic queue the argument wins, and in a quorum queue the policy.
+        winner = overflow[0] if is_classic else overflow[-1]
         if winner == "reject-publish" or (is_classic and winner == "reject-publish-dlx"):
             return math.inf
     limit = min(map(_number, _values(queue, key, policies)), default=math.inf)
@@ -164,6 +208,7 @@ def _limit(queue: Row, key: str, policies: Sequence[Row]) -> float:
 
 
 def _number(value: object) -> float:
+    """Convert a limit to a number: an age such as "7D" to seconds, and a negative or invalid value to infinity."""
     if isinstance(value, str) and value[:-1].isdecimal() and len(value) < 20 and value[-1] in _AGE_SECONDS:
         return int(value[:-1]) * _AGE_SECONDS[value[-1]]
     return value if isinstance(value, int) and value >= 0 else math.inf

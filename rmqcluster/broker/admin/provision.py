@@ -1,9 +1,16 @@
-"""Accounts, permissions and topology, brought into the committed cluster by the lease holder alone.
+"""Provisions the cluster: imports the accounts, permissions and definitions that are configured.
 
-A stamp in the cluster itself (the global parameter `rmqcluster`) identifies what was provisioned: a hash under
-the cookie over accounts, passwords and definitions. It is written last, so an interrupted run is done
-again; every step can be repeated. Only rows that were edited or lost are imported, so drift stays until the operator
-agrees to its correction.
+Only the lease holder does so, once the founding is committed. The global parameter `rmqcluster`, the *record*, says
+what was provisioned last. Its *stamp* is a hash of the accounts, passwords and definitions, keyed with the cookie. The
+record is written last and every step can be repeated, so an interrupted run is simply done again.
+
+Only rows that the operator has edited, or that were lost, are imported. Drift stays until the operator agrees to its
+correction.
+
+Definitions can also be applied without a restart, so the members' own files may be older than those in force. The
+record therefore keeps the applied definitions too (`Applied`), with the fingerprints of the files that they supersede.
+Such a file is *held* as long as members have had it ever since. Only a file that is not held comes into force again
+when all members go back to it.
 """
 
 import base64
@@ -40,47 +47,60 @@ from rmqcluster.cluster.core.differences import MemberFiles, stamp_wanted
 from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.errors import CommandFailed, ConfigurationError, OperationRefused
 
-SETTLE_SECONDS = 30.0  # an import on 3.10 continues after its command has ended
-COMPARE_SECONDS = 25.0  # queues are inspected far more often while members change
+SETTLE_SECONDS = 30.0  # the wait for imported queues: on 3.10 an import continues after its command has ended
+COMPARE_SECONDS = 25.0  # between comparisons: while members change, queues are inspected far more often
 _POLL_SECONDS = 0.25
-_LOGIN = re.compile(r"://[^/\s]*@|://\S*$")  # RabbitMQ quotes a URI that it refuses, and its words may be cut
-Complete = Callable[[Definitions | None], Definitions | None]
+# Matches the credentials in a URI. RabbitMQ quotes a URI that it refuses, and its message may be cut off in the
+# middle.
+_LOGIN = re.compile(r"://[^/\s]*@|://\S*$")
+Complete = Callable[[Definitions | None], Definitions | None]  # adds the definitions that the settings call for
 
 
 @dataclass(frozen=True, slots=True)
 class Compared:
-    """One reading of the broker, against what `source` asks for."""
+    """One reading of the broker's definitions, and how they differ from those that `source` asks for."""
 
     broker: Live
     source: DefinitionsSource
     wanted: Wanted
     history: History
     differences: Sequence[RowDifference]
-    is_trusted: bool = True  # not if `source` is from an unsigned record
+    is_trusted: bool = True  # False if `source` comes from a record without a valid signature
 
     @property
     def record(self) -> dict[str, Any]:
+        """A copy of the cluster's record of its last provisioning; empty if there is none."""
         return dict(self.broker.parameter(PARAMETER))
 
 
 def read_live(ctl: Ctl) -> Live:
+    """Read the definitions that the broker has now. Raises CommandFailed."""
     return live.parse(ctl.read_json(live.EXPRESSION, deadline_seconds=live.SECONDS))
 
 
 def compared(
     broker: Live, source: DefinitionsSource, settings: Settings, complete: Complete, own_stamp: str = ""
 ) -> Compared:
-    """Pure. If the cluster has `own_stamp`, an earlier release has provisioned just that source."""
+    """Compare the broker's definitions with those that `source` and the settings ask for. It does no I/O.
+
+    An earlier release recorded only a stamp. If that equals `own_stamp`, exactly this source was provisioned, so no row
+    counts as edited.
+    """
     hashes = {row["name"]: str(row.get("password_hash")) for row in broker.definitions["users"]}
     accounts = tuple(_as_stored(account, hashes.get(account.name, "")) for account in settings.accounts)
-    definitions, record = complete(source.definitions), broker.parameter(PARAMETER)
+    definitions = complete(source.definitions)
+    record = broker.parameter(PARAMETER)
     wanted = wanted_rows.wanted(replace(settings, accounts=accounts), definitions, source.quorum_vhosts)
     history = wanted_rows.history(record, wanted if record.get("stamp") == own_stamp else None)
     return Compared(broker, source, wanted, history, compare(wanted, broker, history))
 
 
 def _distrusted(recorded: Compared, own: Compared) -> Compared:
-    """What only an unsigned record asks for is drift, which only the operator's own file can correct."""
+    """Return the comparison with an unsigned record, changed so that nothing is done on that record's word alone.
+
+    A difference that the member's `own` file does not call for becomes drift, which only the operator can have
+    corrected.
+    """
 
     def is_only_recorded(difference: RowDifference) -> bool:
         if difference.key not in recorded.wanted.rows:  # such as the copy of a policy
@@ -95,9 +115,14 @@ def _distrusted(recorded: Compared, own: Compared) -> Compared:
 
 
 class Provisioner:
-    """Port `Commands`; slow, for a worker thread. `Replicas` has the commands on queues.
+    """Provisions the cluster for a supervisor, and offers it all other commands on its broker.
 
-    `complete` adds to a file's definitions what the settings call for.
+    It implements the supervisor's `Commands` protocol, mostly by passing on methods of `acts`, which runs RabbitMQ's
+    tools. The methods are slow, so call them from a worker thread. `complete` adds to a file's definitions what the
+    settings call for.
+
+    `stamp` is the hash of all that this member wants provisioned. `origin` is a hash of the same without the
+    definitions file, followed by that file's fingerprint.
     """
 
     def __init__(
@@ -110,263 +135,409 @@ class Provisioner:
         sleep: Callable[[float], None] = time.sleep,
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._settings, self._acts, self._complete, self._monotonic = settings, acts, complete, monotonic
+        self._settings = settings
+        self._ctl = acts
+        self._complete = complete
+        self._monotonic = monotonic
         self._source = DefinitionsSource(definitions, settings.quorum_vhosts)
-        self._file, self._accounts = self._source.fingerprint, wanted_stamp(settings, complete(None))[:16]
-        self.stamp, self.origin = wanted_stamp(settings, complete(definitions)), f"{self._accounts}-{self._file}"
-        # Alone, until the supervisor tells of the others.
-        only_me = MemberFiles(frozenset({self._accounts}), frozenset({self._file}), are_all=True)
+        self._file_fingerprint = self._source.fingerprint
+        self._settings_hash = wanted_stamp(settings, complete(None))[:16]
+        self.stamp = wanted_stamp(settings, complete(definitions))
+        self.origin = f"{self._settings_hash}-{self._file_fingerprint}"
+        # Assume that this is the only member, until the supervisor replaces `members`.
+        only_me = MemberFiles(frozenset({self._settings_hash}), frozenset({self._file_fingerprint}), are_all=True)
         self.members: Callable[[], MemberFiles] = lambda: only_me
-        self._findings = QueueReport()  # of the last comparison
+        self._findings = QueueReport()  # the drift and leftovers of the last comparison
         self._compared_at = -math.inf
-        self._lasting: frozenset[str] = frozenset()  # the labels of the queues that have to exist
-        self._things: frozenset[Thing] | None = None  # None while the cluster has another configuration
-        self._stubborn: frozenset[str] = frozenset()  # rows that seem to be missing right after their import
-        upkeep = acts.replicas
-        self.grow, self.rebalance = upkeep.grow, upkeep.rebalance
-        self.forget, self.drain, self.revive = upkeep.forget, upkeep.drain, upkeep.revive
-        self.prepare_stop = upkeep.prepare_stop
-        self.repair_streams = upkeep.repair_streams
+        self._required_queues: frozenset[str] = frozenset()  # as "vhost name"
+        # The configured accounts, permissions and queues; None while the cluster has another configuration.
+        self._wanted_things: frozenset[Thing] | None = None
+        # Keys of rows that were still missing after their import. They are reported as drift, and cause no new
+        # provisioning.
+        self._stubborn: frozenset[str] = frozenset()
+        replicas = acts.replicas
+        self.grow = replicas.grow
+        self.rebalance = replicas.rebalance
+        self.forget = replicas.forget
+        self.drain = replicas.drain
+        self.revive = replicas.revive
+        self.prepare_stop = replicas.prepare_stop
+        self.repair_streams = replicas.repair_streams
         self.count_try = acts.repairs.count_try
         self.restart_parts = acts.repairs.restart_parts
         self.rebuild_replica = acts.repairs.rebuild_replica
         self.relocation = acts.relocation
-        alone = acts.recovery
-        self.prepare_boot, self.release, self.settle = alone.prepare_boot, alone.release, alone.settle
+        recovery = acts.recovery
+        self.prepare_boot = recovery.prepare_boot
+        self.release = recovery.release
+        self.settle = recovery.settle
         self.load_tables = acts.tables.load
-        self.join, self.strange_contents, self.within = acts.join, acts.strange_contents, acts.within
+        self.join = acts.join
+        self.strange_contents = acts.strange_contents
+        self.within = acts.within
         self._settling = Retry(SETTLE_SECONDS, _POLL_SECONDS, sleep=sleep, monotonic=monotonic)
 
     def glance_at_queues(self) -> QueueReport:
-        return self._acts.replicas.look()
+        """Inspect the queues with a single quick look. A queue that is being declared or deleted may seem broken."""
+        return self._ctl.replicas.look()
 
     def queues(self) -> QueueReport:
-        """The part `queues` of port `Commands`, with what differs from the definitions."""
-        report = self._acts.replicas.queues()
-        is_minority = 2 * len(report.running) < len(report.members)  # its metadata may be old, or slow to read
+        """Inspect the queues, and add to the report how the cluster differs from its definitions."""
+        report = self._ctl.replicas.queues()
+        # A minority's metadata may be out of date, or slow to read.
+        is_minority = 2 * len(report.running) < len(report.members)
         if not is_minority and self._monotonic() - self._compared_at >= COMPARE_SECONDS:
-            with suppress(CommandFailed):  # replicas matter more, and the last findings stand
-                self._note(self._in_force())
+            with suppress(CommandFailed):  # the replicas matter more, so keep the last findings and go on
+                self._remember_findings(self._compare_in_force())
         return replace(
             report,
-            absent=tuple(sorted(self._lasting - {one.label for one in report.queues})),
-            leftovers=tuple(map(leftovers.in_words, self._left(report))),
+            absent=tuple(sorted(self._required_queues - {queue.label for queue in report.queues})),
+            leftovers=tuple(map(leftovers.in_words, self._leftovers(report))),
             other_leftovers=self._findings.other_leftovers,
             drift=self._findings.drift,
             needs_provisioning=self._findings.needs_provisioning,
         )
 
     def provision(self, cluster_id: str) -> None:
-        """Import what was edited or lost, and bring the record up to date. Raises CommandFailed; then run it again."""
-        now = self._in_force()
-        last, members = applied.read(now.record), self.members()
-        is_own = now.source is self._source
-        held = last.still_held(members) if last and (not is_own or last.files[0] == self._file) else ()
-        files = last.files if last and not is_own else applied.lineage(self._file, last, held)
-        stamp = stamp_wanted(self.stamp, self.origin, *applied.stamp_in(now.record))
-        self._bring(now, {"cluster_id": cluster_id, "stamp": stamp}, files, held)
+        """Import the rows that were edited or lost, and update the record. Raises CommandFailed; then run it again."""
+        comparison = self._compare_in_force()
+        last_applied = applied.read(comparison.record)
+        members = self.members()
+        uses_own_file = comparison.source is self._source
+        held: tuple[str, ...] = ()
+        if last_applied and (not uses_own_file or last_applied.files[0] == self._file_fingerprint):
+            held = last_applied.still_held(members)
+        if last_applied and not uses_own_file:
+            files = last_applied.files
+        else:
+            files = applied.lineage(self._file_fingerprint, last_applied, held)
+        stamp = stamp_wanted(self.stamp, self.origin, *applied.stamp_in(comparison.record))
+        self._reconcile(comparison, {"cluster_id": cluster_id, "stamp": stamp}, files, held)
 
     def apply(self, request: str) -> str:
-        """The part `apply` of port `Commands`. Raises OperationRefused or CommandFailed."""
-        # As a read, which starts no VM: at worst a second try finds nothing, and that is refused.
-        handed, members = self._acts.read_json(live.TAKE_OVER), self.members()
-        if not isinstance(handed, dict) or handed.get("name") != request:
+        """Apply the definitions that a command has handed to this broker under the name `request`; return a summary.
+
+        Raises OperationRefused or CommandFailed.
+        """
+        # This is sent as a read, which starts no Erlang VM but may run twice. At worst the second run finds
+        # nothing, and the request is refused.
+        handover = self._ctl.read_json(live.TAKE_OVER)
+        members = self.members()
+        if not isinstance(handover, dict) or handover.get("name") != request:
             raise OperationRefused("the definitions have not reached the monitor's broker: type the command again")
-        if members.settings - {self._accounts}:
+        if members.settings - {self._settings_hash}:
             raise OperationRefused("the members differ in their settings or release: finish that change first")
-        source = DefinitionsSource(handed["definitions"], tuple(handed["quorum_vhosts"]))
+        source = DefinitionsSource(handover["definitions"], tuple(handover["quorum_vhosts"]))
         try:
             operator_files.check_needs(Path("the definitions"), source.definitions, self._settings)
         except ConfigurationError as error:
             raise OperationRefused(str(error)) from error
-        now = compared(read_live(self._acts), source, self._settings, self._complete)
-        last, (stamp, covers) = applied.read(now.record), applied.stamp_in(now.record)
-        if last is None:
+        comparison = compared(read_live(self._ctl), source, self._settings, self._complete)
+        last_applied = applied.read(comparison.record)
+        (stamp, origins) = applied.stamp_in(comparison.record)
+        if last_applied is None:
             raise OperationRefused("the cluster has not been provisioned yet: type the command again")
-        absent = () if members.are_all else (*last.held, last.files[0])
-        held = tuple(sorted({*members.files, *absent} - {source.fingerprint}))
-        agreed = set(handed["agreed"])
-        is_current = any(origin.startswith(self._accounts) for origin in covers)
-        head = {"cluster_id": now.record.get("cluster_id"), "stamp": stamp if is_current else self.stamp}
-        after = self._bring(now, head, applied.lineage(source.fingerprint, last, held), held, agreed)
-        remaining = {(one.key, one.action) for one in after.differences}
-        done = Counter(one.action for one in now.differences if (one.key, one.action) not in remaining)
-        words = f"{done[Action.ADD]} added, {done[Action.CHANGE]} changed, {done[Action.REMOVE]} removed"
-        kept = [one.subject for one in after.differences if one.cause is Cause.LEFTOVER and one.key in agreed]
+        # A member that is absent may have any file that was held, or the one that was in force.
+        files_of_absent_members = () if members.are_all else (*last_applied.held, last_applied.files[0])
+        held = tuple(sorted({*members.files, *files_of_absent_members} - {source.fingerprint}))
+        agreed = set(handover["agreed"])
+        covers_our_settings = any(origin.startswith(self._settings_hash) for origin in origins)
+        head = {
+            "cluster_id": comparison.record.get("cluster_id"),
+            "stamp": stamp if covers_our_settings else self.stamp,
+        }
+        after = self._reconcile(comparison, head, applied.lineage(source.fingerprint, last_applied, held), held, agreed)
+        remaining = {(difference.key, difference.action) for difference in after.differences}
+        done = Counter(
+            difference.action
+            for difference in comparison.differences
+            if (difference.key, difference.action) not in remaining
+        )
+        summary = f"{done[Action.ADD]} added, {done[Action.CHANGE]} changed, {done[Action.REMOVE]} removed"
+        kept = [
+            difference.subject
+            for difference in after.differences
+            if difference.cause is Cause.LEFTOVER and difference.key in agreed
+        ]
         return (
-            f"{words}; kept, since they are streams, hold messages or are in use: {', '.join(kept)}" if kept else words
+            f"{summary}; kept, since they are streams, hold messages or are in use: {', '.join(kept)}"
+            if kept
+            else summary
         )
 
     def prune(self) -> str:
-        """The part `prune` of port `Commands`."""
-        self._note(self._in_force())
-        left = self._left(self._acts.replicas.queues())
-        kept = self._acts.remove(left) if left else frozenset()
+        """Remove the leftover accounts, permissions and queues, and return a summary.
+
+        Streams are kept, and so are queues that hold messages, are in use or do not answer.
+        """
+        self._remember_findings(self._compare_in_force())
+        unwanted = self._leftovers(self._ctl.replicas.queues())
+        kept = self._ctl.remove(unwanted) if unwanted else frozenset()
         self._compared_at = -math.inf
-        words = [f"removed {', '.join(leftovers.in_words(one) for one in left if one not in kept) or 'nothing'}"]
+        sentences = [
+            f"removed {', '.join(leftovers.in_words(thing) for thing in unwanted if thing not in kept) or 'nothing'}"
+        ]
         if kept:
-            listed = ", ".join(map(leftovers.in_words, sorted(kept)))
-            words.append(f"kept {listed}: only queues that answer, are empty and unused are removed, and no stream")
-        return "; ".join(words)
+            kept_names = ", ".join(map(leftovers.in_words, sorted(kept)))
+            sentences.append(
+                f"kept {kept_names}: only queues that answer, are empty and unused are removed, and no stream"
+            )
+        return "; ".join(sentences)
 
-    def _left(self, report: QueueReport) -> list[Thing]:
-        return [] if self._things is None else leftovers.beyond(report.provisioned[1], self._things)
+    def _leftovers(self, report: QueueReport) -> list[Thing]:
+        """Return the accounts, permissions and queues that were once provisioned and are no longer configured."""
+        return [] if self._wanted_things is None else leftovers.beyond(report.provisioned[1], self._wanted_things)
 
-    def _in_force(self) -> Compared:
-        """Against the applied definitions, unless this member's file is newer."""
-        broker = read_live(self._acts)
+    def _compare_in_force(self) -> Compared:
+        """Read the broker, and compare it with the definitions in force.
+
+        These are the ones in the record if they supersede this member's file, and that file otherwise.
+        """
+        broker = read_live(self._ctl)
         record = broker.parameter(PARAMETER)
-        last = applied.read(record)
+        last_applied = applied.read(record)
 
         def against(source: DefinitionsSource) -> Compared:
             return compared(broker, source, self._settings, self._complete, self.stamp)
 
-        if last is None or not last.outranks(self._file, self.members()):
+        if last_applied is None or not last_applied.outranks(self._file_fingerprint, self.members()):
             return against(self._source)
         if applied.is_signed(record, signer(self._settings, PARAMETER)):
-            return against(last.source)
+            return against(last_applied.source)
         own = against(self._source)
         try:
-            return _distrusted(against(last.source), own)
-        except (AttributeError, KeyError, TypeError, ValueError):  # no release has written such definitions
+            return _distrusted(against(last_applied.source), own)
+        except (AttributeError, KeyError, TypeError, ValueError):  # malformed, so rmqcluster did not write this record
             return own
 
-    def _note(self, now: Compared) -> None:
-        """Nothing is reported while the cluster has another configuration, which may still want what it has."""
-        self._compared_at, last, converting = self._monotonic(), applied.read(now.record), now.broker.converting
+    def _remember_findings(self, comparison: Compared) -> None:
+        """Store the missing queues, drift and leftovers that `queues` reports until the next comparison.
+
+        Drift and leftovers are not reported while the cluster is provisioned with another configuration than this
+        member's, because that one may still want those rows.
+        """
+        self._compared_at = self._monotonic()
+        last_applied = applied.read(comparison.record)
+        converting = comparison.broker.converting
         queues = (
-            row for key, (section, row) in now.wanted.rows.items() if section == "queues" and key not in converting
+            row
+            for key, (section, row) in comparison.wanted.rows.items()
+            if section == "queues" and key not in converting
         )
-        self._lasting = frozenset(f"{row['vhost']} {row['name']}" for row in queues if is_lasting(row))
-        stamp, covers = applied.stamp_in(now.record)
-        if stamp != stamp_wanted(self.stamp, self.origin, stamp, covers):
-            self._findings, self._things = QueueReport(), None
+        self._required_queues = frozenset(f"{row['vhost']} {row['name']}" for row in queues if is_lasting(row))
+        stamp, origins = applied.stamp_in(comparison.record)
+        if stamp != stamp_wanted(self.stamp, self.origin, stamp, origins):
+            self._findings = QueueReport()
+            self._wanted_things = None
             return
-        is_own = now.source is self._source
-        is_old = not last or (is_own and last.files[0] != self._file) or last.still_held(self.members()) != last.held
-        lost = [one for one in now.differences if one.cause is Cause.LOST and one.key not in self._stubborn]
-        left = [one for one in now.differences if one.cause is Cause.LEFTOVER]
-        differing = [
-            one for one in now.differences if one.cause in (Cause.EDIT, Cause.DRIFT) or one.key in self._stubborn
+        uses_own_file = comparison.source is self._source
+        is_record_outdated = (
+            not last_applied
+            or (uses_own_file and last_applied.files[0] != self._file_fingerprint)
+            or last_applied.still_held(self.members()) != last_applied.held
+        )
+        lost = [
+            difference
+            for difference in comparison.differences
+            if difference.cause is Cause.LOST and difference.key not in self._stubborn
         ]
-        self._things = None if is_own and last and last.files[0] != self._file else now.wanted.things
+        unwanted = [difference for difference in comparison.differences if difference.cause is Cause.LEFTOVER]
+        drift = [
+            difference
+            for difference in comparison.differences
+            if difference.cause in (Cause.EDIT, Cause.DRIFT) or difference.key in self._stubborn
+        ]
+        # While this member's newer file is not provisioned yet, nothing counts as a leftover.
+        self._wanted_things = (
+            None
+            if uses_own_file and last_applied and last_applied.files[0] != self._file_fingerprint
+            else comparison.wanted.things
+        )
         self._findings = QueueReport(
-            other_leftovers=tuple(one.subject for one in left if not wanted_rows.thing(one.section, one.row)),
-            drift=tuple(one.subject for one in differing),
-            needs_provisioning=is_old or any(one.section != "queues" for one in lost),
+            other_leftovers=tuple(
+                difference.subject
+                for difference in unwanted
+                if not wanted_rows.thing(difference.section, difference.row)
+            ),
+            drift=tuple(difference.subject for difference in drift),
+            needs_provisioning=is_record_outdated or any(difference.section != "queues" for difference in lost),
         )
 
-    def _bring(
+    def _reconcile(
         self,
-        now: Compared,
+        comparison: Compared,
         head: dict[str, Any],
         files: tuple[str, ...],
         held: tuple[str, ...],
         agreed: Collection[str] = (),
     ) -> Compared:
-        """`agreed`: the keys of the drift to correct and of the leftovers to remove. Returns what still differs."""
-        due = [one for one in now.differences if one.is_due or (one.is_importable and one.key in agreed)]
-        self._import(now, due)
-        self._add_default_account(now)
-        self._clear_founding(now.broker)
-        removals = (one for one in now.differences if one.action is Action.REMOVE)
-        gone = [one for one in removals if one.key in agreed or one.cause is Cause.EDIT]
-        self._remove(gone)
-        after = self._await_queues(now, due) if due or agreed or gone else now
-        after = self._follow_removals(now, after) if gone else after
-        self._stubborn = frozenset(one.key for one in after.differences if one.action is Action.ADD and one.is_due)
-        unmet = (one for one in after.differences if one.action in (Action.CONVERT, Action.CONFLICT))
-        left = [one for one in after.differences if one.cause is Cause.LEFTOVER]
-        pending = tuple(dict.fromkeys(one.key for one in unmet if one.cause is Cause.EDIT))
-        source = now.source.sealed(self._settings.cookie)
-        last = Applied(source, files, held, now.wanted.digests, pending, tuple(one.key for one in left))
-        made = now.wanted.things.union(filter(None, (wanted_rows.thing(one.section, one.row) for one in left)))
-        covers = [f"{self._accounts}-{file}" for file in files]
-        fields = last.as_fields(signer(self._settings, PARAMETER) if now.is_trusted else None)
-        record = {**head, "made": sorted(map(list, made)), "covers": covers, **fields}
+        """Import and remove rows as `comparison` calls for, write the record, and return what still differs.
+
+        `head` has the record's cluster id and stamp. `files` and `held` become the fields of `Applied` with those
+        names. `agreed` has the keys of the drift that the operator wants corrected, and of the leftovers to remove.
+        """
+        to_import = [
+            difference
+            for difference in comparison.differences
+            if difference.is_due or (difference.is_importable and difference.key in agreed)
+        ]
+        self._import(comparison, to_import)
+        self._add_default_account(comparison)
+        self._clear_founding(comparison.broker)
+        removals = (difference for difference in comparison.differences if difference.action is Action.REMOVE)
+        to_remove = [
+            difference for difference in removals if difference.key in agreed or difference.cause is Cause.EDIT
+        ]
+        self._remove(to_remove)
+        after = self._await_queues(comparison, to_import) if to_import or agreed or to_remove else comparison
+        after = self._follow_removals(comparison, after) if to_remove else after
+        self._stubborn = frozenset(
+            difference.key for difference in after.differences if difference.action is Action.ADD and difference.is_due
+        )
+        unmet = (
+            difference for difference in after.differences if difference.action in (Action.CONVERT, Action.CONFLICT)
+        )
+        unwanted = [difference for difference in after.differences if difference.cause is Cause.LEFTOVER]
+        pending = tuple(dict.fromkeys(difference.key for difference in unmet if difference.cause is Cause.EDIT))
+        source = comparison.source.sealed(self._settings.cookie)
+        now_applied = Applied(
+            source, files, held, comparison.wanted.digests, pending, tuple(difference.key for difference in unwanted)
+        )
+        provisioned_things = comparison.wanted.things.union(
+            filter(None, (wanted_rows.thing(difference.section, difference.row) for difference in unwanted))
+        )
+        origins = [f"{self._settings_hash}-{file}" for file in files]
+        fields = now_applied.as_fields(signer(self._settings, PARAMETER) if comparison.is_trusted else None)
+        record = {**head, "made": sorted(map(list, provisioned_things)), "covers": origins, **fields}
         if record != after.record:
-            self._acts.set_global_parameter(PARAMETER, record)
+            self._ctl.set_global_parameter(PARAMETER, record)
         self._compared_at = -math.inf
         return after
 
     def _follow_removals(self, before: Compared, after: Compared) -> Compared:
-        """The copies of a policy go with it."""
-        copies = [one for one in after.differences if is_copy(one.section, one.row) and one not in before.differences]
+        """Update the copies of the policies that were just removed, and return the comparison after that.
+
+        Copies, which make a policy apply to converted queues, are derived from their source and go with it.
+        """
+        copies = [
+            difference
+            for difference in after.differences
+            if is_copy(difference.section, difference.row) and difference not in before.differences
+        ]
         self._import(after, [copy for copy in copies if copy.is_importable])
         self._remove([copy for copy in copies if copy.action is Action.REMOVE])
         return self._await_queues(after, ()) if copies else after
 
-    def _import(self, now: Compared, due: Sequence[RowDifference]) -> None:
+    def _import(self, comparison: Compared, due: Sequence[RowDifference]) -> None:
+        """Import these rows, and the copies of policies that a new vhost with quorum queues needs.
+
+        Raises CommandFailed, with the credentials in any URI masked.
+        """
         content: dict[str, list[Any]] = {}
-        for one in due:
-            content.setdefault(one.section, []).append(with_hash(one.row) if one.section == "users" else one.row)
-            if (one.section, one.action) == ("vhosts", Action.ADD) and now.wanted.is_quorum(one.row["name"]):
-                for section, row in wanted_rows.policy_copies(now.wanted, one.row["name"], now.broker.version):
+        for difference in due:
+            content.setdefault(difference.section, []).append(
+                with_hash(difference.row) if difference.section == "users" else difference.row
+            )
+            if (difference.section, difference.action) == ("vhosts", Action.ADD) and comparison.wanted.is_quorum(
+                difference.row["name"]
+            ):
+                for section, row in wanted_rows.policy_copies(
+                    comparison.wanted, difference.row["name"], comparison.broker.version
+                ):
                     content.setdefault(section, []).append(row)
         try:
             if content:
-                self._acts.import_definitions(json.dumps(content).encode())
+                self._ctl.import_definitions(json.dumps(content).encode())
         except CommandFailed as error:
-            # Some rows may have got in. If the operator takes the edit back, they are neither drift nor forgotten.
-            if last := applied.read(now.record):
-                keys = {one.key for one in due if one.cause is Cause.EDIT}
-                last = replace(
-                    last, pending=tuple(sorted(keys.union(last.pending))), left=tuple(sorted(keys.union(last.left)))
+            # Some rows may have been imported. Record the edited ones as pending and as possible leftovers: if
+            # the operator takes the edit back, they then neither count as drift nor are forgotten.
+            if last_applied := applied.read(comparison.record):
+                edited = {difference.key for difference in due if difference.cause is Cause.EDIT}
+                last_applied = replace(
+                    last_applied,
+                    pending=tuple(sorted(edited.union(last_applied.pending))),
+                    left=tuple(sorted(edited.union(last_applied.left))),
                 )
                 signing = signer(self._settings, PARAMETER)
-                fields = last.as_fields(signing if applied.is_signed(now.record, signing) else None)
+                fields = last_applied.as_fields(signing if applied.is_signed(comparison.record, signing) else None)
                 with suppress(CommandFailed):
-                    self._acts.set_global_parameter(PARAMETER, now.record | fields)
+                    self._ctl.set_global_parameter(PARAMETER, comparison.record | fields)
             raise CommandFailed(_LOGIN.sub("://****@", str(error)), timed_out=error.timed_out) from None
 
-    def _add_default_account(self, now: Compared) -> None:
-        """Only in a new cluster. A missing record does not prove that: an adopted cluster has none either."""
+    def _add_default_account(self, comparison: Compared) -> None:
+        """Create the account in RABBITMQ_DEFAULT_USER, but only in a new cluster.
+
+        A missing record does not prove that a cluster is new, since an adopted one has none either. The founding vhost
+        does.
+        """
         account = self._settings.default_account
-        is_founding = any(row["name"] == FOUNDING_VHOST for row in now.broker.definitions["vhosts"])
-        if account is None or now.record or not is_founding:
+        is_founding = any(row["name"] == FOUNDING_VHOST for row in comparison.broker.definitions["vhosts"])
+        if account is None or comparison.record or not is_founding:
             return
         content: dict[str, list[Any]] = {}
-        for section, row in default_rows(account, now.wanted):
+        for section, row in default_rows(account, comparison.wanted):
             content.setdefault(section, []).append(row)
         if content:
-            self._acts.import_definitions(json.dumps(content).encode())
+            self._ctl.import_definitions(json.dumps(content).encode())
 
     def _clear_founding(self, broker: Live) -> None:
+        """Delete `guest`, and the placeholder vhost with which a new cluster keeps clients out until it is
+        provisioned.
+        """
         if any(row["name"] == "guest" for row in broker.definitions["users"]):
-            self._acts.delete_user("guest")
+            self._ctl.delete_user("guest")
         if any(row["name"] == FOUNDING_VHOST for row in broker.definitions["vhosts"]):
-            self._acts.set_default_vhost(default_vhost(self._settings))
-            self._acts.delete_vhost(FOUNDING_VHOST)
+            self._ctl.set_default_vhost(default_vhost(self._settings))
+            self._ctl.delete_vhost(FOUNDING_VHOST)
 
-    def _remove(self, left: Sequence[RowDifference]) -> None:
-        things = {one.key: wanted_rows.thing(one.section, one.row) for one in left}
-        if others := sorted((one for one in left if not things[one.key]), key=lambda one: one.section != "bindings"):
-            expression = live.removal([[one.section, one.row] for one in others])
-            self._acts.eval_json(expression, deadline_seconds=leftovers.REMOVE_SECONDS)
+    def _remove(self, removals: Sequence[RowDifference]) -> None:
+        """Remove these rows, bindings first.
+
+        Accounts, permissions and queues go last, through `Ctl.remove`, which keeps a queue that is still needed.
+        """
+        things = {difference.key: wanted_rows.thing(difference.section, difference.row) for difference in removals}
+        if others := sorted(
+            (difference for difference in removals if not things[difference.key]),
+            key=lambda difference: difference.section != "bindings",
+        ):
+            expression = live.removal([[difference.section, difference.row] for difference in others])
+            self._ctl.eval_json(expression, deadline_seconds=leftovers.REMOVE_SECONDS)
         if guarded := list(filter(None, things.values())):
-            self._acts.remove(guarded)
+            self._ctl.remove(guarded)
 
     def _await_queues(self, before: Compared, due: Sequence[RowDifference]) -> Compared:
-        """Wait until every imported queue exists: the import may continue after its command."""
-        after, awaited = before, {one.key for one in due if one.section == "queues" and is_lasting(one.row)}
+        """Wait until the queues among the imported rows exist, and return a new comparison.
+
+        An import may continue after its command has ended. Raises CommandFailed if it takes too long.
+        """
+        after = before
+        awaited = {
+            difference.key for difference in due if difference.section == "queues" and is_lasting(difference.row)
+        }
 
         def absent() -> list[RowDifference]:
             nonlocal after
-            broker = read_live(self._acts)
+            broker = read_live(self._ctl)
             after = replace(before, broker=broker, differences=compare(before.wanted, broker, before.history))
-            return [one for one in after.differences if one.action is Action.ADD and one.key in awaited]
+            return [
+                difference
+                for difference in after.differences
+                if difference.action is Action.ADD and difference.key in awaited
+            ]
 
-        if left := self._settling.until_gone(absent):
-            words = f"missing queues: {len(left)}, {left[0].subject} first"
-            raise CommandFailed(f"the import of definitions has not finished: {words}")
+        if missing := self._settling.until_gone(absent):
+            detail = f"missing queues: {len(missing)}, {missing[0].subject} first"
+            raise CommandFailed(f"the import of definitions has not finished: {detail}")
         return after
 
 
 def _as_stored(account: Account, stored: str) -> Account:
-    """Keeps a password that the cluster stores with the byte order mark or carriage return of its file.
+    """Return the account with the spelling of its password that matches the `stored` hash.
 
-    An account has one password, and applications that read the file as it is would be locked out by the shorter one.
+    The cluster may store the password with the byte order mark or carriage return of its file. That spelling is kept:
+    an account has only one password, and applications that read the file unchanged would be locked out by the trimmed
+    one.
     """
-    longer = Secret(verbatim(account.password.value))
-    is_stored = password_hash(longer, base64.b64decode(stored)[:4]) == stored
-    return replace(account, password=longer) if is_stored else account
+    untrimmed = Secret(verbatim(account.password.value))
+    is_stored = password_hash(untrimmed, base64.b64decode(stored)[:4]) == stored
+    return replace(account, password=untrimmed) if is_stored else account

@@ -1,4 +1,7 @@
-"""Empties every classic and quorum queue. RabbitMQ cannot purge a stream: only its retention removes its messages."""
+"""Purges every classic and quorum queue through the management API, and reports the outcome for each.
+
+Streams are left alone. RabbitMQ cannot purge one: only its retention removes its messages.
+"""
 
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -8,15 +11,16 @@ from rmqcluster.broker.http import ApiClosed, ManagementClient, StatusError, api
 from rmqcluster.errors import CommandFailed, RmqclusterError
 
 PLANNED, PURGED, FAILED, LEFT_ALONE = "planned", "purged", "failed", "left_alone"  # the outcome for a queue
-Entry = dict[str, Any]
+Entry = dict[str, Any]  # one queue of the report, with the fields that `planned` gives it
 
 
 def plan(admin: ManagementClient) -> list[Entry]:
+    """List every queue with what a purge would do to it, without changing anything."""
     return [planned(row) for row in admin.rows("/api/queues?disable_stats=true&enable_queue_totals=true")]
 
 
 def planned(row: Mapping[str, Any]) -> Entry:
-    """For a queue of the management API. "ready" is None where the broker does not report it."""
+    """Make the entry for a queue that the management API lists. "ready" is None if the broker reports no count."""
     return {
         "vhost": row["vhost"],
         "name": row["name"],
@@ -27,7 +31,10 @@ def planned(row: Mapping[str, Any]) -> Entry:
 
 
 def purge(admin: ManagementClient) -> Iterator[Entry]:
-    """Goes on after a queue that RabbitMQ refuses to purge. Raises BrokerUnavailable."""
+    """Purge the queues, and yield each one's entry with its outcome.
+
+    A queue that RabbitMQ refuses to purge is marked as failed, and the others follow. Raises BrokerUnavailable.
+    """
     for entry in plan(admin):
         if entry["outcome"] == PLANNED:
             try:
@@ -40,6 +47,7 @@ def purge(admin: ManagementClient) -> Iterator[Entry]:
 
 
 def line(entry: Entry) -> str:
+    """Format an entry as a line for the operator."""
     ready = "unknown" if entry["ready"] is None else entry["ready"]
     outcomes = {
         PLANNED: f"would be purged ({ready} ready)",
@@ -51,7 +59,7 @@ def line(entry: Entry) -> str:
 
 
 def summary(entries: list[Entry]) -> dict[str, Any]:
-    """The answer to a request: "text" is for people."""
+    """Build the JSON answer to a purge request. Its "text" is for the operator to read."""
     return {
         "queues": entries,
         "is_complete": all(entry["outcome"] != FAILED for entry in entries),
@@ -60,6 +68,7 @@ def summary(entries: list[Entry]) -> dict[str, Any]:
 
 
 def briefly(error: RmqclusterError) -> str:
+    """Say in a few words why a request to the management API failed."""
     if isinstance(error, ApiClosed):
         return str(error)
     return f"HTTP {error.status}" if isinstance(error, StatusError) else str(error.__cause__ or error)
