@@ -1,4 +1,7 @@
-"""A member's disk or memory will reach its alarm, which blocks every publisher."""
+"""Warns that a member's disk or memory has reached its alarm or soon will, which blocks every publisher.
+
+The module `forecast` predicts when. This one names the queues and clients that use the room, and what to do.
+"""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -22,39 +25,50 @@ from rmqcluster.cluster.workload.series import SLICES
 
 KIND = WarningKind.ALARM
 CAUSES_SHOWN = 3
-_LEAST_SHARE = 0.1  # of the growth, or of the largest queue, below which a queue is not blamed
-_LEAST_BYTES = 8 * 1024**2
+# A queue is blamed only if it has this share of the member's growth, or of the largest queue's size.
+_LEAST_SHARE = 0.1
+_LEAST_BYTES = 8 * 1024**2  # a smaller queue is never blamed for its size
 
 
 @dataclass(frozen=True, slots=True)
 class _Cause:
+    """A queue, with the bytes of disk or memory that it takes on the member, and their growth per second."""
+
     queue: QueueSample
     size: int
     rate: float
 
 
 def findings(check: Check, forecasts: Sequence[Forecast]) -> Findings:
-    """One for each resource: replicas fill all members alike."""
+    """Yield at most one warning for disk and one for memory, about the member whose alarm comes first.
+
+    One is enough, because replicas fill all members alike. It needs the sizes of the member's queues, which are
+    measured only once an alarm is in sight. Without them no warning begins, and an active one is repeated as it is.
+    """
     for resource in (DISK, MEMORY):
-        own = [forecast for forecast in forecasts if forecast.resource == resource]
+        of_resource = [forecast for forecast in forecasts if forecast.resource == resource]
         is_new = resource not in check.raised(KIND)
-        if not own or (is_new and check.sample.is_converting and own[0].room > 0):  # a conversion stops in time
+        # A conversion takes room, but stops by itself before the alarm.
+        if not of_resource or (is_new and check.sample.is_converting and of_resource[0].room > 0):
             continue
-        if own[0].member.footprints is not None:
-            yield _warning(check, own[0], [forecast.member.node for forecast in own[1:]])
+        if of_resource[0].member.footprints is not None:
+            yield _warning(check, of_resource[0], [forecast.member.node for forecast in of_resource[1:]])
         elif not is_new:
             yield check.raised(KIND)[resource]
 
 
 def _warning(check: Check, forecast: Forecast, others: list[str]) -> WorkloadWarning:
-    resource, node = forecast.resource.name, forecast.member.node
+    """Build the warning for a forecast. `others` are the other members that are running out of that resource."""
+    resource = forecast.resource.name
+    node = forecast.member.node
     if forecast.room > 0:
         text = (
             f"The {resource} of {node} reaches its alarm in about {words.time(forecast.seconds)}, which blocks every "
             f"publisher: {size_in_words(forecast.room)} are left, "
             f"and {size_in_words(60 * forecast.rate)} go each minute."
         )
-        earliest, latest = words.time(forecast.earliest_seconds), words.time(forecast.latest_seconds)
+        earliest = words.time(forecast.earliest_seconds)
+        latest = words.time(forecast.latest_seconds)
         if earliest != latest:
             text += f" A flush of the broker's log may raise it for a moment in {earliest}; in {latest} it stays."
     else:
@@ -62,15 +76,15 @@ def _warning(check: Check, forecast: Forecast, others: list[str]) -> WorkloadWar
     if others:
         text += f" Also affected: {', '.join(sorted(others))}."
     explanation, causes = _causes(check, forecast)
-    main = causes[0] if causes else None
-    culprit, clients = _culprit(check, forecast, main)
+    main_cause = causes[0] if causes else None
+    culprit, clients = _culprit(check, forecast, main_cause)
     return WorkloadWarning(
         KIND,
         forecast.resource,
         f"{text} {explanation}",
         culprit,
         clients,
-        tuple(_remedy(check, forecast, main)),
+        tuple(_remedy(check, forecast, main_cause)),
         member=node,
         queues=tuple(cause.queue.subject for cause in causes),
         follow_up=FollowUp(scale=forecast.scale),
@@ -79,21 +93,27 @@ def _warning(check: Check, forecast: Forecast, others: list[str]) -> WorkloadWar
 
 
 def _causes(check: Check, forecast: Forecast) -> tuple[str, list[_Cause]]:
-    """The queues that grow; the largest ones only if none does."""
-    weighed = []
+    """Return a sentence about what takes the room, and the queues to blame.
+
+    These are the fastest growing queues. If none grows fast enough, the sentence names the largest ones, which are
+    blamed only once the alarm is raised.
+    """
+    candidates = []
     for footprint in forecast.member.footprints or ():
         subject = Subject(SubjectType.QUEUE, footprint.vhost, footprint.name)
         queue = check.queues.get(subject) or QueueSample(footprint.vhost, footprint.name)
         if forecast.resource == DISK:
-            weighed.append(_Cause(queue, footprint.disk_bytes, footprint.disk_rate))
+            candidates.append(_Cause(queue, footprint.disk_bytes, footprint.disk_rate))
         else:
-            weighed.append(_Cause(queue, footprint.memory_bytes, footprint.memory_rate))
-    growing = [cause for cause in weighed if cause.rate > _LEAST_SHARE * forecast.rate > 0]
+            candidates.append(_Cause(queue, footprint.memory_bytes, footprint.memory_rate))
+    growing = [cause for cause in candidates if cause.rate > _LEAST_SHARE * forecast.rate > 0]
     if growing:
         causes = sorted(growing, key=lambda cause: -cause.rate)[:CAUSES_SHOWN]
         return f"It goes to {_listed(causes)}.", causes
-    least = max(_LEAST_BYTES, _LEAST_SHARE * max((cause.size for cause in weighed), default=0))
-    causes = sorted((cause for cause in weighed if cause.size >= least), key=lambda cause: -cause.size)[:CAUSES_SHOWN]
+    least_size = max(_LEAST_BYTES, _LEAST_SHARE * max((cause.size for cause in candidates), default=0))
+    causes = sorted((cause for cause in candidates if cause.size >= least_size), key=lambda cause: -cause.size)[
+        :CAUSES_SHOWN
+    ]
     if not causes:
         return "No single queue is the cause.", []
     if forecast.room > 0:
@@ -102,6 +122,7 @@ def _causes(check: Check, forecast: Forecast) -> tuple[str, list[_Cause]]:
 
 
 def _listed(causes: Sequence[_Cause]) -> str:
+    """Name the queues, each with its size and its number of messages."""
     return "; ".join(
         f"the {words.subject(cause.queue.subject)}, {size_in_words(cause.size)} with "
         f"{words.many(cause.queue.messages, 'message')}"
@@ -110,40 +131,47 @@ def _listed(causes: Sequence[_Cause]) -> str:
 
 
 def _pinning_holder(check: Check, queue: QueueSample) -> MessageHolder | None:
-    """A quorum queue that grows though its messages are worked off keeps its log for an old one."""
+    """Return the consumer whose old unacknowledged message makes a quorum queue grow, or None.
+
+    Such a queue grows although its messages are being consumed, because it cannot truncate its log past that message.
+    """
     is_worked_off = queue.type == "quorum" and (queue.ack_rate > 0.9 * queue.publish_rate or not queue.ready)
-    old = [holder for holder in queue.holders if holder.held_seconds >= check.scaled(MINUTE)]
-    return max(old, key=lambda holder: holder.held_seconds) if old and is_worked_off else None
+    old_holders = [holder for holder in queue.holders if holder.held_seconds >= check.scaled(MINUTE)]
+    return max(old_holders, key=lambda holder: holder.held_seconds) if old_holders and is_worked_off else None
 
 
-def _culprit(check: Check, forecast: Forecast, main: _Cause | None) -> tuple[str, tuple[Client, ...]]:
-    if main is None:
+def _culprit(check: Check, forecast: Forecast, main_cause: _Cause | None) -> tuple[str, tuple[Client, ...]]:
+    """Return a sentence that names the clients to blame, and those clients. Both are empty if none is known."""
+    if main_cause is None:
         for share in forecast.member.most_channels if forecast.resource == MEMORY else ():
             return f"Most channels there, {share.amount:,.0f}, are of {words.client(share.client)}.", (share.client,)
         return "", ()
-    holder = _pinning_holder(check, main.queue)
+    holder = _pinning_holder(check, main_cause.queue)
     if holder and holder.client:
         held = f"has not acknowledged for {words.time(holder.held_seconds)}"
         return f"The queue keeps its log for a message that {words.client(holder.client)} {held}.", (holder.client,)
-    publishers = main.queue.publishers
+    publishers = main_cause.queue.publishers
     return words.with_rates("Published by", publishers), tuple(share.client for share in publishers)
 
 
-def _remedy(check: Check, forecast: Forecast, main: _Cause | None) -> Iterator[RemedyStep]:
-    if main is None:
+def _remedy(check: Check, forecast: Forecast, main_cause: _Cause | None) -> Iterator[RemedyStep]:
+    """Yield the steps that help against the main cause, or against an unknown one."""
+    if main_cause is None:
         others = "other files on its volume" if forecast.resource == DISK else "many connections or channels"
         yield RemedyStep(f"Look for many small backlogs and for {others}, or give the member more room", "top")
-    elif _pinning_holder(check, main.queue):
+    elif _pinning_holder(check, main_cause.queue):
         yield RemedyStep(
             "Restart the consumer that holds the old message. That is delivered again, and the log can be freed"
         )
         yield remedies.TOP
-    elif main.queue.type == "stream":
-        row = remedies.policy_row(check.sample, main.queue, {"max-length-bytes": remedies.rounded_up(main.size)})
+    elif main_cause.queue.type == "stream":
+        row = remedies.policy_row(
+            check.sample, main_cause.queue, {"max-length-bytes": remedies.rounded_up(main_cause.size)}
+        )
         text = 'To cap the stream, add this row to "policies" in definitions.json. Its oldest messages are then deleted'
         yield RemedyStep(text, row=row)
     else:
-        queue = main.queue
+        queue = main_cause.queue
         yield RemedyStep("Start more consumers of that queue, or slow down its publishers")
         export = with_names("messages export --remove", queue.name, "backlog.jsonl", vhost=queue.vhost)
         yield RemedyStep("To move its messages to a file, where no consumer gets them until you import it", export)

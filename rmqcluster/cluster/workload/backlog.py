@@ -1,4 +1,8 @@
-"""A backlog keeps growing."""
+"""Warns that a queue's backlog keeps growing.
+
+A warning begins when the queue's length has risen in every slice of a time window (see `series`). It is renewed
+whenever the queue exceeds its *peak*, the length that the warning last reported.
+"""
 
 from dataclasses import replace
 
@@ -9,14 +13,17 @@ from rmqcluster.cluster.workload.check import HOUR, MINUTE, Check, Findings, Ove
 from rmqcluster.cluster.workload.series import Trend, Window
 
 KIND = WarningKind.BACKLOG
-LEAST_MESSAGES = 100
+LEAST_MESSAGES = 100  # a shorter queue, or a smaller growth, is no backlog
 WINDOWS = (15 * MINUTE, HOUR, 6 * HOUR)  # the longer ones are for publishers that come in bursts
-_UNEVEN_GROWTH = 1000  # messages, if the backlog also falls at times
-_CONSUMED_SECONDS = 2 * HOUR
-PAUSE_SLICES = 4 / 3  # bursts that are further apart cannot make each slice grow
+_UNEVEN_GROWTH = 1000  # the least growth in messages, if the queue also shrinks at times
+_CONSUMED_SECONDS = 2 * HOUR  # how long it is remembered that a queue was consumed
+# A warning outlasts a pause in the growth of this many slices. Bursts that are further apart cannot make every
+# slice grow.
+PAUSE_SLICES = 4 / 3
 
 
 def findings(check: Check) -> Findings:
+    """Yield a warning for each growing backlog, and `Over` for each active warning whose backlog is gone."""
     raised = check.raised(KIND)
     backlogs = {
         subject: queue for subject, queue in check.queues.items() if _is_backlog(check, queue, subject in raised)
@@ -34,24 +41,30 @@ def findings(check: Check) -> Findings:
 
 
 def regrows(check: Check, warning: WorkloadWarning) -> bool:
-    """Is it about a backlog that is on its way up again, as after a purge?"""
+    """Tell whether the warning is about a backlog that is growing again below its peak, as after a purge."""
     trend = check.trends.get((KIND, warning.subject, ""))
     return trend is not None and warning.kind is KIND and is_rising(check, trend, warning)
 
 
 def is_rising(check: Check, trend: Trend, warning: WorkloadWarning) -> bool:
+    """Tell whether the value rose within the last slice, and has not fallen since or is still up on balance."""
     rose_lately = check.now - trend.rose_at <= warning.pause_seconds / PAUSE_SLICES
     return rose_lately and (trend.rose_at > trend.fell_at or trend.recent_rate() > 0)
 
 
 def _is_backlog(check: Check, queue: QueueSample, is_raised: bool) -> bool:
+    """Tell whether the queue holds enough messages that consumers are expected to take."""
     if queue.type == "stream" or queue.is_unprobed or (_is_store(check, queue) and not is_raised):
         return False
     return queue.messages >= LEAST_MESSAGES
 
 
 def _is_store(check: Check, queue: QueueSample) -> bool:
-    """A delay queue, or one that only keeps its newest messages. With a recent consumer, it is a work queue."""
+    """Tell whether the queue is meant to hold messages: a delay queue, or one that keeps only its newest.
+
+    If it has a consumer, or was recently consumed for a minute, it is a work queue instead. To know that later, this
+    also records in `check` that the queue is being consumed.
+    """
     if not (queue.drops_head or (queue.dead_letters and (queue.has_ttl or queue.head_expires))):
         return False
     key = (KIND, queue.subject, "consumed")
@@ -62,15 +75,23 @@ def _is_store(check: Check, queue: QueueSample) -> bool:
 
 
 def _is_expected(check: Check, queue: QueueSample) -> bool:
+    """Tell whether rmqcluster itself fills the queue, by a conversion or as its main publisher."""
     return queue.vhost in check.converting or any(is_ours(share.client) for share in _publishers(check, queue)[:1])
 
 
 def _publishers(check: Check, queue: QueueSample) -> tuple[ClientShare, ...]:
-    """A queue's count is a few seconds behind the counters of its publishers."""
+    """Return the queue's publishers in this sample, or else in the previous one.
+
+    A queue's count lags a few seconds behind the counters of its publishers, so it may grow after they have stopped.
+    """
     return queue.publishers or check.before.queues.get(queue.subject, queue).publishers
 
 
 def _growing(trend: Trend) -> Window | None:
+    """Return the shortest window over which the backlog has grown steadily, or None.
+
+    If it has also shrunk at some time in a window, it has to grow by more there, and more evenly.
+    """
     if trend.change <= 0 or trend.recent_rate() <= 0:
         return None
     for window in trend.windows:
@@ -83,8 +104,9 @@ def _growing(trend: Trend) -> Window | None:
 
 
 def _followed(check: Check, queue: QueueSample, trend: Trend, raised: WorkloadWarning) -> WorkloadWarning:
+    """Return the active warning with the queue's present length and rates."""
     rate = next((window.rate for window in trend.windows if window.rises()), trend.recent_rate())
-    if rate <= 0:  # in the first sample of a new series
+    if rate <= 0:  # no rate is known in the first sample of a new series
         return replace(raised, follow_up=FollowUp(peak=queue.messages))
     return _warning(check, queue, rate, raised.pause_seconds)
 
@@ -99,7 +121,9 @@ def _warning(check: Check, queue: QueueSample, growth_rate: float, pause_seconds
         f"The backlog of the {words.subject(queue.subject)} keeps growing: {words.many(queue.messages, 'message')}, "
         f"{rates}, {consumers}."
     )
-    first = "Start more consumers, or slow down the publishers" if queue.consumers else "Start the queue's consumers"
+    first_step = (
+        "Start more consumers, or slow down the publishers" if queue.consumers else "Start the queue's consumers"
+    )
     publishers = _publishers(check, queue)
     return WorkloadWarning(
         KIND,
@@ -107,7 +131,7 @@ def _warning(check: Check, queue: QueueSample, growth_rate: float, pause_seconds
         text,
         words.with_rates("Published by", publishers),
         tuple(share.client for share in publishers),
-        (RemedyStep(first), remedies.length_limit(check.sample, queue, 2 * queue.messages)),
+        (RemedyStep(first_step), remedies.length_limit(check.sample, queue, 2 * queue.messages)),
         follow_up=FollowUp(peak=queue.messages),
         pause_seconds=pause_seconds,
     )

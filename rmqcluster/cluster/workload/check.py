@@ -1,4 +1,4 @@
-"""What a rule is given, and what it answers."""
+"""Defines what a rule for warnings is given (`Check`), and what it yields (`Findings`)."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -9,45 +9,61 @@ from rmqcluster.cluster.core.workload.report import Client, Subject, WarningKind
 from rmqcluster.cluster.core.workload.sample import Sample
 from rmqcluster.cluster.workload.series import Key, Series, Streak, Trend
 
-MINUTE, HOUR = 60.0, 3600.0
+MINUTE = 60.0
+HOUR = 3600.0
 
 
 @dataclass(frozen=True, slots=True)
 class Over:
-    """A warning's cause is seen to be gone, so there is no need to wait for its pause."""
+    """A rule's finding that the cause of an active warning is gone, so that it can end without waiting out its
+    pause.
+    """
 
     warning: WorkloadWarning
 
 
-# A warning is yielded when it begins, and then with each sample that shows its cause. For that the sample alone has to
-# be enough, because a new lease holder has the warnings and not the series.
+# A rule yields a warning when it begins, and again for each sample that shows its cause. To repeat it, that
+# sample alone has to be enough, because a new lease holder inherits the warnings but not the series.
 Findings = Iterator[WorkloadWarning | Over]
 
 
 class Check:
-    """One sample, and the series before it. `trend` and `streak` collect the next series, and change nothing else."""
+    """One evaluation of the rules: the new sample, the series of the earlier ones (`before`), and the active
+    warnings.
+
+    `now` is monotonic, and `patience` is RMQCLUSTER_WARNING_PATIENCE. The methods `trend` and `streak` collect the next
+    series in `trends` and `streaks`, and change nothing else.
+    """
 
     def __init__(
         self, sample: Sample, before: Series, raised: Iterable[WorkloadWarning], now: float, patience: float
     ) -> None:
-        self.sample, self.before, self.now, self.patience = sample, before, now, patience
+        self.sample = sample
+        self.before = before
+        self.now = now
+        self.patience = patience
         self.queues = {queue.subject: queue for queue in sample.queues}
-        # A failed conversion can leave its helper queues behind, so they only show where a running one works.
+        # `converting` has the vhosts in which a conversion is at work. Helper queues show that only while one
+        # runs, because a failed conversion can leave them behind.
         with_helpers = frozenset(queue.vhost for queue in sample.queues if queue.name.startswith(PREFIX))
         self.converting = with_helpers if sample.is_converting else frozenset()
-        # The rates of a member that missed a sample cover more time than the others'.
+        # The time since the previous sample. Take the shortest, since the rates of a member that missed one cover
+        # longer.
         self.sample_seconds = min((member.seconds for member in sample.members if member.seconds), default=0.0)
         self.trends: dict[Key, Trend] = {}
         self.streaks: dict[Key, Streak] = {}
         self._raised = tuple(raised)
 
     def raised(self, kind: WarningKind) -> dict[Subject, WorkloadWarning]:
+        """Return the active warnings of this kind, by subject."""
         return {warning.subject: warning for warning in self._raised if warning.kind is kind}
 
     def scaled(self, seconds: float) -> float:
+        """Multiply a duration by the operator's patience factor."""
         return seconds * self.patience
 
     def trend(self, key: Key, value: float, windows: Sequence[float]) -> Trend:
+        """Add this sample's value to the trend under `key`, and return it. `windows` are seconds, before scaling."""
         if earlier := self.before.trends.get(key):
             self.trends[key] = earlier.plus(self.now, value)
         else:
@@ -55,7 +71,10 @@ class Check:
         return self.trends[key]
 
     def streak(self, key: Key, pause_seconds: float = 0.0, amount: float = 0.0) -> Streak:
-        """It has happened in this sample. Without a pause, the first sample in which it does not ends the streak."""
+        """Record that the event under `key` happened in this sample, and return its streak with `amount` added.
+
+        The streak survives `pause_seconds` without the event. With 0, the first sample without it ends the streak.
+        """
         earlier = self.before.streaks.get(key) or Streak(self.now, self.now, pause_seconds)
         self.streaks[key] = Streak(
             earlier.started_at, self.now, pause_seconds, earlier.samples + 1, earlier.total + amount
@@ -64,5 +83,8 @@ class Check:
 
 
 def is_ours(client: Client | None) -> bool:
-    """`messages` and `migrate` hold and pile up messages on purpose, and the login check has its own report."""
+    """Tell whether the client is one of rmqcluster's own, which raise no warnings.
+
+    `messages` and `migrate` hold and pile up messages on purpose, and the login check has its own report.
+    """
     return client is not None and (client.account.startswith(MOVER_ACCOUNT) or client.account == MONITOR_USER)

@@ -1,7 +1,7 @@
-"""Connections or channels come close to a limit, leak, or are opened for each message.
+"""Warns that connections or channels come close to a limit, leak, or churn (are opened and closed all the time).
 
-An account has one warning, so that a leak is not reported again when it nears its limit. The limit of a vhost or
-a member has its own warning, since its largest user can change.
+An account has only one such warning, so that a leak is not reported again when it nears its limit. The limit of a vhost
+or a member has a warning of its own, since its largest user can change. A *measure* is "connections" or "channels".
 """
 
 from collections.abc import Iterator
@@ -21,14 +21,17 @@ from rmqcluster.cluster.workload import backlog, remedies, words
 from rmqcluster.cluster.workload.check import MINUTE, Check, Findings, is_ours
 
 KIND = WarningKind.CONNECTIONS
-CLOSE_SHARE, SAFE_SHARE = 0.8, 0.7
-CLOSE_SECONDS = MINUTE
+CLOSE_SHARE = 0.8  # a warning begins at this share of a limit
+SAFE_SHARE = 0.7  # and lasts until the use is below this one
+CLOSE_SECONDS = MINUTE  # how long the use must be close to the limit
 LEAK_SECONDS = 15 * MINUTE
-LEAKED = 50
+LEAKED = 50  # the least growth within LEAK_SECONDS that counts as a leak
 CHURN_SECONDS = 5 * MINUTE
-CHURN_RATE = 1.0
-_LEAST_LIMIT = 10  # a smaller one is meant to be used up
-_WORKERS_CONNECTION = "offers"  # a worker closes it whenever it is full, so that others get the offers
+CHURN_RATE = 1.0  # closed per second, on average over CHURN_SECONDS
+_LEAST_LIMIT = 10  # a smaller limit is meant to be used up
+# A task worker closes its connection of this name whenever it is full, so that other workers get the offers.
+_WORKERS_CONNECTION = "offers"
+# The setting with which the operator raises each limit.
 _RAISING = {
     (LimitScope.ACCOUNT, "connections"): "RMQCLUSTER_CONNECTIONS_MAX, or the limit of a user that you defined",
     (LimitScope.ACCOUNT, "channels"): "the user's max-channels",
@@ -40,7 +43,10 @@ _CLOSE_THEM = "Make that application close what it opens. Restarting it frees th
 
 
 def findings(check: Check) -> Findings:
-    """The most urgent first, as only the first for a subject counts."""
+    """Yield the warnings about limits, then leaks, then churn.
+
+    That is the order of urgency, and only the first warning for a subject is shown.
+    """
     raised = check.raised(KIND)
     for limit in check.sample.limits:
         yield from _close_to(check, limit, raised.get(_subject_of(limit)))
@@ -55,7 +61,7 @@ def findings(check: Check) -> Findings:
 
 
 def regrows(check: Check, warning: WorkloadWarning) -> bool:
-    """Is it about a leak that goes on below its peak, as after a restart of the application?"""
+    """Tell whether the warning is about a leak that goes on below its peak, as after a restart of the application."""
     leak = warning.follow_up
     trend = check.trends.get((KIND, warning.subject, f"{leak.measure} {leak.address}"))
     return trend is not None and warning.kind is KIND and backlog.is_rising(check, trend, warning)
@@ -66,16 +72,19 @@ def _account(name: str) -> Subject:
 
 
 def _subject_of(limit: LimitSample) -> Subject:
+    """Return what a limit's warning is about: the limit of a vhost or member itself, and otherwise the account."""
     if limit.scope in (LimitScope.VHOST, LimitScope.MEMBER):
         return Subject(SubjectType.RESOURCE, "", f"{limit.measure} of {limit.scope} {limit.name}")
     return _account(limit.users[0].client.account)
 
 
 def _close_to(check: Check, limit: LimitSample, raised: WorkloadWarning | None) -> Iterator[WorkloadWarning]:
+    """Yield a warning if the use has been close to the limit for long enough. `raised` is the active one, if any."""
     is_raised = raised is not None and raised.follow_up.is_limit
     if limit.limit < _LEAST_LIMIT or limit.used < limit.limit * (SAFE_SHARE if is_raised else CLOSE_SHARE):
         return
-    user, subject = limit.users[0], _subject_of(limit)
+    largest_user = limit.users[0]
+    subject = _subject_of(limit)
     streak = check.streak((KIND, subject, f"{limit.scope} {limit.name} {limit.measure}"))
     if is_raised or streak.seconds >= check.scaled(CLOSE_SECONDS):
         owner = {LimitScope.ACCOUNT: "An account", LimitScope.CONNECTION: "A connection"}.get(limit.scope)
@@ -83,16 +92,20 @@ def _close_to(check: Check, limit: LimitSample, raised: WorkloadWarning | None) 
             f"{owner or f'The {limit.scope} {words.name(limit.name)}'} has {limit.used:,} of at most {limit.limit:,} "
             f"{limit.measure}. At the limit, new ones are refused."
         )
-        raising = f"If it needs so many, raise {_RAISING[limit.scope, limit.measure]}. Each costs memory"
-        culprit = f"{user.amount:,.0f} of them were opened by"
-        remedy = (RemedyStep(_CLOSE_THEM), RemedyStep(raising), remedies.TOP)
-        warning = _warning(check, user.client, text, culprit, remedy)
+        raise_the_limit = f"If it needs so many, raise {_RAISING[limit.scope, limit.measure]}. Each costs memory"
+        culprit = f"{largest_user.amount:,.0f} of them were opened by"
+        remedy = (RemedyStep(_CLOSE_THEM), RemedyStep(raise_the_limit), remedies.TOP)
+        warning = _warning(check, largest_user.client, text, culprit, remedy)
         yield replace(warning, subject=subject, follow_up=FollowUp(is_limit=True))
 
 
 def _leak(
     check: Check, row: ClientSample, measure: str, count: int, raised: WorkloadWarning | None
 ) -> Iterator[WorkloadWarning]:
+    """Yield a warning if an account's connections or channels from one address have grown steadily.
+
+    An active warning is renewed when their count exceeds its peak. After a long pause, steady growth is enough again.
+    """
     leak = FollowUp(measure=measure, address=row.address or "", peak=count)
     trend = check.trend((KIND, _account(row.account), f"{measure} {row.address}"), count, [LEAK_SECONDS])
     window = trend.windows[0]
@@ -108,11 +121,13 @@ def _leak(
 
 
 def _churn(check: Check, row: ClientSample, is_raised: bool) -> Iterator[WorkloadWarning]:
+    """Yield a warning if an account keeps opening and closing connections or channels from one address."""
     for measure, field, rate in (
         ("connections", "connect_rate", row.connect_rate),
         ("channels", "channel_rate", row.channel_rate),
     ):
         trend = check.trends.get((KIND, _account(row.account), f"{measure} {row.address}"))
+        # Those that were opened and did not add to the count were closed again.
         closed = rate * check.sample_seconds - (max(0.0, trend.change) if trend else 0.0)
         if not rate or closed < CHURN_RATE / 2 * check.sample_seconds:
             continue
@@ -131,9 +146,12 @@ def _churn(check: Check, row: ClientSample, is_raised: bool) -> Iterator[Workloa
 
 
 def _client(row: ClientSample, field: str) -> Client:
+    """Identify the row's client, with the name of the connection that contributes most to this `field` of the row."""
     return Client(row.account, row.address or "", row.main_connections.get(field, ""))
 
 
 def _warning(check: Check, client: Client, text: str, culprit: str, remedy: tuple[RemedyStep, ...]) -> WorkloadWarning:
-    sentence, pause = f"{culprit} {words.client(client)}.", check.scaled(2 * MINUTE)
+    """Build a warning about the client's account. `culprit` begins the sentence that names the client."""
+    sentence = f"{culprit} {words.client(client)}."
+    pause = check.scaled(2 * MINUTE)
     return WorkloadWarning(KIND, _account(client.account), text, sentence, (client,), remedy, pause_seconds=pause)

@@ -1,4 +1,4 @@
-"""Messages are dropped: as unroutable, or by a delivery limit without a dead-letter exchange."""
+"""Warns that messages are dropped: as unroutable, or at a delivery limit without a dead-letter exchange."""
 
 import json
 
@@ -9,13 +9,19 @@ from rmqcluster.cluster.workload import remedies, words
 from rmqcluster.cluster.workload.check import MINUTE, Check, Findings
 
 KIND = WarningKind.DROPPED
-UNROUTABLE_MESSAGES = 10  # a few late replies to callers that have left are normal
-PAUSE_SECONDS = 5 * MINUTE
-_UNKNOWN_QUEUE = Subject(SubjectType.RESOURCE, "", "delivery limit")
+UNROUTABLE_MESSAGES = 10  # fewer raise no warning: a few late replies to callers that have left are normal
+PAUSE_SECONDS = 5 * MINUTE  # a warning ends after this long without a drop
+_UNKNOWN_QUEUE = Subject(SubjectType.RESOURCE, "", "delivery limit")  # the subject if no queue can be blamed
 
 
 def findings(check: Check) -> Findings:
-    raised, pause = check.raised(KIND), check.scaled(PAUSE_SECONDS)
+    """Yield a warning for each exchange that drops messages, and for each member that drops some at a delivery
+    limit.
+
+    An exchange counts only if a lasting queue or another exchange is or was bound to it.
+    """
+    raised = check.raised(KIND)
+    pause = check.scaled(PAUSE_SECONDS)
     for exchange in check.sample.exchanges:
         subject = Subject(SubjectType.EXCHANGE, exchange.vhost, exchange.name)
         if exchange.had_subscriber or subject in raised:
@@ -28,6 +34,7 @@ def findings(check: Check) -> Findings:
 
 
 def _unroutable(subject: Subject, exchange: DroppingExchange, total: float, pause: float) -> WorkloadWarning:
+    """Build the warning about an exchange that has dropped `total` messages so far."""
     why = "no binding matches" if exchange.name else "name a queue that does not exist"
     remedy = [
         RemedyStep("Correct the publisher's routing key. If it publishes as mandatory, it gets such messages back")
@@ -53,10 +60,14 @@ def _unroutable(subject: Subject, exchange: DroppingExchange, total: float, paus
 
 
 def _at_limit(check: Check, member: MemberSample, pause: float) -> WorkloadWarning:
-    """RabbitMQ counts these for a whole member. The queue is one that it leads, and whose messages have come back."""
-    rows = (*check.queues.values(), *check.before.queues.values())
-    suspects = [queue for queue in rows if _suspicion(check, queue)]
-    # A new leader needs a few seconds to report.
+    """Build the warning about a member's drops at a delivery limit, and blame the likeliest queue.
+
+    RabbitMQ counts these drops only for a whole member. The queue is taken to be one that this member leads, and whose
+    messages have been returned.
+    """
+    queues = (*check.queues.values(), *check.before.queues.values())
+    suspects = [queue for queue in queues if _suspicion(check, queue)]
+    # The leader may be unknown, because a new one needs a few seconds to report.
     suspects = [queue for queue in suspects if queue.leader in (member.node, "")] or suspects
     suspects = [queue for queue in suspects if _is_likely(check, queue)] or suspects
     queue = max(suspects, key=lambda queue: _suspicion(check, queue), default=None)
@@ -76,9 +87,9 @@ def _at_limit(check: Check, member: MemberSample, pause: float) -> WorkloadWarni
     )
     if others := sorted({suspect.subject for suspect in suspects} - {subject}):
         text += f" Some or all may have been those of the {words.subject(others[0])}."
-    declaration, keys = remedies.dead_letter_queue(queue, is_capped=True)
+    declaration, policy_keys = remedies.dead_letter_queue(queue, is_capped=True)
     policy = RemedyStep(
-        'To send them there, add this row to "policies"', row=remedies.policy_row(check.sample, queue, keys)
+        'To send them there, add this row to "policies"', row=remedies.policy_row(check.sample, queue, policy_keys)
     )
     return WorkloadWarning(
         KIND,
@@ -92,14 +103,17 @@ def _at_limit(check: Check, member: MemberSample, pause: float) -> WorkloadWarni
 
 
 def _is_likely(check: Check, queue: QueueSample) -> bool:
-    """A message was seen close to the limit, or one was returned often enough and never acknowledged."""
+    """Tell whether there is direct evidence that this queue has dropped a message.
+
+    Either a message was seen close to the limit, or one has vanished unacknowledged after enough returns.
+    """
     unsettled = (queue.deliver_rate - queue.redeliver_rate - queue.ack_rate) * check.sample_seconds
     is_close = 2 * queue.deliveries > (queue.delivery_limit or 0)
     return is_close or (unsettled - queue.unacknowledged > 0.5 and _suspicion(check, queue) > 0.9)
 
 
 def _suspicion(check: Check, queue: QueueSample) -> float:
-    """How many drops its returns could explain."""
+    """Estimate how many dropped messages the queue's returns could explain; 0 if it cannot drop any."""
     limit = queue.delivery_limit
     if limit is None or limit >= DELIVERY_LIMIT or queue.dead_letters:
         return 0.0

@@ -1,4 +1,9 @@
-"""The next report and the next series, from the last ones and a new sample."""
+"""Runs the rules for warnings on a new sample, and returns the next report and the next series.
+
+The *series* is what the rules remember of earlier samples. A rule only says which warnings a sample shows; this module
+decides which of them begin, go on or end. A warning's *quiet* time is how long its cause has been seen to be absent. It
+normally ends once that exceeds its `pause_seconds`.
+"""
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
@@ -26,22 +31,24 @@ from rmqcluster.cluster.workload.check import Check, Over
 from rmqcluster.cluster.workload.forecast import forecasts
 from rmqcluster.cluster.workload.series import GAP_SECONDS, Key, Series
 
-WARNINGS_OF_A_KIND = 10
-STREAKS_MAX = 5000  # they outlast their subjects, of which clients can make any number
-_LAG_SECONDS = 10.0  # queues and channels report their counts every 5 s, whatever the patience
+WARNINGS_OF_A_KIND = 10  # further ones are only counted
+STREAKS_MAX = 5000  # streaks outlast their subjects, of which clients can create any number
+_LAG_SECONDS = 10.0  # queues and channels report their counts only every 5 s, so this is not scaled
 _RULES = (resources, dropped, unacknowledged, redelivery, backlog, connections, links, refused)
-_Topic = tuple[WarningKind, Subject]  # there is one warning for each at most
+_Topic = tuple[WarningKind, Subject]  # each topic has at most one warning
 
 
 @dataclass(frozen=True, slots=True)
 class Moment:
+    """The time of a sample, on both clocks."""
+
     monotonic: float
-    unix: float  # only shown
+    unix: float  # only for display, never for a decision
 
 
 @dataclass(frozen=True, slots=True)
 class Author:
-    """The member that judges."""
+    """The member that makes the report. `cluster` chooses the commands in remedies, and `patience` scales all times."""
 
     node: str
     cluster: ClusterKind = ClusterKind.SWARM
@@ -51,7 +58,10 @@ class Author:
 def judge(
     last: WorkloadReport | None, series: Series, sample: Sample, now: Moment, author: Author
 ) -> tuple[WorkloadReport, Series]:
-    """`last` may be another member's, with an empty series."""
+    """Evaluate a sample, and return the new report and the series for the next call.
+
+    `last` is the previous report. After a change of lease holder it is another member's, and `series` is empty.
+    """
     last = last or WorkloadReport(0, now.unix, author.node)
     if series.at is not None and now.monotonic - series.at > GAP_SECONDS:
         series = Series()
@@ -59,8 +69,8 @@ def judge(
     alarms = forecasts(check)
     findings = [*alarm.findings(check, alarms), *(finding for rule in _RULES for finding in rule.findings(check))]
     shown = _by_topic(sample, findings, author.cluster)
-    over = {finding.warning.id for finding in findings if isinstance(finding, Over)}
-    warnings, quiet_seconds = _follow_up(check, last.warnings, shown, over, now)
+    over_ids = {finding.warning.id for finding in findings if isinstance(finding, Over)}
+    warnings, quiet_seconds = _follow_up(check, last.warnings, shown, over_ids, now)
     begun, omitted = _begin(shown.values(), warnings, now)
     warnings = sorted([*warnings, *begun], key=lambda warning: list(WarningKind).index(warning.kind))
     report = WorkloadReport(
@@ -79,7 +89,7 @@ def judge(
 
 
 def unobserved(last: WorkloadReport | None, reason: str, now: Moment, author: str) -> WorkloadReport:
-    """The report when there is no sample."""
+    """Return the report for when no sample could be taken: the last warnings, unconfirmed, and the `reason`."""
     last = last or WorkloadReport(0, now.unix, author)
     return replace(last.outdated(reason), serial=last.serial + 1, at=now.unix, author=author)
 
@@ -91,22 +101,27 @@ def _topic(warning: WorkloadWarning) -> _Topic:
 def _by_topic(
     sample: Sample, findings: Iterable[WorkloadWarning | Over], cluster: ClusterKind
 ) -> dict[_Topic, WorkloadWarning]:
+    """Return the first warning for each topic, with its remedy completed. Those marked as intended are left out."""
     shown: dict[_Topic, WorkloadWarning] = {}
     for finding in findings:
         if isinstance(finding, WorkloadWarning) and not intended.is_intended(sample.intended, finding):
-            is_passed_on = bool(finding.id)
+            is_passed_on = bool(finding.id)  # an active warning that a rule repeats, whose remedy is complete
             warning = finding if is_passed_on else remedies.completed(finding, cluster)
             shown.setdefault(_topic(warning), replace(warning, basis=warning.follow_up.as_basis()))
     return shown
 
 
 def _follow_up(
-    check: Check, raised: Sequence[WorkloadWarning], shown: dict[_Topic, WorkloadWarning], over: set[str], now: Moment
+    check: Check, active: Sequence[WorkloadWarning], shown: dict[_Topic, WorkloadWarning], over: set[str], now: Moment
 ) -> tuple[list[WorkloadWarning], dict[str, float]]:
-    """The warnings that go on, and for how long the cause of each has been seen to be absent."""
+    """Return the active warnings that go on, and their quiet times by id.
+
+    `shown` has the warnings that this sample shows, and `over` the ids of those whose cause a rule has seen to be gone.
+    """
     elapsed = 0.0 if check.before.at is None else check.now - check.before.at
-    warnings, quiet_seconds = [], {}
-    for warning in raised:
+    warnings = []
+    quiet_seconds = {}
+    for warning in active:
         quiet = check.before.quiet_seconds.get(warning.id, 0.0)
         if intended.is_intended(check.sample.intended, warning):
             continue
@@ -118,7 +133,7 @@ def _follow_up(
         elif not gaps.is_observed(check, warning):
             warnings.append(replace(warning, confirmed=False, ends_at=None))
             quiet_seconds[warning.id] = quiet
-        # One sample is never enough: a queue that restarts may count no message for a moment.
+        # One quiet sample never ends a warning: a queue that restarts may count no messages for a moment.
         elif not quiet or (
             warning.id not in over and (quiet + elapsed <= warning.pause_seconds or _regrows(check, warning))
         ):
@@ -130,11 +145,15 @@ def _follow_up(
 
 
 def _regrows(check: Check, warning: WorkloadWarning) -> bool:
+    """Tell whether the warning's backlog or leak is growing again below its peak."""
     return backlog.regrows(check, warning) or connections.regrows(check, warning)
 
 
 def _has_stopped(check: Check, warning: WorkloadWarning, quiet_seconds: float) -> bool:
-    """Causes come in bursts, so a short silence says nothing."""
+    """Tell whether the cause has been absent for long enough to announce when the warning will end.
+
+    Causes come in bursts, so a short silence means nothing.
+    """
     if warning.kind not in (WarningKind.BACKLOG, WarningKind.CONNECTIONS):
         return quiet_seconds > max(_LAG_SECONDS, warning.pause_seconds / 2)
     # After a purge or a restart, a backlog or a leak can grow again without reaching its peak.
@@ -146,9 +165,13 @@ def _has_stopped(check: Check, warning: WorkloadWarning, quiet_seconds: float) -
 def _begin(
     shown: Iterable[WorkloadWarning], going_on: Sequence[WorkloadWarning], now: Moment
 ) -> tuple[list[WorkloadWarning], int]:
-    """The new warnings, and how many more there is no room for. None displaces another, which would seem to end."""
-    known, counts = set(map(_topic, going_on)), Counter(warning.kind for warning in going_on)
-    new = [warning for warning in shown if _topic(warning) not in known]
+    """Give the new warnings their ids, and return them with the number of those that there is no room for.
+
+    A new warning never displaces an active one, which would then seem to have ended.
+    """
+    active_topics = set(map(_topic, going_on))
+    counts = Counter(warning.kind for warning in going_on)
+    new = [warning for warning in shown if _topic(warning) not in active_topics]
     begun = []
     for warning in new:
         counts[warning.kind] += 1
@@ -159,10 +182,15 @@ def _begin(
 
 
 def _with_backlog(check: Check, warning: WorkloadWarning, now: Moment) -> WorkloadWarning:
+    """Add the present length of the warning's queue to its chart, if it is about a queue.
+
+    A new chart begins with the earlier lengths that the series has.
+    """
     subject = warning.queues[0] if warning.queues else warning.subject
     if subject.type is not SubjectType.QUEUE or gaps.hides(check, subject):
         return warning
-    points, trend = warning.backlog, check.trends.get((WarningKind.BACKLOG, subject, ""))
+    points = warning.backlog
+    trend = check.trends.get((WarningKind.BACKLOG, subject, ""))
     if not points and trend:
         points = tuple(
             (int(now.unix - now.monotonic + floor.at), int(floor.value)) for floor in trend.windows[0].floors
@@ -172,7 +200,11 @@ def _with_backlog(check: Check, warning: WorkloadWarning, now: Moment) -> Worklo
 
 
 def _next_series(check: Check, ended: set[_Topic]) -> Series:
-    """What was not seen again is forgotten, unless it could not be seen. What has ended starts from scratch."""
+    """Build the series for the next sample.
+
+    A trend or streak that this sample did not continue is dropped, unless it may still pause or could not be observed.
+    Those of the warnings that have `ended` start from scratch.
+    """
     blind = gaps.blind_kinds(check)
 
     def is_kept(key: Key, seen_at: float, pause_seconds: float = 0.0) -> bool:
@@ -182,11 +214,12 @@ def _next_series(check: Check, ended: set[_Topic]) -> Series:
             return False
         return age <= pause_seconds or (age <= GAP_SECONDS and (kind in blind or gaps.hides(check, subject)))
 
-    trends, streaks = {**check.before.trends, **check.trends}, {**check.before.streaks, **check.streaks}
-    lasting = [(key, streak) for key, streak in streaks.items() if is_kept(key, streak.at, streak.pause_seconds)]
+    trends = {**check.before.trends, **check.trends}
+    streaks = {**check.before.streaks, **check.streaks}
+    kept_streaks = [(key, streak) for key, streak in streaks.items() if is_kept(key, streak.at, streak.pause_seconds)]
     return Series(
         check.now,
         {key: trend for key, trend in trends.items() if is_kept(key, trend.at)},
-        dict(sorted(lasting, key=lambda pair: pair[1].at)[-STREAKS_MAX:]),
+        dict(sorted(kept_streaks, key=lambda pair: pair[1].at)[-STREAKS_MAX:]),
         check.queues,
     )

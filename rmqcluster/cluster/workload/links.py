@@ -1,4 +1,4 @@
-"""A shovel or federation link is down."""
+"""Warns that a shovel or a federation link is down."""
 
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.workload.report import RemedyStep, Subject, WarningKind, WorkloadWarning
@@ -16,10 +16,12 @@ _REMEDY = (
 
 
 def findings(check: Check) -> Findings:
+    """Yield a warning for each link that has been down for DOWN_SECONDS, or that already has one."""
     raised = check.raised(KIND)
     for link in check.sample.links:
         subject = Subject(link.type, link.vhost, link.name)
-        if check.sample.is_converting and subject not in raised:  # it keeps links out too, wherever they are defined
+        # A conversion keeps links out like other clients, whichever vhost they are defined in.
+        if check.sample.is_converting and subject not in raised:
             continue
         if check.streak((KIND, subject, "")).seconds < check.scaled(DOWN_SECONDS) and subject not in raised:
             continue

@@ -1,4 +1,4 @@
-"""The same messages are delivered over and over."""
+"""Warns that a queue delivers the same messages over and over, because its consumers keep returning them."""
 
 from collections.abc import Iterator
 
@@ -9,15 +9,18 @@ from rmqcluster.cluster.workload import remedies, words
 from rmqcluster.cluster.workload.check import MINUTE, Check, Findings, is_ours
 
 KIND = WarningKind.REDELIVERY
-LOOP_SECONDS = 3 * MINUTE
-DELIVERIES = 20  # RabbitMQ 4's own limit
-_LEAST_SAMPLES = 8  # more than the restarts of a rolling update cause
-_FOR_EACH_THAT_LEAVES = 5  # fewer redeliveries may be those of ever different messages
-_LEAST_MOVES = 3
+LOOP_SECONDS = 3 * MINUTE  # how long a loop must last, and how long its warning outlasts it
+DELIVERIES = 20  # the fewest redeliveries that raise a warning; RabbitMQ 4's default delivery limit
+_LEAST_SAMPLES = 8  # more samples with redeliveries than the restarts of a rolling update cause
+# Redeliveries for each message that leaves the queue. With fewer, it may be a different message each time.
+_FOR_EACH_THAT_LEAVES = 5
+_LEAST_MOVES = 3  # how often a classic queue's oldest held message must be seen to be delivered again
 
 
 def findings(check: Check) -> Findings:
-    raised, seconds = check.raised(KIND), check.scaled(LOOP_SECONDS)
+    """Yield a warning for each queue whose loop has lasted long enough, or already has one."""
+    raised = check.raised(KIND)
+    seconds = check.scaled(LOOP_SECONDS)
     for subject, queue in check.queues.items():
         if not _loops(check, queue):
             continue
@@ -28,10 +31,16 @@ def findings(check: Check) -> Findings:
 
 
 def _loops(check: Check, queue: QueueSample) -> bool:
+    """Tell whether this sample suggests that the queue redelivers the same messages.
+
+    The signs are a message with a high delivery count that still changes, an oldest message that keeps coming back, or
+    far more redeliveries than messages that leave the queue.
+    """
     if not (queue.deliveries or queue.redeliver_rate) or any(is_ours(share.client) for share in queue.redelivered_to):
         return False
-    before, limit = check.before.queues.get(queue.subject, queue), queue.delivery_limit
-    # A small limit ends the loop, unless the returns are of a kind that it does not count.
+    before = check.before.queues.get(queue.subject, queue)
+    limit = queue.delivery_limit
+    # A small delivery limit ends the loop by itself, unless the returns are of a kind that it does not count.
     if limit is not None and limit <= 5 * DELIVERIES and queue.deliveries <= limit + 1:
         return False
     if queue.deliveries >= DELIVERIES and queue.deliveries != before.deliveries:
@@ -61,6 +70,7 @@ def _warning(check: Check, queue: QueueSample) -> WorkloadWarning:
 
 
 def _remedy(check: Check, queue: QueueSample) -> Iterator[RemedyStep]:
+    """Yield the steps: fix the consumer, and have RabbitMQ limit the deliveries, which needs a quorum queue."""
     yield RemedyStep(
         "Read the consumer's log, and make it reject without requeueing what it can never handle. "
         "That deletes the message, unless a dead-letter exchange routes it to a queue"
@@ -69,15 +79,15 @@ def _remedy(check: Check, queue: QueueSample) -> Iterator[RemedyStep]:
         text = "Only a quorum queue can limit deliveries. See what converting this one would change"
         yield RemedyStep(text, with_names("convert --plan", queue.name, vhost=queue.vhost))
         return
-    keys: dict[str, object] = {"delivery-limit": DELIVERIES}
+    policy_keys: dict[str, object] = {"delivery-limit": DELIVERIES}
     if not queue.dead_letters:
         declaration, dead_lettering = remedies.dead_letter_queue(queue)
-        keys |= dead_lettering
+        policy_keys |= dead_lettering
         yield declaration
     yield RemedyStep(
         f'To dead-letter a message after {DELIVERIES} returns, add this row to "policies". '
         "That also hits good messages while their consumer keeps failing, "
         "and deletes those that the dead-letter exchange cannot route. "
         "From RabbitMQ 4.3 on, the consumer has to use basic.reject, since basic.nack is not counted",
-        row=remedies.policy_row(check.sample, queue, keys),
+        row=remedies.policy_row(check.sample, queue, policy_keys),
     )

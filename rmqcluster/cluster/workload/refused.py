@@ -1,4 +1,7 @@
-"""An application is refused again and again. An account has one warning, for one cause at a time."""
+"""Warns that RabbitMQ refuses an application again and again, at its login or with an AMQP error.
+
+An account has one such warning, for one cause at a time.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterator
@@ -17,11 +20,14 @@ from rmqcluster.cluster.workload import words
 from rmqcluster.cluster.workload.check import MINUTE, Check, Findings, is_ours
 
 KIND = WarningKind.REFUSED
-REFUSED_SECONDS = 3 * MINUTE  # a dead connection keeps its exclusive queue until its heartbeats are missed
-REFUSALS = 10
-_LEAST_SAMPLES = 5  # more than two bursts can touch
+# How long refusals must go on. A short spell is normal: a dead connection keeps its exclusive queue until its
+# heartbeats are missed.
+REFUSED_SECONDS = 3 * MINUTE
+REFUSALS = 10  # fewer raise no warning
+_LEAST_SAMPLES = 5  # samples with refusals; two short bursts cannot reach this many
 _REASON_CHARACTERS = 600
 _UNKNOWN_LOGINS = Subject(SubjectType.RESOURCE, "", "unknown logins")
+# Clients also get these errors when a member is lost.
 _OF_LOST_MEMBERS = (RefusalCause.RESOURCE_LOCKED, RefusalCause.INTERNAL_ERROR)
 _CODES = {
     RefusalCause.ACCESS_REFUSED: 403,
@@ -33,13 +39,14 @@ _CODES = {
 
 
 def findings(check: Check) -> Findings:
+    """Yield a warning for each account and cause whose refusals have gone on long enough, the most frequent first."""
     raised = check.raised(KIND)
     seconds = check.scaled(REFUSED_SECONDS)
-    of_members = defaultdict(list)
+    grouped = defaultdict(list)
     for refusal in _refusals(check.sample):
-        of_members[_subject(refusal), refusal.cause].append(refusal)
+        grouped[_subject(refusal), refusal.cause].append(refusal)
     repeated = []
-    for (subject, cause), refusals in of_members.items():
+    for (subject, cause), refusals in grouped.items():
         is_raised = subject in raised and raised[subject].follow_up.measure == cause
         if _excuse(check.sample, cause) and not is_raised:
             continue
@@ -51,15 +58,17 @@ def findings(check: Check) -> Findings:
 
 
 def excuses(sample: Sample) -> list[str]:
-    """Why refusals in this sample begin no warning."""
+    """Return the reasons why some refusals in this sample cannot begin a warning."""
     return sorted({_excuse(sample, refusal.cause) for refusal in _refusals(sample)} - {""})
 
 
 def _refusals(sample: Sample) -> Iterator[ClientRefusal]:
+    """Yield the refusals on all members, except those of rmqcluster's own clients."""
     return (refusal for member in sample.members for refusal in member.refusals or () if not is_ours(refusal.client))
 
 
 def _excuse(sample: Sample, cause: RefusalCause) -> str:
+    """Say why the cluster may be to blame for such refusals instead of the application, or return ""."""
     if sample.is_changing:
         return "the cluster is being set up or changed, which may be why clients are refused"
     if cause in _OF_LOST_MEMBERS and (sample.down or sample.silent):
@@ -83,9 +92,9 @@ def _warning(refusal: ClientRefusal, total: float, pause_seconds: float) -> Work
         fault = "keeps failing to log in to its account"
     else:
         fault = f"in vhost {words.name(refusal.vhost)} keeps getting {_CODES[refusal.cause]} {refusal.cause.name}"
-        if refusal.operation != "none":  # as for a consumer's timeout
+        if refusal.operation != "none":  # RabbitMQ names no operation for a consumer's timeout, for example
             fault += f" for {printable(refusal.operation)}"
-    if refusal.reason:  # it may name the account, so it is no part of the text
+    if refusal.reason:  # it may name the account, so it goes into `culprit`, which anonymous readers do not see
         reason = refusal.reason.replace("\n", " ")
         culprit += f" RabbitMQ says: {printable(reason, _REASON_CHARACTERS)}"
     return WorkloadWarning(
@@ -101,7 +110,10 @@ def _warning(refusal: ClientRefusal, total: float, pause_seconds: float) -> Work
 
 
 def _advice(refusal: ClientRefusal) -> str:
-    """Different mistakes share a code and an operation, and only RabbitMQ's words tell those apart."""
+    """Return the advice for a refusal.
+
+    Different mistakes share a code and an operation, so only RabbitMQ's reason tells those apart.
+    """
     match refusal.cause, refusal.operation:
         case RefusalCause.LOGIN, _:
             return "Give the application its account's present password. After a rotation it may still have the old one"

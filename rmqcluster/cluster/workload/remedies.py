@@ -1,4 +1,4 @@
-"""The steps that several warnings advise."""
+"""Builds the steps of advice that several warnings share, such as a policy to paste into the definitions file."""
 
 import hashlib
 import json
@@ -12,7 +12,10 @@ from rmqcluster.cluster.core.workload.report import RemedyStep, Subject, Subject
 from rmqcluster.cluster.core.workload.sample import QueueSample, Sample
 
 TOP = RemedyStep("Watch the numbers", "top")
-_DEAD_MESSAGES, _DEAD_MIB = 100_000, 256
+# The limits of a capped dead-letter queue.
+_DEAD_MESSAGES = 100_000
+_DEAD_MIB = 256
+# For each kind of cluster: the command that applies the definitions, and where their file is.
 _APPLYING = {
     ClusterKind.SWARM: ("up", "the stack's definitions.json"),
     ClusterKind.DEMO: ("up", f"the demo's definitions.json (by default in {DEFAULT_DEMO_DIRECTORY}/)"),
@@ -21,7 +24,11 @@ _APPLYING = {
 
 
 def completed(warning: WorkloadWarning, cluster: ClusterKind) -> WorkloadWarning:
-    """With the last steps of every remedy."""
+    """Return the warning with the closing steps of its remedy.
+
+    These say how to silence it, if its kind can be marked as intended, and how to apply the rows that its steps
+    suggest.
+    """
     steps = list(warning.remedy)
     command, file = _APPLYING[cluster]
     text = f"After editing {file}, apply it"
@@ -31,18 +38,21 @@ def completed(warning: WorkloadWarning, cluster: ClusterKind) -> WorkloadWarning
         text += "Then apply it"
     if warning.kind in intended.KINDS:
         steps.append(_mark_intended(intended.key_of(warning), warning.subject))
-    if rows := [step for step in steps if step.row]:
-        steps.append(RemedyStep(text, command, names_client=all(step.names_client for step in rows)))
+    if steps_with_rows := [step for step in steps if step.row]:
+        steps.append(RemedyStep(text, command, names_client=all(step.names_client for step in steps_with_rows)))
     return replace(warning, remedy=tuple(steps))
 
 
 def exactly(name: str) -> str:
-    """A policy's pattern for this name alone."""
+    """Return a policy pattern that matches only this name."""
     return "^" + re.sub(r"[\\^$.|?*+()\[\]{}]", r"\\\g<0>", name) + "$"
 
 
 def policy_row(sample: Sample, queue: QueueSample, keys: Mapping[str, object]) -> str:
-    """Only one policy applies to a queue, so this one outranks its present policy and repeats what that says."""
+    """Return the JSON of a policy that sets `keys` for this queue alone.
+
+    Only one policy applies to a queue, so the new one outranks the present one and repeats its definition.
+    """
     present = next(
         (policy for policy in sample.policies if (policy.vhost, policy.name) == (queue.vhost, queue.policy)), None
     )
@@ -60,14 +70,18 @@ def policy_row(sample: Sample, queue: QueueSample, keys: Mapping[str, object]) -
 
 
 def rounded_up(amount: float) -> int:
-    """To two significant digits, as an operator would choose a limit."""
+    """Return the next higher number with two significant digits, as an operator would choose a limit."""
     unit: int = 10 ** max(0, len(str(int(amount))) - 2)
     return (int(amount) // unit + 1) * unit
 
 
 def length_limit(sample: Sample, queue: QueueSample, messages: float) -> RemedyStep:
+    """Return the step that caps the queue just above `messages`, so that it refuses publishers when it is full.
+
+    If a policy cannot make the queue refuse them, the step says what to change first.
+    """
     is_classic = queue.type == "classic"
-    # A quorum queue takes reject-publish-dlx for drop-head.
+    # A quorum queue treats reject-publish-dlx as drop-head.
     if queue.fixed_overflow not in ("", "reject-publish", *(("reject-publish-dlx",) if is_classic else ())):
         source = "its x-overflow argument or its operator policy" if is_classic else "its operator policy"
         return RemedyStep(
@@ -78,7 +92,7 @@ def length_limit(sample: Sample, queue: QueueSample, messages: float) -> RemedyS
         'To cap the queue, add this row to "policies" in definitions.json. At the limit publishers are refused, and '
         "those that ask for no confirms lose their messages"
     )
-    if is_classic:  # it enforces max-length before it reads overflow
+    if is_classic:  # a classic queue enforces a new max-length before it reads the new overflow
         messages = max(messages, 2 * queue.messages)
         text += (
             ". Make sure that max-length is still well above the queue's length: a classic queue deletes its oldest "
@@ -89,7 +103,10 @@ def length_limit(sample: Sample, queue: QueueSample, messages: float) -> RemedyS
 
 
 def dead_letter_queue(queue: QueueSample, *, is_capped: bool = False) -> tuple[RemedyStep, dict[str, object]]:
-    """The step that declares one, and the keys of a policy that lead to it. Cap it only for what is lost without it."""
+    """Return the step that declares a dead-letter queue for `queue`, and the policy keys that route to it.
+
+    A capped one deletes its oldest messages, so set `is_capped` only for messages that would be lost without it.
+    """
     name = f"{_shortened(queue.name, 250)}.dead"
     arguments: dict[str, object] = {"x-queue-type": "quorum"}
     text = (
@@ -106,7 +123,7 @@ def dead_letter_queue(queue: QueueSample, *, is_capped: bool = False) -> tuple[R
 
 
 def _shortened(name: str, most_bytes: int) -> str:
-    """Different names stay different."""
+    """Cut a name to `most_bytes`. A hash at its end keeps different names different."""
     encoded = name.encode()
     if len(encoded) <= most_bytes:
         return name
@@ -115,6 +132,7 @@ def _shortened(name: str, most_bytes: int) -> str:
 
 
 def _mark_intended(key: str, subject: Subject) -> RemedyStep:
+    """Return the step that silences a warning, by marking its subject as intended in a global parameter."""
     row = {"name": intended.PARAMETER, "value": {key: {subject.vhost or "*": [subject.name]}}}
     text = 'Or, only if this is intended, silence it: merge this row into "global_parameters"'
     return RemedyStep(text, row=json.dumps(row), names_client=subject.type is SubjectType.ACCOUNT)

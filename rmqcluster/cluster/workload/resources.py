@@ -1,4 +1,4 @@
-"""File descriptors or Erlang processes come close to their limit."""
+"""Warns that a member's file descriptors or Erlang processes come close to their limit."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -17,15 +17,15 @@ from rmqcluster.cluster.workload.check import MINUTE, Check, Findings
 from rmqcluster.cluster.workload.connections import CLOSE_SHARE, SAFE_SHARE
 
 KIND = WarningKind.RESOURCES
-CLOSE_SECONDS = 30.0
+CLOSE_SECONDS = 30.0  # how long the use must be close to the limit
 
 
 @dataclass(frozen=True, slots=True)
 class _Resource:
     name: str
     usage: Callable[[MemberSample], LimitUsage | None]
-    setting: str
-    # About so many are taken by:
+    setting: str  # that raises the limit
+    # Roughly how many of them one connection, one channel and one queue take.
     a_connection: int
     a_channel: int
     a_queue: int
@@ -45,11 +45,12 @@ _RESOURCES = (
 
 
 def findings(check: Check) -> Findings:
+    """Yield a warning for each resource and member that is close to the limit, the fullest member first."""
     for resource in _RESOURCES:
         subject = Subject(SubjectType.RESOURCE, "", resource.name)
         is_raised = subject in check.raised(KIND)
-        known = [(member, usage) for member in check.sample.members if (usage := resource.usage(member))]
-        for member, usage in sorted(known, key=lambda pair: -pair[1].share):
+        usages = [(member, usage) for member in check.sample.members if (usage := resource.usage(member))]
+        for member, usage in sorted(usages, key=lambda pair: -pair[1].share):
             if usage.share < (SAFE_SHARE if is_raised else CLOSE_SHARE):
                 break
             if check.streak((KIND, subject, member.node)).seconds >= check.scaled(CLOSE_SECONDS) or is_raised:
@@ -59,6 +60,7 @@ def findings(check: Check) -> Findings:
 def _warning(
     check: Check, subject: Subject, resource: _Resource, member: MemberSample, usage: LimitUsage
 ) -> WorkloadWarning:
+    """Build the warning. It blames the client that takes most of the resource, unless the queues take more."""
     text = (
         f"{member.node} uses {usage.used:,} of at most {usage.limit:,} {resource.name}. "
         "At the limit it refuses connections, and its queues may crash."
@@ -66,18 +68,20 @@ def _warning(
     users = [(share.amount * resource.a_connection, share, "connection") for share in member.most_connections]
     users += [(share.amount * resource.a_channel, share, "channel") for share in member.most_channels]
     largest = max(users, key=lambda user: user[0], default=None)
-    raising = RemedyStep(f"Or raise {resource.setting} for the members, which takes a restart of each")
+    raise_the_limit = RemedyStep(f"Or raise {resource.setting} for the members, which takes a restart of each")
     warning = WorkloadWarning(KIND, subject, text, member=member.node, pause_seconds=check.scaled(MINUTE))
     if largest is None or largest[0] < member.queue_count * resource.a_queue:
         text += f" No client takes as many as its {words.many(member.queue_count, 'queue')}."
-        return replace(warning, text=text, remedy=(RemedyStep("Look for queues that nobody uses", "queues"), raising))
-    _, share, thing = largest
+        return replace(
+            warning, text=text, remedy=(RemedyStep("Look for queues that nobody uses", "queues"), raise_the_limit)
+        )
+    _, share, noun = largest
     return replace(
         warning,
-        culprit=f"Its largest user is {words.client(share.client)}, with {words.many(share.amount, thing)}.",
+        culprit=f"Its largest user is {words.client(share.client)}, with {words.many(share.amount, noun)}.",
         clients=(share.client,),
         remedy=(
-            RemedyStep(f"Make its largest user keep fewer {thing}s open, and watch the numbers fall", "top"),
-            raising,
+            RemedyStep(f"Make its largest user keep fewer {noun}s open, and watch the numbers fall", "top"),
+            raise_the_limit,
         ),
     )

@@ -1,4 +1,7 @@
-"""A consumer holds messages and acknowledges none."""
+"""Warns that a consumer holds messages and does not acknowledge them.
+
+A *holder* is a channel whose oldest unacknowledged delivery has stayed the same since the previous sample.
+"""
 
 from rmqcluster.cluster.core.queues.room import size_in_words
 from rmqcluster.cluster.core.workload.report import FollowUp, RemedyStep, WarningKind, WorkloadWarning
@@ -7,26 +10,30 @@ from rmqcluster.cluster.workload import remedies, words
 from rmqcluster.cluster.workload.check import MINUTE, Check, Findings, is_ours
 
 KIND = WarningKind.UNACKNOWLEDGED
-SILENT_SECONDS = 15 * MINUTE  # above a slow handler, and below RabbitMQ's consumer timeout of 30 minutes
-PINNED_BYTES = 1024**3  # from here on one forgotten message counts, even if its consumer acknowledges the others
-_TIMEOUT_MILLISECONDS = 900_000
+SILENT_SECONDS = 15 * MINUTE  # longer than a slow handler, but below RabbitMQ's consumer timeout of 30 minutes
+# A quorum queue cannot truncate its log past an unacknowledged message. Once the queue has this size on disk, one
+# forgotten message counts, even if its consumer acknowledges the others.
+PINNED_BYTES = 1024**3
+_TIMEOUT_MILLISECONDS = 900_000  # the consumer timeout that the remedy suggests
 _LITTLE_BACKLOG = 1000  # more messages may explain the queue's size by themselves
 
 
 def findings(check: Check) -> Findings:
+    """Yield a warning for each queue with a stuck consumer, and repeat an active one while its holders remain."""
     raised = check.raised(KIND)
     for subject, queue in check.queues.items():
-        # Ages start again when the queue's leader moves, but the deliveries stay the same.
-        known = raised[subject].follow_up.holders if subject in raised else ()
+        # A holder's times start again when the queue's leader moves, but its id stays the same.
+        blamed_ids = raised[subject].follow_up.holders if subject in raised else ()
         if stuck := [holder for holder in queue.holders if _is_stuck(check, queue, holder)]:
             yield _warning(check, queue, stuck)
-        elif any(holder.id in known for holder in queue.holders):
+        elif any(holder.id in blamed_ids for holder in queue.holders):
             yield raised[subject]
 
 
 def _is_stuck(check: Check, queue: QueueSample, holder: MessageHolder) -> bool:
-    pins = queue.type == "quorum" and (queue.disk_bytes or 0) >= PINNED_BYTES and queue.messages < _LITTLE_BACKLOG
-    seconds = holder.held_seconds if pins else holder.silent_seconds
+    """Tell whether the holder has settled nothing for too long, or has long kept a large log from being truncated."""
+    pins_log = queue.type == "quorum" and (queue.disk_bytes or 0) >= PINNED_BYTES and queue.messages < _LITTLE_BACKLOG
+    seconds = holder.held_seconds if pins_log else holder.silent_seconds
     return seconds >= check.scaled(SILENT_SECONDS) and not is_ours(holder.client)
 
 
@@ -62,5 +69,6 @@ def _warning(check: Check, queue: QueueSample, stuck: list[MessageHolder]) -> Wo
         clients,
         tuple(remedy),
         follow_up=FollowUp(holders=tuple(holder.id for holder in stuck)),
-        pause_seconds=max(15.0, check.scaled(MINUTE)),  # a new leader needs a count and two samples to find its holders
+        # To find its holders again, a queue's new leader has to report its count and be sampled twice.
+        pause_seconds=max(15.0, check.scaled(MINUTE)),
     )

@@ -1,4 +1,4 @@
-"""Names, amounts and times in the sentences of warnings."""
+"""Formats names, amounts and times for the sentences of warnings."""
 
 from collections.abc import Iterable
 
@@ -11,35 +11,40 @@ _NOUNS = {SubjectType.FEDERATION: "federation upstream"}
 
 
 def name(text: str) -> str:
+    """Quote a name that a client may have chosen, escaped and shortened so that it is safe to print."""
     return f'"{printable(text, NAME_CHARACTERS)}"'
 
 
 def subject(of: Subject) -> str:
-    """`queue "mail" in vhost "shop"`."""
+    """Describe what a warning is about, such as `queue "mail" in vhost "shop"`."""
     thing = f"{_NOUNS.get(of.type, of.type)} {name(of.name)}" if of.name else f"default {of.type}"
     return f"{thing} in vhost {name(of.vhost)}" if of.vhost else thing
 
 
 def client(of: Client) -> str:
+    """Describe a client, such as `account "shop" at 10.0.0.7, connection "mailer"`."""
     address = f" at {printable(of.address, NAME_CHARACTERS)}" if of.address else ""
     return f"account {name(of.account)}{address}" + (f", connection {name(of.connection)}" if of.connection else "")
 
 
 def with_rates(introduction: str, shares: Iterable[ClientShare]) -> str:
-    """A sentence; "" if no client is known."""
+    """Return a sentence that lists the clients with their rates after `introduction`, or "" if there are none."""
     listed = "; ".join(f"{client(share.client)} ({rate(share.amount)})" for share in shares)
     return f"{introduction} {listed}." if listed else ""
 
 
 def many(count: float, thing: str) -> str:
+    """Format a count with its noun, such as "1 message" or "1,200 messages"."""
     return f"{count:,.0f} {thing}{'s' * (round(count) != 1)}"
 
 
 def rate(per_second: float) -> str:
+    """Format a rate, such as "0.25/s" or "1,200/s"."""
     return f"{per_second:,.0f}/s" if per_second >= 10 else f"{per_second:.2g}/s"
 
 
 def time(seconds: float) -> str:
+    """Format a duration in whole seconds, minutes or hours."""
     if seconds < 120:
         return many(seconds, "second")
     return many(seconds / 60, "minute") if seconds < 7200 else many(seconds / 3600, "hour")
