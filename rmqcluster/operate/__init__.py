@@ -1,1 +1,1 @@
-"""What the commands read from a running cluster and ask of it, without parsing or printing."""
+"""Does the work of the commands that read or change a running cluster. Parsing and printing are in `cli`."""

@@ -1,4 +1,7 @@
-"""Inspects a running cluster for its adoption, with this machine's RabbitMQ tools and settings. It needs no Redis."""
+"""Inspects a running RabbitMQ cluster, and plans its adoption: what would change if rmqcluster took it over.
+
+It uses this machine's RabbitMQ tools and settings, and needs no Redis.
+"""
 
 import os
 import tempfile
@@ -25,13 +28,19 @@ from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationErr
 
 @dataclass(frozen=True, slots=True)
 class AdoptionPlan:
+    """What an adoption would change, as `adopt` shows it."""
+
     versions: Mapping[str, str | None]  # of RabbitMQ on each member; None if it did not answer
     items: Sequence[PlanItem]
-    stamp: str  # of the settings that it was made with
+    stamp: str  # the hash of the accounts and definitions that the plan was made with
     warnings: Sequence[str] = ()  # about the configuration files, such as a port that would move
 
     def refusal(self, announced: Sequence[Announcement], asked: str) -> str | None:
-        """Why this plan does not show what adopting the members in Redis would change, or may not be carried out."""
+        """Say why the adoption must not go ahead on this plan, or return None.
+
+        The plan must be for the members that are `announced` in Redis, and for their settings, and must have no item
+        that is refused. `asked` names the broker that was inspected.
+        """
         members = [member for member in announced if member.mutual]
         if self.versions.keys() != {member.node for member in members}:
             return f"{asked} does not list the members that report to Redis: name one of them with --node"
@@ -44,45 +53,61 @@ class AdoptionPlan:
         return "\n".join(["the definitions cannot be imported without harm:", *refused]) if refused else None
 
     def as_json(self) -> dict[str, object]:
-        return {"members": self.versions, "differences": [asdict(one) for one in self.items], "warnings": self.warnings}
+        return {
+            "members": self.versions,
+            "differences": [asdict(item) for item in self.items],
+            "warnings": self.warnings,
+        }
 
 
 def plan_adoption(settings: Settings, nodes: Sequence[str]) -> AdoptionPlan:
-    """Asks the first of `nodes` that answers. Raises ConfigurationError or BrokerUnavailable."""
+    """Inspect the cluster through the first of `nodes` that answers, and compare it with our settings.
+
+    Raises ConfigurationError or BrokerUnavailable.
+    """
     if not settings.cookie:
         raise ConfigurationError("RABBITMQ_ERLANG_COOKIE is not set: give the cookie of the existing cluster")
     scripts = find_scripts(os.environ, settings.rabbitmq_dir)
     definitions = with_policies(operator_files.check(settings, scripts), scripts.version)
-    found = _inspect(settings, scripts, nodes)
-    boots = (Boot(Purpose.DATA, adopting=adopting, has_khepri=found.has_khepri) for adopting in (True, False))
+    cluster = _inspect(settings, scripts, nodes)
+    # A member's rabbitmq.conf differs before and after the operator's consent, so both are rendered.
+    boots = (Boot(Purpose.DATA, adopting=adopting, has_khepri=cluster.has_khepri) for adopting in (True, False))
     confs = (_broker_conf(settings, scripts.version, boot) for boot in boots)
     intended = Intended(settings, definitions, scripts.version, plugins.listed(settings.paths.enabled_plugins), *confs)
-    versions = dict.fromkeys(sorted(found.queues.members)) | {name: one.version for name, one in found.nodes.items()}
+    versions = dict.fromkeys(sorted(cluster.queues.members)) | {
+        name: node.version for name, node in cluster.nodes.items()
+    }
     return AdoptionPlan(
-        versions, compare(found, intended), wanted_stamp(settings, definitions), review.warnings(settings, scripts)
+        versions, compare(cluster, intended), wanted_stamp(settings, definitions), review.warnings(settings, scripts)
     )
 
 
 def _broker_conf(settings: Settings, version: str | None, boot: Boot) -> dict[str, str]:
-    kept = conf.operators(settings)
+    """Return the settings of rabbitmq.conf for this boot: the operator's, overridden by the generated ones."""
+    operators_settings = conf.operators(settings)
     generated = conf.render(boot, version, settings, Secret(""))
-    generated += tick_time.generated(settings.peer_timeout_seconds, kept)
-    ours = (line.partition(" = ") for line in overrides.applied(kept, generated).splitlines())
-    return {one.key: one.value for one in kept} | {key: value for key, _, value in ours}
+    generated += tick_time.generated(settings.peer_timeout_seconds, operators_settings)
+    ours = (line.partition(" = ") for line in overrides.applied(operators_settings, generated).splitlines())
+    return {setting.key: setting.value for setting in operators_settings} | {key: value for key, _, value in ours}
 
 
 def _inspect(settings: Settings, scripts: Scripts, nodes: Sequence[str]) -> ExistingCluster:
-    """With a home of its own: this machine may have no cookie file, and nothing is written beside a broker."""
-    troubles, children = [], Children()
+    """Read the cluster through the first of `nodes` that answers. Raises BrokerUnavailable.
+
+    The tools get a temporary home directory for the cookie. This machine may have no cookie file, and nothing may be
+    written beside a running broker.
+    """
+    errors = []
+    children = Children()
     with tempfile.TemporaryDirectory(prefix="rmqcluster-adopt-") as home:
         write_cookie(Path(home), settings.cookie)
         for node in nodes:
-            asking = replace(settings, node=node, paths=replace(settings.paths, home=Path(home)))
+            node_settings = replace(settings, node=node, paths=replace(settings.paths, home=Path(home)))
             try:
-                return read_existing(Ctl(asking, children, scripts, scripts.first_on_path(os.environ)))
+                return read_existing(Ctl(node_settings, children, scripts, scripts.first_on_path(os.environ)))
             except CommandFailed as error:
-                troubles.append(str(error))
+                errors.append(str(error))
     raise BrokerUnavailable(
-        f"the cluster could not be inspected: {troubles[0]}. Name a running member with --node, "
+        f"the cluster could not be inspected: {errors[0]}. Name a running member with --node, "
         "and give its cookie as RABBITMQ_ERLANG_COOKIE"
     )

@@ -1,7 +1,7 @@
-"""Chooses the broker that a command speaks to, and the login, for the management API, for Erlang and for AMQP.
+"""Chooses the broker that a command talks to, and its login, for the management API, for Erlang and for AMQP.
 
 A caller states the members that it prefers and the logins that it may use; nothing here falls back to another account.
-A password goes only to the addresses in `Session.brokers`.
+A password is sent only to the addresses in `Session.brokers`.
 """
 
 import os
@@ -33,12 +33,12 @@ Answer = TypeVar("Answer")
 
 
 def preferring(nodes: Iterable[str], *favorites: str | None) -> list[str]:
-    """The `favorites` among them come first. Within each group they are in the order of their names."""
+    """Sort the nodes by name, but with the `favorites` first."""
     return sorted(nodes, key=lambda node: (node not in favorites, node))
 
 
 def own_first(session: Session) -> list[str]:
-    """The members whose addresses are known without Redis, this machine's first."""
+    """List the members whose addresses are known without Redis, this machine's first."""
     return sorted(session.brokers, key=lambda node: node != session.settings.node)
 
 
@@ -50,24 +50,27 @@ def first_answer(
     failure: str = "",
     passed_over: type[RmqclusterError] = BrokerUnavailable,
 ) -> Answer:
-    """Asks each of `nodes` in turn, as long as `ask` raises `passed_over`.
+    """Call `ask` for each of `nodes` in turn, and return the first answer. `passed_over` is the error that moves on.
 
-    Raises BrokerUnavailable with the last one's reason, or with `if_none` if there is nobody to ask. Given a `failure`,
-    the error begins with that and ends with advice.
+    Raises BrokerUnavailable with the last node's reason, or with `if_none` if there is no node to ask. If `failure` is
+    given, the message begins with it and ends with advice.
     """
     cause: RmqclusterError | None = None
     for node in nodes:
         try:
             return ask(node)
         except passed_over as error:
-            if not isinstance(cause, ApiClosed):  # a member that is down must not hide the setting
+            if not isinstance(cause, ApiClosed):  # keep an error that names a setting, even if a later member is down
                 cause = error
     reason = if_none if cause is None else str(cause)
     raise BrokerUnavailable(f"{failure}: {reason}. See: {STATUS}" if failure else reason) from cause
 
 
 def read_api(session: Session, nodes: Iterable[str], logins: Logins, path: str, seconds: float) -> object:
-    """From the first management API that answers one of the `logins`. Raises BrokerUnavailable."""
+    """GET `path` from the first of `nodes` that answers to one of the `logins`. Raises BrokerUnavailable.
+
+    If a setting closes a broker's management API, the path is read through Erlang instead.
+    """
     tls = management_endpoint(session.settings).tls
 
     def read(node: str) -> object:
@@ -96,7 +99,10 @@ def rows_as_administrator(session: Session, path: str) -> list[dict[str, Any]]:
 
 
 def evaluate_instead(session: Session, node: str, closed: ApiClosed, expression: str, seconds: float) -> Any:
-    """Use the cookie where the management API is `closed`. Raises BrokerUnavailable, which names that setting."""
+    """Evaluate `expression` on a node with the cookie, because its management API is `closed`.
+
+    Raises BrokerUnavailable, whose message names the setting that closes the API.
+    """
     try:
         cookie = keyring(session.settings).own or members_cookie(session)
         return evaluator(session, cookie)(node, expression, seconds)
@@ -105,7 +111,10 @@ def evaluate_instead(session: Session, node: str, closed: ApiClosed, expression:
 
 
 def first_known(session: Session, ask: Callable[[str, str], Answer]) -> Answer:
-    """`ask` gets a member and the address of its management API, in the order of `own_first`."""
+    """Return the first answer of `ask`, trying the members in the order of `own_first`. Raises BrokerUnavailable.
+
+    `ask` gets a node name and the address of its management API.
+    """
     return first_answer(
         own_first(session),
         lambda node: ask(node, session.brokers[node]),
@@ -115,7 +124,10 @@ def first_known(session: Session, ask: Callable[[str, str], Answer]) -> Answer:
 
 
 def administrator(session: Session) -> ManagementClient:
-    """At the first broker that accepts that account. Raises BrokerUnavailable and ConfigurationError."""
+    """Return an administrator's client for the first broker that accepts that account.
+
+    Raises BrokerUnavailable, or ConfigurationError if no administrator is configured here.
+    """
 
     def log_in(_node: str, address: str) -> ManagementClient:
         admin = replace(as_administrator(session.settings, address, "read and move messages"), bytes_max=2**26)
@@ -127,16 +139,16 @@ def administrator(session: Session) -> ManagementClient:
 
 
 def members_cookie(session: Session) -> Secret:
-    """Raises ConfigurationError."""
+    """Return the Erlang cookie in the settings. Raises ConfigurationError if there is none."""
     if not session.settings.cookie:
         raise ConfigurationError("RABBITMQ_ERLANG_COOKIE is not set: give the members' cookie, or run this on a member")
     return session.settings.cookie
 
 
 def evaluator(session: Session, cookie: Secret, *, repeatable: bool = False) -> Callable[[str, str, float], Any]:
-    """It takes a member, an Erlang expression and its seconds, and raises CommandFailed. It is faster for
-    expressions that are `repeatable`, which may then run twice.
+    """Return a function that evaluates Erlang on a member. It takes a node, an expression and a timeout in seconds.
 
+    That function raises CommandFailed. It is faster if the expressions are `repeatable`, but may then run one twice.
     Raises ConfigurationError if this machine does not have RabbitMQ's tools.
     """
     remote = Remote(session.settings, os.environ, [cookie])
@@ -145,32 +157,43 @@ def evaluator(session: Session, cookie: Secret, *, repeatable: bool = False) -> 
 
 
 def first_evaluation(serving: Iterable[str], evaluate: Callable[[str], Answer], failure: str) -> Answer:
-    """As `first_answer`, for a question that goes through an `evaluator`."""
+    """Return the first answer of `evaluate`, which uses an `evaluator`, from the `serving` members.
+
+    Raises BrokerUnavailable, whose message begins with `failure`.
+    """
     return first_answer(serving, evaluate, if_none="no member serves", failure=failure, passed_over=CommandFailed)
 
 
 def member_servers(session: Session) -> "Servers":
-    """For AMQP, in the order of `Session.brokers`: never those of RMQCLUSTER_SERVERS, which may be any hosts."""
+    """Return the members as AMQP servers, in the order of `Session.brokers`.
+
+    RMQCLUSTER_SERVERS is never used, because it may name any host.
+    """
     from rmqcluster.client.server import Server
     from rmqcluster.client.servers import Servers
     from rmqcluster.deploy.demo import clients
 
     if session.demo:
         return clients.servers(state.load(default_directory()))
-    settings, tls_port = session.settings, amqps_port(session.settings)
+    settings = session.settings
+    tls_port = amqps_port(session.settings)
     try:
         context = amqps_context(settings) if tls_port else None
     except OSError as error:
         raise ConfigurationError(f"the certificates for AMQP cannot be used: {error}") from error
     hosts = [parse.address(address)[0] for address in session.brokers.values()]
-    port, names = tls_port or settings.amqp_port, {LOOPBACK: settings.host}
-    return Servers((Server(host, port, tls=bool(tls_port), name=names.get(host, "")) for host in hosts), tls=context)
+    port = tls_port or settings.amqp_port
+    certificate_names = {LOOPBACK: settings.host}
+    return Servers(
+        (Server(host, port, tls=bool(tls_port), name=certificate_names.get(host, "")) for host in hosts), tls=context
+    )
 
 
 def application_login(session: Session) -> tuple[str, str] | None:
-    """The first account of the settings, which is the administrator's if there is one.
+    """Return the user and password with which a command runs a client, or None if no account is configured.
 
-    A password that comes from a file follows that file.
+    It is the first account in the settings, which is the administrator's if there is one. A password that comes from a
+    file is read again when that file changes.
     """
     from rmqcluster.client.password_file import FilePassword
     from rmqcluster.client.servers import DOTENV
@@ -178,7 +201,8 @@ def application_login(session: Session) -> tuple[str, str] | None:
     account = next(iter(session.settings.known_accounts), None)
     if account is None:
         return None
-    reader, password = Reader(os.environ, DOTENV, lenient=True), account.password.value
+    reader = Reader(os.environ, DOTENV, lenient=True)
+    password = account.password.value
     rows = (row for row in accounts_in(reader.values) if reader.optional(row.user) == account.name)
     file = next((reader.file_of(row.password) for row in rows), None)
     return account.name, FilePassword.of(password, file.absolute()) if file else password

@@ -1,4 +1,7 @@
-"""Ends a broker of which a part hangs. An orderly stop would wait for that part for ever."""
+"""Halts a member's broker for `restart-broker`, after which its supervisor starts it again.
+
+This is for a broker of which a part hangs: an orderly stop would wait for that part for ever.
+"""
 
 from rmqcluster.base.commands import STATUS
 from rmqcluster.base.config.keyring import keyring
@@ -20,12 +23,13 @@ from rmqcluster.operate.session import Session
 
 COMMAND = OperationKind.RESTART_BROKER.value
 ANSWER_SECONDS = 20.0
-# The delay lets the answer out. A flush could wait for the very file that hangs.
+# Halts the Erlang VM after half a second, so that the answer gets out first. It does not flush, because that
+# could wait for the very file that hangs.
 HALT = json_answer("element(1, timer:apply_after(500, erlang, halt, [0, [{flush, false}]]))")
 
 
 def refusal(view: StoreView, node: str) -> RmqclusterError | None:
-    """Tell why this broker must not be ended now."""
+    """Return the error that says why this broker must not be ended now, or None."""
     try:
         check_free(view)
         refuse(guards.restart_broker(view, node))
@@ -49,9 +53,9 @@ def consequences(view: StoreView, node: str) -> tuple[str, ...]:
 
 
 def why_wait(report: QueueReport, node: str) -> str | None:
-    """Name the queues that need this member only until their other replicas have caught up."""
-    needed_for_good = critical_without(report, node, in_the_end=True)
-    needed_now = tuple(label for label in critical_without(report, node) if label not in needed_for_good)
+    """Name the queues that need this member only until their other replicas have caught up, or return None."""
+    always_needed = critical_without(report, node, in_the_end=True)
+    needed_now = tuple(label for label in critical_without(report, node) if label not in always_needed)
     if not needed_now:
         return None
     return f"{node} is needed by {listed(needed_now)}: try again when their other replicas have caught up"

@@ -1,4 +1,8 @@
-"""The record of an operation that the command itself carries out. It renews the record while it lives."""
+"""Keeps the operation record in Redis for a command that does the work itself, such as `convert`.
+
+The record locks out all other operations. The command renews it every second, so that others can tell when the command
+has died. A member may then take the operation over.
+"""
 
 import uuid
 from collections.abc import Iterator
@@ -16,15 +20,16 @@ from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.deploy.rollout.background import repeating
 from rmqcluster.errors import Busy, OperationRefused, RmqclusterError, StoreUnavailable
 
-SECONDS = KINDS[OperationKind.CONVERT].seconds
+SECONDS = KINDS[OperationKind.CONVERT].seconds  # the record's time to live, which each renewal restores
 RENEW_SECONDS = 1.0
-SILENT_SECONDS = 5.0  # without a renewal: its command is taken for dead
-WAIT_SECONDS = 30.0  # for an operation that the monitor has begun, often because a conversion has just ended
+SILENT_SECONDS = 5.0  # after this long without a renewal, a record's command is taken for dead
+# How long to wait for another operation. The lease holder often begins one right after a conversion has ended.
+WAIT_SECONDS = 30.0
 INSPECTION_SECONDS = 15.0
 
 
 def is_taken_over(view: StoreView) -> bool:
-    """Is a member finishing the operation of a command that has died?"""
+    """Tell whether a member is finishing the operation of a command that has died."""
     operation = view.operation
     if operation is None or KINDS[operation.kind].by is not By.COMMAND:
         return False
@@ -32,14 +37,20 @@ def is_taken_over(view: StoreView) -> bool:
 
 
 class CommandRecord:
+    """The record of one operation. `by` names who carries it out, and `why` is its description."""
+
     def __init__(self, store: RedisStore, kind: OperationKind, by: str, why: str) -> None:
-        self._store, self.id = store, uuid.uuid4().hex[:ID_DIGITS]
+        self._store = store
+        self.id = uuid.uuid4().hex[:ID_DIGITS]
         self._start = StartOperation(kind, "", SECONDS, by, why=why, id=self.id)
         self._operation = Operation(self.id, kind, "", "", by, 0, 0.0, SECONDS)
 
     @contextmanager
     def held(self) -> Iterator[None]:
-        """Begins it, and ends it if the block fails. Raises Busy."""
+        """Begin the operation, and renew its record while the block runs. Raises Busy.
+
+        If the block fails or is interrupted, the operation is ended as failed or refused. After a success, call `end`.
+        """
         self.begin()
         try:
             with repeating(RENEW_SECONDS, self.renew):
@@ -52,8 +63,11 @@ class CommandRecord:
             raise
 
     def begin(self) -> None:
-        """Raises Busy. The record of a command that has died is ended first."""
-        first = self._store.snapshot().operation
+        """Write the record, waiting up to WAIT_SECONDS for an operation of the members to end. Raises Busy.
+
+        The record of a command that has died is ended first. That of a command that still renews it is not waited for.
+        """
+        first_seen = self._store.snapshot().operation
 
         def obstacle() -> str | None:
             view = self._store.snapshot()
@@ -61,30 +75,38 @@ class CommandRecord:
                 if view.operation_left_seconds < SECONDS - SILENT_SECONDS:
                     text = "its command has died; another one continues"
                     self._store.apply(EndOperation(other, "failed", text, code=Code.INTERRUPTED))
-                elif other != first and not is_taken_over(view):  # it was renewed
+                # it was renewed or begun while we waited, so its command is alive
+                elif other != first_seen and not is_taken_over(view):
                     raise Busy(guards.busy(view))
             return None if self._store.apply(self._start) else guards.busy(view) or JUST_NOW
 
-        if words := Retry(WAIT_SECONDS, 0.2).until_gone(obstacle):
-            raise Busy(words)
+        if reason := Retry(WAIT_SECONDS, 0.2).until_gone(obstacle):
+            raise Busy(reason)
 
     def renew(self) -> None:
-        """Writes it again if Redis has lost it. The command continues without Redis: its journal is in the brokers."""
+        """Renew the record, or write it again if Redis has lost it.
+
+        An outage of Redis is ignored: the command can continue without it, since its journal is in the brokers.
+        """
         with suppress(StoreUnavailable):
             if not self._store.apply(RenewOperation(self._operation, SECONDS)):
                 self._store.apply(self._start)
 
     def end(self, outcome: str, text: str, code: str = "") -> None:
-        with suppress(StoreUnavailable):  # it expires
+        """Delete the record, and add the outcome to the history."""
+        with suppress(StoreUnavailable):  # the record then expires by itself
             self._store.apply(EndOperation(self._operation, outcome, text, code=code))
 
     def await_inspection(self) -> None:
-        """Until `status` shows the queues without what the conversion did to them meanwhile, if that is soon."""
+        """Wait briefly until the lease holder has inspected the queues again after a conversion.
+
+        Until then, `status` would still show them as being converted or stuck.
+        """
 
         def is_inspected() -> bool:
             view = self._store.snapshot()
-            monitor = view.announcements.get(view.lease.node) if view.lease else None
-            return monitor is None or not any(note.kind in PASSING_NOTES for note in monitor.notes)
+            lease_holder = view.announcements.get(view.lease.node) if view.lease else None
+            return lease_holder is None or not any(note.kind in PASSING_NOTES for note in lease_holder.notes)
 
         with suppress(StoreUnavailable):
             Retry(INSPECTION_SECONDS, 0.1).until(is_inspected)

@@ -1,4 +1,7 @@
-"""The first half of a cookie rotation: the running cluster switches. Restarts with the new setting are the second."""
+"""Switches a running cluster to a new Erlang cookie, for `switch-cookie`.
+
+This is the first half of a rotation. The second is a restart of each member with the new cookie in its settings.
+"""
 
 import os
 from collections.abc import Mapping
@@ -17,57 +20,69 @@ from rmqcluster.operate.session import Session
 
 
 def unreachable(cookies: Mapping[str, Secret | None], new: Secret | None) -> list[str]:
-    """The members that block the switch. Once it has begun, finishing it is what lets them come back. Pure."""
+    """Return the members that block the switch because they cannot be reached.
+
+    `cookies` has each member's cookie, or None if it did not answer. Once a member has the `new` one, none blocks: only
+    finishing the switch lets the others come back.
+    """
     has_begun = new is not None and new in cookies.values()
     return [] if has_begun else [node for node, cookie in cookies.items() if cookie is None]
 
 
 class CookieRotation:
-    """Without `new` it can only be checked. Raises Busy while a member is down, OperationRefused and CommandFailed."""
+    """The switch of one cluster to the cookie `new`. If that is None, only `check` may be called.
+
+    Methods raise Busy while a member is down, OperationRefused and CommandFailed.
+    """
 
     def __init__(self, session: Session, new: Secret | None) -> None:
         self._new = new
-        self._known = tuple(dict.fromkeys(filter(None, (*keyring(session.settings).accepted, new))))
+        self._candidates = tuple(dict.fromkeys(filter(None, (*keyring(session.settings).accepted, new))))
         if not session.settings.cookie:
             raise ConfigurationError("RABBITMQ_ERLANG_COOKIE: required; give the cookie that the members have now")
-        settings = replace(session.settings, other_cookies=self._known)
+        settings = replace(session.settings, other_cookies=self._candidates)
         self._store = RedisStore(settings, node=settings.node, instance="")
-        self._brokers = CookieSwitch(session.settings, os.environ, self._known)
+        self._brokers = CookieSwitch(session.settings, os.environ, self._candidates)
 
     def close(self) -> None:
         self._store.close()
 
     def check(self) -> dict[str, Secret]:
-        """The cookie of each member that answers."""
-        listed = members.listed(self._store.snapshot())
-        if not listed:
+        """Check that the switch can go ahead, and return the present cookie of each member that answers."""
+        nodes = members.listed(self._store.snapshot())
+        if not nodes:
             raise Busy(f"no member with this cookie reports to Redis. See: {STATUS}")
-        found = {node: self._cookie_of(node) for node in sorted(listed)}
-        if down := unreachable(found, self._new):
+        cookies = {node: self._cookie_of(node) for node in sorted(nodes)}
+        if down := unreachable(cookies, self._new):
             raise Busy(
                 f"the cookie changes on all members at once, and {', '.join(down)} cannot be reached. "
                 "Start it, or forget it if it is gone for good"
             )
-        return {node: cookie for node, cookie in found.items() if cookie}
+        return {node: cookie for node, cookie in cookies.items() if cookie}
 
     def run(self) -> list[str]:
-        """Returns the members that have switched now. Safe to repeat after any failure."""
+        """Switch the members that still have another cookie, and return them. It is safe to repeat after any
+        failure.
+
+        Whatever is signed with the cookie or derived from it, in Redis and in the brokers, is renewed too.
+        """
         new = self._new
         assert new is not None
-        found = self.check()
-        behind = {node: cookie for node, cookie in found.items() if cookie != new}
-        for node, cookie in behind.items():
-            self._brokers.write_keyring(node, cookie, [*(one for one in self._known if one != new), new])
-        for old in dict.fromkeys(behind.values()):
-            self._brokers.switch([node for node, cookie in behind.items() if cookie == old], old, new)
+        cookies = self.check()
+        unswitched = {node: cookie for node, cookie in cookies.items() if cookie != new}
+        for node, cookie in unswitched.items():
+            self._brokers.write_keyring(node, cookie, [*(other for other in self._candidates if other != new), new])
+        for old in dict.fromkeys(unswitched.values()):
+            self._brokers.switch([node for node, cookie in unswitched.items() if cookie == old], old, new)
         self._store.sign_again(new)
-        self._brokers.set_monitor_password(next(iter(found)), new)
-        self._brokers.sign_parameters_again(next(iter(found)), new, self._known)
-        self._store.sign_again(new)  # what a supervisor was writing just as it switched
-        return list(behind)
+        self._brokers.set_monitor_password(next(iter(cookies)), new)
+        self._brokers.sign_parameters_again(next(iter(cookies)), new, self._candidates)
+        self._store.sign_again(new)  # again, for what a supervisor was writing just as it switched
+        return list(unswitched)
 
     def _cookie_of(self, node: str) -> Secret | None:
-        for cookie in self._known:
+        """Return the cookie that the node accepts, or None. Raises OperationRefused if its release cannot switch."""
+        for cookie in self._candidates:
             with suppress(CommandFailed):
                 if self._brokers.has_keyring(node, cookie):
                     return cookie

@@ -1,4 +1,8 @@
-"""The checks of `doctor`. Each is bounded in time and yields findings; a wrong one comes with its fix."""
+"""The general checks of `doctor`: settings, files, Redis, members, ports and a client's round trip.
+
+Each check takes a bounded time, and yields findings. A finding that something is wrong comes with its fix. The checks
+of queues and accounts are in the other `doctor_*` modules.
+"""
 
 import os
 import platform
@@ -42,13 +46,15 @@ CLOCK_SECONDS_MAX = 2.0
 
 class Level(StrEnum):
     OK = "ok"
-    WARN = "warn"  # unwise, works
+    WARN = "warn"  # it works, but is unwise
     WRONG = "wrong"
     UNKNOWN = "unknown"  # could not be checked
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
+    """One line of `doctor`: the topic, how bad it is, what was found, and what to do."""
+
     about: str
     level: Level
     found: str
@@ -56,6 +62,7 @@ class Finding:
 
 
 def configuration(settings: Settings) -> Iterator[Finding]:
+    """Report the warnings about the settings, and the most important settings."""
     for warning in settings.warnings:
         yield Finding("configuration", Level.WARN, warning)
     yield Finding(
@@ -67,24 +74,27 @@ def configuration(settings: Settings) -> Iterator[Finding]:
 
 
 def broker_files(settings: Settings) -> Iterator[Finding]:
-    """What the supervisor leaves out of the broker's own configuration, or refuses there."""
+    """Check the broker's configuration files for what the supervisor would leave out or refuse.
+
+    It also checks the limit of open files, and with TLS only, says which arguments `rabbitmqctl` needs.
+    """
     try:
-        _, found = sift(settings.paths)
+        _, warnings = sift(settings.paths)
         if settings.paths.enabled_plugins.exists():  # a member's files are here, and so is RabbitMQ
             operator_files.check(settings, find_scripts(os.environ, settings.rabbitmq_dir))
             review.check_tls(settings, None)
     except ConfigurationError as error:
         yield from (Finding("broker files", Level.WRONG, line) for line in str(error).splitlines())
         return
-    yield from (Finding("broker files", Level.WARN, warning) for warning in found)
+    yield from (Finding("broker files", Level.WARN, warning) for warning in warnings)
     yield from (Finding("descriptors", Level.WARN, warning) for warning in raise_limit())
     if settings.tls.is_only:
-        words = f'takes {distribution.TOOL_ARGUMENTS}="{distribution.tool_arguments(settings.tls)}"'
-        yield Finding("rabbitmqctl", Level.OK, words)
+        hint = f'takes {distribution.TOOL_ARGUMENTS}="{distribution.tool_arguments(settings.tls)}"'
+        yield Finding("rabbitmqctl", Level.OK, hint)
 
 
 def redis_server(store: RedisStore, settings: Settings) -> Iterator[Finding]:
-    """Reachability first; without it nothing else about Redis can be checked."""
+    """Check Redis' role, commands, eviction, password, persistence, latency and clock, if it can be reached."""
     address = settings.redis.address
     try:
         facts = store.ping_facts()
@@ -108,9 +118,9 @@ def redis_server(store: RedisStore, settings: Settings) -> Iterator[Finding]:
         fix = "set requirepass or ACL users in Redis, and REDIS_PASS_FILE here"
         yield Finding("redis auth", Level.WARN, "accepts connections without a password", fix)
     else:
-        known = facts.asks_password is True
-        words = "asks for a password" if known else "could not be determined"
-        yield Finding("redis auth", Level.OK if known else Level.UNKNOWN, words)
+        is_known = facts.asks_password is True
+        text = "asks for a password" if is_known else "could not be determined"
+        yield Finding("redis auth", Level.OK if is_known else Level.UNKNOWN, text)
     yield _persistence(facts)
     yield _bounded("redis latency", facts.reply_seconds, LATENCY_SECONDS_MAX, "move Redis closer, or reduce its load")
     offset = abs(facts.clock_offset_seconds)
@@ -120,6 +130,7 @@ def redis_server(store: RedisStore, settings: Settings) -> Iterator[Finding]:
 
 
 def _commands(store: RedisStore, facts: ServerFacts) -> Iterator[Finding]:
+    """Check that Redis permits the commands that rmqcluster uses, and is not in cluster mode."""
     try:
         store.try_commands()
     except StoreUnavailable as error:
@@ -131,6 +142,7 @@ def _commands(store: RedisStore, facts: ServerFacts) -> Iterator[Finding]:
 
 
 def _unusable(about: str, error: StoreUnavailable) -> Finding:
+    """Turn an error of Redis into a finding, without repeating the fix in its text."""
     fix = error.fix or "fix REDIS_USER and REDIS_PASS, or the ACL of that user"
     return Finding(about, Level.WRONG, str(error).removesuffix(f"; {fix}"), fix)
 
@@ -140,8 +152,8 @@ def _eviction(policy: str | None) -> Finding:
         return Finding("redis eviction", Level.UNKNOWN, "Redis does not report its maxmemory-policy")
     if policy == "noeviction":
         return Finding("redis eviction", Level.OK, "noeviction")
-    found = f"maxmemory-policy {shown(policy)} can evict the coordination keys"
-    return Finding("redis eviction", Level.WRONG, found, "set maxmemory-policy noeviction in Redis' configuration")
+    text = f"maxmemory-policy {shown(policy)} can evict the coordination keys"
+    return Finding("redis eviction", Level.WRONG, text, "set maxmemory-policy noeviction in Redis' configuration")
 
 
 def _persistence(facts: ServerFacts) -> Finding:
@@ -150,30 +162,32 @@ def _persistence(facts: ServerFacts) -> Finding:
         return Finding("redis persistence", Level.WARN, "the last save or append failed", fix)
     if facts.appends is None:
         return Finding("redis persistence", Level.UNKNOWN, "Redis does not report it")
-    words = "append-only file" if facts.appends else "no append-only file; lost keys are rebuilt from the brokers"
-    return Finding("redis persistence", Level.OK, words)
+    text = "append-only file" if facts.appends else "no append-only file; lost keys are rebuilt from the brokers"
+    return Finding("redis persistence", Level.OK, text)
 
 
-def _bounded(about: str, seconds: float, most: float, fix: str) -> Finding:
-    if seconds <= most:
+def _bounded(about: str, seconds: float, limit: float, fix: str) -> Finding:
+    """Report a measured time, as a warning if it exceeds `limit`."""
+    if seconds <= limit:
         return Finding(about, Level.OK, f"{seconds * 1000:.0f} ms")
-    return Finding(about, Level.WARN, f"{seconds * 1000:.0f} ms, more than {most * 1000:.0f} ms", fix)
+    return Finding(about, Level.WARN, f"{seconds * 1000:.0f} ms, more than {limit * 1000:.0f} ms", fix)
 
 
 def cluster(status: Status) -> Iterator[Finding]:
-    """What `status` reports, so that both commands know the same states."""
-    level = Level.WRONG if status.cluster_id else Level.WARN  # before the first start none is expected
-    yield from (Finding("cluster", level, reason, do) for reason, do in status.findings)
+    """Report the problems and notes of `status`, so that both commands recognise the same states."""
+    # it is normal that there is no cluster before the first start
+    level = Level.WRONG if status.cluster_id else Level.WARN
+    yield from (Finding("cluster", level, reason, fix) for reason, fix in status.findings)
     remedies = dict(status.warning_notes)
-    yield from (Finding("cluster", Level.WARN, note.removeprefix("WARN "), do) for note, do in remedies.items())
+    yield from (Finding("cluster", Level.WARN, note.removeprefix("WARN "), fix) for note, fix in remedies.items())
     yield from (Finding("cluster", Level.OK, note) for note in status.notes if note not in remedies)
 
 
 def workload(report: WorkloadReport | None) -> Iterator[Finding]:
-    """Never WRONG, as warnings change no exit code."""
+    """Report the warnings about applications. None is WRONG, because such warnings change no exit code."""
     for warning in report.warnings if report else ():
-        words = f"{warning.kind}, {since_words(warning)}: {warning.text} {warning.culprit}".rstrip()
-        yield Finding("workload", Level.WARN, words, f"see its remedy: {STATUS}")
+        text = f"{warning.kind}, {since_words(warning)}: {warning.text} {warning.culprit}".rstrip()
+        yield Finding("workload", Level.WARN, text, f"see its remedy: {STATUS}")
     if report and report.omitted:
         yield Finding("workload", Level.WARN, omitted_line(report))
     yield from (Finding("workload", Level.UNKNOWN, gap_line(gap)) for gap in gaps(report))
@@ -182,7 +196,7 @@ def workload(report: WorkloadReport | None) -> Iterator[Finding]:
 
 
 def peers(view: StoreView | None, settings: Settings) -> Iterator[Finding]:
-    """Names of the members resolve; cookies and versions agree."""
+    """Check that the members' names resolve here, that their cookies and versions agree, and that confirms are safe."""
     if view is None:
         yield Finding("peers", Level.UNKNOWN, "Redis does not list them")
         return
@@ -196,24 +210,24 @@ def peers(view: StoreView | None, settings: Settings) -> Iterator[Finding]:
             yield Finding("dns", Level.WRONG, f"{shown(host)} does not resolve here", fix)
         else:
             yield Finding("dns", Level.OK, f"{shown(host)} is {shown(address)}")
-    said = view.announcements.values()
+    announcements = view.announcements.values()
     if view.strangers or view.record_is_foreign:
         fix = "give every node the same RABBITMQ_ERLANG_COOKIE and restart those that differ"
         yield Finding("cookie", Level.WRONG, "not the same on all members and here", fix)
-    versions = sorted({one.version for one in said if one.version})
+    versions = sorted({announcement.version for announcement in announcements if announcement.version})
     if versions:
         level = Level.OK if len(versions) == 1 else Level.WARN
         fix = "" if level is Level.OK else "finish the upgrade: mixed versions are only supported during one"
         yield Finding("rabbitmq", level, f"members run {', '.join(map(shown, versions))}", fix)
     if settings.policy.size > 1 and (affected := ", ".join(map(shown, filter(may_confirm_early, versions)))):
-        words = f"just after a change of leader, {affected} can confirm a message before a majority has stored it"
-        yield Finding("confirms", Level.WARN, words, f"upgrade to RabbitMQ {RECOMMENDED} or later: docs/versions.md")
+        text = f"just after a change of leader, {affected} can confirm a message before a majority has stored it"
+        yield Finding("confirms", Level.WARN, text, f"upgrade to RabbitMQ {RECOMMENDED} or later: docs/versions.md")
 
 
 def temporary_queues(view: StoreView | None, settings: Settings) -> Iterator[Finding]:
-    """Suggests the setting that new clusters have, until the operator has chosen a value."""
+    """Suggest removing an unreachable member's temporary queues, as new clusters do, until the operator has chosen."""
     announced = view.announcements.values() if view is not None else ()
-    is_concerned = settings.policy.size > 1 and any(can_run_janitor(said.version) for said in announced)
+    is_concerned = settings.policy.size > 1 and any(can_run_janitor(announcement.version) for announcement in announced)
     if is_concerned and settings.remove_temporary_queues is None:
         fix = (
             f"set {temporary.SETTING}=unreachable on all members; one that is only cut off then loses the messages in "
@@ -223,7 +237,7 @@ def temporary_queues(view: StoreView | None, settings: Settings) -> Iterator[Fin
 
 
 def _resolve(host: str) -> str | None:
-    """Its address; None if it does not resolve within `RESOLVE_SECONDS`."""
+    """Return the host's address, or None if it does not resolve within RESOLVE_SECONDS."""
     try:
         return resolved(host, 0, RESOLVE_SECONDS)[0][0]
     except OSError:
@@ -231,6 +245,7 @@ def _resolve(host: str) -> str | None:
 
 
 def cookie_file(settings: Settings) -> Iterator[Finding]:
+    """Check that `.erlang.cookie` is private to its owner, and holds the cookie that the broker should have."""
     path = settings.paths.home / ".erlang.cookie"
     if not settings.cookie:
         yield Finding("cookie file", Level.UNKNOWN, "RABBITMQ_ERLANG_COOKIE is not set here")
@@ -254,17 +269,20 @@ def cookie_file(settings: Settings) -> Iterator[Finding]:
 
 
 def ports(settings: Settings) -> Iterator[Finding]:
-    """If the supervisor answers, ports in use are its member's own; otherwise another process has them."""
+    """Check the member's ports on this machine.
+
+    If a supervisor answers here, the ports in use are taken to be its own. Otherwise another process has them.
+    """
     try:
         fetch(f"127.0.0.1:{settings.http_port}", "/livez")
-        ours = True
+        has_supervisor = True
     except NoAnswer:
-        ours = False
-    wanted = {"supervisor": settings.http_port, "amqp": amqps_port(settings) or settings.amqp_port}
-    wanted["management"] = management_endpoint(settings).port
-    for name, port in wanted.items():
+        has_supervisor = False
+    ports_by_name = {"supervisor": settings.http_port, "amqp": amqps_port(settings) or settings.amqp_port}
+    ports_by_name["management"] = management_endpoint(settings).port
+    for name, port in ports_by_name.items():
         answers = _answers(port)
-        if answers and not ours:
+        if answers and not has_supervisor:
             fix = f"stop the process that listens on {port}, or choose another port"
             yield Finding(f"port {name}", Level.WARN, f"{port} is taken, and no supervisor runs here", fix)
         else:
@@ -282,10 +300,13 @@ def _answers(port: int) -> bool:
 
 
 def client(settings: Settings, name: str | None, at: str | None) -> Iterator[Finding]:
-    """Can an application work with this account? One confirmed message through a queue and back."""
+    """Check that an application can work, by sending one confirmed message through a queue and back.
+
+    `name` is the account, by default the first in the settings. `at` is "host:port", by default this machine's broker.
+    """
     from rmqcluster.client.round_trip import ClientFailed, RoundTrip  # no other command needs pika
 
-    account = next((one for one in settings.known_accounts if name in (None, one.name)), None)
+    account = next((candidate for candidate in settings.known_accounts if name in (None, candidate.name)), None)
     if account is None:
         fix = "give MQ_ADMIN_USER and MQ_ADMIN_PASS, as the members have them"
         yield Finding("client", Level.WRONG, f"no password of {shown(name or 'any account')} is configured here", fix)
@@ -298,21 +319,27 @@ def client(settings: Settings, name: str | None, at: str | None) -> Iterator[Fin
     except ValueError as allowed:
         yield Finding("client", Level.WRONG, f"{shown(str(at))} is not an address", f"use {allowed}")
         return
-    listed = vhosts(operator_files.completed(definitions.load(settings.paths.definitions, settings.vhost), settings))
-    vhost = next((one for one in listed if account in admitted(settings.accounts, one)), account.vhost or listed[0])
+    vhost_names = vhosts(
+        operator_files.completed(definitions.load(settings.paths.definitions, settings.vhost), settings)
+    )
+    vhost = next(
+        (candidate for candidate in vhost_names if account in admitted(settings.accounts, candidate)),
+        account.vhost or vhost_names[0],
+    )
     over_tls = tls_port is not None or (settings.tls.is_on and port == settings.tls.amqp_port)
-    who = f"{account.name} at {host}:{port}{' over TLS' * over_tls}, virtual host {shown(vhost)}"
+    login = f"{account.name} at {host}:{port}{' over TLS' * over_tls}, virtual host {shown(vhost)}"
     try:
         RoundTrip(host, port, vhost, account, amqps_context(settings) if over_tls else None).check()
     except OSError as error:
-        yield Finding("client", Level.WRONG, f"{who}: {error}", "correct RMQCLUSTER_TLS_CA, _CERT and _KEY")
+        yield Finding("client", Level.WRONG, f"{login}: {error}", "correct RMQCLUSTER_TLS_CA, _CERT and _KEY")
     except ClientFailed as error:
-        yield Finding("client", Level.WRONG, f"{who}: {shown(str(error))}", error.fix)
+        yield Finding("client", Level.WRONG, f"{login}: {shown(str(error))}", error.fix)
     else:
-        yield Finding("client", Level.OK, f"{who}: a confirmed message went through a quorum queue and came back")
+        yield Finding("client", Level.OK, f"{login}: a confirmed message went through a quorum queue and came back")
 
 
 def versions(settings: Settings, *, local_broker: bool) -> Iterator[Finding]:
+    """Report the version of Python and, with `local_broker`, that of the RabbitMQ on this machine."""
     yield Finding("python", Level.OK, platform.python_version())
     if not local_broker:
         return

@@ -36,7 +36,10 @@ def connection_limits(ask: Callable[[str], object], settings: Settings) -> list[
 
 
 def _limited_accounts(rows: object) -> dict[int, list[str]]:
-    """Group the accounts by their limit. RabbitMQ reads a negative one as none, and 0 locks an account on purpose."""
+    """Group the accounts by their limit.
+
+    A negative limit means none to RabbitMQ, and 0 locks an account on purpose, so both are left out.
+    """
     if not isinstance(rows, list):
         raise BrokerUnavailable("the broker reports no limits")
     accounts: dict[int, list[str]] = {}

@@ -1,4 +1,4 @@
-"""What `doctor` says of the members' login checks, beyond the faults that it takes from `status`."""
+"""The check of `doctor` that reports the results of the members' login checks."""
 
 from collections.abc import Iterator
 
@@ -9,6 +9,10 @@ from rmqcluster.operate.doctor_checks import Finding, Level
 
 
 def logins(status: Status) -> Iterator[Finding]:
+    """Name the serving members whose last login check succeeded, and those that have no result.
+
+    Failed checks are left out, because `doctor` already takes those from `status`.
+    """
     serving = [member for member in status.members if member.serves and member.takes_clients]
     if accepting := [member.node for member in serving if accepts_logins(member.logins)]:
         yield Finding("logins", Level.OK, f"the last login check succeeded on {names(accepting)}")

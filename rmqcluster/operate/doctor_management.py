@@ -21,7 +21,10 @@ _STATISTICS_FIX = "remove management.disable_stats and management_agent.disable_
 
 
 def management_api(session: Session, view: StoreView | None) -> list[Finding]:
-    """Ask one serving member, this machine's if it can. The cluster works without that API, so nothing is WRONG."""
+    """Check the management API of one serving member, this machine's if possible.
+
+    No finding is WRONG, because the cluster works without that API.
+    """
     serving = members.serving(view) if view is not None else frozenset()
     node = next((node for node in own_first(session) if node in serving), None)
     if node is None:

@@ -26,6 +26,7 @@ from rmqcluster.operate.doctor_queues import (
 ABOUT = "queue policies"
 POLICIES = "/api/policies"
 BINDINGS = "/api/bindings?columns=vhost,source,destination,destination_type,routing_key"
+# The fix that keeps the messages which a policy removes.
 KEEP = "set a dead-letter-exchange in the policy and bind a queue to that exchange"
 UNCHECKED = "Not checked: limits in a queue's own arguments, exclusive queues, and unprovisioned virtual hosts"
 
@@ -35,6 +36,8 @@ Risk = tuple[str, str]  # what happens, and the fix
 
 @dataclass(frozen=True, slots=True)
 class _Topology:
+    """The queues, exchanges, bindings and policies that the monitoring account can see, and RabbitMQ's version."""
+
     queues: Mapping[Name, Row]
     exchanges: Mapping[Name, Row]
     bindings: Mapping[Name, Sequence[Row]]  # by source
@@ -43,19 +46,24 @@ class _Topology:
 
 
 def queue_policies(ask: Callable[[str], object]) -> list[Finding]:
-    """`ask` returns the management API's answer for a path, or raises BrokerUnavailable."""
+    """Check every queue, and return one finding for each risk, which names the queues that have it.
+
+    `ask` returns the management API's answer for a path, or raises BrokerUnavailable.
+    """
     try:
         topology = _read(ask)
     except BrokerUnavailable as error:
         return [Finding(ABOUT, Level.UNKNOWN, f"the queues were not checked: {shown(str(error))}")]
-    alike: dict[Finding, list[str]] = {}
+    queues_by_risk: dict[Finding, list[str]] = {}
     for queue in topology.queues.values():
         for finding in _findings(queue, topology):
-            alike.setdefault(finding, []).append(f"{queue['vhost']} {queue['name']}")
+            queues_by_risk.setdefault(finding, []).append(f"{queue['vhost']} {queue['name']}")
     findings = [
-        Finding(ABOUT, risk.level, f"{named(labels)}: {risk.found}", risk.fix) for risk, labels in alike.items()
+        Finding(ABOUT, risk.level, f"{named(labels)}: {risk.found}", risk.fix)
+        for risk, labels in queues_by_risk.items()
     ]
-    vhosts = named({str(vhost) for vhost, _ in topology.exchanges}) or "(none)"  # those that the account sees into
+    # The account sees exchanges only in the vhosts where it has rights, so these are the ones that were checked.
+    vhosts = named({str(vhost) for vhost, _ in topology.exchanges}) or "(none)"
     all_clear = f"no policy discards messages of classic or quorum queues in virtual host {vhosts}. {UNCHECKED}"
     return findings or [Finding(ABOUT, Level.OK, all_clear)]
 
@@ -64,7 +72,10 @@ def _read(ask: Callable[[str], object]) -> _Topology:
     def by_name(path: str) -> dict[Name, Row]:
         return {(row["vhost"], row["name"]): row for row in queue_rows(ask(path))}
 
-    queues, exchanges, policies, rows = by_name(QUEUES), by_name(EXCHANGES), by_name(POLICIES), ask(BINDINGS)
+    queues = by_name(QUEUES)
+    exchanges = by_name(EXCHANGES)
+    policies = by_name(POLICIES)
+    rows = ask(BINDINGS)
     if not isinstance(rows, list):
         raise BrokerUnavailable("the broker reports no bindings")
     version = str(as_mapping(ask(OVERVIEW)).get("rabbitmq_version"))
@@ -77,14 +88,15 @@ def _read(ask: Callable[[str], object]) -> _Topology:
 
 
 def _rule(row: Row) -> PolicyRule:
-    """Whatever types the broker's answer has."""
+    """Convert a policy of the management API, tolerating fields of unexpected types."""
     name, pattern, scope = (str(row.get(key)) for key in ("name", "pattern", "apply-to"))
     priority = number if isinstance(number := row.get("priority"), int) else 0
     return PolicyRule(name, pattern, scope, priority, as_mapping(row.get("definition")))
 
 
 def _findings(queue: Row, topology: _Topology) -> Iterator[Finding]:
-    # An exclusive queue, like those of the bus, ends with its connection anyway.
+    """Yield the risks of one queue. The findings do not name it, so that equal ones can be grouped."""
+    # An exclusive queue, such as one of the client library's bus, ends with its connection anyway.
     if queue.get("type") not in ("classic", "quorum") or queue.get("exclusive") is True:
         return
     if queue.get("effective_policy_definition") is None:
@@ -92,20 +104,24 @@ def _findings(queue: Row, topology: _Topology) -> Iterator[Finding]:
         return
     has_exchange = _setting(queue, "dead-letter-exchange") is not None
     dead_end = _dead_end(queue, topology) if has_exchange else ""
-    is_own = OWN_QUEUE.search(str(queue["name"])) is not None
-    for what, fix in _discards(queue, is_kept=has_exchange and not dead_end and not is_own):
-        yield Finding(ABOUT, Level.WARN, what, OWN_QUEUE_FIX if is_own else fix)
+    is_rmqclusters = OWN_QUEUE.search(str(queue["name"])) is not None
+    for effect, fix in _discards(queue, is_kept=has_exchange and not dead_end and not is_rmqclusters):
+        yield Finding(ABOUT, Level.WARN, effect, OWN_QUEUE_FIX if is_rmqclusters else fix)
     risks = list(_ignored_policies(queue, topology))
-    if dead_end and not is_own:  # nothing of ours rejects a message there
+    if dead_end and not is_rmqclusters:  # rmqcluster never rejects a message in its own queues
         fate = "pile up unseen" if _is_at_least_once(queue) else "are dropped"
         risks.append((f"its dead letters {fate}, because {dead_end}", "route them to another queue that exists"))
     if has_exchange and _asks_at_least_once(queue) and not _is_at_least_once(queue):
         risks.append(("dead-letter-strategy at-least-once has no effect", 'set "overflow": "reject-publish"'))
-    yield from (Finding(ABOUT, Level.WARN, what, fix) for what, fix in risks)
+    yield from (Finding(ABOUT, Level.WARN, effect, fix) for effect, fix in risks)
 
 
 def _discards(queue: Row, is_kept: bool) -> Iterator[Risk]:
-    """`is_kept`: what the queue dead-letters arrives where its owner looks for it."""
+    """Yield the ways in which the queue's policy discards messages.
+
+    `is_kept` means that its dead letters arrive where their owner looks for them. Then only the expiry of the whole
+    queue loses messages.
+    """
     policy = as_mapping(queue["effective_policy_definition"])
     if _is_lowered(queue, "expires"):
         yield f"deleted with its messages when unused for {policy['expires']} ms", 'remove "expires" from the policy'
@@ -115,16 +131,26 @@ def _discards(queue: Row, is_kept: bool) -> Iterator[Risk]:
         yield f"a message is removed after {policy['message-ttl']} ms", f'{KEEP}, or remove "message-ttl"'
     if _overflow(queue) != "drop-head":
         return
+    # The queue was declared to refuse publishers at its own limit, but a policy makes it drop messages instead.
     is_overridden = _arguments(queue).get("x-overflow") == "reject-publish"
     for key, unit in (("max-length", "messages"), ("max-length-bytes", "bytes")):
-        limit = policy[key] if _is_lowered(queue, key) else _arguments(queue).get(f"x-{key}") if is_overridden else None
+        if _is_lowered(queue, key):
+            limit = policy[key]
+        elif is_overridden:
+            limit = _arguments(queue).get(f"x-{key}")
+        else:
+            continue
         if isinstance(limit, int):
             yield f"the oldest messages are removed above {limit} {unit}", 'set "overflow": "reject-publish"'
 
 
 def _dead_end(queue: Row, topology: _Topology) -> str:
-    """Why no dead letter of this queue can arrive; "" if one may. Topic patterns and headers count as matching."""
-    vhost, name = queue["vhost"], str(_setting(queue, "dead-letter-exchange"))
+    """Say why no dead letter of this queue can reach another queue, or return "" if one may.
+
+    Bindings with topic patterns or headers are assumed to match.
+    """
+    vhost = queue["vhost"]
+    name = str(_setting(queue, "dead-letter-exchange"))
     key = _setting(queue, "dead-letter-routing-key")
     if name == "":
         if key is None or (key != queue["name"] and (vhost, str(key)) in topology.queues):
@@ -141,23 +167,31 @@ def _dead_end(queue: Row, topology: _Topology) -> str:
         has_alternate = "alternate-exchange" in {*_arguments(exchange), *(policy.definition if policy else ())}
         return "" if has_alternate else f"the exchange {shown(name)} has no binding for them"
     if all((row.get("destination_type"), row.get("destination")) == ("queue", queue["name"]) for row in bindings):
-        return f"the exchange {shown(name)} leads only back to it"  # the broker breaks that cycle, except for a reject
+        # RabbitMQ drops a message in such a cycle, unless a consumer has rejected it.
+        return f"the exchange {shown(name)} leads only back to it"
     return ""
 
 
 def _ignored_policies(queue: Row, topology: _Topology) -> Iterator[Risk]:
-    """Those that were meant to keep this queue's messages, and would win if RabbitMQ did not ignore them."""
-    kind, applied = str(queue["type"]), topology.policies.get((queue["vhost"], str(queue.get("policy"))))
+    """Yield the policies that would keep this queue's messages, but that RabbitMQ ignores for it.
+
+    RabbitMQ ignores a whole policy if the queue's type does not support one of its keys.
+    """
+    kind = str(queue["type"])
+    applied = topology.policies.get((queue["vhost"], str(queue.get("policy"))))
     for (vhost, _), policy in topology.policies.items():
-        keys, unsupported = policy.definition, ", ".join(sorted(policy.voiding_keys(kind, topology.version)))
-        lacking = [key for key in ("dead-letter-exchange", "overflow") if key in keys and _setting(queue, key) is None]
+        definition = policy.definition
+        unsupported = ", ".join(sorted(policy.voiding_keys(kind, topology.version)))
+        lacking = [
+            key for key in ("dead-letter-exchange", "overflow") if key in definition and _setting(queue, key) is None
+        ]
         is_meant = vhost == queue["vhost"] and policy.is_meant_for(kind)
         would_win = applied is None or policy.priority >= applied.priority
         # If the pattern cannot be judged, a needless warning is better than a missing one.
         if is_meant and unsupported and lacking and would_win and policy.matches(str(queue["name"])) is not False:
-            what = f"the policy {shown(policy.name)} is ignored, with its {' and '.join(lacking)}"
+            effect = f"the policy {shown(policy.name)} is ignored, with its {' and '.join(lacking)}"
             fix = f"give {kind} queues a policy without {unsupported}"
-            yield f"{what}, because {kind} queues do not support {unsupported}", fix
+            yield f"{effect}, because {kind} queues do not support {unsupported}", fix
 
 
 def _arguments(row: Row) -> Row:
@@ -165,18 +199,22 @@ def _arguments(row: Row) -> Row:
 
 
 def _setting(queue: Row, key: str) -> object:
-    """For the keys where an argument wins over the policy."""
+    """Return the value in force for a key in which the queue's argument wins over its policy, or None."""
     return _arguments(queue).get(f"x-{key}", as_mapping(queue["effective_policy_definition"]).get(key))
 
 
 def _is_lowered(queue: Row, key: str) -> bool:
-    """Does the policy set a limit that is below the queue's own? The lower one applies."""
-    limit, own = as_mapping(queue["effective_policy_definition"]).get(key), _arguments(queue).get(f"x-{key}")
+    """Tell whether the policy's limit is the one that applies: the queue has none of its own, or a higher one."""
+    limit = as_mapping(queue["effective_policy_definition"]).get(key)
+    own = _arguments(queue).get(f"x-{key}")
     return isinstance(limit, int) and not (isinstance(own, int) and own <= limit)
 
 
 def _overflow(queue: Row) -> object:
-    """In a quorum queue the policy wins, and `reject-publish-dlx` is taken for `drop-head`."""
+    """Return what the queue does at its length limit.
+
+    In a quorum queue the policy wins over the argument, and `reject-publish-dlx` acts as `drop-head`.
+    """
     if queue["type"] != "quorum":
         return _setting(queue, "overflow") or "drop-head"
     overflow = as_mapping(queue["effective_policy_definition"]).get("overflow", _arguments(queue).get("x-overflow"))
@@ -188,4 +226,5 @@ def _asks_at_least_once(queue: Row) -> bool:
 
 
 def _is_at_least_once(queue: Row) -> bool:
+    """Tell whether at-least-once dead-lettering is in effect. RabbitMQ also needs `reject-publish` for that."""
     return _asks_at_least_once(queue) and _overflow(queue) == "reject-publish"

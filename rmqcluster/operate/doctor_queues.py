@@ -18,9 +18,10 @@ QUEUES = "/api/queues?columns=vhost,name,type,exclusive,arguments,policy,operato
 EXCHANGES = "/api/exchanges?disable_stats=true&columns=vhost,name,type,arguments,policy"
 VHOSTS = "/api/vhosts?disable_stats=true&columns=name"
 DEFAULT_LIMIT = 20  # from RabbitMQ 4.0 on
-UNREACHED_LIMIT = 1_000_000  # a limit so high is meant as none
+UNREACHED_LIMIT = 1_000_000  # a limit this high is meant as no limit
 NAMED_MAX = 20
-# The library and the scheduler do not look for these messages anywhere else.
+# The queues in which the client library and the scheduler keep messages. They look nowhere else, so
+# dead-lettering those messages loses them too.
 OWN_QUEUE = re.compile(r"\.dead-letters$|\.slices\.dead$|^scheduler\.inbox$|^dlq$")
 OWN_QUEUE_FIX = "rmqcluster keeps messages there; narrow the policy's pattern so that it does not match"
 
@@ -28,52 +29,64 @@ Row = Mapping[str, object]
 
 
 def delivery_limits(ask: Callable[[str], object]) -> list[Finding]:
-    """`ask` returns the management API's answer for a path, or raises BrokerUnavailable."""
+    """Find the quorum queues that have a delivery limit, but no dead-letter exchange that exists.
+
+    `ask` returns the management API's answer for a path, or raises BrokerUnavailable.
+    """
     try:
-        found = list(_findings(ask))
+        findings = list(_findings(ask))
     except BrokerUnavailable as error:
         return [Finding(ABOUT, Level.UNKNOWN, f"the queues were not checked: {shown(str(error))}")]
-    return found or [Finding(ABOUT, Level.OK, "every quorum queue that has one also has a dead-letter exchange")]
+    return findings or [Finding(ABOUT, Level.OK, "every quorum queue that has one also has a dead-letter exchange")]
 
 
 def _findings(ask: Callable[[str], object]) -> Iterator[Finding]:
-    version, vhosts = as_numbers(str(as_mapping(ask(OVERVIEW)).get("rabbitmq_version"))), ask(VHOSTS)
+    """Yield one finding for each risk, which names its queues, and one for the vhosts that cannot be checked."""
+    version = as_numbers(str(as_mapping(ask(OVERVIEW)).get("rabbitmq_version")))
+    vhosts = ask(VHOSTS)
     if version is None or not isinstance(vhosts, list):
         raise BrokerUnavailable("the broker reports no version or no virtual hosts")
     has_default = version >= (4, 0)
     exchanges = {(row["vhost"], row["name"]) for row in queue_rows(ask(EXCHANGES))}
-    alike: dict[Finding, list[str]] = {}
+    queues_by_risk: dict[Finding, list[str]] = {}
     for row in queue_rows(ask(QUEUES)):
         if row.get("type") == "quorum" and (risk := _risk(row, exchanges, has_default)):
-            alike.setdefault(risk, []).append(f"{row['vhost']} {row['name']}")
-    for risk, labels in alike.items():
+            queues_by_risk.setdefault(risk, []).append(f"{row['vhost']} {row['name']}")
+    for risk, labels in queues_by_risk.items():
         yield Finding(ABOUT, risk.level, f"{named(labels)}: {risk.found}", risk.fix)
     # The monitoring account lists every virtual host, but sees into the provisioned ones only.
     unseen = {str(as_mapping(row).get("name")) for row in vhosts} - {vhost for vhost, _ in exchanges}
     if unseen and has_default:
-        found = f"not provisioned, so quorum queues there may drop a message after {DEFAULT_LIMIT} returns"
+        text = f"not provisioned, so quorum queues there may drop a message after {DEFAULT_LIMIT} returns"
         fix = 'add it to "vhosts" in the definitions file, or name it in MQ_APP<n>_VHOST'
-        yield Finding(ABOUT, Level.WARN, f"virtual host {named(unseen)}: {found}", fix)
+        yield Finding(ABOUT, Level.WARN, f"virtual host {named(unseen)}: {text}", fix)
 
 
 def _risk(queue: Row, exchanges: Collection[tuple[object, object]], has_default: bool) -> Finding | None:
+    """Return the finding for a quorum queue that drops messages at its delivery limit, or None.
+
+    `has_default` means that this RabbitMQ limits the deliveries of a queue that sets no limit.
+    """
     if queue.get("effective_policy_definition") is None:
         return Finding(ABOUT, Level.UNKNOWN, "the broker reports no policies yet", "run this again in a few seconds")
-    arguments, policy = as_mapping(queue.get("arguments")), as_mapping(queue["effective_policy_definition"])
-    is_own = OWN_QUEUE.search(str(queue["name"])) is not None
-    exchange = None if is_own else arguments.get("x-dead-letter-exchange", policy.get("dead-letter-exchange"))
+    arguments = as_mapping(queue.get("arguments"))
+    policy = as_mapping(queue["effective_policy_definition"])
+    is_rmqclusters = OWN_QUEUE.search(str(queue["name"])) is not None
+    exchange = None if is_rmqclusters else arguments.get("x-dead-letter-exchange", policy.get("dead-letter-exchange"))
     if isinstance(exchange, str) and (queue["vhost"], exchange) in exchanges:
         return None
-    given = [one for one in (arguments.get("x-delivery-limit"), policy.get("delivery-limit")) if isinstance(one, int)]
-    if given or not has_default:
-        # A negative limit means none to RabbitMQ 4, and is exceeded at once in 3.x.
-        limit = min((max(one, 0) for one in given if one >= 0 or not has_default), default=UNREACHED_LIMIT)
+    limits = [
+        value for value in (arguments.get("x-delivery-limit"), policy.get("delivery-limit")) if isinstance(value, int)
+    ]
+    if limits or not has_default:
+        # A negative limit means no limit to RabbitMQ 4, but is exceeded at once in 3.x.
+        limit = min((max(value, 0) for value in limits if value >= 0 or not has_default), default=UNREACHED_LIMIT)
         fix = "set a dead-letter-exchange in its policy and bind a queue to that exchange, or remove its delivery limit"
-        if is_own:
+        if is_rmqclusters:
             fix = OWN_QUEUE_FIX
-    elif other := queue.get("operator_policy"):
+    elif operator_policy := queue.get("operator_policy"):
         limit = DEFAULT_LIMIT
-        fix = f'add "delivery-limit": {DELIVERY_LIMIT} to the operator policy {shown(str(other))}'
+        fix = f'add "delivery-limit": {DELIVERY_LIMIT} to the operator policy {shown(str(operator_policy))}'
     else:
         limit = DEFAULT_LIMIT
         vhost = str(queue["vhost"])
@@ -91,9 +104,10 @@ def _risk(queue: Row, exchanges: Collection[tuple[object, object]], has_default:
 
 
 def as_mapping(value: object) -> Row:
-    """RabbitMQ writes some empty objects as empty lists."""
+    """Return the value if it is a JSON object, or else an empty one. RabbitMQ writes some empty objects as lists."""
     return value if isinstance(value, Mapping) else {}
 
 
 def named(labels: Collection[str]) -> str:
+    """List up to NAMED_MAX labels for a finding, sorted and safe to print."""
     return listed(tuple(map(shown, sorted(labels))), NAMED_MAX)

@@ -1,7 +1,7 @@
-"""Reads the brokers' feature flags, and enables those that an upgrade has left disabled.
+"""Reads the brokers' feature flags, and enables those that an upgrade has left disabled, for `finalize`.
 
-It speaks to the brokers themselves, so the supervisors may be of any release. What is left to do is read from the
-brokers each time, so it can be killed and run again.
+It talks to the brokers themselves, so the supervisors may be of any release. What is left to do is read from the
+brokers each time, so the command can be killed and run again.
 """
 
 from collections.abc import Callable, Iterable
@@ -24,7 +24,7 @@ from rmqcluster.operate.operation_progress import operator
 from rmqcluster.operate.session import Session
 
 ENABLE_SECONDS = 1800.0  # for one flag: the migration to Khepri copies every queue and binding
-SETTLE_SECONDS = 60.0
+SETTLE_SECONDS = 60.0  # for the cluster to be ready for a flag, and to report the flags as enabled
 POLL_SECONDS = 1.0
 COMMAND = "finalize"
 AGAIN = "Flags that were enabled stay so; to continue, run again:"
@@ -32,15 +32,15 @@ AGAIN = "Flags that were enabled stay so; to continue, run again:"
 
 @dataclass(frozen=True, slots=True)
 class FlagSurvey:
-    """What the brokers report together. None is unknown."""
+    """The versions, feature flags and deprecated features of all brokers together. None means unknown."""
 
     versions: dict[str, str | None]
     enabled: list[str] | None
-    pending: list[str] | None  # in the order in which they are enabled
+    pending: list[str] | None  # flags still to enable, in that order
     deprecated: list[str] | None
-    address: str  # of a broker that answered
-    node: str = ""  # that broker
-    plugins: PluginSurvey | None = None
+    address: str  # the management API of a broker that answered
+    node: str = ""  # that broker's name
+    plugins: PluginSurvey | None = None  # what plugins keep in Mnesia, which matters for the move to Khepri
 
     @property
     def moves_to_khepri(self) -> bool:
@@ -57,28 +57,35 @@ class FlagSurvey:
 
 
 class FeatureFlags:
+    """Surveys and enables a cluster's feature flags. `keep_mnesia` leaves Khepri's flag out of the pending ones."""
+
     def __init__(self, session: Session) -> None:
-        self._session, self._api = session, FlagsApi(session.settings)
+        self._session = session
+        self._api = FlagsApi(session.settings)
 
     def survey(self, *, keep_mnesia: bool) -> FlagSurvey:
-        """Needs no Redis. Raises BrokerUnavailable if no broker answers."""
+        """Ask the brokers for their flags. It works without Redis. Raises BrokerUnavailable if no broker answers."""
         view = StoreView()
         with suppress(StoreUnavailable):
             view = self._session.store.snapshot()
         return self._survey(view, keep_mnesia)
 
     def plan(self, *, keep_mnesia: bool) -> FlagSurvey:
-        """The survey, with the plugins if they can be read."""
+        """Return the survey, with the plugins' data if that can be read."""
         survey = self.survey(keep_mnesia=keep_mnesia)
         with suppress(BrokerUnavailable):
             return replace(survey, plugins=khepri.read_plugins(self._session, survey.node))
         return survey
 
     def checked(self, *, keep_mnesia: bool) -> FlagSurvey:
-        """The survey, if what is pending may be enabled now. Raises OperationRefused, Busy and BrokerUnavailable."""
+        """Return the survey, after checking that its pending flags may be enabled now.
+
+        Raises OperationRefused, Busy and BrokerUnavailable.
+        """
         view = self._session.store.snapshot()
         survey = self._survey(view, keep_mnesia)
-        # Before the next series, `up` enables flags on whatever patch releases the members run.
+        # Patch releases may differ if Mnesia is kept: that is how `up` enables flags before it upgrades to the
+        # next series.
         _refuse(finalizing.mixed(survey.versions, patches_count=not keep_mnesia))
         if survey.pending is None:
             raise BrokerUnavailable(
@@ -87,10 +94,14 @@ class FeatureFlags:
         if survey.pending:
             check_free(view)
             _refuse(finalizing.unready(view, survey.pending))
-            self._api.administrator()
+            self._api.administrator()  # fail now if there is none
         return self._cleared_for_khepri(survey, "refused, nothing was changed") if survey.moves_to_khepri else survey
 
     def enable(self, address: str, flags: list[str], tell: Callable[[str], None]) -> None:
+        """Enable the flags in order through the broker at `address`, and verify them. `tell` gets the progress.
+
+        An error ends with the advice to run the command again, which continues where this stopped.
+        """
         try:
             for number, flag in enumerate(flags, 1):
                 self._await_readiness(flag, tell)
@@ -104,115 +115,150 @@ class FeatureFlags:
         except (BrokerUnavailable, CommandFailed, OperationRefused, StoreUnavailable) as error:
             raise type(error)(f"{error}. {AGAIN} {FINALIZE}") from error
         finally:
-            self._note(None)
+            self._show_step(None)
         with suppress(StoreUnavailable):
             self._session.store.record_event(
                 Event(operator(), COMMAND, f"enabled the feature flags {', '.join(flags)}")
             )
 
     def _survey(self, view: StoreView, keep_mnesia: bool) -> FlagSurvey:
-        announced, brokers = finalizing.running_versions(view), self._session.brokers
-        asked = {node: address for node, address in brokers.items() if node in announced} or brokers
-        troubles: list[str] = []
+        """Ask in parallel the brokers that Redis lists as running, or else all known ones, and merge their answers."""
+        announced = finalizing.running_versions(view)
+        brokers = self._session.brokers
+        addresses = {node: address for node, address in brokers.items() if node in announced} or brokers
+        errors: list[str] = []
 
         def ask(address: str) -> Features | None:
             try:
                 return self._api.features(address)
             except BrokerUnavailable as error:
-                troubles.append(str(error))
+                errors.append(str(error))
                 return None
 
-        with ThreadPoolExecutor(max(1, len(asked))) as pool:
-            answers = {node: one for node, one in zip(asked, pool.map(ask, asked.values()), strict=True) if one}
+        with ThreadPoolExecutor(max(1, len(addresses))) as pool:
+            answers = {
+                node: features
+                for node, features in zip(addresses, pool.map(ask, addresses.values()), strict=True)
+                if features
+            }
         if not answers:
-            raise BrokerUnavailable(f"no broker answers: {min(troubles, default='none is known')}. See: {STATUS}")
-        versions = (announced or dict.fromkeys(asked)) | {node: one.version for node, one in answers.items()}
+            raise BrokerUnavailable(f"no broker answers: {min(errors, default='none is known')}. See: {STATUS}")
+        versions = (announced or dict.fromkeys(addresses)) | {
+            node: features.version for node, features in answers.items()
+        }
         enabled, pending = _flags(answers.values())
-        used = [one.deprecated for one in answers.values() if one.deprecated is not None]
+        deprecated = [features.deprecated for features in answers.values() if features.deprecated is not None]
         chosen = min(answers, key=lambda node: (answers[node].pending is None, node))
+        if pending is not None and keep_mnesia:
+            pending -= {KHEPRI}
         return FlagSurvey(
             versions=dict(sorted(versions.items())),
             enabled=None if enabled is None else sorted(enabled),
-            pending=None if pending is None else finalizing.in_order(pending - {KHEPRI} if keep_mnesia else pending),
-            deprecated=sorted(frozenset().union(*used)) if used else None,
-            address=asked[chosen],
+            pending=None if pending is None else finalizing.in_order(pending),
+            deprecated=sorted(frozenset().union(*deprecated)) if deprecated else None,
+            address=addresses[chosen],
             node=chosen,
         )
 
     def _await_readiness(self, flag: str, tell: Callable[[str], None]) -> None:
-        """The cluster may have changed since the question, or the last flag."""
+        """Wait until this flag may be enabled. Raises OperationRefused after SETTLE_SECONDS.
+
+        The cluster may have changed since the operator agreed, or since the previous flag.
+        """
 
         def obstacle() -> str:
             view = self._session.store.snapshot()
             mixed = finalizing.mixed(finalizing.running_versions(view), patches_count=flag == KHEPRI)
             return guards.busy(view) or mixed or finalizing.unready(view, [flag]) or ""
 
-        waits = changes(lambda _: tell(f"waiting for the cluster before {flag}"))
+        report_once = changes(lambda _: tell(f"waiting for the cluster before {flag}"))
         retry = Retry(SETTLE_SECONDS, POLL_SECONDS, (StoreUnavailable,))
-        if why := retry.until_gone(obstacle, lambda _: waits(flag)):
-            raise OperationRefused(f"stopped before {flag}: {why}")
+        if reason := retry.until_gone(obstacle, lambda _: report_once(flag)):
+            raise OperationRefused(f"stopped before {flag}: {reason}")
 
     def _enable(self, address: str, flag: str, step: str) -> None:
+        """Enable one flag, and repeat the request for as long as RabbitMQ is still working on it."""
+
         def attempt() -> None:
-            self._note(step)
+            self._show_step(step)
             self._api.enable(address, flag)
 
         Retry(ENABLE_SECONDS, POLL_SECONDS, (StillEnabling,)).call(attempt)
 
     def _enable_khepri(self, step: str) -> None:
-        """The plugins are read again: the question to the operator may have taken long."""
+        """Move to Khepri. The plugins' data is checked again first, since the operator may have taken long to agree."""
         survey = self.survey(keep_mnesia=False)
         if survey.moves_to_khepri:
             survey = self._cleared_for_khepri(survey, f"stopped before {KHEPRI}")
         if survey.plugins is None:  # an earlier run has enabled it; the flags are verified at the end
             return
         if khepri.needs_guard(survey.plugins.data):
-            khepri.move(self._session, survey.node, ENABLE_SECONDS, lambda: self._note(step))
+            khepri.move(self._session, survey.node, ENABLE_SECONDS, lambda: self._show_step(step))
         else:
             self._enable(survey.address, KHEPRI, step)
 
-    def _cleared_for_khepri(self, survey: FlagSurvey, refused: str) -> FlagSurvey:
-        """With the plugins, if the move loses none of their data. Raises OperationRefused and BrokerUnavailable."""
+    def _cleared_for_khepri(self, survey: FlagSurvey, prefix: str) -> FlagSurvey:
+        """Check that the move to Khepri would lose no plugin's data, and return the survey with that data.
+
+        Raises BrokerUnavailable, or OperationRefused with a message that begins with `prefix`.
+        """
         try:
             plugins = khepri.read_plugins(self._session, survey.node)
-            if why := khepri.refusal(plugins.data):
-                raise OperationRefused(f"{refused}: {why}")
+            if reason := khepri.refusal(plugins.data):
+                raise OperationRefused(f"{prefix}: {reason}")
         except (BrokerUnavailable, OperationRefused):
-            # The move of a run that was killed may have ended just now, and stopped Mnesia under the question.
-            again = self.survey(keep_mnesia=False)
-            if KHEPRI not in (again.enabled or ()):
+            # A killed run may have left a move going on. If that has just ended, it stopped Mnesia while we were
+            # reading it.
+            new_survey = self.survey(keep_mnesia=False)
+            if KHEPRI not in (new_survey.enabled or ()):
                 raise
-            return again
+            return new_survey
         return replace(survey, plugins=plugins)
 
     def _verify(self, flags: list[str]) -> None:
+        """Wait until the brokers report all these flags as enabled. Raises CommandFailed."""
+
         def missing() -> list[str]:
             enabled = self.survey(keep_mnesia=False).enabled or ()
             return [flag for flag in flags if flag not in enabled]
 
-        if left := Retry(SETTLE_SECONDS, POLL_SECONDS, (BrokerUnavailable,)).until_gone(missing):
-            raise CommandFailed(f"the brokers do not report {', '.join(left)} as enabled; their logs have the reason")
+        if not_enabled := Retry(SETTLE_SECONDS, POLL_SECONDS, (BrokerUnavailable,)).until_gone(missing):
+            raise CommandFailed(
+                f"the brokers do not report {', '.join(not_enabled)} as enabled; their logs have the reason"
+            )
 
-    def _note(self, step: str | None) -> None:
-        """Show the step in the status, or end that. The note of a change that runs this command is left alone."""
+    def _show_step(self, step: str | None) -> None:
+        """Show the step in `status`, or stop showing one if it is None.
+
+        The note of another command, such as a rollout that runs this one, is left alone.
+        """
         store = self._session.store
         with suppress(StoreUnavailable):
             note = store.snapshot().change
             if note is None or note.command == COMMAND:
-                store.note_change(
-                    f"{COMMAND}: {step}", REPLY_SECONDS + 5, command=COMMAND
-                ) if step else store.end_change()
+                if step:
+                    store.note_change(f"{COMMAND}: {step}", REPLY_SECONDS + 5, command=COMMAND)
+                else:
+                    store.end_change()
 
 
 def _flags(answers: Iterable[Features]) -> tuple[frozenset[str], frozenset[str]] | tuple[None, None]:
-    """Those that are enabled on every broker that has them, and the others that every broker calls stable."""
-    known = [(one.enabled, one.pending) for one in answers if one.enabled is not None and one.pending is not None]
-    if not known:
+    """Merge the brokers' answers into the enabled and the pending flags, or two Nones if no broker lists any.
+
+    A flag is enabled if no broker still has it pending. It is pending if one does, and every broker has it as stable or
+    enabled.
+    """
+    per_broker = [
+        (features.enabled, features.pending)
+        for features in answers
+        if features.enabled is not None and features.pending is not None
+    ]
+    if not per_broker:
         return None, None
-    enabled, pending = (frozenset[str]().union(*sets) for sets in zip(*known, strict=True))
-    return enabled - pending, pending.intersection(*(on | off for on, off in known))
+    enabled, pending = (frozenset[str]().union(*sets) for sets in zip(*per_broker, strict=True))
+    return enabled - pending, pending.intersection(*(on | off for on, off in per_broker))
 
 
-def _refuse(why: str | None) -> None:
-    if why:
-        raise OperationRefused(f"refused, nothing was changed: {why}")
+def _refuse(reason: str | None) -> None:
+    if reason:
+        raise OperationRefused(f"refused, nothing was changed: {reason}")

@@ -1,7 +1,10 @@
-"""The frames between this host, which has the file and the terminal, and a program that answers in a container.
+"""Exchanges frames between a command on the operator's host and a program that does its work in a container.
 
-That program calls this side over its standard streams. It waits for the reply to each call but a write and a note: so
-nothing is acknowledged before it is on this disk, and it stops when we do. Other releases read these frames too.
+The host has the file and the terminal, and runs `exchange`. The program can reach the cluster, and runs `serve`. It
+gets one request on its standard input, calls back to the host as it works, and ends with its answer.
+
+It waits for the reply to each call except a write and a note. So it acknowledges no message before that is on the
+host's disk, and it stops when the command does. Other releases read these frames too, so the format must stay.
 """
 
 import json
@@ -20,13 +23,21 @@ from rmqcluster.operate.backup.streams import CHUNK_BYTES, Piped
 if TYPE_CHECKING:
     from rmqcluster.operate.messages.requests import Operator
 
-WRITE, READ, PROGRESS, NOTE, REPLY = b"w", b"r", b"p", b"n", b"="
-_HEAD = struct.Struct(">cI")  # the kind of a call, and the length of what follows
+WRITE = b"w"  # append this to the file
+READ = b"r"  # send the next part of the file
+PROGRESS = b"p"  # make what was written safe, and show this count of messages
+NOTE = b"n"  # show this text to the operator
+REPLY = b"="  # the request, a reply to a call, or the final answer
+_HEAD = struct.Struct(">cI")  # the kind of frame, and the length of its payload
 
 
 def exchange(program: Piped, document: Mapping[str, Any], operator: "Operator") -> dict[str, Any]:
-    """`program` runs `serve`. Returns its reply, which is for `checked`. Raises BrokerUnavailable if there is none."""
-    received, replies = bytearray(), deque([_framed(REPLY, json.dumps(document).encode())])
+    """Send the request `document` to a program that runs `serve`, and handle its calls with `operator`.
+
+    Return its answer, which the caller passes to `checked`. Raises BrokerUnavailable if there is none.
+    """
+    received = bytearray()
+    replies = deque([_framed(REPLY, json.dumps(document).encode())])
     result: dict[str, Any] = {}
 
     def feed() -> Iterator[bytes | None]:
@@ -36,7 +47,8 @@ def exchange(program: Piped, document: Mapping[str, Any], operator: "Operator") 
     def sink(data: bytes) -> None:
         received.extend(data)
         while len(received) >= _HEAD.size and len(received) >= (end := _HEAD.size + _HEAD.unpack_from(received)[1]):
-            kind, payload = received[:1], bytes(received[_HEAD.size : end])
+            kind = received[:1]
+            payload = bytes(received[_HEAD.size : end])
             del received[:end]
             if kind == WRITE:
                 operator.write(payload)
@@ -44,7 +56,7 @@ def exchange(program: Piped, document: Mapping[str, Any], operator: "Operator") 
                 replies.append(_framed(REPLY, operator.read()))
             elif kind == PROGRESS:
                 operator.progress(int(payload))
-                replies.append(_framed(REPLY, NOTE))
+                replies.append(_framed(REPLY, NOTE))  # tells the program that this release understands notes
             elif kind == NOTE:
                 operator.note(printable(payload.decode(errors="replace")))
             else:
@@ -53,20 +65,23 @@ def exchange(program: Piped, document: Mapping[str, Any], operator: "Operator") 
     try:
         program.run(feed(), sink)
     except CommandFailed as error:
-        raise BrokerUnavailable(str(error)) from error  # CommandFailed is for what RabbitMQ refuses
+        raise BrokerUnavailable(str(error)) from error  # callers take CommandFailed for a refusal by RabbitMQ
     if not result:
         raise BrokerUnavailable("the answer from the stack's container broke off. No message is lost")
     return result
 
 
 def given_fields(request: Any) -> dict[str, Any]:
-    """Of a dataclass, without the defaults: an earlier release refuses a field that it does not know."""
+    """Return the fields of a dataclass that differ from their defaults.
+
+    Only these are sent, because an earlier release refuses a field that it does not know.
+    """
     values = ((field, getattr(request, field.name)) for field in fields(request))
     return {field.name: value for field, value in values if value != field.default}
 
 
 def checked(reply: dict[str, Any]) -> dict[str, Any]:
-    """Raises the error that the reply reports, with its exit code."""
+    """Return the reply, or raise the error that it reports, with that error's exit code."""
     if "error" not in reply:
         return reply
     code = ExitCode(reply["exit_code"])
@@ -77,9 +92,12 @@ def checked(reply: dict[str, Any]) -> dict[str, Any]:
 
 
 class _DistantOperator:
+    """Stands for the host's `Operator` inside the container, and turns each call into a frame."""
+
     def __init__(self, replies: IO[bytes], calls: IO[bytes]) -> None:
-        self._replies, self._calls = replies, calls
-        self._takes_notes: bool | None = None
+        self._replies = replies
+        self._calls = calls
+        self._takes_notes: bool | None = None  # unknown until the first reply to `progress`
 
     def write(self, data: bytes) -> None:
         for start in range(0, len(data), CHUNK_BYTES):
@@ -94,7 +112,10 @@ class _DistantOperator:
         self._takes_notes = self.reply() == NOTE
 
     def note(self, text: str) -> None:
-        """The command of an earlier release would take it for the answer. Its replies to progress are empty."""
+        """Show a text to the operator, if the host's release understands notes.
+
+        An earlier release would take the note for the final answer. It is recognised by its empty replies to progress.
+        """
         if self._takes_notes is None:
             self.progress(0)
         if self._takes_notes:
@@ -102,6 +123,9 @@ class _DistantOperator:
             self._calls.flush()
 
     def reply(self) -> bytes:
+        """Send the buffered calls, and return the payload of the next frame. Raises CommandFailed if the host is
+        gone.
+        """
         self._calls.flush()
         if len(head := self._replies.read(_HEAD.size)) == _HEAD.size:
             size = _HEAD.unpack(head)[1]
@@ -115,7 +139,10 @@ def _framed(kind: bytes, payload: bytes) -> bytes:
 
 
 def serve(respond: Callable[[dict[str, Any], "Operator"], dict[str, Any]]) -> None:
-    """Answer one request on the standard streams. An answer is never empty, and has no key "error"."""
+    """Read one request from standard input, and write the answer of `respond`, or its error, to standard output.
+
+    `respond` must not return an empty answer, nor one with the key "error".
+    """
     operator = _DistantOperator(sys.stdin.buffer, sys.stdout.buffer)
     try:
         result = respond(parse_json(operator.reply()), operator)

@@ -1,4 +1,8 @@
-"""The move to Khepri as far as plugins are concerned: what it would delete, and the move that guards their data."""
+"""Protects the data of plugins when `finalize` moves RabbitMQ's metadata from Mnesia to Khepri.
+
+The move deletes every Mnesia table that RabbitMQ does not migrate. So it is refused while such a table has rows, and
+otherwise runs under a *guard*, which blocks writes to those tables and restarts the plugins afterwards.
+"""
 
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -16,7 +20,7 @@ POLL_SECONDS = 1.0
 
 
 def read_plugins(session: Session, node: str) -> PluginSurvey:
-    """Of all members, through this one. Raises BrokerUnavailable."""
+    """Ask `node` for the plugins of all members and their Mnesia tables. Raises BrokerUnavailable."""
     try:
         return khepri_move.survey(_evaluate(session, node, khepri_move.READ))
     except (CommandFailed, ConfigurationError) as error:
@@ -24,23 +28,24 @@ def read_plugins(session: Session, node: str) -> PluginSurvey:
 
 
 def refusal(data: PluginData) -> str:
-    """Why the move is refused, and how to get through; "" if it is not."""
-    if not (why := why_not_migrate(data)):
+    """Say why the move is refused and how to get past that, or return "" if it may go ahead."""
+    if not (reason := why_not_migrate(data)):
         return ""
     if not any(table.rows for table in data.unmigrated):
-        return f"{why}. See: {STATUS}"
+        return f"{reason}. See: {STATUS}"
     return (
-        f"{why}. To lose nothing, {DRAIN}; see {MANUAL}. Until then, enable the other flags with: "
+        f"{reason}. To lose nothing, {DRAIN}; see {MANUAL}. Until then, enable the other flags with: "
         f"{FINALIZE} --keep-mnesia"
     )
 
 
 def needs_guard(data: PluginData) -> bool:
+    """Tell whether a plugin uses Mnesia, so that `move` is needed instead of simply enabling the flag."""
     return bool(data.tables or data.plugins)
 
 
 def consequences(data: PluginData) -> Iterator[str]:
-    """What the move does to each plugin that uses Mnesia."""
+    """Yield sentences that tell the operator what the move does to each plugin that uses Mnesia."""
     for name, starts_mnesia in sorted({(plugin.name, plugin.starts_mnesia) for plugin in data.plugins}):
         yield (
             f"The plugin {name} uses Mnesia, and is restarted on every member. What is published to it during the "
@@ -54,23 +59,27 @@ def consequences(data: PluginData) -> Iterator[str]:
 
 
 def move(session: Session, node: str, seconds: float, still_running: Callable[[], None]) -> None:
-    """Enable Khepri, and restart the plugins. Raises OperationRefused if data has arrived, else CommandFailed."""
+    """Enable Khepri under the guard, restart the plugins, and wait up to `seconds` for the end.
+
+    `still_running` is called before each poll. Raises OperationRefused if a plugin has stored data meanwhile, and
+    CommandFailed for any other failure.
+    """
 
     def attempt() -> MoveOutcome:
         still_running()
         return khepri_move.outcome(_evaluate(session, node, khepri_move.MOVE))
 
-    ended = Retry(seconds, POLL_SECONDS).until(attempt, lambda outcome: not outcome.is_running)
-    if ended.is_running:
+    result = Retry(seconds, POLL_SECONDS).until(attempt, lambda outcome: not outcome.is_running)
+    if result.is_running:
         raise CommandFailed(f"the move to Khepri has not ended after {seconds:.0f} s, and goes on in the brokers")
-    if ended.cancelled_by is not None:
-        why = refusal(ended.cancelled_by) or "a plugin has just created a Mnesia table"
-        raise OperationRefused(f"stopped before the move to Khepri: {why}")
-    if ended.failure:
-        raise CommandFailed(f"RabbitMQ did not move to Khepri: {'; '.join((ended.failure, *ended.troubles))}")
-    if ended.troubles:
+    if result.cancelled_by is not None:
+        reason = refusal(result.cancelled_by) or "a plugin has just created a Mnesia table"
+        raise OperationRefused(f"stopped before the move to Khepri: {reason}")
+    if result.failure:
+        raise CommandFailed(f"RabbitMQ did not move to Khepri: {'; '.join((result.failure, *result.troubles))}")
+    if result.troubles:
         raise CommandFailed(
-            f"Khepri is enabled, but plugins were not restarted: {'; '.join(ended.troubles)}. Install a release of "
+            f"Khepri is enabled, but plugins were not restarted: {'; '.join(result.troubles)}. Install a release of "
             "each that supports Khepri, or disable it, and restart the members one after another"
         )
 

@@ -1,4 +1,4 @@
-"""Logs in at an address from where a command runs: at the proxy, or at a member that does not check itself."""
+"""Tests an AMQP login from where a command runs: at the proxy, or at a member that has no login check of its own."""
 
 from rmqcluster.base.config import parse
 from rmqcluster.base.config.settings import Settings, TlsSettings
@@ -10,7 +10,11 @@ from rmqcluster.errors import WrongArgument
 
 
 def login_at(settings: Settings, listener: str, address: str) -> LoginCheck:
-    """Try the monitoring account's passwords until one is not denied. Raises WrongArgument."""
+    """Log in at "host:port" as the monitoring account, and return the result. `listener` is AMQP or AMQPS.
+
+    During a cookie rotation that account has several possible passwords, which are tried until one is not denied.
+    Raises WrongArgument for a malformed address.
+    """
     try:
         host, port = parse.address(address)
     except ValueError as allowed:

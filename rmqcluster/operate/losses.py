@@ -1,9 +1,13 @@
-"""What is lost with a node that is given up: queues whose only copy is there, as far as a running broker reports.
+"""Finds out what would be lost with a node that is given up: queues and plugins' data whose only copy is there.
 
-The management API shows only a part: our account sees the virtual hosts that were provisioned, streams do not
-report their replicas without statistics, and a quorum queue whose only replica is down is neither listed nor counted
-(measured on 3.10.8). So this list is never called complete; the executor of the operation checks every queue.
-For a member that can be replaced, the lease holder announces the complete answer from its inspection.
+For a member that can be replaced, the lease holder announces the complete answer from its inspection of the queues.
+Otherwise a running broker's management API is asked, which shows only a part:
+
+- The monitoring account sees only the virtual hosts that were provisioned.
+- Streams do not report their replicas without statistics.
+- A quorum queue whose only replica is down is neither listed nor counted (measured on 3.10.8).
+
+So that list is never called complete, and the executor of the operation checks every queue itself.
 """
 
 from collections.abc import Mapping
@@ -27,7 +31,8 @@ from rmqcluster.operate.khepri import read_plugins
 from rmqcluster.operate.management import ask_a_broker
 from rmqcluster.operate.session import Session
 
-# Neither list is enough: with totals 4.2 leaves out the queues that are down, and without them 3.10 names no replicas.
+# Both listings are needed: with totals, 4.2 leaves out the queues that are down, and without them 3.10 names no
+# replicas.
 LISTS = ("/api/queues?disable_stats=true&enable_queue_totals=true", "/api/queues?disable_stats=true")
 COLUMNS = "vhost,name,type,node,durable,exclusive,messages"
 READ_SECONDS = 6.0  # the first request without statistics takes up to 5 s beside a paused peer (measured on 3.10.8)
@@ -39,41 +44,55 @@ PLUGINS_UNSEEN = "Nor is it known what plugins keep there."
 
 @dataclass(frozen=True, slots=True)
 class Losses:
-    """`dying` is what is known to be lost; `sentences` name that, what is unknown, and what the monitor found."""
+    """What giving up some nodes would lose.
+
+    `dying` has the labels of the queues and tables that are known to be lost. `sentences` tell the operator that, what
+    is unknown, and what the lease holder last found.
+    """
 
     dying: tuple[str, ...]
     sentences: tuple[str, ...]
 
 
 def losses(session: Session, view: StoreView, gone: frozenset[str]) -> Losses:
-    """Ask the master's broker, else another one. Never raises: a failure to read becomes a sentence, too."""
-    known = tuple(f"Last known: {shown(text)}" for text in _notes(view, gone))
+    """Work out what is lost with the nodes that are `gone`.
+
+    Without an answer from the lease holder, ask the master's broker or else another one. A failure to read it is not
+    raised, but becomes one of the sentences.
+    """
+    sentences = tuple(f"Last known: {shown(text)}" for text in _notes(view, gone))
     data = _announced_plugin_data(view)
     tables = [table for table in (data or PluginData()).only_on(gone) if table.in_mnesia]
     if tables:
-        known += (in_full(f"Data of plugins that is LOST, its only copy is there: {plugin_data.in_words(tables)}."),)
-    known += tuple(map(in_full, plugin_data.retained_loss(data, gone)))
-    of_plugins = tuple(table.label for table in tables)
+        sentences += (
+            in_full(f"Data of plugins that is LOST, its only copy is there: {plugin_data.in_words(tables)}."),
+        )
+    sentences += tuple(map(in_full, plugin_data.retained_loss(data, gone)))
+    table_labels = tuple(table.label for table in tables)
     if inspected := _inspected(view, gone):
-        return Losses((*inspected.labels, *of_plugins), (*known, _in_words(inspected)))
+        return Losses((*inspected.labels, *table_labels), (*sentences, _in_words(inspected)))
     try:
         answers = [ask_a_broker(session, view, path, READ_SECONDS, without=gone) for path in LISTS]
         rows = {(row["vhost"], row["name"]): row for answer in reversed(answers) for row in queue_rows(answer)}
         dying = queues_only_on([*rows.values()], gone)
     except BrokerUnavailable as error:
-        return Losses(of_plugins, (*known, f"Which queues are lost could NOT be read: {shown(str(error))}."))
+        return Losses(table_labels, (*sentences, f"Which queues are lost could NOT be read: {shown(str(error))}."))
     names = listed(tuple(shown(name, 200) for name in dying), NAMED_MAX)
-    found = f"Queues that are LOST, their only copy is there ({len(dying)}): {names}." if dying else NONE_SEEN
+    summary = f"Queues that are LOST, their only copy is there ({len(dying)}): {names}." if dying else NONE_SEEN
     unread = () if data else (PLUGINS_UNSEEN,)
-    return Losses((*dying, *of_plugins), (*known, found, UNSEEN, *unread))
+    return Losses((*dying, *table_labels), (*sentences, summary, UNSEEN, *unread))
 
 
 def _inspected(view: StoreView, gone: frozenset[str]) -> OnlyCopies | None:
+    """Return the lease holder's list of the queues with their only copy on the node, if `gone` is one that has a
+    list.
+    """
     holder = view.announcements.get(view.lease.node) if view.lease is not None else None
     return next((copies for copies in (holder.only_copies if holder else ()) if gone == {copies.node}), None)
 
 
 def _in_words(copies: OnlyCopies) -> str:
+    """Put the lease holder's list into a sentence."""
     if not copies.count:
         return "No durable queue or stream of any virtual host has its only copy there."
     more = ", ..." if copies.count > len(copies.labels) else ""
@@ -83,9 +102,9 @@ def _in_words(copies: OnlyCopies) -> str:
 
 
 def plugin_refusal(session: Session, view: StoreView, leaving: frozenset[str]) -> str:
-    """Why these members cannot leave with what their plugins hold; "" if nothing is known to be lost.
+    """Say why these members cannot leave without losing their plugins' data, or return "" if no loss is known.
 
-    Tables that the lease holder has seen are counted anew. A member that leaves also checks its own.
+    If the lease holder has seen such tables, their rows are counted again now. A leaving member also checks its own.
     """
     data = _announced_plugin_data(view)
     if data is None or not data.tables or view.lease is None:
@@ -96,12 +115,13 @@ def plugin_refusal(session: Session, view: StoreView, leaving: frozenset[str]) -
 
 
 def _announced_plugin_data(view: StoreView) -> PluginData | None:
+    """Return what the lease holder last found in the plugins' tables, or None if that is unknown."""
     holder = view.announcements.get(view.lease.node) if view.lease is not None else None
     return holder.plugin_data if holder is not None else None
 
 
 def classic_queues(session: Session, view: StoreView, nodes: frozenset[str]) -> dict[str, tuple[str, ...]]:
-    """Node -> the classic queues that would be lost with it. Raises BrokerUnavailable.
+    """Map each of `nodes` to the classic queues that would be lost with it. Raises BrokerUnavailable.
 
     Only an administrator sees all virtual hosts; without that account here, the provisioned ones are read.
     """
@@ -114,44 +134,54 @@ def classic_queues(session: Session, view: StoreView, nodes: frozenset[str]) -> 
 
 
 def _classic(row: Mapping[str, object]) -> QueueFacts:
-    vhost, name, node = (str(row.get(part)) for part in ("vhost", "name", "node"))
+    """Convert a classic queue's row of the management API."""
+    vhost, name, node = (str(row.get(field)) for field in ("vhost", "name", "node"))
     messages = count if isinstance(count := row.get("messages"), int) else 0
     return QueueFacts(vhost, name, QueueKind.CLASSIC, row.get("durable") is not False, node, messages=messages)
 
 
 def _ask_as_administrator(session: Session, view: StoreView, path: str) -> object:
-    logins, known = administrator_logins(session.settings), session.brokers.keys()
+    """GET `path` as the administrator, or as the monitoring account if none is configured here.
+
+    An administrator from RABBITMQ_DEFAULT_USER is only tried first, because the cluster may not have that account.
+    """
+    logins = administrator_logins(session.settings)
+    addressable = session.brokers.keys()
     running = members.broker_views(view).keys()
-    if not logins or session.settings.default_account:  # the cluster may be older than that account's variables
+    if not logins or session.settings.default_account:
         return ask_a_broker(session, view if running else None, path, READ_SECONDS, prefer=logins)
-    return read_api(session, sorted(known & running or known), logins, path, READ_SECONDS)  # a flushed Redis names none
+    # After a flush, Redis names no running broker.
+    return read_api(session, sorted(addressable & running or addressable), logins, path, READ_SECONDS)
 
 
 def queues_only_on(rows: object, gone: frozenset[str]) -> tuple[str, ...]:
-    """`classic /fog audit` of every queue with copies only on `gone`. Raises BrokerUnavailable for an invalid answer.
+    """Return a label such as `classic shop audit` for each queue whose copies are all on the nodes that are `gone`.
 
-    Exclusive queues end with their connection anyway and are left out.
+    Exclusive queues end with their connection anyway and are left out. Raises BrokerUnavailable if `rows` is not a
+    listing of queues.
     """
-    found = []
+    labels = []
     for row in queue_rows(rows):
         copies = _copies(row)
         if copies and copies <= gone and row.get("exclusive") is not True:
-            found.append(f"{row.get('type', 'classic')} {row['vhost']} {row['name']}")
-    return tuple(sorted(found))
+            labels.append(f"{row.get('type', 'classic')} {row['vhost']} {row['name']}")
+    return tuple(sorted(labels))
 
 
 def _copies(row: Mapping[str, object]) -> set[str]:
-    """Quorum queues report their members, classic queues their node and mirrors; empty if neither is reported."""
+    """Return the nodes with a copy of the queue: its members, or a classic queue's node and mirrors; empty if
+    unknown.
+    """
     copies: set[str] = set()
-    for part in ("members", "slave_nodes"):
-        nodes = row.get(part)
+    for field in ("members", "slave_nodes"):
+        nodes = row.get(field)
         copies |= {str(node) for node in nodes} if isinstance(nodes, list) else set()
     is_classic = row.get("type", "classic") == "classic" and "members" not in row
     return copies | ({str(row["node"])} if is_classic and isinstance(row.get("node"), str) else set())
 
 
 def _notes(view: StoreView, gone: frozenset[str]) -> list[str]:
-    """The results of the monitor's last queue inspection, in general and for these nodes."""
+    """Return what the lease holder's last inspection of the queues found, in general and about these nodes."""
     holder = view.announcements.get(view.lease.node) if view.lease is not None else None
     if holder is None:
         return []

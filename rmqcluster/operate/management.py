@@ -1,4 +1,4 @@
-"""Questions to the management API of whichever broker answers, with the monitoring account."""
+"""Reads the management API of whichever broker answers, with the monitoring account."""
 
 from rmqcluster.broker.admin.logins import Logins, monitor_logins
 from rmqcluster.cluster.control import members
@@ -7,7 +7,7 @@ from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate.broker_choice import preferring, read_api
 from rmqcluster.operate.session import Session
 
-ASKED_MAX = 2
+ASKED_MAX = 2  # how many of the brokers that Redis lists as running are tried
 
 
 def ask_a_broker(
@@ -19,16 +19,16 @@ def ask_a_broker(
     *,
     prefer: Logins = (),
 ) -> object:
-    """The answer of the master's broker, else of another that runs. Raises BrokerUnavailable if none answers.
+    """GET `path` from the master's broker, or else from another running one. Raises BrokerUnavailable.
 
-    Without a `view` (Redis is lost) any broker that this machine knows may be asked. The logins to `prefer` are tried
-    before the monitoring account.
+    Without a `view` of Redis, every broker that this machine knows may be asked. The nodes in `without` never are. The
+    logins in `prefer` are tried before the monitoring account.
     """
     if not session.settings.cookie:
         raise BrokerUnavailable("the brokers' cookie is not configured here (RABBITMQ_ERLANG_COOKIE)")
-    known = session.brokers.keys() - without
+    candidates = session.brokers.keys() - without
     if view is None:
-        nodes = sorted(known)
+        nodes = sorted(candidates)
     else:
-        nodes = preferring(known & members.broker_views(view).keys(), view.master)[:ASKED_MAX]
+        nodes = preferring(candidates & members.broker_views(view).keys(), view.master)[:ASKED_MAX]
     return read_api(session, nodes, [*prefer, *monitor_logins(session.settings)], path, seconds)

@@ -1,4 +1,4 @@
-"""The members' settings for notifications, what was sent, and a test of the receivers."""
+"""Reads the members' settings for notifications, lists what was sent, and sends a test to the receivers."""
 
 import os
 from collections.abc import Mapping
@@ -23,16 +23,20 @@ from rmqcluster.supervisor.run.notifier import origin_of
 
 
 def member_settings(session: Session) -> Settings:
-    """Raises ConfigurationError if a receiver's URL is unusable."""
+    """Load the settings with which members send notifications. Raises ConfigurationError for an unusable URL."""
     if not session.demo:
         return _with_usable_urls(os.environ, Path(".env"))
-    # The settings of the demo's commands do not show that it is a demo, so a test would name another cluster's status.
+    # Use a demo member's settings. Those of its commands do not show that it is a demo, so the test message would
+    # name the `status` command of another cluster.
     demo = state.load(layout.default_directory())
     return _with_usable_urls(node.environment(demo, demo.nodes[0]), None)
 
 
 def _with_usable_urls(environ: Mapping[str, str], dotenv_path: Path | None) -> Settings:
-    """Reads the URLs as a member does: to a client, an invalid one would look as if it were not set."""
+    """Load the settings, after checking the receivers' URLs as strictly as a member does.
+
+    A command's own settings treat an invalid URL as if it were not set.
+    """
     reader = Reader(environ, dotenv_path, lenient=False)
     for setting in (NOTIFY_URL, HEARTBEAT_URL):
         reader.secret(setting)
@@ -42,12 +46,16 @@ def _with_usable_urls(environ: Mapping[str, str], dotenv_path: Path | None) -> S
 
 
 def recent_deliveries(session: Session) -> list[Event]:
-    """Failed ones too, oldest first."""
+    """Return the history's events about sent notifications, including failed ones, oldest first."""
     return [event for event in session.store.recent_events(EVENTS_KEPT) if event.kind in (DELIVERED, UNDELIVERED)]
 
 
 def send_test(settings: Settings) -> dict[str, str]:
-    """By the name of each URL that is set: why it failed, or "". Raises ConfigurationError if none is set."""
+    """Send a test notification, and call the heartbeat URL.
+
+    Return, for each of the two settings that is set, why it failed, or "" if it worked. Raises ConfigurationError if
+    neither is set.
+    """
     failures = {}
     with closing(Interpreter()) as python:
         courier = Courier(Children(), python, os.environ, ca=settings.notify_ca)

@@ -1,6 +1,8 @@
-"""Requests one operation and follows it to its end: the record in Redis is lock and request, an event is the answer.
+"""Requests one operation, such as a drain, and follows it to its end.
 
-The subject's supervisor or the lease holder carries it out; this module only writes and reads.
+The request is the operation record in Redis, which also locks out other operations. The *executor*, which is the
+affected member's supervisor or the lease holder, does the work and answers with events in the history. This module only
+writes the record and reads those events.
 """
 
 import getpass
@@ -24,25 +26,28 @@ from rmqcluster.errors import ExitCode, StoreUnavailable
 from rmqcluster.operate.session import Session
 
 POLL_SECONDS = 1.0
-LAST_WORD_SECONDS = 0.2
-SOON_SECONDS = 1.0  # a record that goes so shortly before its deadline has reached it
-TELLING_SECONDS = 2.0  # beyond one heartbeat: within that an end is reported, and a lost record written down again
-ENDS = ("failed", "refused")
-DROPPED = StartOver.__name__  # Redis went back: its executor writes it down again, else it has ended
+LAST_WORD_SECONDS = 0.2  # how long to wait for one more event after a failure
+SOON_SECONDS = 1.0  # a record that vanishes this shortly before its deadline is taken to have expired
+# Within one heartbeat plus this time, an executor reports an end, or restores a record that Redis has lost.
+TELLING_SECONDS = 2.0
+ENDS = ("failed", "refused")  # kinds of event that end an operation, if its record is gone too
+# The kind of event for a record that was dropped because Redis went back to an older copy. Unless the executor
+# restores the record, the operation has ended.
+DROPPED = StartOver.__name__
 
 
 @dataclass(frozen=True, slots=True)
 class OperationOutcome:
-    """How it ended. `word` is done, failed, refused, asked (not waited for) or unknown."""
+    """The result of a requested operation. `word` is done, failed, refused, asked (not waited for) or unknown."""
 
-    operation: str | None
+    operation: str | None  # its id; None if the command was interrupted while requesting it
     wanted: OperationRequest
     by: str
     word: str
     text: str
     exit_code: ExitCode
     interrupted: bool = False  # the operator stopped waiting
-    code: str = ""
+    code: str = ""  # the executor's reason, as a `Code` for programs to match
 
     def as_json(self) -> dict[str, object]:
         document = self.wanted.as_json(self.operation, self.by, self.word, self.text)
@@ -50,7 +55,7 @@ class OperationOutcome:
 
 
 def operator() -> str:
-    """Who requests it, as text. The process id makes it unique: two commands of one user are two requesters."""
+    """Describe who runs this command, for the history. The process id tells two commands of one user apart."""
     try:
         user = getpass.getuser()
     except (KeyError, OSError):
@@ -59,30 +64,35 @@ def operator() -> str:
 
 
 def ask(session: Session, wanted: OperationRequest, *, follow: bool, say: Callable[[str], None]) -> OperationOutcome:
-    """Write the record and wait for its end, at most until its deadline.
+    """Request the operation and, with `follow`, wait for its end, at most until its deadline. `say` gets the
+    progress.
 
-    Raises Busy when another operation is under way, StoreUnavailable when Redis is silent until the deadline.
+    Ctrl-C gives an unknown outcome, and does not stop the operation. Raises Busy if another operation is under way, and
+    StoreUnavailable if Redis is silent until the deadline.
     """
-    store, by = session.store, operator()
+    store = session.store
+    by = operator()
     seconds = deadline_seconds(wanted.kind, session.settings.policy)
-    last = store.recent_events(1)
+    latest_events = store.recent_events(1)
     try:
-        drawn = submit(store, wanted, by, seconds)
+        operation_id = submit(store, wanted, by, seconds)
     except KeyboardInterrupt:
         text = f"no longer waiting for Redis, but {wanted.words} may have been requested. See: {STATUS}"
         return OperationOutcome(None, wanted, by, "unknown", text, ExitCode.UNAVAILABLE, interrupted=True)
     try:
         if not follow:
-            return OperationOutcome(drawn, wanted, by, "asked", f"{wanted.words} was requested", ExitCode.OK)
+            return OperationOutcome(operation_id, wanted, by, "asked", f"{wanted.words} was requested", ExitCode.OK)
         say(f"requested {wanted.words}{_carried_out_by(store, wanted)}, within {seconds:.0f} s")
-        return _Following(session, wanted, by, drawn, seconds, say).to_the_end(last[-1].id if last else "0-0")
+        return _Following(session, wanted, by, operation_id, seconds, say).to_the_end(
+            latest_events[-1].id if latest_events else "0-0"
+        )
     except KeyboardInterrupt:
         text = f"no longer waiting, but {wanted.words} continues. See: {STATUS}"
-        return OperationOutcome(drawn, wanted, by, "unknown", text, ExitCode.UNAVAILABLE, interrupted=True)
+        return OperationOutcome(operation_id, wanted, by, "unknown", text, ExitCode.UNAVAILABLE, interrupted=True)
 
 
 def _carried_out_by(store: RedisStore, wanted: OperationRequest) -> str:
-    """Name the executor. From here on the operation does not depend on this command's connection to Redis."""
+    """Return a clause that names the executor, or "" if Redis cannot be read, which no longer stops the operation."""
     try:
         return f"; {executor_in_words(store.snapshot(), wanted)} carries it out"
     except StoreUnavailable:
@@ -90,38 +100,45 @@ def _carried_out_by(store: RedisStore, wanted: OperationRequest) -> str:
 
 
 class _Following:
-    """One wait for one end."""
+    """Waits for the end of one operation, by reading its events and watching its record."""
 
     def __init__(
         self,
         session: Session,
         wanted: OperationRequest,
         by: str,
-        drawn: str,
+        operation_id: str,
         seconds: float,
         say: Callable[[str], None],
     ) -> None:
-        self._store, self._patience = session.store, session.settings.policy.heartbeat_seconds + TELLING_SECONDS
-        self._wanted, self._by, self._id, self._seconds, self._say = wanted, by, drawn, seconds, say
+        self._store = session.store
+        self._patience = session.settings.policy.heartbeat_seconds + TELLING_SECONDS
+        self._wanted = wanted
+        self._by = by
+        self._id = operation_id
+        self._seconds = seconds
+        self._say = say
         self._started_at = time.monotonic()
-        self._begun_by = ""
-        self._end: Event | None = None
-        self._gone_at: float | None = None
-        self._bear = changes(lambda words: say(f"{shown(words)}; the operation continues, and so does the wait"))
+        self._begun_by = ""  # the executor, once it has reported anything
+        self._end: Event | None = None  # the latest event, if it may have ended the operation
+        self._gone_at: float | None = None  # since when the record has been missing
+        self._report_outage = changes(lambda text: say(f"{shown(text)}; the operation continues, and so does the wait"))
 
     def to_the_end(self, last_id: str) -> OperationOutcome:
+        """Follow the events after `last_id` until the operation has an outcome."""
         while True:  # Redis may be silent for a while: the operation does not depend on it
-            hearing = Retry(self._seconds - self._elapsed, POLL_SECONDS, (StoreUnavailable,))
-            events, present = hearing.call(partial(self._poll, last_id), lambda error: self._bear(str(error)))
+            retry = Retry(self._seconds - self._elapsed, POLL_SECONDS, (StoreUnavailable,))
+            events, record = retry.call(partial(self._poll, last_id), lambda error: self._report_outage(str(error)))
             last_id = events[-1].id if events else last_id
-            found = self._hear(events) or self._judge(present)
-            if found is not None:
-                return found if self._end is None else self._last_word(last_id, found)
+            outcome = self._read_events(events) or self._judge_record(record)
+            if outcome is not None:
+                return outcome if self._end is None else self._await_final_event(last_id, outcome)
 
     def _poll(self, last_id: str) -> tuple[list[Event], Operation | None]:
         return self._store.wait_for_event(last_id, POLL_SECONDS), self._store.read_operation()
 
-    def _hear(self, events: list[Event]) -> OperationOutcome | None:
+    def _read_events(self, events: list[Event]) -> OperationOutcome | None:
+        """Show the executor's events about this operation, and return an outcome if one says done or unknown."""
         for event in events:
             if event.operation != self._id or event.actor == self._by:
                 continue
@@ -134,16 +151,20 @@ class _Following:
             self._say(f"{shown(event.actor, 120)} {shown(event.kind, 60)}: {shown(event.text, 1000)}")
         return None
 
-    def _last_word(self, last_id: str, found: OperationOutcome) -> OperationOutcome:
-        """A failed attempt and the one that ended the operation may be close together."""
+    def _await_final_event(self, last_id: str, outcome: OperationOutcome) -> OperationOutcome:
+        """Wait a moment for a later outcome than this one: a success may follow closely on a failed attempt."""
         try:
-            return self._hear(self._store.wait_for_event(last_id, LAST_WORD_SECONDS)) or found
+            return self._read_events(self._store.wait_for_event(last_id, LAST_WORD_SECONDS)) or outcome
         except StoreUnavailable:
-            return found
+            return outcome
 
-    def _judge(self, present: Operation | None) -> OperationOutcome | None:
-        """The record is deleted as its end is reported, so a failure reported while it exists will be retried."""
-        if present is not None and present.id == self._id:
+    def _judge_record(self, record: Operation | None) -> OperationOutcome | None:
+        """Derive an outcome from the record that Redis has now, or return None to keep waiting.
+
+        An executor deletes the record as it reports the end. So a failure that is reported while the record exists is
+        only that of one attempt, and will be retried.
+        """
+        if record is not None and record.id == self._id:
             self._gone_at = self._end = None
             return self._overdue() if self._elapsed > self._seconds + self._patience else None
         if self._end is not None and self._end.kind in ENDS:
@@ -159,19 +180,20 @@ class _Following:
         return self._outcome("unknown", text, ExitCode.UNAVAILABLE)
 
     def _overdue(self) -> OperationOutcome:
+        """Return the outcome at the deadline: unknown if an executor has begun, and otherwise failed."""
         if self._begun_by:
             text = f"{self._begun_by} began it but did not end it in time. See: {STATUS}"
             return self._outcome("unknown", text, ExitCode.UNAVAILABLE)
         view = self._store.snapshot()
         executor = executor_of(self._wanted.kind, self._wanted.subject)
-        there = executor in view.announcements if executor else view.lease is not None
-        who = executor_in_words(view, self._wanted)
-        text = f"it was not begun within {self._seconds:.0f} s: {who} should have"
-        code = ExitCode.TRY_AGAIN if there else ExitCode.UNREACHABLE
-        return self._outcome("failed", text if there else f"{text}, and is not heard", code)
+        is_executor_alive = executor in view.announcements if executor else view.lease is not None
+        executor_name = executor_in_words(view, self._wanted)
+        text = f"it was not begun within {self._seconds:.0f} s: {executor_name} should have"
+        exit_code = ExitCode.TRY_AGAIN if is_executor_alive else ExitCode.UNREACHABLE
+        return self._outcome("failed", text if is_executor_alive else f"{text}, and is not heard", exit_code)
 
-    def _outcome(self, word: str, text: str, code: ExitCode) -> OperationOutcome:
-        return OperationOutcome(self._id, self._wanted, self._by, word, text, code)
+    def _outcome(self, word: str, text: str, exit_code: ExitCode) -> OperationOutcome:
+        return OperationOutcome(self._id, self._wanted, self._by, word, text, exit_code)
 
     @property
     def _elapsed(self) -> float:
@@ -179,5 +201,5 @@ class _Following:
 
 
 def escaping(progress: Say) -> Say:
-    """For progress that may quote what came from Redis."""
+    """Wrap `progress` for lines that may quote Redis: they are made safe to print, and their commands fit to paste."""
     return lambda line: progress(from_member(shown(line, SENTENCE_CHARACTERS)))

@@ -1,4 +1,4 @@
-"""The queues of every virtual host, without a change to anybody's rights."""
+"""Lists the queues of every virtual host for `queues`, without changing any account's permissions."""
 
 from contextlib import suppress
 from dataclasses import dataclass
@@ -19,13 +19,14 @@ PARAMETERS_PATH = "/api/global-parameters"
 @dataclass(frozen=True, slots=True)
 class QueueListing:
     queues: list[Queue]
-    unseen: int  # in virtual hosts that only an administrator sees
+    unseen: int  # how many more there are in virtual hosts that only an administrator sees
 
 
 def list_queues(session: Session, view: StoreView | None) -> QueueListing:
-    """RabbitMQ shows an administrator every virtual host, and the monitoring account those in which it has rights.
+    """List the queues, as the administrator if possible. Raises BrokerUnavailable.
 
-    Raises BrokerUnavailable.
+    RabbitMQ shows an administrator every virtual host, but the monitoring account only those in which it has
+    permissions. The queues that it cannot see are only counted.
     """
     admin = administrator_logins(session.settings)
     rows = list(queue_rows(ask_a_broker(session, view, PATH, READ_SECONDS, prefer=admin)))
@@ -36,7 +37,7 @@ def list_queues(session: Session, view: StoreView | None) -> QueueListing:
 
 
 def _global_parameters(session: Session, view: StoreView | None, admin: Logins) -> dict[object, object] | None:
-    """None if the brokers do not accept the administrator."""
+    """Return the global parameters by name, or None if they cannot be read, as when the administrator is refused."""
     with suppress(BrokerUnavailable):
         rows = ask_a_broker(session, view, PARAMETERS_PATH, READ_SECONDS, prefer=admin)
         if isinstance(rows, list):
@@ -45,7 +46,7 @@ def _global_parameters(session: Session, view: StoreView | None, admin: Logins) 
 
 
 def _total(session: Session, view: StoreView | None) -> int:
-    """Of all virtual hosts, exclusive queues included; 0 if no broker tells."""
+    """Count the queues of all virtual hosts, including exclusive ones. Return 0 if no broker answers."""
     with suppress(BrokerUnavailable):
         match ask_a_broker(session, view, TOTAL_PATH, READ_SECONDS):
             case {"object_totals": {"queues": int(count)}}:

@@ -1,4 +1,4 @@
-"""The cluster that a command speaks to: its settings, its store, and the addresses known without Redis."""
+"""A command's access to its cluster: the settings, Redis, and the addresses that are known without Redis."""
 
 import os
 import uuid
@@ -19,27 +19,28 @@ from rmqcluster.errors import RmqclusterError
 
 @dataclass(frozen=True)
 class Session:
-    """One invocation. Settings are read on first use, which may raise ConfigurationError."""
+    """The cluster of one run of a command. Settings are read on first use, which may raise ConfigurationError."""
 
     demo: bool = False
 
     @cached_property
     def settings(self) -> Settings:
-        """Settings for a client: a member's own may be missing. The demo's settings never mix with the machine's."""
+        """A client's settings, in which those that only members need may be missing. The demo has wholly its own."""
         if self.demo:
             return load(state.client_environment(default_directory()), None, role="client")
         return load(os.environ, role="client")
 
     @cached_property
     def store(self) -> RedisStore:
-        """For reads and the operator's actions; it never writes a heartbeat."""
+        """The connection to Redis, for reading and for the operator's requests. It never writes a heartbeat."""
         return RedisStore(self.settings, node=self.settings.node, instance=f"cli-{uuid.uuid4().hex}")
 
     @cached_property
     def brokers(self) -> dict[str, str]:
-        """Node name -> "host:port" of the management APIs that may be asked with our account.
+        """The "host:port" of each management API that may be sent our passwords, by node name.
 
-        My own, and those that my own disk names: Redis and other supervisors must not decide where a password goes.
+        On plain hosts these are this machine's and those that its own disk names. Neither Redis nor another supervisor
+        may decide where a password goes.
         """
         if self.demo:
             return state.load(default_directory()).management_addresses()
@@ -50,13 +51,13 @@ class Session:
             marker = DataVolume(self.settings).read().marker
         except RmqclusterError:
             marker = None  # the disk belongs to another user
-        found = {node: own_address(node, address) for node, address in (marker.peers if marker else ())}
+        peers = {node: own_address(node, address) for node, address in (marker.peers if marker else ())}
         own = {self.settings.node: f"127.0.0.1:{port}"}
-        return {node: address for node, address in found.items() if address} | own
+        return {node: address for node, address in peers.items() if address} | own
 
     @property
     def start_commands(self) -> dict[str, str]:
-        """Node name -> what starts it, for the demo's members that do not run. Other platforms start theirs."""
+        """The command that starts each stopped member of the demo, by node name. Other platforms restart their own."""
         if not self.demo:
             return {}
         demo = state.load(default_directory())
@@ -66,7 +67,7 @@ class Session:
 
     @property
     def supervisors(self) -> dict[str, str]:
-        """ "host:port" -> node name of the supervisors that are known without Redis."""
+        """The node name of each supervisor that is known without Redis, by the "host:port" of its HTTP server."""
         if self.demo:
             return {f"127.0.0.1:{node.http_port}": node.name for node in state.load(default_directory()).nodes}
         if _stack_members():
@@ -77,5 +78,5 @@ class Session:
 
 
 def _stack_members() -> dict[str, str]:
-    """Node name -> host."""
+    """Map node names to hosts, if this command runs in a container of a Swarm stack. Otherwise it is empty."""
     return {node: node.partition("@")[2] for node in os.environ.get(MEMBERS_VARIABLE, "").split(",") if "@" in node}

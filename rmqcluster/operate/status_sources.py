@@ -1,7 +1,7 @@
-"""Reads everything that a status needs: Redis first; supervisors and brokers directly where Redis is silent.
+"""Reads everything that `status` needs: from Redis, or directly from supervisors and brokers if Redis cannot tell.
 
-Without Redis the local supervisor (or the demo's) is asked, and those that it names. Every request is bounded
-in time and size; what does not answer stays unknown.
+Without Redis, the supervisors that this machine knows are asked first, and then those that they name. Every request is
+bounded in time and size. Whatever does not answer stays unknown.
 """
 
 import http.client
@@ -41,10 +41,10 @@ from rmqcluster.supervisor.api.task_health import as_deployed, read_task_health
 
 ANSWER_SECONDS = 2.0
 ANSWER_BYTES_MAX = 1024 * 1024
-ADDRESSES_MAX = 16  # how many are asked directly
+ADDRESSES_MAX = 16  # how many supervisors or brokers are asked directly
 T = TypeVar("T")
-SCHEDULER_SECONDS = ANSWER_SECONDS  # its released name
-Trouble = tuple[str, str]  # why Redis is not heard, and the fix
+SCHEDULER_SECONDS = ANSWER_SECONDS  # an alias that earlier releases offered
+Trouble = tuple[str, str]  # why Redis cannot be used, and the fix
 
 
 class NoAnswer(RmqclusterError):
@@ -61,7 +61,11 @@ def read_status(
     proxies: ProxyCount | None = None,
     tasks: TaskHealth | None = None,
 ) -> Status:
-    """One reading of the cluster, and with `stack` of its tasks, unless given. Raises ConfigurationError only."""
+    """Read the cluster once, and return its status. It raises only ConfigurationError.
+
+    With `stack`, the health of the task services is read too, unless it is given as `tasks`. The other arguments are
+    what a Swarm manager has found out, and are passed on to the status.
+    """
     sources = read_sources(session)
     if tasks or stack:
         health = as_deployed(tasks or read_tasks(session), session.settings.scheduler, sources.store)
@@ -73,28 +77,33 @@ def read_status(
 
 
 def tasks_lost_at(scheduler: tuple[str, int] | None) -> str:
-    """When PostgreSQL started empty, by a scheduler: a member has no password. "" claims nothing."""
+    """Return when PostgreSQL was found to have started empty, or "" if no such loss is known.
+
+    A scheduler is asked, because a member has no password for PostgreSQL.
+    """
     return read_task_health(scheduler, {}).lost_at
 
 
 def read_tasks(session: Session) -> TaskHealth:
+    """Read the health of the schedulers, workers and PostgreSQL."""
     return read_task_health(session.settings.scheduler, {} if session.demo else os.environ)
 
 
 def read_sources(session: Session) -> Sources:
-    """What `read_status` summarises, without PostgreSQL."""
+    """Read what `read_status` summarises, except for the health of the task services."""
     return _read(session, partial(_directly, session, session.supervisors, session.brokers))
 
 
 def read_status_again(session: Session, seen: Mapping[str, str | None]) -> Status:
-    """The same for a process without a broker, which remembers the members: node name -> its supervisor's address.
+    """Read the status for `rmqcluster monitor`, which has no broker but remembers the members that it has `seen`.
 
-    These addresses came from Redis, so no broker is asked: that would send a password there.
+    `seen` maps a node name to its supervisor's address. These addresses came from Redis, so no broker is asked: that
+    would send a password there.
     """
 
     def directly(store: StoreView | None, trouble: Trouble) -> Sources:
-        known = {address: node for node, address in seen.items() if address} or session.supervisors
-        sources = _directly(session, known, {}, store, trouble)
+        supervisors = {address: node for node, address in seen.items() if address} or session.supervisors
+        sources = _directly(session, supervisors, {}, store, trouble)
         return replace(sources, named=sources.named.union(seen))
 
     tasks = read_tasks(session)
@@ -102,19 +111,21 @@ def read_status_again(session: Session, seen: Mapping[str, str | None]) -> Statu
 
 
 def _read(session: Session, directly: Callable[[StoreView | None, Trouble], Sources]) -> Sources:
+    """Read the sources from Redis if it holds any broker's view, and otherwise with `directly`."""
     started_at = time.monotonic()
     try:
         store: StoreView | None = session.store.snapshot()
         trouble = ("", "")
     except StoreUnavailable as error:
-        store, trouble = None, (str(error), error.fix)
-    if store is not None and any(said.view for said in store.announcements.values()):
+        store = None
+        trouble = (str(error), error.fix)
+    if store is not None and any(announcement.view for announcement in store.announcements.values()):
         return _from_store(session, store, started_at)
     return directly(store, trouble)
 
 
 def _from_store(session: Session, store: StoreView, started_at: float) -> Sources:
-    """Redis holds what the brokers see; the history adds since when."""
+    """Build the sources from Redis alone. It holds what the brokers see, and its history says since when."""
     return Sources(
         is_plain_container=session.settings.setup.is_plain,
         policy=session.settings.policy,
@@ -127,12 +138,12 @@ def _from_store(session: Session, store: StoreView, started_at: float) -> Source
 
 
 def read_workload(session: Session) -> WorkloadReport | None:
-    """None if there is no report, or Redis cannot be read."""
+    """Return the report of warnings about applications, or None if there is none or Redis cannot be read."""
     return read_workload_with_age(session)[0]
 
 
 def read_workload_with_age(session: Session) -> tuple[WorkloadReport | None, float]:
-    """The age is in seconds, and 0 without a report."""
+    """Return what `read_workload` does, and the report's age in seconds, which is 0 without a report."""
     try:
         stored = session.store.read_workload()
     except StoreUnavailable:
@@ -144,7 +155,7 @@ def read_workload_with_age(session: Session) -> tuple[WorkloadReport | None, flo
 
 
 def _past(session: Session) -> Past:
-    """The summary of the history; empty if it cannot be read."""
+    """Summarise the history in Redis. The summary is empty if that cannot be read."""
     try:
         events = session.store.recent_events(EVENTS_READ)
     except StoreUnavailable:
@@ -153,23 +164,27 @@ def _past(session: Session) -> Past:
 
 
 def _directly(
-    session: Session, known: dict[str, str], brokers: Mapping[str, str], store: StoreView | None, trouble: Trouble
+    session: Session, supervisors: dict[str, str], brokers: Mapping[str, str], store: StoreView | None, trouble: Trouble
 ) -> Sources:
-    """Redis is silent, or holds no broker's view: ask all that can be found.
+    """Build the sources by asking all supervisors and brokers that can be found.
 
-    A Redis that can be read but not written is out of date: the supervisors know more.
+    This is for a Redis that is silent or holds no broker's view. If every supervisor reports trouble with Redis, its
+    content is ignored too: one that can be read but not written is out of date.
     """
     settings = session.settings
     if store is not None and not session.demo:
-        known = {f"{node.partition('@')[2]}:{settings.http_port}": node for node in store.members} | known
-    documents = ask_supervisors(known)
-    refusals = [_redis_trouble(document) for document in documents.values()]
-    if refusals and all(why for why, _ in refusals):
-        store, trouble = None, refusals[0]
+        supervisors = {f"{node.partition('@')[2]}:{settings.http_port}": node for node in store.members} | supervisors
+    documents = ask_supervisors(supervisors)
+    redis_troubles = [_redis_trouble(document) for document in documents.values()]
+    if redis_troubles and all(reason for reason, _ in redis_troubles):
+        store = None
+        trouble = redis_troubles[0]
     rows = [row for document in documents.values() for row in _rows(document)]
-    redis = [_part(document, "redis", dict) for document in documents.values()]
-    contacts = [seconds for one in redis if (seconds := _part(one, "last_contact_seconds", float)) is not None]
-    ids = {str(document["cluster_id"]) for document in documents.values() if document.get("cluster_id")}
+    redis_sections = [_field(document, "redis", dict) for document in documents.values()]
+    contact_ages = [
+        seconds for section in redis_sections if (seconds := _field(section, "last_contact_seconds", float)) is not None
+    ]
+    cluster_ids = {str(document["cluster_id"]) for document in documents.values() if document.get("cluster_id")}
     reports = {node: report for node, document in documents.items() if (report := _report(node, document))}
     announcements = {**(store.announcements if store else {}), **reports}
     return Sources(
@@ -179,12 +194,12 @@ def _directly(
         store_trouble=trouble[0],
         store_fix=trouble[1],
         is_plain_container=settings.setup.is_plain,
-        last_contact_seconds=min(contacts, default=None),
+        last_contact_seconds=min(contact_ages, default=None),
         views=ask_brokers(settings, _without_unbooted(brokers, announcements)),
         reports=reports,
         management=brokers,
-        named=frozenset(node for row in rows if (node := _part(row, "node", str))),
-        cluster_id=ids.pop() if len(ids) == 1 else None,
+        named=frozenset(node for row in rows if (node := _field(row, "node", str))),
+        cluster_id=cluster_ids.pop() if len(cluster_ids) == 1 else None,
         past=_past(session) if store is not None else Past(),
         workload=read_workload(session) if store is not None else None,
     )
@@ -195,25 +210,35 @@ def _without_unbooted(brokers: Mapping[str, str], announcements: Mapping[str, An
 
     A booting broker opens its management port before it can list the members, and logs a crash when it is asked to.
     """
-    unbooted = {node for node, said in announcements.items() if said.broker in (BrokerPhase.DOWN, BrokerPhase.STARTING)}
+    unbooted = {
+        node
+        for node, announcement in announcements.items()
+        if announcement.broker in (BrokerPhase.DOWN, BrokerPhase.STARTING)
+    }
     return {node: address for node, address in brokers.items() if node not in unbooted}
 
 
 def _redis_trouble(document: Mapping[str, Any]) -> Trouble:
-    why, fix = (_part(document.get("redis"), name, str) for name in ("trouble", "fix"))
-    return older_releases.redis_trouble(_part(document, "reasons", list) or ()) if why is None else (why, fix or "")
+    """Return the trouble with Redis that a supervisor's `/status` reports. Earlier releases list it as a reason."""
+    reason, fix = (_field(document.get("redis"), name, str) for name in ("trouble", "fix"))
+    return (
+        older_releases.redis_trouble(_field(document, "reasons", list) or ()) if reason is None else (reason, fix or "")
+    )
 
 
 def ask_supervisors(known: Mapping[str, str]) -> dict[str, dict[str, Any]]:
-    """Node name -> its /status, of those in `known` ("host:port" -> node) and of those that they name."""
-    found: dict[str, dict[str, Any]] = {}
+    """Fetch `/status` from the `known` supervisors and from those that they name; return the documents by node.
+
+    `known` maps "host:port" to a node name.
+    """
+    documents: dict[str, dict[str, Any]] = {}
     asked: set[str] = set()
-    wave = dict(known)
-    while wave and len(asked) < ADDRESSES_MAX:
-        asked |= set(wave)
-        answers = _all_at_once(lambda address: parse_json(fetch(address, "/status")), wave)
-        found |= {
-            wave[address]: document
+    to_ask = dict(known)
+    while to_ask and len(asked) < ADDRESSES_MAX:
+        asked |= set(to_ask)
+        answers = _all_at_once(lambda address: parse_json(fetch(address, "/status")), to_ask)
+        documents |= {
+            to_ask[address]: document
             for address, document in answers.items()
             if isinstance(document, dict) and FROM_MONITOR not in document
         }
@@ -221,14 +246,14 @@ def ask_supervisors(known: Mapping[str, str]) -> dict[str, dict[str, Any]]:
             address: node
             for document in answers.values()
             for row in _rows(document)
-            if (address := _part(row, "http", str)) and (node := _part(row, "node", str))
+            if (address := _field(row, "http", str)) and (node := _field(row, "node", str))
         }
-        wave = {address: node for address, node in named.items() if node not in found and address not in asked}
-    return found
+        to_ask = {address: node for address, node in named.items() if node not in documents and address not in asked}
+    return documents
 
 
 def ask_brokers(settings: Settings, addresses: Mapping[str, str]) -> dict[str, View]:
-    """Whom each broker lists, of those that answer."""
+    """Ask each broker which members it lists, and return the views of those that answer, by node name."""
     if not settings.cookie:
         return {}
     api = ManagementApi(settings)
@@ -238,7 +263,7 @@ def ask_brokers(settings: Settings, addresses: Mapping[str, str]) -> dict[str, V
 
 
 def fetch(address: str, path: str) -> str:
-    """GET from a supervisor. Raises NoAnswer; an error status is an answer, too."""
+    """GET `path` from a supervisor and return the body, even with an error status. Raises NoAnswer."""
     try:
         host, port = parse.address(address)
     except ValueError as allowed:
@@ -251,9 +276,9 @@ def fetch(address: str, path: str) -> str:
 
 
 def _all_at_once(question: Callable[[str], T], addresses: Iterable[str]) -> dict[str, T]:
-    """Ask all in parallel; one that fails is left out and stays unknown."""
+    """Call `question` for up to ADDRESSES_MAX addresses in parallel. Those that fail are left out of the result."""
 
-    def one(address: str) -> tuple[str, T] | None:
+    def ask_one(address: str) -> tuple[str, T] | None:
         try:
             return address, question(address)
         except (NoAnswer, BrokerUnavailable, ValueError):
@@ -263,34 +288,42 @@ def _all_at_once(question: Callable[[str], T], addresses: Iterable[str]) -> dict
     if not asked:
         return {}
     with ThreadPoolExecutor(len(asked)) as pool:
-        return dict(answer for answer in pool.map(one, asked) if answer is not None)
+        return dict(answer for answer in pool.map(ask_one, asked) if answer is not None)
 
 
 def _report(node: str, document: Mapping[str, Any]) -> Announcement | None:
-    """What a supervisor reports in its own row."""
+    """Rebuild a supervisor's announcement from its own row in its `/status`. Return None if it has no such row."""
     row = next((row for row in _rows(document) if row.get("node") == node), None)
     if row is None:
         return None
-    mode = _part(row, "tls", str)
-    expiring = _part(row, "expiring", list)
-    own, ca, public = (_part(row, name, int) for name in ("certificate_days", "ca_days", "public_certificate_days"))
-    runs, is_silent = _part(row, "running", bool), row.get("state") in (UNRESPONSIVE, FROZEN)
-    held = _part(row, "held", str)
-    disk_state = _part(row, "disk_state", str)
+    tls_mode = _field(row, "tls", str)
+    expiring = _field(row, "expiring", list)
+    own_days, ca_days, public_days = (
+        _field(row, name, int) for name in ("certificate_days", "ca_days", "public_certificate_days")
+    )
+    is_running = _field(row, "running", bool)
+    is_silent = row.get("state") in (UNRESPONSIVE, FROZEN)
+    held = _field(row, "held", str)
+    disk_state = _field(row, "disk_state", str)
+    tls = None
+    if tls_mode:
+        expiring_names = None if expiring is None else tuple(map(str, expiring))
+        tls = TlsState(tls_mode, own_days, ca_days, public_days, expiring_names)
     return Announcement(
         node=node,
-        disk_health=DiskHealth(disk_state, _part(row, "disk_path", str) or "its volume") if disk_state else None,
+        disk_health=DiskHealth(disk_state, _field(row, "disk_path", str) or "its volume") if disk_state else None,
         instance="",
-        disk=DiskKind.DATA,  # not reported; a disk only counts as lost when its own supervisor says so
-        broker=BrokerPhase.DOWN if runs is False and not is_silent else BrokerPhase.READY,
-        answers=False if is_silent else runs or None,
-        version=_part(row, "version", str),
-        mutual=_part(row, "mutual", bool),
-        management=_part(row, "management", str),
-        http=_part(row, "http", str),
-        state=_part(row, "state", str) or "",
-        held=older_releases.hold(held, _part(row, "held_kind", str)) if held else None,
-        tls=TlsState(mode, own, ca, public, None if expiring is None else tuple(map(str, expiring))) if mode else None,
+        # `/status` has no such field, and a disk counts as lost only if its own supervisor announces that.
+        disk=DiskKind.DATA,
+        broker=BrokerPhase.DOWN if is_running is False and not is_silent else BrokerPhase.READY,
+        answers=False if is_silent else is_running or None,
+        version=_field(row, "version", str),
+        mutual=_field(row, "mutual", bool),
+        management=_field(row, "management", str),
+        http=_field(row, "http", str),
+        state=_field(row, "state", str) or "",
+        held=older_releases.hold(held, _field(row, "held_kind", str)) if held else None,
+        tls=tls,
         logins=_logins(row),
     )
 
@@ -303,10 +336,11 @@ def _logins(row: Mapping[str, Any]) -> tuple[LoginCheck, ...] | None:
 
 
 def _rows(document: object) -> list[dict[str, Any]]:
-    return [row for row in _part(document, "members", list) or () if isinstance(row, dict)]
+    """Return the members' rows of a `/status` document."""
+    return [row for row in _field(document, "members", list) or () if isinstance(row, dict)]
 
 
-def _part(document: object, name: str, kind: type[T]) -> T | None:
-    """What an answer has there, if it is of that kind; else it is unknown."""
-    found = document.get(name) if isinstance(document, dict) else None
-    return found if isinstance(found, kind) else None
+def _field(document: object, name: str, kind: type[T]) -> T | None:
+    """Return the field `name` of a JSON object, or None if it is missing or not of the type `kind`."""
+    value = document.get(name) if isinstance(document, dict) else None
+    return value if isinstance(value, kind) else None

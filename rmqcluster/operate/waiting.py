@@ -1,4 +1,4 @@
-"""What commands wait for: the turn of each of their operations, a safe moment, or the members."""
+"""The waits of commands: for the turn of each of their operations, for a safe moment to drain, or for the members."""
 
 import time
 from collections.abc import Callable
@@ -21,8 +21,8 @@ from rmqcluster.operate.session import Session
 from rmqcluster.operate.status_sources import read_status
 
 TIMEOUT_SECONDS = 3600.0
-PATIENCE_SECONDS = 120.0  # while no operation is under way and none may begin
-ATTEMPTS = 3  # in a row that fail; a member that restarts, or a flush of Redis, costs one
+PATIENCE_SECONDS = 120.0  # how long to wait for a turn while no other operation is under way
+ATTEMPTS = 3  # failures in a row that end a series; a member's restart or a flush of Redis costs one
 POLL_SECONDS = 0.5
 
 
@@ -33,37 +33,52 @@ class NotSafeInTime(RmqclusterError):
 
 
 class OperationSeries:
-    """A command of several operations: each is requested when its turn comes, and repeated if it was interrupted."""
+    """Runs a command that consists of several operations, such as retiring members, within `seconds`.
+
+    `plan` reads from a view of Redis what comes next. Each operation is requested when its turn comes, and again if it
+    fails.
+    """
 
     def __init__(self, session: Session, plan: Callable[[StoreView], Turn], seconds: float, say: Say) -> None:
-        self._session, self._plan, self._say = session, plan, say
-        self._seconds, self._ends_at = seconds, time.monotonic() + seconds
-        self._waits = changes(lambda words: say(f"waiting: {words}"))
+        self._session = session
+        self._plan = plan
+        self._say = say
+        self._seconds = seconds
+        self._ends_at = time.monotonic() + seconds
+        self._report_wait = changes(lambda reason: say(f"waiting: {reason}"))
 
     def upcoming(self) -> OperationRequest | None:
-        """Wait until an operation may be requested; None when nothing is left. Raises Busy or OperationRefused."""
-        patient_until, last = time.monotonic() + PATIENCE_SECONDS, Turn()
+        """Wait until the next operation may be requested, and return it, or None if nothing is left to do.
 
-        def decided() -> bool:
-            nonlocal patient_until, last
+        Raises Busy if the wait takes too long, or OperationRefused.
+        """
+        gives_up_at = time.monotonic() + PATIENCE_SECONDS
+        turn = Turn()
+
+        def is_decided() -> bool:
+            nonlocal gives_up_at, turn
             view = self._session.store.snapshot()
-            last = self._plan(view)
+            turn = self._plan(view)
             if 0 < view.roll_call_seconds <= self._session.settings.policy.roll_call_seconds:
-                last = Turn(waits="Redis was emptied, and the members register again")
+                turn = Turn(waits="Redis was emptied, and the members register again")
             if view.operation is not None:
-                patient_until = time.monotonic() + PATIENCE_SECONDS
-            return not self._waits(last.waits) or time.monotonic() >= patient_until
+                gives_up_at = time.monotonic() + PATIENCE_SECONDS
+            return not self._report_wait(turn.waits) or time.monotonic() >= gives_up_at
 
-        self._session.store.snapshot()  # a Redis that is not there at all is reported at once
-        Retry(self._ends_at - time.monotonic(), POLL_SECONDS, (StoreUnavailable,)).until(decided)
-        if last.refusal is not None:
-            raise OperationRefused(f"refused: {shown(last.refusal, SENTENCE_CHARACTERS)}")
-        if last.waits:
-            raise Busy(f"not now: {shown(last.waits, SENTENCE_CHARACTERS)}. Run the command again when that is over")
-        return last.request
+        self._session.store.snapshot()  # fail at once if Redis is down from the start; later outages are retried
+        Retry(self._ends_at - time.monotonic(), POLL_SECONDS, (StoreUnavailable,)).until(is_decided)
+        if turn.refusal is not None:
+            raise OperationRefused(f"refused: {shown(turn.refusal, SENTENCE_CHARACTERS)}")
+        if turn.waits:
+            raise Busy(f"not now: {shown(turn.waits, SENTENCE_CHARACTERS)}. Run the command again when that is over")
+        return turn.request
 
     def follow(self, is_last: Callable[[OperationOutcome], bool]) -> OperationOutcome | None:
-        """Until an operation `is_last` or goes wrong; its outcome. None when nothing is left to request."""
+        """Run the operations one after another, and return the outcome of the one that ends the series.
+
+        That is a success for which `is_last` is true, a refusal, an interruption, or the last of ATTEMPTS failures in a
+        row. Return None if nothing is left to request.
+        """
         failures = 0
         while (wanted := self.upcoming()) is not None:
             if time.monotonic() >= self._ends_at:
@@ -71,9 +86,10 @@ class OperationSeries:
             try:
                 outcome = ask(self._session, wanted, follow=True, say=self._say)
             except Busy:
-                Retry(POLL_SECONDS, POLL_SECONDS).until(lambda: False)
+                Retry(POLL_SECONDS, POLL_SECONDS).until(lambda: False)  # only a pause
                 continue
             failures = 0 if outcome.exit_code is ExitCode.OK else failures + 1
+            # A request that only reached its executor too late is tried again.
             refused = outcome.word == "refused" and outcome.code != Code.LATE
             if refused or outcome.interrupted or failures == ATTEMPTS or (not failures and is_last(outcome)):
                 return outcome
@@ -82,7 +98,7 @@ class OperationSeries:
 
 
 def spread_replicas(session: Session, seconds: float, say: Say) -> OperationOutcome:
-    """Until an operation has moved all that was left, or goes wrong."""
+    """Request moves of replicas until they are spread evenly or one goes wrong, and return the last outcome."""
     outcome = OperationSeries(session, scaling.spreading, seconds, say).follow(
         lambda done: done.code != Code.UNFINISHED
     )
@@ -91,44 +107,48 @@ def spread_replicas(session: Session, seconds: float, say: Say) -> OperationOutc
 
 
 def retirement_refusals(session: Session, view: StoreView, leaving: frozenset[str]) -> list[str]:
-    """What no waiting cures. Raises BrokerUnavailable."""
-    listed = members.listed(view)
-    if listed and listed <= leaving:
+    """Return the reasons against retiring these members that waiting would not remove. Raises BrokerUnavailable."""
+    all_members = members.listed(view)
+    if all_members and all_members <= leaving:
         return [NOBODY_STAYS]
-    found = classic_queues(session, view, leaving)
-    refusals = [shown(classic_refusal(node, labels), SENTENCE_CHARACTERS) for node, labels in found.items()]
-    return [*refusals, in_full(words)] if (words := plugin_refusal(session, view, leaving)) else refusals
+    queues_by_node = classic_queues(session, view, leaving)
+    refusals = [shown(classic_refusal(node, labels), SENTENCE_CHARACTERS) for node, labels in queues_by_node.items()]
+    return (
+        [*refusals, in_full(plugin_reason)] if (plugin_reason := plugin_refusal(session, view, leaving)) else refusals
+    )
 
 
 def drain_when_safe(session: Session, wanted: OperationRequest, seconds: float, say: Say) -> OperationOutcome:
-    """Retry until the timeout. Raises NotSafeInTime with the last refusal."""
+    """Drain a member, retrying for `seconds` while that is refused. Raises NotSafeInTime with the last refusal."""
 
-    def drained() -> OperationOutcome:
+    def drain() -> OperationOutcome:
         refuse(guards.drain(session.store.snapshot(), wanted.subject))
         outcome = ask(session, wanted, follow=True, say=say)
         if outcome.word == "refused":
             raise OperationRefused(f"refused: {outcome.text}")
         return outcome
 
-    tell = changes(lambda words: say(f"waiting until it is safe: {words}"))
-    safely = Retry(seconds, session.settings.policy.heartbeat_seconds, (OperationRefused, Busy))
+    tell = changes(lambda reason: say(f"waiting until it is safe: {reason}"))
+    retry = Retry(seconds, session.settings.policy.heartbeat_seconds, (OperationRefused, Busy))
     try:
-        return safely.call(drained, lambda error: tell(str(error)))
+        return retry.call(drain, lambda error: tell(str(error)))
     except (OperationRefused, Busy) as error:
         raise NotSafeInTime(f"not safe within {seconds:g} s. {shown(str(error), SENTENCE_CHARACTERS)}") from error
 
 
 def wait_for_members(session: Session, nodes: int | None, whole: bool, seconds: float, say: Say) -> Status | None:
-    """Until `nodes` members, or all, are confirmed and have accounts, and with `whole` are fully replicated.
+    """Wait until `nodes` members, by default all, are confirmed and the accounts exist, and return the status.
 
-    None if that takes too long.
+    With `whole`, also wait until all queues are fully replicated. Return None if that takes longer than `seconds`.
     """
-    wanted, tell = nodes or session.settings.policy.size, changes(say)
+    wanted = nodes or session.settings.policy.size
+    tell = changes(say)
     status: Status
 
     def missing() -> str:
         nonlocal status
         status = read_status(session)
+        # During an adoption, members that have no supervisor yet hold replicas too.
         without_supervisor = len(status.unconverted) if whole and nodes is None else 0
         if len(status.proven) + without_supervisor < wanted:
             return tell(f"waiting for {wanted} confirmed and registered members: {_progress(status)}")
@@ -141,19 +161,26 @@ def wait_for_members(session: Session, nodes: int | None, whole: bool, seconds: 
 
 
 def _may_lack_accounts(session: Session) -> bool:
-    """Any stamp will do: during a change, the members want different ones and the earlier accounts still work."""
+    """Tell whether the cluster may not have been provisioned yet.
+
+    Any stamp counts as provisioned: during a change the members want different ones, but the earlier accounts still
+    work.
+    """
     try:
         announcements = session.store.snapshot().announcements.values()
     except StoreUnavailable:
         return True
-    if is_pending(announcements):  # it has its own accounts, and gets ours only after `adopt`
+    if is_pending(announcements):  # a cluster that is being adopted has its own accounts, and gets ours later
         return False
-    return any(said.wanted for said in announcements) and not any(said.stamp for said in announcements)
+    return any(announcement.wanted for announcement in announcements) and not any(
+        announcement.stamp for announcement in announcements
+    )
 
 
 def _progress(status: Status) -> str:
+    """Name the confirmed members, and the state of each of the others."""
     if not status.redis_reachable:
         return "Redis does not answer"
-    there = " ".join(status.proven) or "none so far"
-    others = [f"{m.node} {m.state or 'unknown'}" for m in status.members if not m.proven]
-    return there + (f"; {', '.join(others)}" if others else "")
+    confirmed = " ".join(status.proven) or "none so far"
+    others = [f"{member.node} {member.state or 'unknown'}" for member in status.members if not member.proven]
+    return confirmed + (f"; {', '.join(others)}" if others else "")
