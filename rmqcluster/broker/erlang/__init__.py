@@ -1,8 +1,8 @@
-"""All of rmqcluster's Erlang, the expressions that call it, and the programs that evaluate those on a broker.
+"""Holds all of rmqcluster's Erlang, and builds the expressions and commands that run it on a broker.
 
-A file named `rmqcluster_*.erl` is a module, which a broker compiles and keeps. Any other holds one `fun`, which is
-interpreted and leaves no code behind. It gets its values, and the funs of other files, as arguments.
-No name of a queue or node can become code.
+A file named `rmqcluster_*.erl` is a module, which a broker compiles and keeps. Every other file holds one `fun`, which
+is interpreted and leaves no code behind. It gets its values, and the funs of other files, as arguments. Values are
+passed as encoded JSON, so the name of a queue or node can never become code.
 """
 
 import base64
@@ -11,10 +11,11 @@ from pathlib import Path
 
 DIRECTORY = Path(__file__).parent
 
-# A broker drops a node that is silent for its own `net_ticktime`, and Erlang's default is a tick every 15 s. Four ticks
-# a second suit every broker. The caller's deadline ends the wait for a silent one.
+# A broker drops a node that is silent for the broker's own `net_ticktime`, and by default Erlang sends a tick
+# only every 15 s. These options send four a second, which suits every broker. The wait for a silent broker is
+# ended by the caller's deadline instead.
 _TICKS = ("-kernel", "net_ticktime", "250", "net_tickintensity", "1000")
-# For a VM with one short job beside a broker: few threads, small tables, and no spinning while it waits.
+# Options for a VM that does one short job beside a broker: few threads, small tables, and no busy waiting.
 SMALL_VM = (
     *("+S", "1", "+SDcpu", "1", "+SDio", "1", "+Q", "1024", "+P", "1024"),
     *("+sbwt", "none", "+sbwtdcpu", "none", "+sbwtdio", "none"),
@@ -22,10 +23,10 @@ SMALL_VM = (
 
 
 def evaluator(host: str, flags: str) -> list[str]:
-    """The command that evaluates its standard input on the node in RABBITMQ_NODENAME, and prints the value.
+    """Return the command that evaluates its standard input on the node in RABBITMQ_NODENAME, and prints the value.
 
-    It gets its own name from that node, so that it needs no port, and leaves no new name behind in it. `flags` are
-    those of the tools, for distribution over TLS.
+    Its VM gets its node name from that broker, so it needs no port and leaves no new name behind there. `host` is this
+    machine's name, and `flags` are the arguments that RabbitMQ's tools need for distribution over TLS.
     """
     name = ["-name", f"undefined@{host}"] if "." in host else ["-sname", "undefined"]
     program = f"{called(_EVALUATE)}."
@@ -33,9 +34,10 @@ def evaluator(host: str, flags: str) -> list[str]:
 
 
 def direct_call(node: str, expression: str) -> tuple[list[str], bytes]:
-    """A command and its input that print what `evaluator` prints for a binary, at a hundredth of the cost.
+    """Return an `erl_call` command and its input, which evaluate an expression whose value is a binary.
 
-    It starts no VM, and so speaks plain TCP only. It reads the cookie in HOME, and gets its own name from the node.
+    It prints the same as `evaluator`, at a hundredth of the cost. But it starts no VM, and so cannot use TLS. It reads
+    the cookie in HOME, and gets its own node name from the broker.
     """
     name = "-name" if "." in node.partition("@")[2] else "-sname"
     printing = rf'io:put_chars(["<<\"", begin {expression.removesuffix(".")} end, "\">>\n"]).'
@@ -43,9 +45,10 @@ def direct_call(node: str, expression: str) -> tuple[list[str], bytes]:
 
 
 def function_in(path: Path) -> str:
-    """Reads a file that holds one `fun`, as an expression that can be called. Comments need lines of their own.
+    """Read a file that holds one `fun`, and return that as a one-line expression that can be called.
 
-    Call it on import: after a supervisor has given up root, its own files may be unreadable.
+    Only comments on lines of their own are removed; any other would swallow the rest of the code. Call this at import
+    time: after a supervisor has given up root, its own files may be unreadable.
     """
     lines = map(str.strip, path.read_text().splitlines())
     code = " ".join(line for line in lines if line and not line.startswith("%"))
@@ -53,52 +56,56 @@ def function_in(path: Path) -> str:
 
 
 def function(name: str) -> str:
-    """`function_in` for a file of this package, such as `node/facts`."""
+    """Return the `fun` in a file of this package, such as `node/facts`. See `function_in`."""
     return function_in(DIRECTORY / f"{name}.erl")
 
 
 def modules_in(directory: str) -> list[str]:
-    """The sources of the modules in a directory of this package. A supervisor has to call it on import too."""
+    """Return the sources of the modules in a directory of this package. A supervisor has to call it at import time."""
     return [path.read_text() for path in sorted((DIRECTORY / directory).glob("rmqcluster_*.erl"))]
 
 
 def called(fun: str, *arguments: str | int) -> str:
-    """A call of `fun`. The arguments are Erlang: give values with `as_json`, and code for other nodes with `quoted`."""
+    """Return the Erlang that calls `fun`.
+
+    The arguments are Erlang source too: pass values with `as_json`, and code for other nodes with `quoted`.
+    """
     return f"{fun}({', '.join(map(str, arguments))})"
 
 
 def inlined(fun: str, *arguments: str | int) -> str:
-    """As `called`, for the fun of a file, which has one clause. A comprehension binds its parameters.
+    """Return the Erlang that does the same as `called`, for a file's `fun`, which must have only one clause.
 
-    The interpreter is slower at funs within a fun: an inspection would take twice the processor time (measured).
+    The fun's body is placed in a list comprehension that binds its parameters. The interpreter is slower at funs within
+    a fun: an inspection of the queues would take twice the processor time (measured).
     """
     parameters, body = fun.removeprefix("(fun(").removesuffix(")").split(") ->", 1)
     return f"hd([begin{body} || {{{parameters}}} <- [{{{', '.join(map(str, arguments))}}}]])"
 
 
 def json_answer(value: str) -> str:
-    """The whole expression that answers with `value`, in the form that `Ctl` reads."""
+    """Return the complete expression that yields the Erlang `value` as JSON in base64, which is what `Ctl` reads."""
     return f"base64:encode(iolist_to_binary(rabbit_json:encode({value})))."
 
 
 def json_call(fun: str, *arguments: str | int) -> str:
-    """The whole expression that answers with the result of a file's `fun`."""
+    """Return the complete expression that calls a file's `fun`, and yields its result as `json_answer` does."""
     return json_answer(inlined(fun, *arguments))
 
 
 def asking(fun: str, seconds: float) -> str:
-    """A fun that calls `fun` on the given nodes, and maps those that answered in time to their answers."""
+    """Return a fun that takes a list of nodes and calls `fun` on each. It maps those that answer in time to answers."""
     return f"({called(_ASKING, ON_NODES, quoted(fun), round(1000 * seconds))})"
 
 
 def quoted(text: str) -> str:
-    """An Erlang string literal."""
+    """Return `text` as an Erlang string literal."""
     escaped = text.replace("\\", "\\\\").replace('"', '\\"')
     return f'"{escaped}"'
 
 
 def as_json(value: object) -> str:
-    """An Erlang expression whose value is `value`, JSON objects as maps and texts as binaries."""
+    """Return an Erlang expression that evaluates to `value`, with maps for dicts and binaries for strings."""
     return f'rabbit_json:decode(base64:decode(<<"{base64.b64encode(json.dumps(value).encode()).decode()}">>))'
 
 

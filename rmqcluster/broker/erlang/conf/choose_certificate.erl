@@ -1,5 +1,6 @@
-%% Returns a listener's `sni_fun`, which serves this certificate for the names that match.
-%% `cacertfile` stays, so client certificates are still verified by the cluster's CA alone.
+%% Returns the `sni_fun` of a TLS listener, which serves this certificate to clients that ask for a name matching
+%% Pattern. Other clients get the listener's default certificate.
+%% It leaves `cacertfile` as it is, so client certificates are still verified only against the cluster's CA.
 fun(Pattern, CertFile, KeyFile) ->
     fun(Name) ->
         case re:run(Name, Pattern, [{capture, none}]) of

@@ -1,4 +1,5 @@
-%% Prints what is wrong with the file of Erlang terms on the command line, and halts.
+%% Checks the syntax of the file that the command line names, such as advanced.config, which must hold one list of
+%% Erlang terms. Prints what is wrong, or nothing if it is valid, and halts.
 fun() ->
     [File] = init:get_plain_arguments(),
     io:put_chars(case file:consult(File) of

@@ -1,20 +1,28 @@
-%% One process in each broker, which keeps a lost member's temporary queues from blocking clients.
+%% The janitor: a process in each broker that keeps a lost member's temporary queues from blocking clients, and looks
+%% after the broker and its links. It needs neither Redis, nor the lease holder, nor its own supervisor.
 %%
-%% For each other member, one job drops the link when it is frozen, one keeps its leaders while its link is only slow,
-%% and one removes its queues when it is lost.
-%% Another ends this broker's own queues once others have removed them, and one protects their durable namesakes.
-%% One ends the broker if its Raft systems crash.
-%% The last finds the connections that were closed while this broker was cut off.
-%% None needs Redis, the lease holder or its own supervisor.
+%% It runs these jobs, each a process with a module `rmqcluster_janitor_JOB`, and restarts any that has ended.
+%% For each other member:
+%% - `peer` removes that member's temporary queues when it is lost.
+%% - `link` drops the link to it when its broker is frozen.
+%% - `backlog` lets it keep its queue leaders while its link is only slow.
+%% For this broker:
+%% - `orphans` ends its own temporary queues once other members have removed them.
+%% - `namesakes` protects the durable queues that have taken the name of a removed queue.
+%% - `raft` ends the broker if its Raft systems crash.
+%% - `sockets` finds the connections that were closed while it was cut off.
+%%
+%% This module also has the functions that the jobs share.
 -module(rmqcluster_janitor).
 -export([ensure/2, removes_unreachable/0, is_temporary/1, looked_after/1, recorded_pid/1, attempt/2]).
 -export([select_queues/2, silence_limit_ms/0, note/3, notes/0]).
 
 tick_ms() -> 5000.
 notes_max() -> 20.
-lasting_failures() -> 5.  % in a row; single ones are normal while members come and go
+lasting_failures() -> 5.  % failures in a row that are reported; single ones are normal while members come and go
 
-%% Starts the janitor unless it runs, and then tells the other members that this boot has one.
+%% Stores the settings, and starts the janitor unless it runs. Then it marks this boot in the metadata store, so that
+%% the other members know that it has a janitor.
 ensure(RemovesUnreachable, SilenceLimitMs) ->
     application:set_env(rmqcluster, silence_limit_ms, SilenceLimitMs),
     application:set_env(rmqcluster, removes_unreachable, RemovesUnreachable),
@@ -25,27 +33,33 @@ ensure(RemovesUnreachable, SilenceLimitMs) ->
         _ -> ok = rabbit_khepri:put(mark(node()), Boot)
     end.
 
+%% Tells whether the queues of a member that is only unreachable are removed too, and not only those of one that exited.
 removes_unreachable() -> application:get_env(rmqcluster, removes_unreachable, false).
+
+%% Returns how long a member may be silent before the link to it is dropped; 0 means never.
 silence_limit_ms() -> application:get_env(rmqcluster, silence_limit_ms, 0).
 
-%% Would a restart of its broker remove it? MQTT's exclusive queues call themselves durable.
+%% Tells whether this is a classic queue that a restart of its broker would remove: an exclusive or a transient one.
+%% Both are checked, because MQTT's exclusive queues are declared as durable.
 is_temporary(Queue) ->
     amqqueue:get_type(Queue) =:= rabbit_classic_queue andalso is_pid(amqqueue:get_pid(Queue))
         andalso (is_pid(amqqueue:get_exclusive_owner(Queue)) orelse amqqueue:is_durable(Queue) =:= false).
 
-%% Returns those of one member's queues whose broker has a janitor. That of an earlier release has none.
+%% Takes queues of one member, and returns those that were started in a boot with a janitor. A broker without one, as
+%% under an earlier release, would leave its clients on a removed queue.
 looked_after([]) -> [];
 looked_after([First | _] = Queues) ->
     Mark = rabbit_khepri:get(mark(amqqueue:qnode(First))),
     [Queue || Queue <- Queues, Mark =:= {ok, boot_of(amqqueue:get_pid(Queue))}].
 
-%% Selects the queues whose process is on this node from RabbitMQ's cache, and copies no others.
-%% `Result` is '$_' for their records, or '$1' for their processes.
+%% Returns the queues whose process is on Node. It selects them in RabbitMQ's cache of the metadata, without copying the
+%% others. Result is '$_' for their records, or '$1' for their processes.
 select_queues(Node, Result) ->
     Pattern = amqqueue:set_pid(amqqueue:pattern_match_all(), '$1'),
     ets:select(rabbit_khepri_queue, [{Pattern, [{is_pid, '$1'}, {'=:=', {node, '$1'}, {const, Node}}], [Result]}]).
 
-%% The process that the metadata has under this queue's name. RabbitMQ's cache reads as empty while it is rebuilt.
+%% Returns the process that the metadata store has under this queue's name, or `none`. It asks the store itself, because
+%% RabbitMQ's cache reads as empty while it is being rebuilt.
 recorded_pid(Queue) ->
     case rabbit_khepri:get(rabbit_db_queue:khepri_queue_path(amqqueue:get_name(Queue))) of
         {ok, undefined} -> none;
@@ -53,7 +67,8 @@ recorded_pid(Queue) ->
         {error, {khepri, node_not_found, _}} -> none
     end.
 
-%% Calls the function if this broker serves. Returns `Otherwise` if it does not, or if the call fails.
+%% Calls Function if this broker serves, and returns its result. Returns Otherwise if the broker does not serve, or if
+%% the call fails. A function that keeps failing is reported once.
 attempt(Function, Otherwise) ->
     Key = {failures, erlang:fun_info(Function, name)},
     try
@@ -75,27 +90,31 @@ note(Kind, Format, Arguments) ->
     ets:insert(rmqcluster_notes, {erlang:unique_integer([positive, monotonic]), Kind, Text}),
     ets:info(rmqcluster_notes, size) > notes_max() andalso ets:delete(rmqcluster_notes, ets:first(rmqcluster_notes)).
 
-%% The latest notes of this boot, as [Serial, Kind, Text].
+%% Returns the latest notes of this boot, each as [Serial, Kind, Text].
 notes() -> [tuple_to_list(Note) || ets:whereis(rmqcluster_notes) =/= undefined, Note <- ets:tab2list(rmqcluster_notes)].
 
 serves() -> rabbit_boot_state:get() =:= ready.
 
-%% In the metadata store, so that it is still known when all members were down and this one stays away.
+%% Returns the path of a node's mark. It is in the metadata store, so that it is still known if all members were down
+%% and that one stays away.
 mark(Node) -> [rmqcluster, janitors, Node].
 
-%% A process id ends with the "creation" of its node, which differs for each boot.
+%% Returns an id of the boot in which a process was started. An encoded process id ends with the "creation" of its node,
+%% which differs for each boot.
 boot_of(Pid) ->
     Encoded = term_to_binary(Pid),
     binary:part(Encoded, byte_size(Encoded), -4).
 
 start() ->
-    group_leader(whereis(init), self()),  % the caller's ends with the call
+    group_leader(whereis(init), self()),  % the caller's group leader ends with the call
     process_flag(trap_exit, true),
     ets:new(rmqcluster_notes, [named_table, public, ordered_set]),
     rmqcluster_janitor_clients:new(),
     self() ! tick,
     loop(#{}).
 
+%% The janitor's main loop. On each tick it looks after the clients, and starts the jobs that are missing. Jobs maps
+%% each job's process to the job.
 loop(Jobs) ->
     receive
         tick ->
@@ -104,8 +123,8 @@ loop(Jobs) ->
             attempt(fun rmqcluster_janitor_clients:free_after_drain/0, ok),
             attempt(fun rmqcluster_janitor_clients:report/0, ok),
             Peers = attempt(fun() -> rabbit_nodes:list_members() -- [node()] end, []),
-            OfPeers = [{Job, Node} || Job <- [peer, link, backlog], Node <- Peers],
-            Missing = [raft, orphans, namesakes, sockets | OfPeers] -- maps:values(Jobs),
+            PeerJobs = [{Job, Node} || Job <- [peer, link, backlog], Node <- Peers],
+            Missing = [raft, orphans, namesakes, sockets | PeerJobs] -- maps:values(Jobs),
             loop(maps:merge(Jobs, maps:from_list([{spawn_link(fun() -> run(Job) end), Job} || Job <- Missing])));
         {'EXIT', Pid, _} ->
             loop(maps:remove(Pid, Jobs));

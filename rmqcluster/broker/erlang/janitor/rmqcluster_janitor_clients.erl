@@ -1,22 +1,31 @@
-%% Notes the clients of this broker that wait for ever after a queue was lost, and disconnects them.
+%% Tracks the clients of this broker that would wait for ever after a queue was lost, and disconnects them. The
+%% janitor's jobs call it.
 %%
 %% These are consumers that RabbitMQ has cancelled, which many libraries ignore, and publishers of MQTT 3, which has no
-%% negative acknowledgement. Both start over when they connect again.
+%% negative acknowledgement. Both start over when they connect again. To "free" a client means to disconnect it for that
+%% purpose.
 -module(rmqcluster_janitor_clients).
 -export([new/0, keep_listening/0, note_call/2, free/2, free_after_drain/0, disconnect/1, report/0]).
 -export([init/1, handle_event/2, handle_call/2, handle_info/2]).
 
 cancellations_max() -> 50000.
 misses_max() -> 50000.
-cancellation_seconds() -> 600.  % of a queue that no longer exists
-lookups_max() -> 120.  % of a connection, a second apart
-answer_ms() -> 60000.  % a stall or a busy broker must not decide who is disconnected
+cancellation_seconds() -> 600.  % how long a cancellation is kept if its queue no longer exists
+lookups_max() -> 120.  % tries to find a connection, a second apart
+answer_ms() -> 60000.  % long, so that a stall or a busy broker does not decide who is disconnected
 
+%% Creates the tables:
+%% - `rmqcluster_cancelled`: {{Channel, QueueName}, At} for a consumer whose queue is gone.
+%% - `rmqcluster_rejected`: {Connection, At} for an MQTT publisher whose message was rejected.
+%% - `rmqcluster_missed`: {{Connection, QueueName, QueuePid}, At, WasDrained} for an MQTT publisher that has sent a
+%%   message to a queue that had exited. WasDrained is about that queue's member.
+%% - `rmqcluster_closed`: {Connection} for each one that was closed since the last report.
 new() ->
     Tables = [rmqcluster_cancelled, rmqcluster_rejected, rmqcluster_missed, rmqcluster_closed],
     [ets:new(Table, [named_table, public]) || Table <- Tables].
 
-%% Called again and again, since the event manager may restart and the MQTT plugin may be enabled later.
+%% Installs the event handler and the traces if they are missing, and drops outdated rows. It is called on every tick,
+%% since the event manager may restart and the MQTT plugin may be enabled later.
 keep_listening() ->
     Handler = rmqcluster_janitor_clients,
     lists:member(Handler, gen_event:which_handlers(rabbit_event))
@@ -27,19 +36,21 @@ keep_listening() ->
         not is_process_alive(Channel) orelse (At < Oldest andalso not rabbit_amqqueue:exists(Name))],
     [ets:delete(rmqcluster_rejected, Pid) || {Pid, _} <- ets:tab2list(rmqcluster_rejected), not is_process_alive(Pid)].
 
-%% RabbitMQ has no event or counter for an acknowledgement that it withholds, or for a message that it has sent to a
-%% queue that had exited. These traces slow no other function.
+%% Traces the two functions that show MQTT's misses and rejections. RabbitMQ has no event or counter for a message that
+%% it has sent to a queue that had exited, or for an acknowledgement that it withholds. These traces slow down no other
+%% function.
 trace_rejections() ->
     trace_mqtt({rabbit_mqtt_processor, handle_down, 2}, [{{'DOWN', '_'}, '_', process, '_', noproc}, '_']),
     trace_mqtt({rabbit_mqtt_confirms, reject, 2}, [['_' | '_'], '_']).
 
+%% Has the calls of Function that match Arguments reported to this process, if the MQTT plugin runs.
 trace_mqtt({Module, _, _} = Function, Arguments) ->
     is_pid(whereis(rabbit_mqtt_sup))
         andalso code:ensure_loaded(Module) =:= {module, Module}
         andalso erlang:trace_info(Function, meta) =/= {meta, self()}
         andalso erlang:trace_pattern(Function, [{Arguments, [], []}], [{meta, self()}]).
 
-%% Notes a traced call of an MQTT connection, and ignores any other.
+%% Records a traced call of an MQTT connection as a rejection or a miss, and ignores any other call.
 note_call(Connection, {rabbit_mqtt_confirms, reject, _}) ->
     ets:insert(rmqcluster_rejected, {Connection, now_seconds()});
 note_call(Connection, {_, handle_down, [{{'DOWN', Name}, _, _, QueuePid, _}, _]}) when is_pid(QueuePid) ->
@@ -50,7 +61,8 @@ note_call(Connection, {_, handle_down, [{{'DOWN', Name}, _, _, QueuePid, _}, _]}
 note_call(_, _) ->
     false.
 
-%% Asks that member itself, since the metadata here may lag behind. A drained one may have stopped already.
+%% Tells whether Node is in maintenance. It asks that member first, since the metadata here may lag behind, and then
+%% this one, since a drained member may have stopped already.
 is_drained(Node) ->
     Ask = fun(Member) -> rpc:call(Member, rabbit_maintenance, is_being_drained_local_read, [Node], answer_ms()) end,
     case lists:member(Node, nodes()) andalso Ask(Node) of
@@ -58,7 +70,8 @@ is_drained(Node) ->
         _ -> Ask(node()) =:= true
     end.
 
-%% Disconnects the consumers that have lost one of these queues, and the publishers that were refused since that time.
+%% Disconnects the consumers that have lost one of these queues and do not consume from its successor, and the MQTT
+%% publishers that were rejected since that time. QueueNames is a map with the names as its keys.
 free(QueueNames, SinceSeconds) ->
     Cancelled = [Key || {{_, Name} = Key, _} <- ets:tab2list(rmqcluster_cancelled),
         is_map_key(Name, QueueNames), _ <- ets:take(rmqcluster_cancelled, Key)],
@@ -66,30 +79,33 @@ free(QueueNames, SinceSeconds) ->
     [spawn(fun() -> disconnect(Channels -- consuming_channels(Name)) end) || {Name, Channels} <- maps:to_list(ByQueue)],
     free_publishers([{Pid, SinceSeconds} || {Pid, _} <- ets:tab2list(rmqcluster_rejected)]).
 
-%% Disconnects the publishers that were refused because a drain had closed a subscriber, once its queue is gone.
-%% RabbitMQ routes to such a queue for a moment after it has exited. Without a drain, nobody's will is sent for that.
+%% Disconnects the publishers that were rejected because a drain had closed a subscriber, once that subscriber's queue
+%% is gone. RabbitMQ still routes to such a queue for a moment after it has exited. Without a drain the publisher stays
+%% connected, since a disconnection would send its will.
 free_after_drain() ->
-    Before = now_seconds() - 1,  % the rejection is noted just after the miss
-    Over = [Miss || {{Connection, Name, QueuePid}, At, WasDrained} = Miss <- ets:tab2list(rmqcluster_missed),
-        At < Before, WasDrained =/= unknown, not (is_process_alive(Connection) andalso is_routed_to(Name, QueuePid))],
-    Drained = lists:sort([{Connection, At} || {{Connection, _, _}, At, true} <- Over]),
+    OldEnough = now_seconds() - 1,  % the rejection is recorded just after the miss, so wait for it
+    Settled = [Miss || {{Connection, Name, QueuePid}, At, WasDrained} = Miss <- ets:tab2list(rmqcluster_missed),
+        At < OldEnough, WasDrained =/= unknown,
+        not (is_process_alive(Connection) andalso is_routed_to(Name, QueuePid))],
+    Drained = lists:sort([{Connection, At} || {{Connection, _, _}, At, true} <- Settled]),
     free_publishers(lists:ukeysort(1, Drained)),  % each connection's first miss counts
-    [ets:delete(rmqcluster_missed, Key) || {Key, _, _} <- Over].
+    [ets:delete(rmqcluster_missed, Key) || {Key, _, _} <- Settled].
 
+%% Tells whether the metadata still has this process under the queue's name.
 is_routed_to(Name, QueuePid) ->
     case rabbit_db_queue:get(Name) of
         {ok, Queue} -> amqqueue:get_pid(Queue) =:= QueuePid;
         {error, not_found} -> false
     end.
 
-%% Takes a time for each connection, and disconnects those of MQTT 3 that were refused since.
+%% Takes a list of {Connection, Since}, and disconnects those of MQTT 3 that were rejected since their time.
 free_publishers(Publishers) ->
     [close(Connection) || {Pid, Since} <- Publishers, Connection <- tracked(node(), Pid),
         {_, At} <- ets:take(rmqcluster_rejected, Pid), At >= Since,
         {_, Version} <- [protocol_of(Connection)], element(1, Version) < 5].
 
-%% The channels that consume from the queue that has this name now. In doubt there are none, since a needless
-%% disconnection is the smaller harm.
+%% Returns the channels that consume from the queue that has this name now. If that cannot be read it returns none,
+%% since a needless disconnection is the smaller harm.
 consuming_channels(Name) ->
     try
         {ok, Queue} = rabbit_db_queue:get(Name),
@@ -98,10 +114,12 @@ consuming_channels(Name) ->
     catch _:_ -> []
     end.
 
-%% Takes channels or connections, of any member.
+%% Closes the connections of these processes in the background. Each is a channel or a connection, on any member.
 disconnect(Processes) ->
     [spawn(fun() -> close_connection_of(Process, lookups_max()) end) || Process <- lists:usort(Processes)].
 
+%% Closes the connection of a process. RabbitMQ lists a connection only a moment after it has opened, so the lookup is
+%% repeated.
 close_connection_of(Process, 0) ->
     rmqcluster_janitor:note(trouble, "could not disconnect a client of a removed queue from ~ts", [node(Process)]);
 close_connection_of(Process, LookupsLeft) ->
@@ -111,7 +129,7 @@ close_connection_of(Process, LookupsLeft) ->
         [] -> timer:sleep(1000), close_connection_of(Process, LookupsLeft - 1)
     end.
 
-%% RabbitMQ lists a connection only a moment after it has opened.
+%% Returns [Connection] for a channel or a connection, [] if RabbitMQ does not list it yet, or `gone` if it has ended.
 connection_of(Process) ->
     Pid = case lookup(node(Process), channel_created, Process) of
         [{_, Properties}] -> proplists:get_value(connection, Properties);
@@ -122,7 +140,8 @@ connection_of(Process) ->
         false -> gone
     end.
 
-%% Finds a connection's record without a scan. Its key has the connection's name, which a later one may have too.
+%% Returns RabbitMQ's `tracked_connection` record of a process, as a list of at most one, without a scan. The record's
+%% key holds the connection's name, which a later connection may have too, so the process is compared.
 tracked(Node, Pid) ->
     [Connection || {_, Properties} <- lookup(Node, connection_created, Pid),
         Connection <- lookup(Node, tracked_connection, {Node, proplists:get_value(name, Properties)}),
@@ -131,7 +150,7 @@ tracked(Node, Pid) ->
 lookup(Node, Table, Key) when Node =:= node() -> ets:lookup(Table, Key);
 lookup(Node, Table, Key) -> erpc:call(Node, ets, lookup, [Table, Key], 10000).
 
-%% In a process of its own, since a client that hangs holds up the call.
+%% Closes a connection, in a process of its own because a client that hangs would hold up the call.
 close(Connection) ->
     Reason = "a queue that this connection uses was lost with its cluster member: connect and declare again",
     ets:insert(rmqcluster_closed, {pid_of(Connection)}),
@@ -155,7 +174,7 @@ init([]) -> {ok, none}.
 handle_call(_, State) -> {ok, ok, State}.
 handle_info(_, State) -> {ok, State}.
 
-%% Only a channel whose queue is gone names no user.
+%% Records a consumer that was cancelled because its queue is gone. Only in that case does the event name no user.
 handle_event({event, consumer_deleted, [{consumer_tag, _}, {channel, Channel}, {queue, Name}], _, _}, State) ->
     ets:info(rmqcluster_cancelled, size) < cancellations_max()
         andalso ets:insert(rmqcluster_cancelled, {{Channel, Name}, now_seconds()}),

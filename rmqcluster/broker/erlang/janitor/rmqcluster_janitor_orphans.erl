@@ -1,29 +1,33 @@
-%% Ends this broker's temporary queues that the cluster no longer knows, and disconnects their clients.
+%% A job of the janitor: ends orphans, and disconnects their clients. An orphan is a temporary queue that still runs on
+%% this broker although the cluster has removed its record.
 %%
-%% Such an orphan gets no message, and nothing tells its consumers. It is judged only by the metadata, so it does not
-%% matter who removed it, or when.
+%% It gets no more messages, and nothing tells its consumers so. Orphans are recognised by the metadata alone, so it
+%% does not matter who removed them, or when.
 -module(rmqcluster_janitor_orphans).
 -export([watch/0]).
 -import(rmqcluster_janitor, [recorded_pid/1]).
 
-unsettled_ms() -> 120000.  % after a member came; RabbitMQ repeats a deletion that has timed out
+unsettled_ms() -> 120000.  % how long after a member's return: RabbitMQ repeats a deletion that has timed out
 call_ms() -> 1000.
 
 watch() ->
     ok = net_kernel:monitor_nodes(true),
     loop(now_ms(), #{}).
 
-%% A member's loss starts no search, as its clients rush in then. Orphans come of a return: this broker learns what the
-%% others have removed, or the old queues of the member that is back delete their namesakes.
-loop(SettledAt, Known) ->
+%% Searches twice a second until SettledAt, which is a while after a member has returned, and otherwise every 30 s.
+%% Orphans result from a return: this broker learns what the others have removed, or the old queues of the returning
+%% member delete the records of new ones with their names. A member's loss starts no search, because its clients are
+%% reconnecting just then.
+loop(SettledAt, LastFound) ->
     PauseMs = case now_ms() < SettledAt of true -> 500; false -> 30000 end,
-    Next = await_search(SettledAt, now_ms() + PauseMs),
-    {Microseconds, Running} = timer:tc(fun() -> rmqcluster_janitor:attempt(fun() -> search(Known) end, Known) end),
+    NextSettledAt = await_search(SettledAt, now_ms() + PauseMs),
+    {Microseconds, Running} = timer:tc(fun() ->
+        rmqcluster_janitor:attempt(fun() -> search(LastFound) end, LastFound) end),
     garbage_collect(),
-    timer:sleep(min(5000, Microseconds div 100)),  % with many queues, the search takes a tenth of the time
-    loop(Next, Running).
+    timer:sleep(min(5000, Microseconds div 100)),  % pause so that searching takes about a tenth of the time
+    loop(NextSettledAt, Running).
 
-%% Returns when a search is due, with the time from which the cluster counts as settled.
+%% Waits until a search is due or a member connects, and returns the time from which the cluster counts as settled.
 await_search(SettledAt, DueAt) ->
     receive
         {nodeup, _} -> now_ms() + unsettled_ms();
@@ -31,14 +35,14 @@ await_search(SettledAt, DueAt) ->
     after max(0, DueAt - now_ms()) -> SettledAt
     end.
 
-%% Ends the orphans, and returns the queues' processes by their supervisors. Given that result of the last search, it
-%% sends no message to a supervisor whose queue is still listed.
-search(Known) ->
-    Supervisors = [Supervisor || VHost <- rabbit_vhost:list_names(), Queues <- queue_supervisor(VHost),
-        Supervisor <- children(Queues)],
+%% Ends the orphans, and returns a map from each queue's Erlang supervisor to its processes. LastFound is that map from
+%% the previous search. It saves asking a supervisor whose queue the metadata still lists.
+search(LastFound) ->
+    Supervisors = [Supervisor || VHost <- rabbit_vhost:list_names(), QueuesSupervisor <- queue_supervisor(VHost),
+        Supervisor <- children(QueuesSupervisor)],
     Listed = maps:from_keys(rmqcluster_janitor:select_queues(node(), '$1'), true),
     ProcessesOf = fun(Supervisor) ->
-        case Known of
+        case LastFound of
             #{Supervisor := [Pid]} when is_map_key(Pid, Listed) -> [Pid];
             _ -> children(Supervisor)
         end
@@ -47,7 +51,9 @@ search(Known) ->
     end_orphans([Pid || Pids <- maps:values(Running), Pid <- Pids, not is_map_key(Pid, Listed)]),
     Running.
 
-%% A queue that answers with its backing queue has written its record, and the fence makes that record visible here.
+%% Takes the queue processes that the cache of the metadata does not list, and ends those that really are orphans.
+%% A new queue is not mistaken for one: once it has its backing queue it has written its record, and Khepri's fence
+%% makes that write visible here.
 end_orphans(Unlisted) ->
     Suspects = [Suspect || Pid <- Unlisted, Suspect <- if_temporary(Pid)],
     IsCurrent = Suspects =/= [] andalso rabbit_khepri:fence(5000) =:= ok,
@@ -57,20 +63,22 @@ end_orphans(Unlisted) ->
     Text = "ended ~b of its temporary queues, which the cluster had removed, and disconnected their clients",
     Count > 0 andalso rmqcluster_janitor:note(cleanup, Text, [Count]).
 
-%% A queue that does not say who consumes from it is left for the next search.
+%% Returns {ok, Channels}, or `unknown` if the queue does not answer. It is then left for the next search.
 consuming_channels(Queue) ->
     try gen_server:call(amqqueue:get_pid(Queue), consumers, call_ms()) of
         Consumers -> {ok, [element(1, Consumer) || Consumer <- Consumers]}
     catch exit:_ -> unknown
     end.
 
+%% Returns the Erlang supervisor above a vhost's classic queues, as a list of at most one.
 queue_supervisor(VHost) ->
     [Pid || {ok, VHostSupervisor} <- [rabbit_vhost_sup_sup:get_vhost_sup(VHost)],
         {rabbit_amqqueue_sup_sup, Pid, _, _} <- ask(VHostSupervisor, which_children), is_pid(Pid)].
 
 children(Supervisor) -> [Pid || {_, Pid, _, _} <- ask(Supervisor, which_children), is_pid(Pid)].
 
-%% The queue as its own process knows it. Its state begins with that record.
+%% Returns [Queue] if this process is a temporary queue that has finished starting, and [] otherwise. Queue is the
+%% record as the process itself knows it, which is the first field of its state.
 if_temporary(Pid) ->
     try sys:get_state(Pid, call_ms()) of
         Server ->
@@ -80,7 +88,8 @@ if_temporary(Pid) ->
     catch exit:_ -> []
     end.
 
-%% It is shut down first. Left without consumers, it would delete whichever queue has its name by now.
+%% Purges and stops an orphan, and disconnects its clients. Returns `ended`, unless it was being deleted anyway.
+%% It is stopped first: if it lost its consumers while running, it would delete whichever queue has its name by now.
 end_orphan(Queue, Channels) ->
     Pid = amqqueue:get_pid(Queue),
     ask(Pid, purge),
@@ -94,7 +103,8 @@ end_orphan(Queue, Channels) ->
         disconnect(Queue, Channels)
     end.
 
-%% They would keep a new queue of this name from starting here.
+%% Deletes an orphan's files, which would keep a new queue of this name from starting here. If such a queue already runs
+%% here, they are its files and stay.
 erase_files(Queue) ->
     rmqcluster_janitor:attempt(fun() ->
         case recorded_pid(Queue) of
@@ -103,11 +113,13 @@ erase_files(Queue) ->
         end
     end, ok).
 
+%% Disconnects the queue's consumers and its exclusive owner.
 disconnect(Queue, Channels) ->
     Owners = [Owner || Owner <- [amqqueue:get_exclusive_owner(Queue)], is_pid(Owner)],
     rmqcluster_janitor_clients:disconnect(Owners ++ Channels),
     ended.
 
+%% Calls a gen_server, and returns [] if it does not answer.
 ask(Process, Request) ->
     try gen_server:call(Process, Request, call_ms()) catch exit:_ -> [] end.
 

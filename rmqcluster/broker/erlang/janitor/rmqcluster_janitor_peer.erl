@@ -1,31 +1,43 @@
-%% Watches one other member. While it is away, removes its temporary queues, and frees this broker's clients of them.
+%% A job of the janitor: watches one other member. While that member is away, it removes the member's temporary queues,
+%% and disconnects ("frees") the clients of this broker that would wait for them.
 -module(rmqcluster_janitor_peer).
 -export([watch/1]).
 -export([remove_record/1]).  % for a test
 -import(rmqcluster_janitor, [attempt/2]).
 
-answer_ms() -> 500.  % Celery gives up two seconds after it has lost its member
+answer_ms() -> 500.  % short, because Celery gives up two seconds after it has lost its member
 late_rejections_ms() -> 15000.  % a publish to a silent member fails only when the attempt to connect does
 removed_at_once() -> 50.
 rounds_between_scans_max() -> 32.
 
-%% Returns when the node is no longer a member.
+%% Waits until the member's broker stops or its link breaks, and follows that absence. Returns when the node is no
+%% longer a member.
 watch(Node) ->
     Monitor = monitor(process, {rabbit_sup, Node}),
-    Reason = receive {'DOWN', Monitor, _, _, Why} -> Why end,
+    Reason = receive {'DOWN', Monitor, _, _, DownReason} -> DownReason end,
     follow(absence(Node, Reason), 100).
 
+%% Returns the state of an absence that has just begun:
+%% - `since`: from when rejected publishers are freed.
+%% - `dead`: the queue processes that have certainly ended, because the broker stopped while its link was up.
+%% - `classic`: the names of all of the member's classic queues.
+%% - `replaceable`: the names of those that clients will replace by new ones.
+%% - `frees_until`: until when the clients of those are freed.
+%% - `unreported`: the number of temporary queues whose removal is not in the history yet.
+%% - `round` and `remaining`: the number of the next round of cleaning up, and the queues that the last one found.
 absence(Node, Reason) ->
     Since = erlang:monotonic_time(second) - 5,  % publishers may have learnt of the loss first
     Queues = attempt(fun() -> classic_queues(Node) end, []),
     Dead = case Reason of noconnection -> []; _ -> pids(Queues) end,
-    %% STOMP's subscriptions can be durable and auto-delete. They stay, but their consumers go on under a new name.
+    %% STOMP's subscriptions can be both durable and auto-delete. Such a queue stays, but its consumer continues with a
+    %% queue of a new name.
     IsReplaceable = fun(Queue) -> rmqcluster_janitor:is_temporary(Queue) orelse amqqueue:is_auto_delete(Queue) end,
     Absence = #{node => Node, since => Since, dead => Dead, classic => names(Queues), replaceable => #{},
         frees_until => now_ms(), unreported => 0, round => 1, remaining => []},
     noting(lists:filter(IsReplaceable, Queues), Absence).
 
-%% The first pause lets the other members note the queues before they are gone.
+%% Cleans up in rounds, with growing pauses, until the member is back or forgotten. Then it frees the clients of all its
+%% classic queues. The first pause lets the other members record the queues before they are gone.
 follow(#{node := Node, classic := Classic, replaceable := Replaceable} = Absence, PauseMs) ->
     timer:sleep(PauseMs),
     case attempt(fun() -> presence(Node) end, away) of
@@ -34,6 +46,7 @@ follow(#{node := Node, classic := Classic, replaceable := Replaceable} = Absence
         forgotten -> free_clients(maps:merge(Classic, Replaceable), Absence)
     end.
 
+%% Returns `back` if the member serves again, `forgotten` if it is no member any more, and otherwise `away`.
 presence(Node) ->
     IsBack = lists:member(Node, nodes()) andalso rpc:call(Node, rabbit_boot_state, get, [], answer_ms()) =:= ready,
     Members = rabbit_nodes:list_members(),
@@ -43,6 +56,8 @@ presence(Node) ->
         false -> forgotten
     end.
 
+%% Runs one round: removes the member's temporary queues if that is allowed or, once none is left, frees their clients.
+%% Returns the new state.
 clean_up(#{replaceable := Replaceable, frees_until := FreesUntil, round := Round} = Before) ->
     Queues = lists:filter(fun rmqcluster_janitor:is_temporary/1, remaining_queues(Before)),
     Absence = Before#{round := Round + 1, remaining := Queues},
@@ -51,28 +66,31 @@ clean_up(#{replaceable := Replaceable, frees_until := FreesUntil, round := Round
         _ -> remove(in_own_order(removable(Queues, Absence))), noting(Queues, Absence)
     end.
 
-%% Scans all queues in rounds 1, 2, 4 and so on, since the metadata here may lag behind what the member declared last.
-%% The other rounds look up only the queues that remained.
+%% Returns the member's classic queues that still have a record. Rounds 1, 2, 4 and so on scan all queues, since the
+%% metadata here may lag behind what the member declared last. The other rounds look up only those that remained.
 remaining_queues(#{node := Node, round := Round, remaining := Remaining}) ->
     case Round band (Round - 1) =:= 0 orelse Round rem rounds_between_scans_max() =:= 0 of
         true -> classic_queues(Node);
         false -> lists:filter(fun is_recorded/1, Remaining)
     end.
 
-%% A cache that is being rebuilt says no, and the next scan finds the queue again.
+%% Tells whether the metadata still has this very queue. A cache that is being rebuilt says no; the next scan then finds
+%% the queue again.
 is_recorded(Queue) ->
     case rabbit_db_queue:get(amqqueue:get_name(Queue)) of
         {ok, Recorded} -> amqqueue:get_pid(Recorded) =:= amqqueue:get_pid(Queue);
         {error, not_found} -> false
     end.
 
+%% Records in the state that these queues will be replaced, and has their names guarded.
 noting([], Absence) -> Absence;
 noting(Queues, #{replaceable := Names, unreported := Count} = Absence) ->
     rmqcluster_janitor_namesakes:guard(Queues),
     Absence#{replaceable := maps:merge(Names, names(Queues)), frees_until := now_ms() + late_rejections_ms(),
         unreported := max(Count, length(lists:filter(fun rmqcluster_janitor:is_temporary/1, Queues)))}.
 
-%% By what is gone, not by the replies: a deletion can take effect although its reply is lost with the store's leader.
+%% Notes for the history how many queues were removed. It counts those that are gone, and not the replies: a deletion
+%% can take effect although its reply is lost with the leader of the metadata store.
 report(#{node := Node, unreported := Count} = Absence) ->
     Count > 0 andalso rmqcluster_janitor:note(cleanup, "saw ~b of the temporary queues of ~ts removed", [Count, Node]),
     Absence#{unreported := 0}.
@@ -82,31 +100,39 @@ free_clients(Names, #{since := Since}) -> attempt(fun() -> rmqcluster_janitor_cl
 classic_queues(Node) ->
     [Queue || Queue <- rmqcluster_janitor:select_queues(Node, '$_'), amqqueue:get_type(Queue) =:= rabbit_classic_queue].
 
-%% The queues were listed before the member is judged, so none of them is of a later boot.
+%% Returns the queues that may be removed now. Their member has to be lost: they are known to be dead, its broker has
+%% exited, or it is unreachable and the setting allows that. The queues were listed before this check, so none belongs
+%% to a later boot.
 removable(Queues, #{node := Node, dead := Dead}) ->
     IsLost = pids(Queues) -- Dead =:= []
         orelse (rmqcluster_janitor:removes_unreachable() andalso is_unreachable(Node))
         orelse has_exited(Node),
     [Queue || IsLost, Queue <- rmqcluster_janitor:looked_after(Queues)].
 
-%% A majority has to say so, or a member that was cut off itself would remove the queues of all others.
-%% Each needs a janitor: if the member returns, its old queue may delete a new one of the same name anywhere.
+%% Tries to connect to the member, and tells whether it is unreachable. A majority has to say so, or a member that was
+%% itself cut off would remove the queues of all others.
+%% Every member that is present also needs a janitor: if the lost one returns, its old queue may delete a new one of the
+%% same name on any of them.
 is_unreachable(Node) ->
     within(fun() -> net_kernel:connect_node(Node) end),
     is_missed_by_majority(Node) andalso all_present_say(whereis, [rmqcluster_janitor], fun erlang:is_pid/1).
 
+%% Tells whether the members that are present are a majority, and none of them has a link to Node.
 is_missed_by_majority(Node) ->
     Members = rabbit_nodes:list_members(),
     Members =/= [] andalso 2 * length(present()) > length(Members)
-        andalso all_present_say(nodes, [], fun(Seen) -> not lists:member(Node, Seen) end).
+        andalso all_present_say(nodes, [], fun(Linked) -> not lists:member(Node, Linked) end).
 
 present() -> [Member || Member <- rabbit_nodes:list_members(), lists:member(Member, [node() | nodes()])].
 
-all_present_say(Function, Arguments, IsRight) ->
+%% Calls erlang:Function on every member that is present, and tells whether all answer with a value that IsExpected
+%% accepts.
+all_present_say(Function, Arguments, IsExpected) ->
     Replies = erpc:multicall(present(), erlang, Function, Arguments, answer_ms()),
-    Replies =/= [] andalso lists:all(fun({ok, Value}) -> IsRight(Value); (_) -> false end, Replies).
+    Replies =/= [] andalso lists:all(fun({ok, Value}) -> IsExpected(Value); (_) -> false end, Replies).
 
-%% The port mapper of its host answers, and no longer has its name. A restarted one lacks it too, for a minute.
+%% Tells whether the member's broker has exited: the epmd of its host answers, and no longer lists it. An epmd that was
+%% restarted lacks the name too, for a minute, so a majority must also have lost its link.
 has_exited(Node) ->
     [Name, Host] = string:split(atom_to_list(Node), "@"),
     case is_missed_by_majority(Node) andalso within(fun() -> net_adm:names(Host) end) of
@@ -114,11 +140,13 @@ has_exited(Node) ->
         _ -> false
     end.
 
-%% All members remove at once. Each takes another order and skips what is gone, so most queues cost only one write.
+%% Shuffles the queues into an order that is this member's own. All members remove them at the same time, and each skips
+%% what is gone, so most queues cost only one write.
 in_own_order(Queues) ->
     Ranked = [{erlang:phash2({node(), amqqueue:get_name(Queue)}), Queue} || Queue <- Queues],
     [Queue || {_, Queue} <- lists:sort(Ranked)].
 
+%% Deletes the queues' records, a batch at a time in parallel. Fails if a deletion fails.
 remove([]) -> ok;
 remove(Queues) ->
     {Batch, Rest} = lists:split(min(removed_at_once(), length(Queues)), Queues),
@@ -127,7 +155,8 @@ remove(Queues) ->
     [] = lists:usort(Replies) -- [removed, gone],
     remove(Rest).
 
-%% Only while the record still has this process: a client may have declared the name again.
+%% Deletes a queue's record and bindings, but only if the record still has this process: a client may have declared the
+%% name again. Returns `removed`, `gone` or an error.
 remove_record(Queue) ->
     Name = amqqueue:get_name(Queue),
     Pattern = amqqueue:set_pid(amqqueue:pattern_match_all(), amqqueue:get_pid(Queue)),
@@ -144,6 +173,7 @@ remove_record(Queue) ->
             removed
     end.
 
+%% Calls Function in a new process and returns its result, or `unknown` if that takes longer than answer_ms().
 within(Function) ->
     {Pid, Monitor} = spawn_monitor(fun() -> exit({answer, Function()}) end),
     receive
@@ -155,6 +185,8 @@ within(Function) ->
     end.
 
 pids(Queues) -> [amqqueue:get_pid(Queue) || Queue <- Queues].
+
+%% Returns the queues' names as the keys of a map.
 names(Queues) -> maps:from_keys([amqqueue:get_name(Queue) || Queue <- Queues], true).
 
 now_ms() -> erlang:monotonic_time(millisecond).

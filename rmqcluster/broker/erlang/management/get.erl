@@ -1,7 +1,9 @@
-%% Returns the JSON with which the management plugin answers an administrator's GET of a route, such as "/queues".
-%% It calls the plugin's handler, and plays the part of the HTTP server: RabbitMQ 4.3 streams some answers to that.
+%% Returns the JSON with which the management plugin would answer an administrator's GET of a route, such as "/queues".
+%% It calls the plugin's handler directly. It also plays the part of the HTTP server, because RabbitMQ 4.3 streams some
+%% answers to that instead of returning them.
 fun(Route, Query, Milliseconds) ->
-    [{Handler, Options}] = [{Module, Given} || {Path, Module, Given} <- rabbit_mgmt_dispatcher:dispatcher(),
+    [{Handler, Options}] = [{Module, RouteOptions}
+        || {Path, Module, RouteOptions} <- rabbit_mgmt_dispatcher:dispatcher(),
         Path =:= binary_to_list(Route)],
     Server = self(),
     Loopback = {{127, 0, 0, 1}, 0},
@@ -12,6 +14,7 @@ fun(Route, Query, Milliseconds) ->
         State = case Handler:init(Request, Options) of {_, _, {Mode, _}} -> {Mode, Context}; _ -> Context end,
         exit({answer, element(1, Handler:to_json(Request, State))})
     end),
+    %% Gathers the parts that the handler streams, or takes the body that it returns.
     Collect = fun Again(Streamed) ->
         receive
             {{Server, 1}, {data, Worker, _, Data}} -> Worker ! {data_ack, Server}, Again([Streamed, Data]);

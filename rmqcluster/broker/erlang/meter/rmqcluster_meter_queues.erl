@@ -1,54 +1,63 @@
-%% The queues that this broker leads: what waits in them, who holds their messages, and for how long.
+%% The part of the meter that reports on the queues that this broker leads: what waits in them, who holds their
+%% unacknowledged messages, and for how long.
 %%
-%% No function of RabbitMQ reports which messages a consumer holds, so this reads the queues' own state.
+%% No function of RabbitMQ reports which messages a consumer holds, so this module "probes" each queue that has
+%% messages: it reads the queue's own state.
 -module(rmqcluster_meter_queues).
 -export([read/2]).
 -import(rmqcluster_meter_tools, [now_ms/0, attempt/1, grouped/1, largest/3, setting/2, query_replica/2]).
 
-probing_ms() -> 4000.
-weighed_max() -> 20.
+probing_ms() -> 4000.  % for all queues together; the rest stay unprobed
+weighed_max() -> 20.  % queues whose size on disk is measured: those with the oldest held messages
 
+%% Returns {Reading, NextState}. Room is the state of rmqcluster_meter_room, and Before this module's previous state.
 read(Room, Before) ->
     Until = now_ms() + probing_ms(),
-    Earlier = maps:get(probes, Before, #{}),
+    EarlierProbes = maps:get(probes, Before, #{}),
     {Empty, Filled} = lists:partition(fun(Row) -> element(4, Row) =:= 0 end, ets:tab2list(queue_coarse_metrics)),
-    Led = [{Name, Q, Ready, Held} || {Name, Ready, Held, _, _} <- Filled,
-        {ok, Q} <- [rabbit_amqqueue:lookup(Name)], leads(Q)],
-    Probes = maps:from_list([{Name, Probe} || {Name, Q, Ready, Held} <- Led, now_ms() < Until,
+    Led = [{Name, Queue, Ready, Unacked} || {Name, Ready, Unacked, _, _} <- Filled,
+        {ok, Queue} <- [rabbit_amqqueue:lookup(Name)], leads(Queue)],
+    Probes = maps:from_list([{Name, Probe} || {Name, Queue, Ready, Unacked} <- Led, now_ms() < Until,
         #{} = Probe
-            <- [attempt(fun() -> probe(amqqueue:get_type(Q), Q, Ready, Held, maps:get(Name, Earlier, #{})) end)]]),
+            <- [attempt(fun() ->
+                probe(amqqueue:get_type(Queue), Queue, Ready, Unacked, maps:get(Name, EarlierProbes, #{})) end)]]),
     Unprobed = maps:from_list([{Name, true} || {Name, _, _, _} <- Led, not is_map_key(Name, Probes)]),
     Holds = holds(Probes, Unprobed, maps:get(holds, Before, #{})),
     Holders = grouped([{Name, holder(Pid, Hold)} || {{Pid, Name}, #{client := _} = Hold} <- maps:to_list(Holds)]),
     Weighed = largest(weighed_max(), fun(Name) -> longest(map_get(Name, Holders)) end, maps:keys(Holders)),
-    Row = fun(Name, Q, Ready, Held) ->
-        Shown = maps:with([deliveries, head_expires, lowest_moves], maps:get(Name, Probes, #{})),
+    Row = fun(Name, Queue, Ready, Unacked) ->
+        ProbeFields = maps:with([deliveries, head_expires, lowest_moves], maps:get(Name, Probes, #{})),
         Bytes = case lists:member(Name, Weighed) of
-            true -> rmqcluster_meter_room:disk_bytes(Q, Room);
+            true -> rmqcluster_meter_room:disk_bytes(Queue, Room);
             false -> null
         end,
-        Shown#{ready => Ready, unacknowledged => Held, is_probed => is_map_key(Name, Probes), disk_bytes => Bytes,
+        ProbeFields#{ready => Ready, unacknowledged => Unacked, is_probed => is_map_key(Name, Probes),
+               disk_bytes => Bytes,
                holders => largest(3, fun(#{silent_seconds := Silent, held_seconds := Age}) -> Silent + Age end,
                    maps:get(Name, Holders, []))}
     end,
     Dropped = dropped_at_delivery_limit(),
-    Reading = #{filled => maps:from_list([{Name, Row(Name, Q, Ready, Held)} || {Name, Q, Ready, Held} <- Led]),
+    Reading = #{filled => maps:from_list([{Name, Row(Name, Queue, Ready, Unacked)}
+                    || {Name, Queue, Ready, Unacked} <- Led]),
                 empty => [element(1, Counts) || Counts <- Empty],
                 consumers => consumer_counts(),
                 dropped => max(0, Dropped - maps:get(dropped, Before, Dropped))},
     {Reading, #{probes => Probes, holds => Holds, dropped => Dropped}}.
 
+%% Counts the consumers on this broker, by queue.
 consumer_counts() ->
     Row = {{'$1', '_', '_'}, '_', '_', '_', '_', '_', '_'},
     rmqcluster_meter_tools:sums(ets:select(consumer_created, [{Row, [], [{{'$1', 1}}]}])).
 
-leads(Q) ->
-    case amqqueue:get_pid(Q) of
+%% Tells whether this broker has the queue's leader or, for a classic queue, its process.
+leads(Queue) ->
+    case amqqueue:get_pid(Queue) of
         {Server, _} -> attempt(fun() -> ets:lookup_element(ra_state, Server, 2) end) =:= leader;
         Pid -> is_pid(Pid) andalso node(Pid) =:= node()
     end.
 
-%% RabbitMQ counts these for the whole broker only. Labels are a list before 4.2, and a map from then on.
+%% Returns how many messages were dropped at a delivery limit without a dead-letter exchange. RabbitMQ counts these only
+%% for the whole broker. A counter's labels are a list before 4.2, and a map from then on.
 dropped_at_delivery_limit() ->
     [Count] = [Count || {Labels, #{messages_dead_lettered_delivery_limit_total := Count}}
         <- maps:to_list(global_counters()),
@@ -58,52 +67,60 @@ dropped_at_delivery_limit() ->
 global_counters() ->
     try seshat:counters(rabbit_global_counters) catch error:undef -> seshat:overview(rabbit_global_counters) end.
 
-%% `held`: {Process, Count, Oldest}, where Oldest stays the same while that delivery is not settled.
-
-probe(rabbit_quorum_queue, Q, _, _, _) -> query_replica(element(1, amqqueue:get_pid(Q)), fun probe_quorum/1);
-probe(rabbit_classic_queue, Q, Ready, Unacknowledged, Earlier) ->
-    Held = case Unacknowledged of 0 -> []; _ -> classic_deliveries(amqqueue:get_pid(Q)) end,
+%% Reads a queue's state, and returns a map. Its `held` lists {Process, Count, Oldest} for each process that holds
+%% messages. Oldest identifies its oldest delivery, and stays the same until that is settled.
+probe(rabbit_quorum_queue, Queue, _, _, _) -> query_replica(element(1, amqqueue:get_pid(Queue)), fun probe_quorum/1);
+probe(rabbit_classic_queue, Queue, Ready, Unacknowledged, Earlier) ->
+    Held = case Unacknowledged of 0 -> []; _ -> classic_deliveries(amqqueue:get_pid(Queue)) end,
     Expires = case Earlier of
-        #{ready := Ready, head_expires := Known} -> Known;  % an idle queue is not woken
-        _ -> Ready > 0 andalso setting(Q, <<"dead-letter-exchange">>) =/= [] andalso head_expires(amqqueue:get_pid(Q))
+        #{ready := Ready, head_expires := LastAnswer} -> LastAnswer;  % do not wake an idle queue
+        _ -> Ready > 0 andalso setting(Queue, <<"dead-letter-exchange">>) =/= []
+            andalso head_expires(amqqueue:get_pid(Queue))
     end,
     (follow_lowest(Held, Earlier))#{ready => Ready, head_expires => Expires,
         held => [{Pid, length(Ids), hd(Ids)} || {Pid, Ids} <- Held]};
 probe(_, _, _, _, _) -> #{held => []}.
 
+%% Probes the state of a quorum queue's state machine, inside its replica. The record's layout depends on the release,
+%% so the consumers are found by their shape, and their messages are checked against the queue's own count.
 probe_quorum(State) ->
-    Consumers = [{Key, Consumer} || Map <- tuple_to_list(State), is_map(Map), {Key, Consumer} <- maps:to_list(Map),
+    Consumers = [{Key, Consumer}
+        || Field <- tuple_to_list(State), is_map(Field), {Key, Consumer} <- maps:to_list(Field),
         is_tuple(Consumer), element(1, Consumer) =:= consumer, map_size(element(5, Consumer)) > 0],
-    Taken = [{element(3, element(2, Consumer)), {Key, element(5, Consumer)}} || {Key, Consumer} <- Consumers],
-    Held = [{Pid, lists:sum([map_size(Messages) || {_, Messages} <- Own]),
-             lists:min([{Key, lists:min(maps:keys(Messages))} || {Key, Messages} <- Own])}
-        || {Pid, Own} <- maps:to_list(grouped(Taken))],
+    CheckedOut = [{element(3, element(2, Consumer)), {Key, element(5, Consumer)}} || {Key, Consumer} <- Consumers],
+    Held = [{Pid, lists:sum([map_size(Messages) || {_, Messages} <- OfProcess]),
+             lists:min([{Key, lists:min(maps:keys(Messages))} || {Key, Messages} <- OfProcess])}
+        || {Pid, OfProcess} <- maps:to_list(grouped(CheckedOut))],
     true = lists:sum([Count || {_, Count, _} <- Held]) =:= rabbit_fifo:query_messages_checked_out(State),
     Next = [Message || {ok, Message} <- [attempt(fun() -> rabbit_fifo:query_peek(1, State) end)]],
-    Returns = [returns(Message) || Message <- Next ++ [M || {_, {_, Messages}} <- Taken, M <- maps:values(Messages)]],
+    Returns = [returns(Message)
+        || Message <- Next ++ [HeldMessage || {_, {_, Messages}} <- CheckedOut, HeldMessage <- maps:values(Messages)]],
     #{held => Held, deliveries => lists:max([0 | Returns]), head_expires => lists:any(fun expires/1, Next)}.
 
+%% Returns how often a message of a quorum queue has been returned. The header's shape depends on the release.
 returns({_Timeout, Message}) -> returns(Message);
 returns([_ | #{acquired_count := Count}]) -> Count;
 returns([_ | #{delivery_count := Count}]) -> Count;
 returns(_) -> 0.
 
+%% Tells whether a message of a quorum queue has an expiry time.
 expires([_ | #{expiry := Expiry}]) -> is_integer(Expiry);
 expires([_, _Size | Expiry]) -> is_integer(Expiry);
 expires(_) -> false.
 
-%% The ids of the messages that each process holds, in the order of their delivery.
+%% Returns {Process, Ids} for each process that holds messages of a classic queue, with the ids in order of delivery.
 classic_deliveries(Queue) ->
     {dictionary, Entries} = process_info(Queue, dictionary),
     [{Pid, Ids} || {{ch, Pid}, Record} <- Entries, [_ | _] = Ids <- [delivery_ids(element(4, Record))]].
 
 delivery_ids(Tags) -> [element(1, Tag) || Tag <- lqueue:to_list(Tags)].
 
+%% Follows the held message with the lowest id, and counts in `lowest_moves` how often it was delivered again.
 %% A classic queue counts no deliveries. But a message keeps its id, and only a new delivery can move it to another
-%% consumer, or behind other messages.
+%% consumer, or behind newer messages.
 follow_lowest([], _) -> #{};
 follow_lowest(Held, Earlier) ->
-    {Id, Pid, Ids} = lists:min([{lists:min(Own), Holder, Own} || {Holder, Own} <- Held]),
+    {Id, Pid, Ids} = lists:min([{lists:min(HolderIds), Holder, HolderIds} || {Holder, HolderIds} <- Held]),
     Ahead = lists:max([Id | lists:takewhile(fun(Other) -> Other =/= Id end, Ids)]),
     Moves = case Earlier of
         #{lowest := {Id, Pid, AheadBefore}, lowest_moves := Count} when Ahead =< AheadBefore -> Count;
@@ -112,11 +129,13 @@ follow_lowest(Held, Earlier) ->
     end,
     #{lowest => {Id, Pid, Ahead}, lowest_moves => Moves}.
 
-%% In the queue's own process, so that its messages are not copied. After an exception, `sys` keeps the state as it is.
+%% Tells whether a classic queue's first messages have an expiry time. The check runs in the queue's own process, so
+%% that its messages are not copied. It answers with an exception, after which `sys` leaves the state unchanged.
 head_expires(Queue) ->
     try sys:replace_state(Queue, fun(State) -> throw({expires, has_expiry(State)}) end, 500)
     catch error:{callback_failed, _, {throw, {expires, Expires}}} -> Expires end.
 
+%% Searches a classic queue's state for a message with an expiry time. Of each list of messages, only the first counts.
 has_expiry({message_properties, Expiry, _, _}) -> is_integer(Expiry);
 has_expiry(Tuple) when is_tuple(Tuple) -> lists:any(fun has_expiry/1, tuple_to_list(Tuple));
 has_expiry([{Priority, _} = Backing | Others]) when is_integer(Priority) ->
@@ -124,7 +143,9 @@ has_expiry([{Priority, _} = Backing | Others]) when is_integer(Priority) ->
 has_expiry([First | _]) -> has_expiry(First);
 has_expiry(_) -> false.
 
-%% By {Process, Queue}. Only those whose oldest delivery was there at the last reading too are asked who they are.
+%% Returns the holds by {Process, Queue}. A hold has the process's oldest delivery, since when it has been the oldest,
+%% and when the process last settled a message. Only a process whose oldest delivery was there at the last reading too
+%% is asked for its client. The holds of queues that were not probed stay as they were.
 holds(Probes, Unprobed, Before) ->
     Now = now_ms(),
     Holds = [{{Pid, Name}, case Before of
@@ -138,15 +159,16 @@ holds(Probes, Unprobed, Before) ->
         Pair <- Pairs]),
     Update = fun(Key, Hold) ->
         case {Described, Hold} of
-            {#{Key := {_, Settled}}, #{settled := Other}} when Settled =/= Other ->
+            {#{Key := {_, Settled}}, #{settled := SettledBefore}} when Settled =/= SettledBefore ->
                 Hold#{settled := Settled, settled_at := Now};
             {#{Key := {Client, Settled}}, _} -> Hold#{client => Client, settled => Settled};
             _ -> Hold
         end
     end,
-    Unknown = maps:filter(fun({_, Name}, _) -> is_map_key(Name, Unprobed) end, Before),
-    maps:merge(Unknown, maps:map(Update, maps:from_list(Holds))).
+    OfUnprobed = maps:filter(fun({_, Name}, _) -> is_map_key(Name, Unprobed) end, Before),
+    maps:merge(OfUnprobed, maps:map(Update, maps:from_list(Holds))).
 
+%% Converts a hold to the fields of `MessageHolder`.
 holder(Pid, #{client := Client, count := Count, oldest := Oldest, held_at := HeldAt, settled_at := SettledAt}) ->
     #{id => integer_to_binary(erlang:phash2({node(Pid), Pid, Oldest})), messages => Count,
       client => case Client of null -> null; _ -> tuple_to_list(Client) end,

@@ -1,4 +1,5 @@
-%% Takes a sample, or returns null if one of Nodes lacks Module, which is this release's rmqcluster_meter_sample.
+%% Takes a sample of the workload with Module, which is this release's rmqcluster_meter_sample. Returns null if one of
+%% Nodes has not loaded that module, so that the caller loads the meter first.
 fun(Module, Nodes, Options) ->
     Loaded = erpc:multicall(Nodes, erlang, module_loaded, [Module], 1000),
     case lists:member({ok, false}, Loaded) of

@@ -1,15 +1,16 @@
-%% Closes all TCP sockets of this broker: listeners, clients, peers, and its registration in epmd.
-%% The caller's own connection is among them, so it gets no answer.
+%% Closes all TCP sockets of this broker: its listeners, clients and peers, and its registration in epmd. The broker
+%% stays suspended afterwards.
+%% The caller's own connection is among the sockets, so it gets no answer.
 fun() ->
     %% No module can be loaded once the code server is suspended, so only built-in functions follow.
     Close = fun() ->
         process_flag(priority, max),
-        %% Otherwise Erlang's supervisors would open the listeners again.
+        %% Suspend all other processes, or Erlang's supervisors would open the listeners again.
         [catch erlang:suspend_process(Pid, [asynchronous]) || Pid <- processes(), Pid =/= self()],
         receive after 100 -> ok end,
         Sockets = [Port || Port <- erlang:ports(), erlang:port_info(Port, name) =:= {name, "tcp_inet"}],
         [exit(Socket, kill) || Socket <- Sockets],
-        %% The others would resume if this process ended.
+        %% Stay alive: the suspended processes would resume if this one ended.
         receive after infinity -> ok end
     end,
     spawn(Close),

@@ -1,15 +1,15 @@
-%% What a running cluster holds, and how it is configured.
-%% Bindings comes from definitions/bindings.erl, and HasKhepri from khepri/is_enabled.erl.
-%% Settings are read as text, under their names in rabbitmq.conf. A node that does not answer is left out.
-%% RabbitMQ's export lacks the internal exchanges, so their names are added.
+%% Reads what a running cluster holds and how its nodes are configured, to plan its adoption. A node that does not
+%% answer is left out.
+%% Bindings is definitions/bindings.erl, and HasKhepri is khepri/is_enabled.erl.
 fun(Bindings, HasKhepri) ->
     Text = fun(Term) when is_binary(Term) -> Term;
         (Term) -> unicode:characters_to_binary(io_lib:format("~0tp", [Term])) end,
 
-    Node = fun(N) ->
-        Call = fun(M, F, A) -> erpc:call(N, M, F, A, 5000) end,
+    %% Reads one node. Its settings are returned as text, under their names in rabbitmq.conf.
+    ReadNode = fun(Node) ->
+        Call = fun(Module, Function, Args) -> erpc:call(Node, Module, Function, Args, 5000) end,
         Env = fun(Key, Default) -> Call(application, get_env, [rabbit, Key, Default]) end,
-        Loads = Env(load_definitions, none) =/= none orelse Env(definitions, []) =/= []
+        LoadsDefinitions = Env(load_definitions, none) =/= none orelse Env(definitions, []) =/= []
             orelse Call(application, get_env, [rabbitmq_management, load_definitions, none]) =/= none,
         Discovery = proplists:get_value(peer_discovery_backend, Env(cluster_formation, []),
             rabbit_peer_discovery_classic_config),
@@ -19,20 +19,22 @@ fun(Bindings, HasKhepri) ->
           settings => #{
             cluster_partition_handling => Text(Env(cluster_partition_handling, ignore)),
             'cluster_formation.peer_discovery_backend' => Text(Discovery),
-            load_definitions => Text(Loads),
+            load_definitions => Text(LoadsDefinitions),
             'loopback_users.guest' => Text(lists:member(<<"guest">>, Env(loopback_users, []))),
             'quorum_queue.continuous_membership_reconciliation.enabled' =>
                 Text(Env(quorum_membership_reconciliation_enabled, false)),
             default_vhost => Text(Env(default_vhost, <<"/">>)),
             net_ticktime => Text(Call(net_kernel, get_net_ticktime, []))}} end,
 
-    Nodes = [{N, catch Node(N)} || N <- [node() | nodes()]],
-    Mirrored = [[VHost, element(4, amqqueue:get_name(Q))] || VHost <- rabbit_vhost:list_names(),
-        Q <- rabbit_amqqueue:list(VHost), [_ | _] <- [catch amqqueue:get_slave_pids(Q)]],
-    Internal = [#{vhost => element(2, Name), name => element(4, Name), internal => true} || X <- rabbit_exchange:list(),
-        [{name, Name}, {internal, true}] <- [rabbit_exchange:info(X, [name, internal])]],
-    Definitions = maps:update_with(exchanges, fun(Listed) ->
-        Listed ++ Internal end, rabbit_definitions:all_definitions()),
+    Nodes = [{Node, catch ReadNode(Node)} || Node <- [node() | nodes()]],
+    Mirrored = [[VHost, element(4, amqqueue:get_name(Queue))] || VHost <- rabbit_vhost:list_names(),
+        Queue <- rabbit_amqqueue:list(VHost), [_ | _] <- [catch amqqueue:get_slave_pids(Queue)]],
+    %% RabbitMQ's export lacks the internal exchanges, so their names are added.
+    Internal = [#{vhost => element(2, Name), name => element(4, Name), internal => true}
+        || Exchange <- rabbit_exchange:list(),
+        [{name, Name}, {internal, true}] <- [rabbit_exchange:info(Exchange, [name, internal])]],
+    Definitions = maps:update_with(exchanges, fun(Exported) ->
+        Exported ++ Internal end, rabbit_definitions:all_definitions()),
     #{definitions => Definitions#{bindings => Bindings()}, khepri => HasKhepri(),
-        nodes => maps:from_list([One || {_, Found} = One <- Nodes, is_map(Found)]), mirrored => Mirrored}
+        nodes => maps:from_list([Entry || {_, Facts} = Entry <- Nodes, is_map(Facts)]), mirrored => Mirrored}
 end.

@@ -1,6 +1,6 @@
-%% Takes this broker out of the stream coordinator, and stops its application.
-%% The pair comes from streams/find_coordinator.erl.
-%% In one expression: the coordinator takes a member back as long as its application runs.
+%% Takes this broker out of the stream coordinator, and stops the RabbitMQ application. The argument is the result of
+%% streams/find_coordinator.erl.
+%% Both steps are in one expression, because the coordinator takes a member back as long as its application runs.
 fun({_Staying, Coordinator}) ->
     Name = rabbit_stream_coordinator,
     _ = case Coordinator of

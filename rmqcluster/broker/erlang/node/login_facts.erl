@@ -1,6 +1,8 @@
-%% What a login check has to know of this broker: its AMQP listeners as they are configured, and the given accounts.
+%% Returns what a login check needs to know about this broker: its configured AMQP listeners, the password hash and
+%% running vhosts of each account in Names, and what may keep a client out. Fails unless the broker has booted.
 fun(Names) ->
     ready = rabbit_boot_state:get(),
+    %% Converts a configured listener to [Host, Port]. Host is empty if only a port is configured.
     Listener = fun
         (Port) when is_integer(Port) -> [<<>>, Port];
         (Address) ->

@@ -1,5 +1,5 @@
 %% Marks this broker as being in maintenance.
-%% Unlike a drain, this leaves the replicas running: of two, each is needed to remove the other.
+%% Unlike RabbitMQ's drain, this leaves its replicas running: if a queue has two, removing one needs the votes of both.
 fun() ->
     rabbit_maintenance:mark_as_being_drained(),
     null

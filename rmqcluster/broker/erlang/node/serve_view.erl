@@ -1,6 +1,8 @@
-%% Starts a process that tells each caller on a Unix socket what this broker sees, in two lines of JSON.
-%% The first needs no peer, so it comes at once. The second lists the nodes as the management API does.
-%% While the application is stopped, callers get no answer.
+%% Starts a server on the Unix socket Path, through which the supervisor asks this broker what it sees. Returns once it
+%% listens.
+%% Each caller gets two lines of JSON. The first has the alarms; it needs no peer, so it comes at once. The second lists
+%% the nodes as the management API does, and says whether this broker is drained or at its connection limit. While the
+%% RabbitMQ application is stopped, callers get no answer.
 fun(Path) ->
     _ = code:ensure_loaded(rabbit_db_cluster),
     ReadStatus = case erlang:function_exported(rabbit_db_cluster, cli_cluster_status, 0) of
@@ -21,7 +23,8 @@ fun(Path) ->
                 || {nodes, Types} <- Status, {_, Nodes} <- Types, Node <- Nodes]})
     end,
 
-    %% Each process takes one caller, so a slow answer delays no other. If one fails to accept, the next tries later.
+    %% Each process serves one caller and starts the next, so a slow answer delays no other. If accepting fails, the
+    %% next process tries a second later.
     Serve = fun Serve(Listener) ->
         Accepted = gen_tcp:accept(Listener),
         element(1, Accepted) =:= ok orelse timer:sleep(1000),
@@ -31,6 +34,7 @@ fun(Path) ->
         timer:cancel(Timer)
     end,
     Caller = self(),
+    %% A process of its own keeps the socket open after this call has returned.
     {Owner, Monitor} = spawn_monitor(fun() ->
         group_leader(whereis(init), self()),
         _ = file:delete(Path),
@@ -39,5 +43,5 @@ fun(Path) ->
         Caller ! {self(), listening},
         timer:sleep(infinity)
     end),
-    receive {Owner, listening} -> null; {'DOWN', Monitor, _, _, Why} -> error(Why) end
+    receive {Owner, listening} -> null; {'DOWN', Monitor, _, _, Reason} -> error(Reason) end
 end.

@@ -1,4 +1,5 @@
-%% Lists the nodes that say that they have no link to the named one. It asks nobody while this node has a link.
+%% Returns the nodes, including this one, that report having no link to the node Name. If this node has a link to it,
+%% nobody is asked and the result is empty.
 fun(Name) ->
     Node = binary_to_atom(Name, utf8),
     Asked = [Other || not lists:member(Node, nodes()), Other <- [node() | nodes()]],

@@ -1,5 +1,6 @@
-%% Starts these parts of this broker, each given as [Kind, VHost, Name]. The next inspection shows the result.
-%% Each starts in a process of its own, because loading its data may take longer than any deadline.
+%% Starts these stopped parts of this broker, each given as [Kind, VHost, Name] (see down_parts.erl). It does not wait;
+%% the next inspection shows the result.
+%% Each part starts in a process of its own, because loading its data may take longer than any deadline.
 fun(Parts) ->
     ready = rabbit_boot_state:get(),
     false = rabbit_maintenance:is_being_drained_local_read(node()),
@@ -7,8 +8,9 @@ fun(Parts) ->
     CrashCountsSeconds = 3600,
     FilesOfAReplica = 8,
 
-    %% Ra does not pass on why a start failed. So a crash is held against a replica only if the rest of Ra could work.
-    %% The supervisor's probe would not do: it needs no free space, and none of the broker's file descriptors.
+    %% Tells whether a sound replica could work here: files can be written, Ra's writers run, and processes are left. Ra
+    %% does not pass on why a start failed, so a crash is held against a replica only then. The supervisor's disk probe
+    %% would not do: it needs neither free space nor any of the broker's file descriptors.
     CouldWork = fun() ->
         Probes = [filename:join(rabbit:data_dir(), lists:concat(["rmqcluster-probe", erlang:unique_integer()]))
             || _ <- lists:seq(1, FilesOfAReplica)],
@@ -17,19 +19,21 @@ fun(Parts) ->
         Written =:= [ok] andalso is_pid(whereis(ra_log_wal)) andalso is_pid(whereis(ra_log_segment_writer))
             andalso erlang:system_info(process_count) < 0.9 * erlang:system_info(process_limit)
     end,
-    Crashes = fun(Ra) ->
-        Monitor = monitor(process, Ra),
+    %% Tells whether the replica crashes within WatchMs.
+    Crashes = fun(RaName) ->
+        Monitor = monitor(process, RaName),
         receive
             {'DOWN', Monitor, _, _, {shutdown, _}} -> false;
             {'DOWN', Monitor, _, _, Reason} -> not lists:member(Reason, [normal, shutdown])
         after WatchMs -> false
         end
     end,
-    %% Counters outlive their replica. RabbitMQ 3.10 has none of these.
+    %% Returns one of a replica's counters, which remain after it has stopped. RabbitMQ 3.10 has none of these.
     Counter = fun(Server, Name, IfUnknown) ->
         case catch ra:key_metrics(Server) of #{Name := Value} -> Value; _ -> IfUnknown end
     end,
-    %% With an empty `config` it cannot be started, and the check before the next boot finds the member damaged.
+    %% Stops a replica for good. With an empty `config` file it cannot be started, and the check before the next boot
+    %% finds the member damaged.
     Disable = fun(Server, UId) ->
         ok = ra:stop_server(quorum_queues, Server),
         Directory = ra_env:server_data_dir(quorum_queues, UId),
@@ -37,30 +41,32 @@ fun(Parts) ->
         _ = file:copy(Config, filename:join(Directory, "config.log-was-shortened")),
         file:write_file(Config, <<>>, [raw, sync])
     end,
-    StartReplica = fun({Ra, _} = Server) ->
-        UId = ra_directory:uid_of(quorum_queues, Ra),
-        Crash = {rmqcluster_crashed_until, Ra, UId},
-        persistent_term:erase(Crash),
+    %% Restarts a replica, and records a crash for down_parts.erl. One that comes back without entries that it had
+    %% committed is disabled, and counts as crashed too.
+    StartReplica = fun({RaName, _} = Server) ->
+        UId = ra_directory:uid_of(quorum_queues, RaName),
+        CrashKey = {rmqcluster_crashed_until, RaName, UId},
+        persistent_term:erase(CrashKey),
         Committed = min(Counter(Server, last_written_index, 0), Counter(Server, last_applied, 0)),
         HasCrashed = case ra:restart_server(quorum_queues, Server) of
             ok ->
-                Pid = whereis(Ra),
+                Pid = whereis(RaName),
                 IsShorter = Counter(Server, last_index, Committed) < Committed,
-                %% Another crash resets the counters too.
+                %% Another crash resets the counters too, so a shorter log counts only if the replica still runs.
                 case IsShorter andalso is_pid(Pid) andalso is_process_alive(Pid) of
                     true -> Disable(Server, UId), true;
-                    false -> Crashes(Ra)
+                    false -> Crashes(RaName)
                 end;
-            {error, {already_started, _}} -> Crashes(Ra);
+            {error, {already_started, _}} -> Crashes(RaName);
             {error, Error} ->
                 not lists:member(Error, [system_not_started, eacces, eio, emfile, enfile, enomem, enospc, edquot])
         end,
-        %% RabbitMQ 3.10 lacks that function, and could not rebuild the replica either.
+        %% RabbitMQ 3.10 lacks `rabbit:data_dir/0`, and could not rebuild the replica either.
         HasCrashed andalso erlang:function_exported(rabbit, data_dir, 0) andalso CouldWork()
-            andalso persistent_term:put(Crash, erlang:monotonic_time(second) + CrashCountsSeconds)
+            andalso persistent_term:put(CrashKey, erlang:monotonic_time(second) + CrashCountsSeconds)
     end,
 
-    %% These skip what is not federated, and what has its links on another member.
+    %% Starts federation links. RabbitMQ skips what is not federated, and what has its links on another member.
     StartLinks = fun
         (x_links) -> [catch rabbit_federation_exchange:create(none, Exchange) || Exchange <- rabbit_exchange:list()];
         (q_links) -> [catch rabbit_federation_queue:startup(Queue) || Queue <- rabbit_amqqueue:list()]
@@ -75,7 +81,7 @@ fun(Parts) ->
                    {Id, undefined, _, [tcp_listener_sup]} <- supervisor:which_children(Sup),
                    lists:suffix(":" ++ binary_to_list(Port), atom_to_list(Id))];
         ([<<"shovels">>, _, _]) ->
-            %% It starts those that no other member runs.
+            %% This supervisor starts the shovels that no other member runs.
             supervisor:restart_child(rabbit_shovel_sup, rabbit_shovel_dyn_worker_sup_sup);
         ([<<"federation">>, _, _]) ->
             Started = [Id || Sup <- [rabbit_federation_sup, rabbit_exchange_federation_sup, rabbit_queue_federation_sup],

@@ -1,5 +1,7 @@
-%% Lists the temporary queues of these absent members, as [Node, Count, Queues, Exchanges].
-%% The last two are the labels of the first few queues, and of the first few exchanges that route to any of them.
+%% Lists the temporary (exclusive or transient) classic queues that the Absent members have left behind. Returns [Node,
+%% Count, Queues, Exchanges] for each member that has any.
+%% Queues has the labels of the first three, and Exchanges those of the first three exchanges that route to such a
+%% queue.
 fun(Absent) ->
     IsTemporary = fun(Queue) -> is_pid(amqqueue:get_exclusive_owner(Queue)) orelse not amqqueue:is_durable(Queue) end,
     Homes = [{node(Pid), amqqueue:get_name(Queue)} || Absent =/= [], Queue <- rabbit_amqqueue:list(),
@@ -8,6 +10,7 @@ fun(Absent) ->
     Labels = fun(Resources) ->
         [<<VHost/binary, " ", Name/binary>> || {resource, VHost, _, Name} <- lists:sublist(lists:usort(Resources), 3)]
     end,
+    %% Returns the exchanges that these queues are bound to, except the default exchange.
     Sources = fun(Names) ->
         [Source || Name <- lists:sublist(Names, 1000),
             {binding, {_, _, _, <<_, _/binary>>} = Source, _, _, _} <- rabbit_binding:list_for_destination(Name)]

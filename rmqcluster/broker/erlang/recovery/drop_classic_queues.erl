@@ -1,9 +1,9 @@
-%% Deletes the records of the classic queues of lost members.
-%% Forgetting a member deletes its classic queues; one that Khepri dropped at the boot was never forgotten.
+%% Deletes the records of the classic queues of lost members, for `recover`.
+%% Forgetting a member normally does that. But a member that Khepri dropped during the boot was never forgotten.
 fun(LostNames) ->
-    Lost = [binary_to_atom(Text, utf8) || Text <- LostNames],
-    _ = [catch rabbit_amqqueue:internal_delete(Q, <<"rmqcluster">>) || Q <- rabbit_amqqueue:list(),
-        amqqueue:get_type(Q) =:= rabbit_classic_queue, is_pid(amqqueue:get_pid(Q)),
-        lists:member(node(amqqueue:get_pid(Q)), Lost)],
+    Lost = [binary_to_atom(NodeName, utf8) || NodeName <- LostNames],
+    _ = [catch rabbit_amqqueue:internal_delete(Queue, <<"rmqcluster">>) || Queue <- rabbit_amqqueue:list(),
+        amqqueue:get_type(Queue) =:= rabbit_classic_queue, is_pid(amqqueue:get_pid(Queue)),
+        lists:member(node(amqqueue:get_pid(Queue)), Lost)],
     null
 end.

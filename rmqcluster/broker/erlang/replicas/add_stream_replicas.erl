@@ -1,7 +1,8 @@
-%% Gives these streams a replica on a node.
+%% Gives each of these streams a replica on a node. Failures are ignored; the next inspection shows the result.
 fun(NodeName, VHost, Names) ->
     Node = binary_to_existing_atom(NodeName, utf8),
-    %% Its consumers need a server of the coordinator there, which the coordinator's leader adds only every 30 s.
+    %% Consumers on that node need a server of the stream coordinator there. The coordinator's leader looks for missing
+    %% ones only every 30 s, so prompt it.
     _ = [catch ra:cast_aux_command({rabbit_stream_coordinator, Member}, maybe_resize_coordinator_cluster)
         || Member <- [node() | nodes()]],
     _ = [catch rabbit_stream_queue:add_replica(VHost, Name, Node) || Name <- Names],

@@ -1,105 +1,135 @@
-%% All queues with their replicas, leaders and messages. broker/replicas/inspection.py explains how they are measured.
-%% RoundSource calls inspect_node.erl.
+%% Inspects the cluster: returns all queues with their replicas, leaders and messages, and what else a `QueueReport`
+%% holds. broker/replicas/inspection.py explains the method, and parses the result.
+%%
+%% Every running node is asked in two rounds, with RoundSource, the text of a call of inspect_node.erl. The other
+%% arguments are:
+%% - OnNodes: on_nodes.erl.
+%% - ReadParts and ReadPlugins: they run parts/down_parts.erl and khepri/plugin_tables.erl on the given nodes.
+%% - ReadProvisioned and ReadStranded: definitions/provisioned.erl and parts/stranded_queues.erl.
+%% - The names of three global parameters: the list of queues that are classic on purpose, and a migration's journal and
+%%   report.
 fun(OnNodes, RoundSource, ReadParts, ReadPlugins, ReadProvisioned, ReadStranded,
     OnPurposeParameter, MigrationParameter, ReportParameter) ->
-    _ = [code:ensure_loaded(M) || M <- [rabbit_nodes, rabbit_amqqueue, rabbit_policy]],
-    Either = fun(New, Old) -> case erlang:function_exported(rabbit_nodes, New, 0) of
+    _ = [code:ensure_loaded(Module) || Module <- [rabbit_nodes, rabbit_amqqueue, rabbit_policy]],
+    %% Calls a function of rabbit_nodes by its new name, or by its old one on a release that lacks the new.
+    ListNodes = fun(New, Old) -> case erlang:function_exported(rabbit_nodes, New, 0) of
         true -> rabbit_nodes:New(); false -> rabbit_nodes:Old() end end,
 
+    %% Runs one round, and returns the answers of the nodes that gave one.
     Ask = fun(Nodes, Probe, Leading) ->
-        [{Node, Replicas, Streams, Held, Room}
-            || {Node, {Replicas, Streams, Held, Room}} <- OnNodes(Nodes, RoundSource, [Leading, Probe], 10000)] end,
+        [{Node, Replicas, Streams, Counts, Room}
+            || {Node, {Replicas, Streams, Counts, Room}} <- OnNodes(Nodes, RoundSource, [Leading, Probe], 10000)] end,
 
     %% A follower has caught up if in the second round it has what its leader had in the first.
-    First = Ask(Either(list_running, all_running), false, #{}),
+    FirstRound = Ask(ListNodes(list_running, all_running), false, #{}),
 
-    Leaders = lists:foldl(fun({Name, Term, Node, Index}, Known) ->
-        case Known of
-            #{Name := {Other, _, _}} when Other >= Term -> Known;
-            _ -> Known#{Name => {Term, Node, Index}} end end, #{},
-        [{Name, Term, Node, Index} || {Node, Rows, _, _, _} <- First, {Name, leader, _, Term, Index, _} <- Rows]),
+    %% Each Raft group's leader, as {Term, Node, Index}. If several claim to lead, the highest term wins.
+    Leaders = lists:foldl(fun({Name, Term, Node, Index}, ByKey) ->
+        case ByKey of
+            #{Name := {OtherTerm, _, _}} when OtherTerm >= Term -> ByKey;
+            _ -> ByKey#{Name => {Term, Node, Index}} end end, #{},
+        [{Name, Term, Node, Index} || {Node, Rows, _, _, _} <- FirstRound, {Name, leader, _, Term, Index, _} <- Rows]),
 
-    Second = Ask([Node || {Node, _, _, _, _} <- First], true, Leaders),
-    Held = maps:from_list([{{Node, Name}, Row} || {Node, _, _, Rows, _} <- Second, {Name, Row} <- Rows]),
-    Replicas = maps:from_list([{{Name, Node}, {Voter, Index}} || {Node, Rows, _, _, _} <- Second,
+    SecondRound = Ask([Node || {Node, _, _, _, _} <- FirstRound], true, Leaders),
+    %% The message counts by {Node, QueueName}, and each quorum replica's {IsVoter, Index} by {Group, Node}.
+    Counts = maps:from_list([{{Node, Name}, Row} || {Node, _, _, Rows, _} <- SecondRound, {Name, Row} <- Rows]),
+    Replicas = maps:from_list([{{Name, Node}, {Voter, Index}} || {Node, Rows, _, _, _} <- SecondRound,
         {Name, _, Voter, _, Index, _} <- Rows]),
-    Writing = lists:sort([{Name, Epoch, Node, Index, End} || {Node, _, Rows, _, _} <- First,
+    %% The same for streams: the writer of the latest epoch leads, and a process of an earlier epoch is no replica.
+    Writing = lists:sort([{Name, Epoch, Node, Index, End} || {Node, _, Rows, _, _} <- FirstRound,
         {osiris_writer, Name, Epoch, Index, End} <- Rows]),
     Writers = maps:from_list([{Name, {Epoch, Node, Index}} || {Name, Epoch, Node, Index, _} <- Writing]),
-    Copies = maps:from_list([{{Name, Node}, {Epoch > 0, Index}} || {Node, _, Rows, _, _} <- Second,
+    StreamReplicas = maps:from_list([{{Name, Node}, {Epoch > 0, Index}} || {Node, _, Rows, _, _} <- SecondRound,
         {_, Name, Epoch, Index, _} <- Rows, Epoch =:= 0 orelse Epoch >= element(1, maps:get(Name, Writers, {0}))]),
+    %% The position that the replicas of each queue or stream have to reach.
     Goals = maps:from_list([{Name, Index} || {Name, {_, _, Index}} <- maps:to_list(Leaders)]
         ++ [{Name, End} || {Name, _, _, _, End} <- Writing]),
 
-    Lagging = lists:foldl(fun({Name, Node, At, Live}, Known) ->
+    %% The replicas that do not respond or have not reached their goal, each as [Node, Position, IsLive].
+    Lagging = lists:foldl(fun({Name, Node, At, Live}, ByKey) ->
         case Live =:= false orelse (Live =:= true andalso At < maps:get(Name, Goals, At)) of
-            true -> Known#{Name => [[Node, At, Live] | maps:get(Name, Known, [])]};
-            false -> Known end end, #{},
-        [{Name, Node, At, Live} || {Node, Rows, _, _, _} <- Second, {Name, _, _, _, At, Live} <- Rows]
-        ++ [{Name, Node, End, true} || {Node, _, Rows, _, _} <- Second, {_, Name, Epoch, _, End} <- Rows, Epoch > 0]),
+            true -> ByKey#{Name => [[Node, At, Live] | maps:get(Name, ByKey, [])]};
+            false -> ByKey end end, #{},
+        [{Name, Node, At, Live} || {Node, Rows, _, _, _} <- SecondRound, {Name, _, _, _, At, Live} <- Rows]
+        ++ [{Name, Node, End, true}
+            || {Node, _, Rows, _, _} <- SecondRound, {_, Name, Epoch, _, End} <- Rows, Epoch > 0]),
 
-    StreamId = fun(Q) -> case amqqueue:get_type_state(Q) of #{name := Id} -> iolist_to_binary(Id); _ -> none end end,
-    Behind = fun(Q) -> maps:get(case amqqueue:get_pid(Q) of {Ra, _} -> Ra; _ -> StreamId(Q) end, Lagging, []) end,
+    StreamId = fun(Queue) -> case amqqueue:get_type_state(Queue) of
+        #{name := Id} -> iolist_to_binary(Id); _ -> none end end,
+    Behind = fun(Queue) ->
+        maps:get(case amqqueue:get_pid(Queue) of {RaName, _} -> RaName; _ -> StreamId(Queue) end, Lagging, []) end,
     Queues = lists:append([rabbit_amqqueue:list(VHost) ++ rabbit_amqqueue:list_down(VHost)
         || VHost <- rabbit_vhost:list_names()]),
-    Members = Either(list_members, all),
-    Running = Either(list_running, all_running),
-    Nodes = fun(Q) -> case maps:get(nodes, amqqueue:get_type_state(Q), []) of
+    Members = ListNodes(list_members, all),
+    Running = ListNodes(list_running, all_running),
+    Nodes = fun(Queue) -> case maps:get(nodes, amqqueue:get_type_state(Queue), []) of
         Map when is_map(Map) -> maps:keys(Map); List -> List end end,
-    Argument = fun(Q, Key) -> case rabbit_misc:table_lookup(amqqueue:get_arguments(Q), Key) of
+    %% These two return an integer from a queue's arguments or from its policy, or null.
+    Argument = fun(Queue, Key) -> case rabbit_misc:table_lookup(amqqueue:get_arguments(Queue), Key) of
         {_, Value} when is_integer(Value) -> Value; _ -> null end end,
-    Policy = fun(Q, Key) -> case rabbit_policy:get(Key, Q) of
+    Policy = fun(Queue, Key) -> case rabbit_policy:get(Key, Queue) of
         Value when is_integer(Value) -> Value; _ -> null end end,
-    FirstOf = fun(Given, Else) -> case Given of null -> Else; _ -> Given end end,
+    FirstOf = fun(Preferred, Fallback) -> case Preferred of null -> Fallback; _ -> Preferred end end,
 
-    Text = fun(Q, Key) -> case rabbit_misc:table_lookup(amqqueue:get_arguments(Q), <<"x-", Key/binary>>) of
-        {longstr, Value} -> Value;
-        _ -> case rabbit_policy:get(Key, Q) of Value when is_binary(Value) -> Value; _ -> null end end end,
+    %% Returns a text from a queue's argument, or else from its policy, or null.
+    TextSetting = fun(Queue, Key) ->
+        case rabbit_misc:table_lookup(amqqueue:get_arguments(Queue), <<"x-", Key/binary>>) of
+            {longstr, Value} -> Value;
+            _ -> case rabbit_policy:get(Key, Queue) of Value when is_binary(Value) -> Value; _ -> null end end end,
 
-    %% Which queues collect dead letters, and are no part of a delay or a retry loop.
-    Delays = fun(Q) -> Text(Q, <<"dead-letter-exchange">>) =/= null
-        andalso FirstOf(Argument(Q, <<"x-message-ttl">>), Policy(Q, <<"message-ttl">>)) =/= null end,
+    %% Find the queues that collect dead letters, and are no part of a delay or a retry loop. A queue with a message TTL
+    %% and a dead-letter exchange is taken for a delay queue.
+    IsDelayQueue = fun(Queue) -> TextSetting(Queue, <<"dead-letter-exchange">>) =/= null
+        andalso FirstOf(Argument(Queue, <<"x-message-ttl">>), Policy(Queue, <<"message-ttl">>)) =/= null end,
 
-    Bound = fun(Exchange) ->
-        case catch rabbit_binding:list_for_source(Exchange) of B when is_list(B) -> B; _ -> [] end end,
+    BindingsOf = fun(Exchange) ->
+        case catch rabbit_binding:list_for_source(Exchange) of
+            Bindings when is_list(Bindings) -> Bindings; _ -> [] end end,
 
+    %% Returns the destinations of these queues' dead letters.
     FedBy = fun(Senders) ->
-        DeadLetter = lists:usort([{element(2, amqqueue:get_name(Q)), Text(Q, <<"dead-letter-exchange">>),
-            Text(Q, <<"dead-letter-routing-key">>)} || Q <- Senders]),
+        DeadLetter = lists:usort([{element(2, amqqueue:get_name(Queue)), TextSetting(Queue, <<"dead-letter-exchange">>),
+            TextSetting(Queue, <<"dead-letter-routing-key">>)} || Queue <- Senders]),
         Exchanges = lists:usort([{VHost, Exchange} || {VHost, Exchange, _} <- DeadLetter]),
         [element(4, Binding) || {VHost, Exchange} <- Exchanges, Exchange =/= null, Exchange =/= <<>>,
-            Binding <- Bound(rabbit_misc:r(VHost, exchange, Exchange))]
+            Binding <- BindingsOf(rabbit_misc:r(VHost, exchange, Exchange))]
         ++ [rabbit_misc:r(VHost, queue, Key) || {VHost, <<>>, Key} <- DeadLetter, Key =/= null] end,
 
-    {Delaying, Working} = lists:partition(Delays, Queues),
-    {Expired, Rejected} = {FedBy(Delaying), FedBy(Working)},
-    IsGrave = fun(Q, Name) -> lists:member(Name, Rejected) andalso not Delays(Q)
-        orelse lists:member(Name, Expired) andalso Text(Q, <<"dead-letter-exchange">>) =:= null end,
+    {Delaying, Working} = lists:partition(IsDelayQueue, Queues),
+    {ReceiveExpired, ReceiveRejected} = {FedBy(Delaying), FedBy(Working)},
+    CollectsDeadLetters = fun(Queue, Name) -> lists:member(Name, ReceiveRejected) andalso not IsDelayQueue(Queue)
+        orelse lists:member(Name, ReceiveExpired) andalso TextSetting(Queue, <<"dead-letter-exchange">>) =:= null end,
 
-    Limit = fun(Q) -> case Text(Q, <<"overflow">>) of
-        <<"reject-publish", _/binary>> -> lists:min([Argument(Q, <<"x-max-length">>), Policy(Q, <<"max-length">>)]);
+    %% Returns a queue's length limit if its overflow setting refuses publishers, and otherwise null.
+    Limit = fun(Queue) -> case TextSetting(Queue, <<"overflow">>) of
+        <<"reject-publish", _/binary>> ->
+            lists:min([Argument(Queue, <<"x-max-length">>), Policy(Queue, <<"max-length">>)]);
         _ -> null end end,
 
-    Messages = fun(Q, Node) ->
-        Name = amqqueue:get_name(Q),
-        {Ready, _, Bytes} = maps:get({Node, Name}, Held, {0, 0, 0}),
-        [Ready, Bytes, Limit(Q), IsGrave(Q, Name)] end,
+    Messages = fun(Queue, Node) ->
+        Name = amqqueue:get_name(Queue),
+        {Ready, _, Bytes} = maps:get({Node, Name}, Counts, {0, 0, 0}),
+        [Ready, Bytes, Limit(Queue), CollectsDeadLetters(Queue, Name)] end,
 
-    IsMirrored = fun(Q) -> case catch amqqueue:get_sync_slave_pids(Q) of
+    %% Tells whether a classic queue has a synchronised mirror on a running node.
+    IsMirrored = fun(Queue) -> case catch amqqueue:get_sync_slave_pids(Queue) of
         Mirrors when is_list(Mirrors) -> lists:any(fun(Mirror) -> lists:member(node(Mirror), Running) end, Mirrors);
         _ -> false end end,
 
-    %% With only some nodes' answers, one queue could pass for two.
-    Directories = erpc:multicall([Node || {Node, _, _, _, _} <- Second], ra_directory, list_registered,
+    %% The ids of a queue's replicas tell it from an earlier queue of the same name. They are used only if all nodes
+    %% answer, since otherwise one queue could pass for two.
+    Directories = erpc:multicall([Node || {Node, _, _, _, _} <- SecondRound], ra_directory, list_registered,
         [quorum_queues], 2000),
     Registered = try [maps:from_list(element(2, {ok, _} = Reply)) || Reply <- Directories] catch _:_ -> [] end,
-    Ids = fun(Q) -> case {amqqueue:get_pid(Q), amqqueue:get_type_state(Q)} of
-        {{Ra, _}, _} -> [erlang:phash2(UId) || #{Ra := UId} <- Registered];
+    Ids = fun(Queue) -> case {amqqueue:get_pid(Queue), amqqueue:get_type_state(Queue)} of
+        {{RaName, _}, _} -> [erlang:phash2(UId) || #{RaName := UId} <- Registered];
         {_, #{name := Id}} -> [erlang:phash2(Id)];
         _ -> [] end end,
 
-    ByName = fun(Q, Node) -> #{unacknowledged => element(2, maps:get({Node, amqqueue:get_name(Q)}, Held, {0, 0, 0})),
-        auto_delete => amqqueue:is_auto_delete(Q), mirrored => IsMirrored(Q), ids => Ids(Q)} end,
+    %% Returns a map of further fields, which is appended to the queue's row.
+    NamedFields = fun(Queue, Node) ->
+        #{unacknowledged => element(2, maps:get({Node, amqqueue:get_name(Queue)}, Counts, {0, 0, 0})),
+          auto_delete => amqqueue:is_auto_delete(Queue), mirrored => IsMirrored(Queue), ids => Ids(Queue)} end,
 
     OnPurpose = maps:from_list([{VHost, [Name || Name <- Names, is_binary(Name)]}
         || Mark <- [rabbit_runtime_parameters:value_global(OnPurposeParameter)], is_list(Mark),
@@ -107,56 +137,67 @@ fun(OnNodes, RoundSource, ReadParts, ReadPlugins, ReadProvisioned, ReadStranded,
 
     Reconciles = application:get_env(rabbit, quorum_membership_reconciliation_enabled, false) =:= true,
 
-    %% [Leader, the members, those that are online, those that have caught up]
-    Facts = fun(Leading, Known, Name, Listed) ->
+    %% Returns [Leader, Members, Online, CaughtUp] for a quorum queue or a stream.
+    ReplicaFacts = fun(Leading, ByKey, Name, Listed) ->
         {Leader, Reached} = case Leading of #{Name := {_, Node, Index}} -> {Node, Index}; _ -> {null, none} end,
-        Online = [{N, maps:get({Name, N}, Known)} || N <- Listed, maps:is_key({Name, N}, Known)],
-        [Leader, Listed, [N || {N, _} <- Online],
-         [N || {N, {Voter, At}} <- Online, Voter, Reached =/= none, At >= Reached]] end,
+        Online = [{Member, maps:get({Name, Member}, ByKey)} || Member <- Listed, maps:is_key({Name, Member}, ByKey)],
+        [Leader, Listed, [Member || {Member, _} <- Online],
+         [Member || {Member, {Voter, At}} <- Online, Voter, Reached =/= none, At >= Reached]] end,
 
-    Row = fun(Q) ->
-        {resource, VHost, queue, Name} = amqqueue:get_name(Q),
-        Durable = amqqueue:is_durable(Q),
-        case amqqueue:get_type(Q) of
+    %% Returns a list with the queue's row, or [] for an unknown type. A row is [VHost, Name, Type, Durable, Leader,
+    %% Members, Online, CaughtUp, Target, IsReconciled]. Target is the number of replicas that the queue asks for, or
+    %% null. IsReconciled means that RabbitMQ itself maintains that number.
+    Row = fun(Queue) ->
+        {resource, VHost, queue, Name} = amqqueue:get_name(Queue),
+        Durable = amqqueue:is_durable(Queue),
+        case amqqueue:get_type(Queue) of
             rabbit_quorum_queue ->
-                Own = FirstOf(Argument(Q, <<"x-quorum-target-group-size">>), Policy(Q, <<"target-group-size">>)),
-                Initial = Argument(Q, <<"x-quorum-initial-group-size">>),
-                [[VHost, Name, quorum, Durable] ++ Facts(Leaders, Replicas, element(1, amqqueue:get_pid(Q)), Nodes(Q))
-                    ++ case Reconciles andalso Own =/= null of
-                        true -> [max(FirstOf(Initial, Own), Own), true]; false -> [FirstOf(Initial, Own), false] end];
+                OwnTarget = FirstOf(Argument(Queue, <<"x-quorum-target-group-size">>),
+                    Policy(Queue, <<"target-group-size">>)),
+                Initial = Argument(Queue, <<"x-quorum-initial-group-size">>),
+                [[VHost, Name, quorum, Durable]
+                    ++ ReplicaFacts(Leaders, Replicas, element(1, amqqueue:get_pid(Queue)), Nodes(Queue))
+                    ++ case Reconciles andalso OwnTarget =/= null of
+                        true -> [max(FirstOf(Initial, OwnTarget), OwnTarget), true];
+                        false -> [FirstOf(Initial, OwnTarget), false] end];
             rabbit_stream_queue ->
-                Initial = FirstOf(Policy(Q, <<"initial-cluster-size">>), Argument(Q, <<"x-initial-cluster-size">>)),
-                [[VHost, Name, stream, Durable] ++ Facts(Writers, Copies, StreamId(Q), Nodes(Q))
+                Initial = FirstOf(Policy(Queue, <<"initial-cluster-size">>),
+                    Argument(Queue, <<"x-initial-cluster-size">>)),
+                [[VHost, Name, stream, Durable] ++ ReplicaFacts(Writers, StreamReplicas, StreamId(Queue), Nodes(Queue))
                     ++ [Initial, false]];
             rabbit_classic_queue ->
-                At = case amqqueue:get_pid(Q) of Pid when is_pid(Pid) -> node(Pid); _ -> null end,
+                At = case amqqueue:get_pid(Queue) of Pid when is_pid(Pid) -> node(Pid); _ -> null end,
                 [[VHost, Name, classic, Durable, At, [], [], [], null, false]];
             _ -> [] end end,
 
     Provisioned = ReadProvisioned(),
 
+    %% A running migration as [Source, VHosts, MessagesForwarded, Troubles, SecondsSinceLastNews], or null. Any
+    %% policymaker can write these parameters, so the expressions also check their types.
     Migration = try
         Get = fun proplists:get_value/2,
         [_ | _] = Journal = rabbit_runtime_parameters:value_global(MigrationParameter),
-        Report = lists:append([R || [_ | _] = R <- [rabbit_runtime_parameters:value_global(ReportParameter)],
-            Get(<<"user">>, R) =:= Get(<<"user">>, Journal)]),
-        [<<(Get(<<"source">>, Journal))/binary>>, [<<V/binary>> || V <- Get(<<"names">>, Journal)],
+        Report = lists:append([Stored || [_ | _] = Stored <- [rabbit_runtime_parameters:value_global(ReportParameter)],
+            Get(<<"user">>, Stored) =:= Get(<<"user">>, Journal)]),
+        [<<(Get(<<"source">>, Journal))/binary>>, [<<SourceVHost/binary>> || SourceVHost <- Get(<<"names">>, Journal)],
          proplists:get_value(<<"total">>, Report, 0) + 0,
-         [<<T/binary>> || T <- proplists:get_value(<<"troubles">>, Report, [])],
+         [<<Trouble/binary>> || Trouble <- proplists:get_value(<<"troubles">>, Report, [])],
          os:system_time(second) - max(Get(<<"at">>, Journal), proplists:get_value(<<"at">>, Report, 0))]
         catch _:_ -> null end,
 
     #{members => Members, running => Running, provisioned => Provisioned,
-        drained => [N || N <- Running, rabbit_maintenance:is_being_drained_local_read(N)],
+        drained => [Member || Member <- Running, rabbit_maintenance:is_being_drained_local_read(Member)],
         backup_at => case catch proplists:get_value(<<"at">>,
             rabbit_runtime_parameters:value_global(rmqcluster_backup)) of
             BackupAt when is_integer(BackupAt), BackupAt >= 0, BackupAt < 1.0e11 -> BackupAt; _ -> null end,
-        on_purpose => OnPurpose, migration => Migration, plugins => ReadPlugins([Node || {Node, _, _, _, _} <- Second]),
-        parts => ReadParts([Node || {Node, _, _, _, _} <- Second],
-            lists:usort([{amqqueue:get_pid(Q), amqqueue:get_name(Q),
-            Nodes(Q)} || Q <- Queues, amqqueue:get_type(Q) =:= rabbit_quorum_queue])),
+        on_purpose => OnPurpose, migration => Migration,
+        plugins => ReadPlugins([Node || {Node, _, _, _, _} <- SecondRound]),
+        parts => ReadParts([Node || {Node, _, _, _, _} <- SecondRound],
+            lists:usort([{amqqueue:get_pid(Queue), amqqueue:get_name(Queue),
+            Nodes(Queue)} || Queue <- Queues, amqqueue:get_type(Queue) =:= rabbit_quorum_queue])),
         stranded => ReadStranded(Members -- Running),
-        room => [[Node | One] || {Node, _, _, _, Room} <- Second, One <- Room],
-        queues => [Found ++ Messages(Q, lists:nth(5, Found)) ++ [Behind(Q), ByName(Q, lists:nth(5, Found))]
-            || Q <- Queues, amqqueue:get_exclusive_owner(Q) =:= none, Found <- Row(Q)]}
+        room => [[Node | Gauge] || {Node, _, _, _, Room} <- SecondRound, Gauge <- Room],
+        queues => [Fields ++ Messages(Queue, lists:nth(5, Fields))
+            ++ [Behind(Queue), NamedFields(Queue, lists:nth(5, Fields))]
+            || Queue <- Queues, amqqueue:get_exclusive_owner(Queue) =:= none, Fields <- Row(Queue)]}
 end.

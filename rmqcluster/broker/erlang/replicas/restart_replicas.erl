@@ -1,9 +1,10 @@
 %% Starts this broker's stopped replicas of quorum queues.
 fun() ->
-    Nodes = fun(Q) -> case maps:get(nodes, amqqueue:get_type_state(Q), []) of
+    %% Returns the nodes of a queue's replicas, which RabbitMQ keeps as a list or as a map.
+    NodesOf = fun(Queue) -> case maps:get(nodes, amqqueue:get_type_state(Queue), []) of
         Map when is_map(Map) -> maps:keys(Map); List -> List end end,
-    _ = [catch rabbit_quorum_queue:restart_server({Ra, node()}) || Q <- rabbit_amqqueue:list(),
-        amqqueue:get_type(Q) =:= rabbit_quorum_queue, lists:member(node(), Nodes(Q)),
-        {Ra, _} <- [amqqueue:get_pid(Q)], whereis(Ra) =:= undefined],
+    _ = [catch rabbit_quorum_queue:restart_server({RaName, node()}) || Queue <- rabbit_amqqueue:list(),
+        amqqueue:get_type(Queue) =:= rabbit_quorum_queue, lists:member(node(), NodesOf(Queue)),
+        {RaName, _} <- [amqqueue:get_pid(Queue)], whereis(RaName) =:= undefined],
     null
 end.

@@ -1,12 +1,13 @@
-%% Lists the writers and replicas that run on this node, as {Role, StreamId, Epoch, Position, LastOffset}.
-%% The epoch is 0 while a process loads its log. A writer's position is what it has committed.
+%% Lists the writers and replicas of streams that run on this node, each as {Role, StreamId, Epoch, Position,
+%% LastOffset}. A writer's position is what it has committed.
 %%
-%% A consumer finds its replica through this node's server of the stream coordinator. A node that has just joined runs
-%% replicas before it has one. Until that server knows a replica, the epoch is 0 too.
-%%
-%% A counter outlives a process that was killed or failed to start, so only the supervisor knows what runs.
-%% It is silent while it stops a process, and on RabbitMQ 3.10 while it starts one. Then each counter gets the epoch 0,
-%% so that its replica counts neither as down nor as caught up.
+%% An epoch of 0 means that the process counts neither as down nor as caught up. It is reported in three cases:
+%% - The process is loading its log.
+%% - This node's server of the stream coordinator, through which consumers find a replica, does not know it yet. A node
+%%   that has just joined runs replicas before it has such a server.
+%% - The Erlang supervisor of the processes does not answer, as while it stops one or, on RabbitMQ 3.10, starts one.
+%%   Every process that has a counter is then listed. Otherwise only that supervisor says what runs, because a counter
+%%   outlives a process that was killed or failed to start.
 fun() ->
     Overview = try osiris_counters:overview() catch error:_ -> #{} end,
     Counters = maps:from_list([{{Role, iolist_to_binary(Id)}, Counter}
@@ -23,7 +24,7 @@ fun() ->
         %% RabbitMQ 3.10 counts no epochs.
         {Role, Id, maps:get(epoch, Counter, 1), Offset, LastOffset}
     end,
-    %% A coordinator that has let one question time out is not asked again.
+    %% Sets a replica's epoch to 0 unless the local coordinator knows it. After one timeout, that is not asked again.
     AsConsumersFindIt = fun
         ({osiris_replica, _, _, _, _} = Replica, silent) ->
             {setelement(3, Replica, 0), silent};

@@ -1,11 +1,14 @@
-%% Replaces this broker's replica of a stream. Returns #{kept => Directory} or #{error => Text}.
+%% Replaces this broker's replica of a stream with a new one. Returns #{kept => Directory}, where the old files are
+%% kept, or #{error => Text}.
 %%
-%% It is removed first, so that it never takes part in an election with an empty log. RabbitMQ then deletes its files,
-%% which live on as hard links. If this ends halfway, the next try or the growth of missing replicas completes it.
+%% The replica is removed first, so that it never takes part in an election with an empty log. RabbitMQ then deletes its
+%% files, which live on as hard links. If this stops halfway, the next try or the lease holder's adding of missing
+%% replicas completes it.
 fun(VHost, Name) ->
     Resource = rabbit_misc:r(VHost, queue, Name),
-    State = fun() -> {ok, Queue} = rabbit_amqqueue:lookup(Resource), amqqueue:get_type_state(Queue) end,
+    ReadState = fun() -> {ok, Queue} = rabbit_amqqueue:lookup(Resource), amqqueue:get_type_state(Queue) end,
     EndsAt = erlang:monotonic_time(second) + 60,
+    %% Waits until IsDone returns true. Fails with Failure at the deadline, which all waits share.
     Await = fun Again(IsDone, Failure) ->
         IsDone() orelse begin
             erlang:monotonic_time(second) < EndsAt orelse error(Failure),
@@ -13,6 +16,7 @@ fun(VHost, Name) ->
             Again(IsDone, Failure)
         end
     end,
+    %% Keeps a file as a hard link or, where that is impossible, as a copy.
     Keep = fun(From, To) ->
         case file:make_link(From, To) of
             ok -> ok;
@@ -23,7 +27,7 @@ fun(VHost, Name) ->
     try
         ready = rabbit_boot_state:get(),
         false = rabbit_maintenance:is_being_drained_local_read(node()),
-        #{name := Id} = State(),
+        #{name := Id} = ReadState(),
         Directory = osiris_log:directory(#{name => Id}),
         Kept = filename:join([filename:dirname(filename:dirname(Directory)), "kept-replicas",
             integer_to_binary(os:system_time(second)), Id]),
@@ -31,10 +35,11 @@ fun(VHost, Name) ->
         {ok, Files} = file:list_dir(Directory),
         lists:foreach(fun(File) -> Keep(filename:join(Directory, File), filename:join(Kept, File)) end, Files),
         ok = rabbit_stream_queue:delete_replica(VHost, Name, node()),
-        %% The coordinator may lose track of a replica that is still starting when the next election begins.
+        %% Wait until all other replicas run again: the coordinator may lose track of one that is still starting when
+        %% the next election begins.
         RunsWithoutMe = fun() ->
             {ok, Members} = rabbit_stream_coordinator:members(Id),
-            not lists:member(node(), maps:keys(Members) ++ maps:get(nodes, State()))
+            not lists:member(node(), maps:keys(Members) ++ maps:get(nodes, ReadState()))
                 andalso lists:all(fun({Pid, _}) -> is_pid(Pid) end, maps:values(Members))
         end,
         Await(RunsWithoutMe, replica_not_removed),
