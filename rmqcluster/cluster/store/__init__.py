@@ -1,1 +1,4 @@
-"""Redis, and nothing else: keys, records as JSON, atomic steps. The only package that imports redis."""
+"""The cluster's coordination state in Redis: its keys, its records as signed JSON, and the atomic actions on them.
+
+This is the only package that imports `redis`. Start with `redis_store.py`, which the rest of the project uses.
+"""

@@ -1,4 +1,8 @@
-"""What every store action needs: who acts, and conditions that several actions share."""
+"""Who carries out an action on Redis, and the checks and writes that several actions share.
+
+`s` is the reading of Redis that a function reads and changes, and `me` is the supervisor or command that acts. An
+*instance* is one run of such a process: a supervisor that restarts keeps its node name, but is a new instance.
+"""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -15,42 +19,50 @@ class Actor:
     node: str
     instance: str
     policy: Policy
-    draw: Callable[[int], str]  # so many random hexadecimal digits
+    draw: Callable[[int], str]  # returns this many random hexadecimal digits
 
 
 def name_belongs_to_another(s: Contents, me: Actor) -> bool:
+    """Tell whether another instance currently owns the actor's node name."""
     owner = s.owner(me.node)
     return owner is not None and owner.instance != me.instance
 
 
 def holds_lease(s: Contents, me: Actor, epoch: int | None = None) -> bool:
+    """Tell whether this very instance holds the lease. If `epoch` is given, the lease must also be of that epoch."""
     lease = s.lease
-    mine = lease is not None and (lease.node, lease.instance) == (me.node, me.instance)
-    return mine and (epoch is None or (lease is not None and lease.epoch == epoch))
+    is_holder = lease is not None and (lease.node, lease.instance) == (me.node, me.instance)
+    return is_holder and (epoch is None or (lease is not None and lease.epoch == epoch))
 
 
 def holds_claim(s: Contents, me: Actor) -> bool:
+    """Tell whether this very instance holds the claim to found the cluster."""
     claim = s.claim
     return claim is not None and (claim.node, claim.instance) == (me.node, me.instance)
 
 
 def next_epoch(s: Contents, me: Actor, floor: int) -> int:
-    """An epoch above all that are recorded, and above `floor`."""
-    given = [one.epoch for one in (s.record, s.lease, s.claim) if one is not None]
-    epoch = 1 + max(s.epoch, floor, *given, *(said.epoch_high for said in s.announcements.values()))
+    """Store and return a new epoch, which is above `floor` and above every epoch that Redis holds anywhere."""
+    recorded_epochs = [record.epoch for record in (s.record, s.lease, s.claim) if record is not None]
+    epoch = 1 + max(
+        s.epoch, floor, *recorded_epochs, *(announcement.epoch_high for announcement in s.announcements.values())
+    )
     s.put(s.keys.epoch, epoch)
     note_write(s, me)
     return epoch
 
 
 def note_write(s: Contents, me: Actor, seen: float = 0.0) -> None:
-    """Note the time of my own write: other members' writes must not hide that some of mine are missing.
+    """Record the time of the actor's write, so that it can later notice if Redis has gone back to an older copy.
 
-    Always later than the last one, even if the clock was set back.
+    Each node has its own time, because other members' writes would otherwise hide that some of its own are missing. The
+    time always rises, even if Redis' clock was set back, and is at least `seen`, the last one that the actor has read.
+    Nothing is recorded for a node that is neither registered nor known.
     """
     if me.node in s.members | s.known:
         s.put(s.keys.written(me.node), round(max(s.written(me.node) + 1e-6, seen, s.clock()), 6))
 
 
 def own_name(s: Contents, me: Actor, sequence: int) -> None:
+    """Make this instance the owner of its node name, or renew that. `sequence` is the number of its last heartbeat."""
     s.put(s.keys.owner(me.node), NameOwner(me.instance, sequence), me.policy.ttl_seconds * OWNER_TTLS)

@@ -1,7 +1,7 @@
-"""Connections to Redis: credentials, TLS, Sentinel, and a limit on every wait.
+"""Creates redis-py clients with our credentials, TLS and Sentinel settings, and with a timeout on every wait.
 
-Nothing is retried here: the next round of the caller is the retry. A connection that timed out is closed by
-redis-py, so a late reply can never be taken for the answer to another question.
+Nothing is retried here, because the caller's next round is the retry. redis-py closes a connection that timed out, so a
+late reply can never be mistaken for the reply to another command.
 """
 
 import socket
@@ -28,17 +28,18 @@ SENTINEL_SECONDS_MIN = 0.2
 
 
 class FreshLogin(CredentialProvider):
-    """Reads the password file at every new connection, so that a rotated password needs no restart.
+    """Credentials that are read from the password file for every new connection, so a rotation needs no restart.
 
-    A file that only root may read was read at the start; after dropping privileges that password stays valid.
+    If the file cannot be read, the password from startup is used. That is the normal case for a file that only root may
+    read, once the process has dropped its privileges.
     """
 
     def __init__(self, login: Login) -> None:
         self._login = login
 
     def get_credentials(self) -> tuple[str, str]:
-        # The user is always named: a bare AUTH fails on a server that has no password, and that only deserves
-        # a warning. Redis older than 6 takes no user; redis-py then falls back to the password alone.
+        # Always name the user: a bare AUTH fails on a server without a password, which only deserves a warning.
+        # Redis before version 6 accepts no user, and redis-py then falls back to the password alone.
         user = self._login.user or "default"
         if self._login.password_file is None:
             return user, self._login.password.value if self._login.password else ""
@@ -52,7 +53,7 @@ class FreshLogin(CredentialProvider):
 
 
 class _Connection(redis.Connection):
-    """redis-py's own waits for the lookup of a name as long as the resolver likes."""
+    """A connection whose DNS lookup has a timeout. redis-py's own would wait as long as the resolver takes."""
 
     def __init__(self, lookup_seconds: float, **options: Any) -> None:
         super().__init__(**options)  # type: ignore[no-untyped-call]
@@ -61,13 +62,13 @@ class _Connection(redis.Connection):
     def _connect(self) -> socket.socket:
         try:
             addresses = resolved(self.host, self.port, self._lookup_seconds)
-        except TimeoutError as error:  # redis-py would report a server that is slow
+        except TimeoutError as error:  # redis-py would blame a TimeoutError on a slow server
             raise OSError(str(error)) from error
-        connected = connect_to_first(addresses, self.socket_connect_timeout or 0.0)
-        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        connected.settimeout(self.socket_timeout)
-        return connected
+        tcp_socket = connect_to_first(addresses, self.socket_connect_timeout or 0.0)
+        tcp_socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        tcp_socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        tcp_socket.settimeout(self.socket_timeout)
+        return tcp_socket
 
 
 class _TlsConnection(redis.SSLConnection, _Connection):
@@ -83,25 +84,28 @@ class _MasterTlsConnection(SentinelManagedConnection, _TlsConnection):
 
 
 class _MasterPool(SentinelConnectionPool):
-    """Closes its connections to the Sentinels too, which redis-py's leaves open."""
+    """A Sentinel pool that also closes its connections to the Sentinels, which redis-py's own leaves open."""
 
     def disconnect(self, inuse_connections: bool = True) -> None:
         super().disconnect(inuse_connections)
-        if inuse_connections:  # otherwise the pool goes on, with another master
+        if inuse_connections:  # otherwise the pool only switches masters, and still needs the Sentinels
             for sentinel in self.sentinel_manager.sentinels:
                 sentinel.close()
 
 
 class _PrivateTlsConnection(_Connection):
-    """Trusts one file of CAs. redis-py's own would also load all of the system's, again for every connection."""
+    """A TLS connection that trusts only the CAs in one file.
+
+    redis-py's own would also load all of the system's CAs, and do so again for every connection.
+    """
 
     def __init__(self, ca: Path, **options: Any) -> None:
         super().__init__(**options)
         self._context = _shared_context(ca)
 
     def _connect(self) -> socket.socket:
-        with super()._connect() as connected:
-            return self._context.current().wrap_socket(connected, server_hostname=self.host)
+        with super()._connect() as tcp_socket:
+            return self._context.current().wrap_socket(tcp_socket, server_hostname=self.host)
 
 
 @cache
@@ -109,8 +113,11 @@ def _shared_context(ca: Path) -> ReloadingContext:
     return ReloadingContext(client_context, TlsSettings(ca=ca))
 
 
-def _greet(connection: Any) -> None:
-    """Log in; if that is refused, once more as the password's file has it: Redis may store its line end."""
+def _log_in(connection: Any) -> None:
+    """Log in on a new connection. If that is refused, try the password exactly as its file has it.
+
+    We strip a byte order mark and a carriage return from the file, but Redis may have been configured with them.
+    """
     login = connection.credential_provider
     try:
         connection.on_connect()
@@ -127,56 +134,64 @@ def _greet(connection: Any) -> None:
 
 
 def reply_seconds(settings: Settings) -> float:
-    """How long one reply may take: half a heartbeat, at most 2.5 s."""
+    """Return the timeout for one reply of Redis: half the heartbeat interval, and at most 2.5 s."""
     return min(settings.policy.heartbeat_seconds / 2, REPLY_SECONDS_MAX)
 
 
 def connect(settings: Settings, name: str, seconds: float, *, retries_soon: bool = False) -> "redis.Redis":
-    """A client that waits at most `seconds` for a connection and for each reply; nothing is sent yet.
+    """Return a client called `name` that waits at most `seconds` for each reply. It connects on first use.
 
-    A name may take REPLY_SECONDS_MAX to resolve, as a command has one attempt; with `retries_soon`, as long as a reply.
-    Raises ConfigurationError for a malformed URL.
+    Connecting may take `reply_seconds`. The DNS lookup may take REPLY_SECONDS_MAX, because a command has only one
+    attempt. A caller that `retries_soon` gets `reply_seconds` for the lookup too. Raises ConfigurationError for a
+    malformed URL.
     """
     address = read_address(settings.redis)
-    limit = reply_seconds(settings)
-    options = _options(address, name, seconds, limit)
+    connect_seconds = reply_seconds(settings)
+    options = _options(address, name, seconds, connect_seconds)
     if retries_soon:
-        options["lookup_seconds"] = limit
+        options["lookup_seconds"] = connect_seconds
     if address.service is not None:
-        return redis.Redis.from_pool(_sentinel_pool(address, options, limit))
-    return _direct(address, options)
+        return redis.Redis.from_pool(_sentinel_pool(address, options, connect_seconds))
+    return _direct_client(address, options)
 
 
 def answers_without_password(settings: Settings) -> bool | None:
-    """Does Redis answer a client without a password? None if unknown."""
+    """Tell whether Redis answers a client that gives no password. Returns None if unknown, as with Sentinel."""
     address = read_address(settings.redis)
     if address.service is not None:
         return None
-    limit = reply_seconds(settings)
-    stranger = _direct(address, _options(replace(address, login=Login(), database=0), "", limit, limit))
+    seconds = reply_seconds(settings)
+    anonymous_client = _direct_client(
+        address, _options(replace(address, login=Login(), database=0), "", seconds, seconds)
+    )
     try:
-        stranger.ping()
+        anonymous_client.ping()
     except (redis.AuthenticationError, redis.ResponseError):
         return False
     except redis.RedisError:
         return None
     finally:
-        stranger.close()
+        anonymous_client.close()
     return True
 
 
-def _direct(address: Address, options: dict[str, Any]) -> "redis.Redis":
+def _direct_client(address: Address, options: dict[str, Any]) -> "redis.Redis":
+    """Return a client for the first server of `address`, without asking any Sentinel."""
     host, port = address.places[0]
-    kind: type[redis.Connection] = _TlsConnection if address.tls else _Connection
+    connection_class: type[redis.Connection] = _TlsConnection if address.tls else _Connection
     if address.tls and address.only_ca is not None:
-        kind, options = _PrivateTlsConnection, {**options, "ca": address.only_ca}
-    return redis.Redis.from_pool(redis.ConnectionPool(connection_class=kind, host=host, port=port, **options))
+        connection_class = _PrivateTlsConnection
+        options = {**options, "ca": address.only_ca}
+    return redis.Redis.from_pool(
+        redis.ConnectionPool(connection_class=connection_class, host=host, port=port, **options)
+    )
 
 
 def _options(address: Address, name: str, seconds: float, connect_seconds: float) -> dict[str, Any]:
+    """Return the keyword arguments for redis-py's connections. `seconds` is the timeout of one reply."""
     options: dict[str, Any] = {
         "db": address.database,
-        "protocol": 2,  # the same on every version of Redis
+        "protocol": 2,  # RESP2 behaves the same on every version of Redis
         "socket_timeout": seconds,
         "socket_connect_timeout": connect_seconds,
         "lookup_seconds": REPLY_SECONDS_MAX,
@@ -188,31 +203,40 @@ def _options(address: Address, name: str, seconds: float, connect_seconds: float
         **_without_library_name(),
     }
     if address.login:
-        options |= {"credential_provider": FreshLogin(address.login), "redis_connect_func": _greet}
+        options |= {"credential_provider": FreshLogin(address.login), "redis_connect_func": _log_in}
     if address.tls and address.only_ca is None:
         options |= {"ssl_cert_reqs": "required", "ssl_check_hostname": True, **address.tls_files}
     return options
 
 
 def _without_library_name() -> dict[str, None]:
-    """Each connection would also send the client library's name and version: two more round trips."""
+    """Return the options that keep redis-py from sending its name and version, which costs two round trips."""
     if hasattr(redis, "DriverInfo"):
         return {"driver_info": None}
     return {"lib_name": None, "lib_version": None}
 
 
-def _sentinel_pool(address: Address, options: dict[str, Any], limit: float) -> SentinelConnectionPool:
-    # If the first Sentinels are dead, the others are asked in turn; together they get the time of one reply.
-    each = max(SENTINEL_SECONDS_MIN, limit / len(address.places))
-    own = {**options, "db": 0, "socket_timeout": each, "socket_connect_timeout": each, "client_name": None}
-    own.pop("credential_provider", None)
+def _sentinel_pool(address: Address, options: dict[str, Any], total_seconds: float) -> SentinelConnectionPool:
+    """Return a pool that asks the Sentinels for the current master, and connects to it."""
+    # The Sentinels are asked in turn until one answers, so they have to share the time of one reply.
+    seconds_each = max(SENTINEL_SECONDS_MIN, total_seconds / len(address.places))
+    sentinel_options = {
+        **options,
+        "db": 0,
+        "socket_timeout": seconds_each,
+        "socket_connect_timeout": seconds_each,
+        "client_name": None,
+    }
+    sentinel_options.pop("credential_provider", None)
     if address.sentinel_login:
-        own["credential_provider"] = FreshLogin(address.sentinel_login)
-    own["lookup_seconds"] = max(each, options["lookup_seconds"] / len(address.places))
-    sentinel: Any = Sentinel  # untyped in redis-py
-    manager = sentinel([])
-    manager.sentinels = [_direct(replace(address, places=(place,)), own) for place in address.places]
-    kind = _MasterTlsConnection if address.tls else _MasterConnection
-    pool: Any = _MasterPool
-    found: SentinelConnectionPool = pool(address.service, manager, connection_class=kind, **options)
-    return found
+        sentinel_options["credential_provider"] = FreshLogin(address.sentinel_login)
+    sentinel_options["lookup_seconds"] = max(seconds_each, options["lookup_seconds"] / len(address.places))
+    sentinel_class: Any = Sentinel  # untyped in redis-py
+    manager = sentinel_class([])
+    manager.sentinels = [
+        _direct_client(replace(address, places=(place,)), sentinel_options) for place in address.places
+    ]
+    connection_class = _MasterTlsConnection if address.tls else _MasterConnection
+    pool_class: Any = _MasterPool
+    pool: SentinelConnectionPool = pool_class(address.service, manager, connection_class=connection_class, **options)
+    return pool

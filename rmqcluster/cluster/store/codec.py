@@ -1,9 +1,14 @@
-"""Records to signed JSON and back. Reading is strict; `Malformed` says what is wrong.
+"""Encodes records as signed JSON for Redis, and verifies and decodes them.
 
-Every value carries the format version `v`, `until` when it ends (Unix seconds of Redis's clock), and last `mac`, a
-signature over key and value that only holders of the cookie can make: a value that is changed, moved or put
-back after its end is ignored. A reader ignores unknown fields, so a newer member may add some;
-`fields` says what each may hold.
+Besides the record's fields, a value has:
+
+- `v`, the version of the format;
+- `until`, if it expires: the time at which it does, in Unix seconds by Redis' clock;
+- `mac`, always last: a signature over key and value, which only holders of the Erlang cookie can make.
+
+So a value is ignored if it was edited, copied to another key, or put back after it expired. Decoding is strict, and
+`Malformed` says what is wrong; `fields.py` says what each field may hold. Unknown fields are ignored, so that a later
+release can add some.
 """
 
 import hmac
@@ -31,25 +36,26 @@ Signed = Announcement | ChangeNote | Claim | Record | Lease | NameOwner | Operat
 
 
 class Foreign(Malformed):
-    """This value was not written for this key by a holder of the cookie."""
+    """The value lacks a valid signature: no holder of our cookie wrote it for this key."""
 
 
 @dataclass(frozen=True, slots=True)
 class Opened:
-    """A value that was read, when it expires, and whether a later rmqcluster wrote it."""
+    """A decoded value, with what its envelope says about it."""
 
-    value: Any
-    until: float | None
-    newer: bool
-    foreign: Any = None  # what it would say if it had our signature
-    signer: Secret | None = None
+    value: Any  # None if it cannot be used
+    until: float | None  # when it expires, in Unix seconds; None if it never does
+    newer: bool  # a later release wrote it, in a later version of the format
+    foreign: Any = None  # the content of a value that was rejected for its signature
+    signer: Secret | None = None  # the cookie whose signature it has
 
 
 def sign(key: str, value: Signed, until: float | None, cookie: Secret) -> str:
-    """Compact JSON for `key`; `None` and sets are kept as null and sorted lists."""
+    """Encode `value` as compact JSON, signed for the Redis key `key`. Sets become sorted lists."""
     body = _dump(value, until)
     if isinstance(value, Announcement) and len(body) > VALUE_LIMIT_BYTES - 200:
-        body = _dump(replace(value, notes=(), findings=()), until)  # rather than exceed the size limit
+        # Readers reject a value over the size limit, so drop the parts that matter least.
+        body = _dump(replace(value, notes=(), findings=()), until)
     return f'{body[:-1]}{MAC}{_mac(key, body, cookie)}"}}'
 
 
@@ -61,29 +67,41 @@ def open_signed(
     others: Sequence[Secret] = (),
     limit_bytes: int = VALUE_LIMIT_BYTES,
 ) -> Opened:
-    """Raises Foreign or Malformed. Without a cookie nothing is verified; `others` are those of a rotation."""
+    """Verify the signature of the text `raw` that was stored under `key`, and decode it with `read`.
+
+    During a cookie rotation, the signatures of `others` are accepted too. Without a `cookie`, nothing is verified.
+    Raises Foreign for a wrong signature, and Malformed for anything else. If a value in a later format cannot be
+    decoded, that is no error: its `value` is None.
+    """
     if len(raw.encode(errors="replace")) > limit_bytes:
         raise Malformed(f"longer than {limit_bytes} bytes")
     head, _, mac = raw.rpartition(MAC)
     body = head + "}"
     cookies = () if cookie is None else (cookie, *others)
-    fitting = (one for one in cookies if hmac.compare_digest(f'{_mac(key, body, one)}"}}'.encode(), mac.encode()))
-    signer = next(fitting, None)
+    matching_cookies = (
+        candidate
+        for candidate in cookies
+        if hmac.compare_digest(f'{_mac(key, body, candidate)}"}}'.encode(), mac.encode())
+    )
+    signer = next(matching_cookies, None)
     if cookies and signer is None:
         raise Foreign("it carries no signature of this cluster")
-    found = parsed(body)
-    newer = found["v"] > VERSION
+    document = parsed(body)
+    is_newer = document["v"] > VERSION
     try:
-        value = read(found)
+        value = read(document)
     except Malformed:
-        if not newer:
+        if not is_newer:
             raise
         value = None
-    return Opened(value, maybe(seconds)(found.get("until")), newer, signer=signer)
+    return Opened(value, maybe(seconds)(document.get("until")), is_newer, signer=signer)
 
 
 def unsigned(raw: str, read: Part) -> Any:
-    """The unsigned value, None if it is not one of ours: only for messages and for caution."""
+    """Decode a value without checking its signature, or return None if it is malformed.
+
+    The result must grant nothing. It may be used only in messages, and as a reason for caution.
+    """
     try:
         return read(parsed(raw))
     except Malformed:
@@ -94,16 +112,21 @@ def _mac(key: str, body: str, cookie: Secret) -> str:
     return keyed_hash(cookie, "redis", f"{key}\0{body}".encode(errors="surrogatepass"))
 
 
-def _remarks(said: Announcement) -> dict[str, object]:
-    """Each as the text that every release reads, and its kind and its commands beside it."""
-    fields: dict[str, object] = {"held": said.held and str(said.held), "held_kind": said.held and said.held.kind}
-    if said.held:
-        fields["held_commands"] = said.held.commands
-    notes = said.notes[:REMARKS_LIMIT]
-    lists: dict[str, Sequence[QueueNote | Blocker]] = {"findings": said.findings[:REMARKS_LIMIT]}
+def _remark_fields(announcement: Announcement) -> dict[str, object]:
+    """Return the JSON fields for an announcement's *remarks*: its hold, its queue notes and its blockers.
+
+    Each remark is stored as plain text, which every release can read. Its kind and its commands go into parallel
+    fields. Newer kinds of notes get a list of their own, because earlier releases take an unknown note for a fault.
+    """
+    hold = announcement.held
+    fields: dict[str, object] = {"held": hold and str(hold), "held_kind": hold and hold.kind}
+    if hold:
+        fields["held_commands"] = hold.commands
+    notes = announcement.notes[:REMARKS_LIMIT]
+    lists: dict[str, Sequence[QueueNote | Blocker]] = {"findings": announcement.findings[:REMARKS_LIMIT]}
     lists["notes"] = [note for note in notes if note.kind not in LATER_NOTES]
-    if later := [note for note in notes if note.kind in LATER_NOTES]:
-        lists["later_notes"] = later
+    if later_notes := [note for note in notes if note.kind in LATER_NOTES]:
+        lists["later_notes"] = later_notes
     for name, remarks in lists.items():
         fields[name] = [printable(str(remark), REMARK_LIMIT) for remark in remarks]
         fields[f"{name}_kinds"] = [remark.kind for remark in remarks]
@@ -113,25 +136,29 @@ def _remarks(said: Announcement) -> dict[str, object]:
 
 
 def _dump(value: Signed, until: float | None) -> str:
+    """Encode `value` as JSON with its format version and expiry, but without a signature."""
     content = {"value": value} if isinstance(value, int | float | str) else _plain(value)
-    content |= _remarks(value) if isinstance(value, Announcement) else {}
+    content |= _remark_fields(value) if isinstance(value, Announcement) else {}
     content |= stored_gaps(value) if isinstance(value, WorkloadReport) else {}
-    ends = {} if until is None else {"until": round(until, 3)}
-    return json.dumps({"v": VERSION, **content, **ends}, separators=(",", ":"), default=_plain)
+    expiry = {} if until is None else {"until": round(until, 3)}
+    return json.dumps({"v": VERSION, **content, **expiry}, separators=(",", ":"), default=_plain)
 
 
 def _plain(value: Any) -> Any:
-    """One level of a record or set for JSON; `asdict` would deep-copy all of it at every heartbeat."""
+    """Convert a dataclass to a dict, or a set to a sorted list, one level deep.
+
+    `asdict` would make a deep copy of the whole announcement at every heartbeat.
+    """
     names = getattr(value, "__dataclass_fields__", None)
     return sorted(value) if names is None else {name: getattr(value, name) for name in names}
 
 
 def parsed(raw: str) -> dict[str, Any]:
-    """The JSON object of a record, with its format version. Raises Malformed."""
+    """Parse `raw` as a JSON object that has a format version. Raises Malformed if it is anything else."""
     try:
-        found = parse_json(raw)
+        document = parse_json(raw)
     except ValueError:
         raise Malformed("not JSON") from None
-    if not isinstance(found, dict) or number(found.get("v")) < 1:
+    if not isinstance(document, dict) or number(document.get("v")) < 1:
         raise Malformed("not a record with a format version")
-    return found
+    return document

@@ -1,4 +1,4 @@
-"""History in a Redis stream: events to fields and back."""
+"""Converts the events of the cluster's history to and from the signed entries of a Redis stream."""
 
 import hmac
 import json
@@ -13,12 +13,16 @@ from rmqcluster.cluster.store.fields import NUMBER_LIMIT
 
 TEXT_LIMIT = 1000  # characters
 WORD_LIMIT = 200
-UNSIGNED = "unsigned"  # the kind of an event from outside the cluster, or from an rmqcluster that signed nothing
-Row = tuple[str, Mapping[str, str] | None]
+# The kind that is shown for an event from outside the cluster, or from a release that did not sign its events.
+UNSIGNED = "unsigned"
+Row = tuple[str, Mapping[str, str] | None]  # a stream entry as redis-py returns it: its ID and its fields
 
 
 def to_fields(event: Event, key: str, cookie: Secret) -> list[str]:
-    """Names and values in turn, signed for the stream `key`. `at` and `id` are not written: Redis gives them."""
+    """Return the event's field names and values in turn, as XADD takes them, signed for the stream `key`.
+
+    `at` and `id` are left out, because both come from the ID that Redis gives the entry.
+    """
     fields = {
         "actor": printable(event.actor, WORD_LIMIT),
         "kind": printable(event.kind, WORD_LIMIT),
@@ -38,30 +42,32 @@ def _mac(fields: Mapping[str, str], key: str, cookie: Secret) -> str:
 def _is_signed(row: Mapping[str, str], key: str, cookies: Collection[Secret]) -> bool:
     fields = dict(row)
     mac = fields.pop("mac", "").encode(errors="replace")
-    return any(hmac.compare_digest(_mac(fields, key, one).encode(), mac) for one in cookies)
+    return any(hmac.compare_digest(_mac(fields, key, cookie).encode(), mac) for cookie in cookies)
 
 
 def signed_again(row: Mapping[str, str], key: str, accepted: Collection[Secret], cookie: Secret) -> Mapping[str, str]:
-    """With the signature of `cookie`, if it has that of an accepted one."""
+    """Return the entry's fields signed with `cookie`, or unchanged if none of the `accepted` cookies signed them."""
     fields = {name: text for name, text in row.items() if name != "mac"}
     return {**fields, "mac": _mac(fields, key, cookie)} if _is_signed(row, key, accepted) else row
 
 
 def from_row(row: Row, key: str, cookie: Secret | None, others: Collection[Secret] = ()) -> Event:
-    """An event without this cluster's signature is reported as such, and belongs to no operation.
+    """Decode an entry of the stream `key`, which must be signed with `cookie` or one of the `others`.
 
-    Never left out, since readers go on after the last one. Without a cookie nothing is verified.
+    An entry without a valid signature gets the kind UNSIGNED, and loses its operation and its code. It is never left
+    out, because readers continue from the ID of the last event that they got. Without a `cookie`, nothing is verified.
     """
-    row_id, fields = row[0], dict(row[1] or {})
-    signed = cookie is None or _is_signed(fields, key, (cookie, *others))
-    code, *values = printable(fields.get("code", "") if signed else "", TEXT_LIMIT).split(",")
+    row_id = row[0]
+    fields = dict(row[1] or {})
+    is_signed = cookie is None or _is_signed(fields, key, (cookie, *others))
+    code, *values = printable(fields.get("code", "") if is_signed else "", TEXT_LIMIT).split(",")
     event = Event(
         actor=printable(fields.get("actor", "?"), WORD_LIMIT),
-        kind=printable(fields.get("kind", "?"), WORD_LIMIT) if signed else UNSIGNED,
+        kind=printable(fields.get("kind", "?"), WORD_LIMIT) if is_signed else UNSIGNED,
         text=printable(fields.get("text", ""), TEXT_LIMIT),
         rule=_number(fields.get("rule", "")),
         epoch=_number(fields.get("epoch", "")),
-        operation=printable(fields.get("operation", ""), WORD_LIMIT) if signed else "",
+        operation=printable(fields.get("operation", ""), WORD_LIMIT) if is_signed else "",
         at=_number(row_id.partition("-")[0]) / 1000,
         id=row_id,
         code=code,
@@ -71,5 +77,6 @@ def from_row(row: Row, key: str, cookie: Secret | None, others: Collection[Secre
 
 
 def _number(text: str) -> int:
-    usable = text.isascii() and text.isdigit() and len(text) <= len(str(NUMBER_LIMIT))
-    return int(text) if usable else 0
+    """Parse a whole number, and return 0 for any other text or for one with too many digits."""
+    is_usable = text.isascii() and text.isdigit() and len(text) <= len(str(NUMBER_LIMIT))
+    return int(text) if is_usable else 0

@@ -1,4 +1,9 @@
-"""What each record in Redis may hold, field by field. Types are never guessed, and texts are escaped when read."""
+"""Validators for the records in Redis, which say field by field what each may hold.
+
+A validator (the type `Part`) takes a value from parsed JSON, and returns it in its Python form or raises Malformed.
+`each`, `maybe` and `record` build validators from others. The validators at the end of the file decode whole keys. No
+value is converted from another type, and free text is escaped so that it is safe to print.
+"""
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
@@ -28,28 +33,29 @@ from rmqcluster.cluster.core.queues.plugin_data import MnesiaPlugin, PluginData,
 from rmqcluster.cluster.core.queues.single_copies import OnlyCopies, SingleCopies
 from rmqcluster.cluster.core.risks import LastBackup
 
-NAMES_LIMIT = 256  # members of one cluster, with room for other nodes
-NUMBER_LIMIT = 10**12  # epochs and sequences; Lua counts exactly up to here
-REMARKS_LIMIT = 20  # notes, and findings, of one announcement
-REMARK_LIMIT = 400  # characters of each
+NAMES_LIMIT = 256  # the most node names that are read: a cluster's members, with room for other nodes
+NUMBER_LIMIT = 10**12  # the highest epoch or sequence number; Lua counts exactly up to here
+REMARKS_LIMIT = 20  # the most notes, and the most findings, in one announcement
+REMARK_LIMIT = 400  # the most characters in one note or finding
 _SHORT_CHARACTERS = 200
 
 T = TypeVar("T")
-Part = Callable[[Any], Any]  # returns the value of one field, or raises Malformed with what was expected
+Part = Callable[[Any], Any]  # a validator: it returns a field's value, or raises Malformed
 
 
 class Malformed(ValueError):
-    """A value from Redis is not what its key promises; the text says why and is safe to show."""
+    """A value in Redis is not what its key should hold. The message says why, and is safe to show."""
 
 
 def text(value: object, characters: int = TEXT_LIMIT) -> str:
+    """Validate free text, and return it escaped and cut to `characters`."""
     return printable(str(_checked(value, isinstance(value, str), "text")), characters)
 
 
 def word(value: object) -> str:
-    """Text that identifies something, without characters that need escaping."""
-    fits = isinstance(value, str) and 0 < len(value) <= 200 and value.isprintable()
-    return str(_checked(value, fits, "a word"))
+    """Validate an identifier: 1 to 200 characters, none of which needs escaping."""
+    is_valid = isinstance(value, str) and 0 < len(value) <= 200 and value.isprintable()
+    return str(_checked(value, is_valid, "a word"))
 
 
 def node(value: object) -> str:
@@ -57,17 +63,18 @@ def node(value: object) -> str:
 
 
 def node_or_nobody(value: object) -> str:
+    """Validate a node name, which may be the empty string."""
     return "" if value == "" else node(value)
 
 
 def number(value: Any) -> int:
-    fits = type(value) is int and 0 <= value <= NUMBER_LIMIT
-    return int(_checked(value, fits, f"a whole number from 0 to {NUMBER_LIMIT}"))
+    is_valid = type(value) is int and 0 <= value <= NUMBER_LIMIT
+    return int(_checked(value, is_valid, f"a whole number from 0 to {NUMBER_LIMIT}"))
 
 
 def seconds(value: Any) -> float:
-    fits = type(value) in (int, float) and 0 <= value <= NUMBER_LIMIT
-    return float(_checked(value, fits, f"a time from 0 to {NUMBER_LIMIT} seconds"))
+    is_valid = type(value) in (int, float) and 0 <= value <= NUMBER_LIMIT
+    return float(_checked(value, is_valid, f"a time from 0 to {NUMBER_LIMIT} seconds"))
 
 
 def flag(value: object) -> bool:
@@ -75,19 +82,24 @@ def flag(value: object) -> bool:
 
 
 def one_of(kind: type[StrEnum]) -> Part:
-    known, what = {one.value: one for one in kind}, f"one of {list(kind)}"
-    return lambda value: known[_checked(value, isinstance(value, str) and value in known, what)]
+    """Return a validator that accepts the values of an enum, and returns its members."""
+    members = {member.value: member for member in kind}
+    expected = f"one of {list(kind)}"
+    return lambda value: members[_checked(value, isinstance(value, str) and value in members, expected)]
 
 
 def each(part: Part, most: int = NAMES_LIMIT) -> Callable[[Any], tuple[Any, ...]]:
+    """Return a validator for a list of at most `most` items, each of which `part` validates. It returns a tuple."""
+
     def read(value: Any) -> tuple[Any, ...]:
-        fits = isinstance(value, list) and len(value) <= most
-        return tuple(map(part, _checked(value, fits, f"a list of at most {most}")))
+        is_valid = isinstance(value, list) and len(value) <= most
+        return tuple(map(part, _checked(value, is_valid, f"a list of at most {most}")))
 
     return read
 
 
 def maybe(part: Part) -> Part:
+    """Return a validator that accepts null, and otherwise applies `part`."""
     return lambda value: None if value is None else part(value)
 
 
@@ -96,59 +108,72 @@ def nodes(value: object) -> frozenset[str]:
 
 
 def counted(value: Any) -> tuple[str, int]:
+    """Validate a pair of a node name and a number, such as the generation of that node's disk."""
     name, count = _checked(value, isinstance(value, list) and len(value) == 2, "a name with a number")
     return node(name), number(count)
 
 
 def record(kind: Callable[..., T], fields: Mapping[Part, str], later: Mapping[Part, str] | None = None) -> Part:
-    """Reads a `kind`: for each part the names of the fields that hold one.
+    """Return a validator that reads a JSON object, and calls `kind` with its fields as keyword arguments.
 
-    Fields that came `later` may be missing, since an older rmqcluster does not write them.
+    `fields` maps each validator to the names of the fields that it checks, separated by spaces. `later` does the same
+    for fields that earlier releases do not write: if one is missing or null, `kind` is called without it.
     """
-    parts = {name: part for part, names in fields.items() for name in names.split()}
-    more = {name: part for part, names in (later or {}).items() for name in names.split()}
+    required = {name: part for part, names in fields.items() for name in names.split()}
+    optional = {name: part for part, names in (later or {}).items() for name in names.split()}
 
-    def read(given: Any) -> T:
-        _checked(given, isinstance(given, dict), "an object")
-        there = parts | {name: part for name, part in more.items() if given.get(name) is not None}
-        found = {}
-        for name, part in there.items():
+    def read(document: Any) -> T:
+        _checked(document, isinstance(document, dict), "an object")
+        to_read = required | {name: part for name, part in optional.items() if document.get(name) is not None}
+        values = {}
+        for name, part in to_read.items():
             try:
-                found[name] = part(given.get(name))
+                values[name] = part(document.get(name))
             except Malformed as error:
                 raise Malformed(f"{name} {error}") from None
-        return kind(**found)
+        return kind(**values)
 
     return read
 
 
-def _checked(value: Any, fits: bool, what: str) -> Any:
-    if not fits:
-        raise Malformed(f"is not {what}")
+def _checked(value: Any, is_valid: bool, expected: str) -> Any:
+    """Return `value` if it is valid, and otherwise raise Malformed with what was expected."""
+    if not is_valid:
+        raise Malformed(f"is not {expected}")
     return value
 
 
-def _announced(held: str | None, held_kind: str | None = None, **fields: Any) -> Announcement:
+def _build_announcement(held: str | None, held_kind: str | None = None, **fields: Any) -> Announcement:
+    """Build an Announcement from its validated fields.
+
+    Its *remarks* (the hold, the queue notes and the findings) are stored as texts, with their kinds and commands in
+    parallel fields. They are put together again here. An earlier release stores only the texts, from which
+    `older_releases` infers the rest.
+    """
     for name in ("notes", "later_notes"):
-        kinds, commands = _beside(fields, name, "kind"), _beside(fields, name, "command")
+        kinds = _pop_parallel_list(fields, name, "kind")
+        commands = _pop_parallel_list(fields, name, "command")
         fields[name] = tuple(map(older_releases.note, fields.get(name, ()), kinds, commands))
     fields["notes"] += fields.pop("later_notes")
-    kinds = _beside(fields, "findings", "kind")
+    kinds = _pop_parallel_list(fields, "findings", "kind")
     fields["findings"] = tuple(map(older_releases.blocker, fields.get("findings", ()), kinds))
     fields.setdefault("crash_loop", older_releases.is_crash_loop(fields.get("trouble", "")))
     held_commands = fields.pop("held_commands", None)
     return Announcement(held=None if held is None else older_releases.hold(held, held_kind, held_commands), **fields)
 
 
-def _beside(fields: dict[str, Any], name: str, what: str) -> Any:
-    """Takes out the list that has an entry for each remark; None for each if an earlier release left it out."""
+def _pop_parallel_list(fields: dict[str, Any], name: str, attribute: str) -> Any:
+    """Remove and return the list that holds one `attribute` (kind or command) for each remark in the field `name`.
+
+    If an earlier release left that list out, each remark gets None.
+    """
     count = len(fields.get(name, ()))
-    entries = fields.pop(f"{name}_{what}s", [None] * count)
-    return _checked(entries, len(entries) == count, f"one {what} a remark")
+    entries = fields.pop(f"{name}_{attribute}s", [None] * count)
+    return _checked(entries, len(entries) == count, f"one {attribute} a remark")
 
 
-def _short(value: Any) -> tuple[str, ...]:
-    """Read a list of short texts. Every heartbeat reads dozens of them, so sound lists are checked in one go."""
+def _short_texts(value: Any) -> tuple[str, ...]:
+    """Validate a list of short texts. Every heartbeat reads dozens of them, so valid lists are checked in one go."""
     if (
         type(value) is list
         and len(value) <= NAMES_LIMIT
@@ -164,7 +189,9 @@ _each_short_text = each(partial(text, characters=_SHORT_CHARACTERS))
 _remarks = each(partial(text, characters=REMARK_LIMIT), REMARKS_LIMIT)
 _commands = each(text, REMARKS_LIMIT)
 _single_copies = record(
-    SingleCopies, {number: "queues classic messages uncounted on_purpose", _short: "largest"}, {number: "plugin_rows"}
+    SingleCopies,
+    {number: "queues classic messages uncounted on_purpose", _short_texts: "largest"},
+    {number: "plugin_rows"},
 )
 _plugin_table = record(
     PluginTable,
@@ -173,11 +200,13 @@ _plugin_table = record(
 _mnesia_plugin = record(MnesiaPlugin, {node: "node", text: "name", flag: "starts_mnesia is_stalled"})
 _plugin_data = record(PluginData, {each(_plugin_table): "tables", each(_mnesia_plugin): "plugins", nodes: "unread"})
 _tls = record(
-    TlsState, {word: "mode", maybe(number): "certificate_days ca_days public_certificate_days"}, {_short: "expiring"}
+    TlsState,
+    {word: "mode", maybe(number): "certificate_days ca_days public_certificate_days"},
+    {_short_texts: "expiring"},
 )
 login_checks = each(record(LoginCheck, {word: "outcome listener", number: "port", flag: "is_moved", text: "detail"}), 8)
 _ANNOUNCEMENT = record(
-    _announced,
+    _build_announcement,
     {
         node: "node",
         word: "instance",
@@ -190,7 +219,7 @@ _ANNOUNCEMENT = record(
         maybe(text): "host version held stamp",
         maybe(flag): "mutual",
         maybe(nodes): "missed",
-        maybe(record(View, {nodes: "members running", _short: "alarms"})): "view",
+        maybe(record(View, {nodes: "members running", _short_texts: "alarms"})): "view",
     },
     {
         flag: "drained adopting answers crash_loop cannot_boot accepted_damage",
@@ -200,32 +229,38 @@ _ANNOUNCEMENT = record(
         number: "size inspected_seconds generation restart_seconds",
         each(counted): "generations",
         _remarks: "notes findings later_notes",
-        _short: "hosts covers notes_kinds findings_kinds later_notes_kinds stuck_queues",
+        _short_texts: "hosts covers notes_kinds findings_kinds later_notes_kinds stuck_queues",
         _commands: "held_commands",
         each(_commands, REMARKS_LIMIT): "notes_commands later_notes_commands",
         _tls: "tls",
         login_checks: "logins",
         record(LastBackup, {seconds: "at", number: "overdue_hours"}): "last_backup",
         _single_copies: "single_copies",
-        each(record(OnlyCopies, {node: "node", number: "count", _short: "labels"})): "only_copies",
+        each(record(OnlyCopies, {node: "node", number: "count", _short_texts: "labels"})): "only_copies",
         _plugin_data: "plugin_data",
-        lambda value: frozenset(_short(value)): "whole flags operations",
+        lambda value: frozenset(_short_texts(value)): "whole flags operations",
     },
 )
 
 
 def announcement(given: Any) -> Announcement:
-    """Only the port of an announced address counts: the host is always the one in the node name."""
-    said: Announcement = _ANNOUNCEMENT(given)
-    management, http = (own_address(said.node, address) for address in (said.management, said.http))
-    _checked(given, (management is None, http is None) == (said.management is None, said.http is None), "with a port")
-    return (
-        said if (management, http) == (said.management, said.http) else replace(said, management=management, http=http)
-    )
+    """Decode an announcement, and replace the host in its two addresses with the one in its node name.
+
+    Only the announced port counts, so an announcement cannot direct requests to another host.
+    """
+    decoded: Announcement = _ANNOUNCEMENT(given)
+    management, http = (own_address(decoded.node, address) for address in (decoded.management, decoded.http))
+    # `own_address` turns an address without a valid port into None.
+    has_ports = (management is None, http is None) == (decoded.management is None, decoded.http is None)
+    _checked(given, has_ports, "with a port")
+    if (management, http) == (decoded.management, decoded.http):
+        return decoded
+    return replace(decoded, management=management, http=http)
 
 
 claim = record(Claim, {word: "cluster_id instance", node: "node", number: "epoch"})
-founded = record(Record, {word: "cluster_id", number: "epoch", node_or_nobody: "founder"})  # rebuilt: no founder
+# The cluster record. It names no founder if it was rebuilt from the members' disks.
+founded = record(Record, {word: "cluster_id", number: "epoch", node_or_nobody: "founder"})
 lease = record(Lease, {node: "node", word: "instance", number: "epoch"})
 owner = record(NameOwner, {word: "instance", number: "sequence"})
 change = record(ChangeNote, {text: "text node"}, later={text: "command"})
@@ -247,5 +282,5 @@ operation = record(
 
 
 def plain(part: Part) -> Part:
-    """A single text or number instead of a record."""
+    """Return a validator for a key that holds a single text or number, which is stored in the field `value`."""
     return record(lambda value: value, {part: "value"})

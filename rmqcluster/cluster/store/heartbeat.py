@@ -1,4 +1,9 @@
-"""The heartbeat: what one member writes about itself, and what it keeps alive."""
+"""The write that a supervisor makes to Redis at every heartbeat.
+
+It stores the node's announcement, and renews whatever the node holds: its name, its registration, the lease and the
+claim. It also tidies the two sets of node names: `members` has the registered nodes, and `known` all that have
+announced themselves. `s` is the reading of Redis that is changed, and `me` is the supervisor.
+"""
 
 from rmqcluster.cluster.core.model import Announcement
 from rmqcluster.cluster.core.records import Heartbeat
@@ -15,51 +20,68 @@ from rmqcluster.cluster.store.keys import EMPTIED_TTLS
 
 
 def write_heartbeat(s: Contents, me: Actor, heartbeat: Heartbeat) -> bool:
-    """False, and nothing is written, if the name belongs to another instance or Redis went back to an older copy."""
+    """Store the node's announcement, and renew the keys that `heartbeat` asks to keep alive.
+
+    Returns False without writing anything if another instance owns the node name, or if Redis has gone back to an older
+    copy.
+    """
     if s.went_back(me.node, heartbeat.written_at) or name_belongs_to_another(s, me):
         return False
-    ttl_seconds, said = me.policy.ttl_seconds, heartbeat.announcement
+    ttl_seconds = me.policy.ttl_seconds
+    announcement = heartbeat.announcement
     if heartbeat.keep_lease and holds_lease(s, me):
         s.put(s.keys.lease, s.lease, ttl_seconds)
-    _call_the_roll(s, me, said)
-    s.put(s.keys.announcement(me.node), said, ttl_seconds)
+    _call_the_roll(s, me, announcement)
+    s.put(s.keys.announcement(me.node), announcement, ttl_seconds)
     note_write(s, me, heartbeat.written_at)
-    own_name(s, me, said.beat_sequence)
+    own_name(s, me, announcement.beat_sequence)
     if heartbeat.registered:
         s.add(s.keys.members, me.node)
         s.put(s.keys.heartbeat(me.node), int(s.clock()), ttl_seconds)
-        generation = s.keys.generation(me.node)
-        if (said.generation or 0) > (s.get(generation) or 0):
-            s.put(generation, said.generation)
+        generation_key = s.keys.generation(me.node)
+        if (announcement.generation or 0) > (s.get(generation_key) or 0):
+            s.put(generation_key, announcement.generation)
     if heartbeat.keep_claim and holds_claim(s, me):
         s.put(s.keys.founding, s.claim, me.policy.claim_seconds)
     elif s.claim is not None and s.claim.node == me.node and not holds_claim(s, me):
-        s.drop(s.keys.founding)  # of the instance whose name I have taken over
+        s.drop(s.keys.founding)  # the claim is that of an earlier instance, whose node name we have taken over
     _write_operation_again(s, me, heartbeat)
     return True
 
 
-def _call_the_roll(s: Contents, me: Actor, said: Announcement) -> None:
-    """Add my name to the known ones and drop those gone for good; the first node to do so starts the roll call."""
-    announced = {name for name in s.known if s.has(s.keys.announcement(name))}
-    for name in sorted(s.known - announced - s.members):
-        if not s.has(s.keys.owner(name)):  # the owner key outlives heartbeat and announcement
-            s.remove(s.keys.known, name)
-    unconverted = (said.listed or s.members) if said.adopting else frozenset()  # their scripts may have registered them
-    for name in sorted(s.members - announced - unconverted - {me.node}):
-        if not any(s.has(key(name)) for key in (s.keys.written, s.keys.owner, s.keys.announcement)):
-            s.remove(s.keys.members, name)  # no node with this name was ever here
-    s.changes += [] if said.adopting else s.strange
-    s.add(s.keys.known, me.node)
-    age = s.roll_call_seconds
-    if not announced or age is None or age < 0:
-        s.put(s.keys.roll_call, round(s.clock(), 6))
+def _call_the_roll(contents: Contents, me: Actor, announcement: Announcement) -> None:
+    """Add this node to the known ones, and remove the names of nodes that are gone for good.
+
+    If no node has an announcement, as after Redis was emptied, this also starts the roll call.
+    """
+    announced = {name for name in contents.known if contents.has(contents.keys.announcement(name))}
+    for name in sorted(contents.known - announced - contents.members):
+        if not contents.has(contents.keys.owner(name)):  # the owner key outlives the heartbeat and the announcement
+            contents.remove(contents.keys.known, name)
+    # While an existing cluster is being adopted, some members have no supervisor yet. Their own scripts may have
+    # registered them, so their names stay.
+    without_supervisor = (announcement.listed or contents.members) if announcement.adopting else frozenset()
+    for name in sorted(contents.members - announced - without_supervisor - {me.node}):
+        node_keys = (contents.keys.written, contents.keys.owner, contents.keys.announcement)
+        if not any(contents.has(key(name)) for key in node_keys):
+            contents.remove(contents.keys.members, name)  # no supervisor has ever written under this name
+    # `strange` has the removals of entries that are no valid node names.
+    contents.changes += [] if announcement.adopting else contents.strange
+    contents.add(contents.keys.known, me.node)
+    roll_call_age = contents.roll_call_seconds
+    if not announced or roll_call_age is None or roll_call_age < 0:
+        contents.put(contents.keys.roll_call, round(contents.clock(), 6))
 
 
-def _write_operation_again(s: Contents, me: Actor, heartbeat: Heartbeat) -> None:
-    """Only if Redis was emptied after it began, as a newer roll call shows. Otherwise the operation has ended."""
-    age, operation = s.roll_call_seconds, heartbeat.operation
-    if operation is None or age is None or s.has(s.keys.operation):
+def _write_operation_again(contents: Contents, me: Actor, heartbeat: Heartbeat) -> None:
+    """Restore the record of the operation that this node is carrying out, if it was lost when Redis was emptied.
+
+    A recent roll call that began after the operation shows that Redis was emptied. Without one, a missing record means
+    that the operation has ended.
+    """
+    roll_call_age = contents.roll_call_seconds
+    operation = heartbeat.operation
+    if operation is None or roll_call_age is None or contents.has(contents.keys.operation):
         return
-    if age < EMPTIED_TTLS * me.policy.ttl_seconds and s.clock() - age > operation.since:
-        s.put(s.keys.operation, operation, heartbeat.operation_left_seconds)
+    if roll_call_age < EMPTIED_TTLS * me.policy.ttl_seconds and contents.clock() - roll_call_age > operation.since:
+        contents.put(contents.keys.operation, operation, heartbeat.operation_left_seconds)

@@ -1,18 +1,21 @@
-"""Every key that rmqcluster uses in Redis, in one place: name, type, time to live, who writes it, what it means.
+"""Every key that rmqcluster uses in Redis: its name, type and time to live, who writes it, and what it means.
 
-The keys of nodes are built inside the scripts from the names in `members` and `known`: nothing ever scans,
-so Redis Cluster, which requires every key of a script to be declared, is not supported. Plain values are for people and
-only hints: rights and identity come only from signed ones (`codec`). A Redis account of rmqcluster needs the keys
-`{prefix}:*`, the channels `CHANNELS` and `COMMANDS`, nothing else.
+Unsigned values are for people, and count only as hints. Rights and identity come only from signed values (see
+`codec.py`).
+
+Nothing ever scans for keys. Instead, the Lua scripts build each node's keys from the names in `members` and `known`. So
+Redis Cluster is not supported, because it requires a script to declare all its keys.
+
+rmqcluster's Redis user needs access to the keys `{prefix}:*`, to `CHANNELS` and to `COMMANDS`, and to nothing else.
 """
 
 from dataclasses import dataclass
 
-EVENTS_KEPT = 1000  # about: XADD trims whole nodes of the stream
-EMPTIED_TTLS = 2  # how long after Redis was emptied an operation under way may be written down again
+EVENTS_KEPT = 1000  # approximately, because XADD trims a stream in whole blocks
+EMPTIED_TTLS = 2  # for this many TTLs after Redis was emptied, a running operation's record may be restored
 WENT_BACK_SECONDS = 600  # how long the status shows that Redis went back to an older copy
-WORKLOAD_SECONDS = 3600  # warnings outlast an outage of all members for so long
-OWNER_TTLS = 4  # an owner outlives its heartbeat by this factor: a name is not free after one lost heartbeat
+WORKLOAD_SECONDS = 3600  # how long the workload report and its warnings outlast an outage of all members
+OWNER_TTLS = 4  # The owner key lasts this many TTLs, so that one lost heartbeat does not free a node name.
 
 COMMANDS = (
     *("client|setname", "select", "ping", "info", "time", "eval", "evalsha", "getrange", "set", "del", "pttl"),
@@ -24,12 +27,12 @@ COMMANDS = (
 """
 
 CHANNELS = ("__keyevent@*__:expired",)
-"""The channels that it needs (`&name` each, after `resetchannels`; ACLs before Redis 6.2 have no channels)."""
+"""The channels that this user needs (`&name` each, after `resetchannels`). ACLs before Redis 6.2 have no channels."""
 
 
 @dataclass(frozen=True, slots=True)
 class Key:
-    """One row of the key table."""
+    """The description of one Redis key, for the documentation."""
 
     name: str  # without the prefix; `{n}` stands for a node name
     type: str
@@ -65,18 +68,26 @@ KEYS = (
 
 
 class Keys:
-    """The keys under one prefix."""
+    """The full names of the keys under one prefix. `KEYS` says what each of them means."""
 
     def __init__(self, prefix: str) -> None:
-        self.prefix, cluster = prefix, f"{prefix}:cluster"
-        self.members, self.master, self.known = f"{cluster}:members", f"{cluster}:master", f"{cluster}:known"
-        self.record, self.founding, self.epoch = f"{cluster}:record", f"{cluster}:founding", f"{cluster}:epoch"
-        self.roll_call, self.went_back = f"{cluster}:roll_call", f"{cluster}:went_back"
-        self.operation, self.paused = f"{cluster}:operation", f"{cluster}:paused"
+        self.prefix = prefix
+        cluster = f"{prefix}:cluster"
+        self.members = f"{cluster}:members"
+        self.master = f"{cluster}:master"
+        self.known = f"{cluster}:known"
+        self.record = f"{cluster}:record"
+        self.founding = f"{cluster}:founding"
+        self.epoch = f"{cluster}:epoch"
+        self.roll_call = f"{cluster}:roll_call"
+        self.went_back = f"{cluster}:went_back"
+        self.operation = f"{cluster}:operation"
+        self.paused = f"{cluster}:paused"
         self.change = f"{cluster}:change"
         self.schedulers = f"{cluster}:schedulers"
         self.workload = f"{prefix}:monitor:workload"
-        self.lease, self.events = f"{prefix}:monitor:lease", f"{prefix}:events"
+        self.lease = f"{prefix}:monitor:lease"
+        self.events = f"{prefix}:events"
 
     def heartbeat(self, node: str) -> str:
         return f"{self.prefix}:node:{node}:heartbeat"
@@ -95,4 +106,4 @@ class Keys:
 
 
 OF_NODE = ("heartbeat", "announcement", "owner", "generation", "written")
-"""The keys of one node, by their names in `Keys`."""
+"""The keys that each node has, as the names of the methods of `Keys` that build them."""

@@ -1,7 +1,11 @@
-"""The scripts that Redis runs: one reads all under the prefix, the others write if what was read is unchanged.
+"""The Lua scripts that Redis runs for us, each of them atomically.
 
-They interpret nothing: Python decides what a value means, with the same code that the simulation runs. Each value comes
-with a fingerprint, by which the second script recognises it; a value of the wrong type reads as absent.
+`READ` returns the cluster's keys, each with a *fingerprint*: a short text that changes when the value does. `WRITE`
+makes a list of changes, but only if the keys that an action has read still have those fingerprints. A key of the wrong
+Redis type reads as absent.
+
+The scripts interpret nothing. Python decides what a value means, with the same code that the simulation runs.
+`reader.py` and `write_arguments.py` build the scripts' arguments.
 """
 
 import hashlib
@@ -11,8 +15,9 @@ from rmqcluster.cluster.store.codec import VALUE_LIMIT_BYTES
 from rmqcluster.cluster.store.fields import NAMES_LIMIT
 from rmqcluster.cluster.store.keys import EVENTS_KEPT
 
-FINGERPRINT_BYTES = 80  # the end of a signed value is its signature
+FINGERPRINT_BYTES = 80  # only the end of a value is compared, which for a signed value holds the signature
 
+# Helpers that precede every script. `text` reads a string and `names` a set; both also return its fingerprint.
 _COMMON = f"""
 local function ask(...)
   local found = redis.pcall(...)
@@ -42,7 +47,7 @@ end
 
 @dataclass(frozen=True, slots=True)
 class Script:
-    """One script and the digest under which Redis keeps it."""
+    """A script's source, and the SHA-1 digest by which EVALSHA calls it."""
 
     text: str
     digest: str
@@ -53,6 +58,7 @@ def _script(body: str) -> Script:
     return Script(text, hashlib.sha1(text.encode(), usedforsecurity=False).hexdigest())
 
 
+# Returns Redis' time, the sets of node names, and the string keys of the cluster and of each node in those sets.
 READ = _script(f"""
 -- ARGV: how many sets; their keys; how many texts; their keys; the two ends of a node's keys; nodes to look at besides
 local at = 1
@@ -96,11 +102,13 @@ end
 return {{redis.call('TIME'), sets, texts}}
 """)
 
+# Returns the value and the remaining TTL of one key that is too large for `READ`: the workload report.
 READ_LARGE = _script("""
 -- ARGV: a key; how many of its bytes to read at most
 return {ask('GETRANGE', ARGV[1], 0, ARGV[2]) or '', redis.call('PTTL', ARGV[1])}
 """)
 
+# Compares the fingerprints (the "looks"), and returns 0 if one differs. Otherwise it makes the changes and returns 1.
 WRITE = _script(f"""
 -- ARGV: how many looks; kind, key and fingerprint of each; then changes: a command, how many arguments, the arguments
 local at = 1
@@ -136,6 +144,7 @@ end
 return 1
 """)
 
+# Replaces all entries of a stream and keeps their IDs, or returns 0 if an entry was added since they were read.
 REWRITE = _script("""
 -- ARGV: a stream; the ID of its last entry; then all entries, oldest first: ID, how many texts, the texts
 local last = redis.call('XREVRANGE', ARGV[1], '+', '-', 'COUNT', 1)[1]
@@ -150,6 +159,7 @@ end
 return 1
 """)
 
+# Runs each command that the other scripts use, and fails with the name of the first one that Redis refuses.
 TRY_COMMANDS = _script("""
 -- ARGV: a key that nothing uses. It is absent afterwards, whichever command fails: DEL is tried before it is needed.
 local key = ARGV[1]

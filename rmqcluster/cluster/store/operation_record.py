@@ -1,33 +1,48 @@
-"""Actions on the operation record. Its begin and end are written together with their event, so neither exists alone."""
+"""The actions on the operation record: the one Redis key that requests an operation and locks out all others.
+
+The record expires at the operation's deadline. Its beginning and its end are each written together with an event, so
+the history always agrees with it.
+
+`s` is the reading of Redis that a function reads and changes, and `me` is the supervisor or command that acts. An
+action returns False if its condition does not hold. One that carries an epoch above 0 requires that the actor holds the
+lease of that epoch.
+"""
 
 from dataclasses import replace
 
 from rmqcluster.base.text import printable
-from rmqcluster.cluster.core import actions as a
+from rmqcluster.cluster.core import actions
 from rmqcluster.cluster.core.operations import Operation, OperationKind
 from rmqcluster.cluster.core.records import event_for
 from rmqcluster.cluster.store.actor import Actor, holds_lease, note_write
 from rmqcluster.cluster.store.contents import Contents
 
 ID_DIGITS = 12  # short enough to read out; there is one operation at a time
-ASKER_LIMIT = 200  # characters
+ASKER_LIMIT = 200  # the most characters in the description of who requested an operation
 
 
-def start_operation(s: Contents, me: Actor, act: a.StartOperation) -> bool:
-    """If the id exists already, it was written before and the reply was lost.
+def start_operation(s: Contents, me: Actor, act: actions.StartOperation) -> bool:
+    """Write the record of a new operation, unless another one is under way.
 
-    During a roll call nothing begins: members write down again what Redis has lost. Without one nobody is there.
+    If the record already has this id, an earlier attempt succeeded and only its reply was lost, so that counts as
+    success.
+
+    No operation begins during a roll call, while members may still restore a record that Redis has lost. If no roll
+    call has ever begun, there is no member to wait for. After Redis went back to an older copy, only a `recover` may
+    begin until the epoch has risen.
     """
-    present, passed, age = s.operation, s.get(s.keys.went_back), s.roll_call_seconds
+    current = s.operation
+    went_back_epoch = s.get(s.keys.went_back)
+    roll_call_age = s.roll_call_seconds
     if act.epoch > 0 and not holds_lease(s, me, act.epoch):
         return False
-    if present is not None:
-        return present.id == act.id
-    if age is not None and age <= me.policy.roll_call_seconds:
+    if current is not None:
+        return current.id == act.id
+    if roll_call_age is not None and roll_call_age <= me.policy.roll_call_seconds:
         return False
-    if passed is not None and s.epoch <= passed and act.kind is not OperationKind.RECOVER:
+    if went_back_epoch is not None and s.epoch <= went_back_epoch and act.kind is not OperationKind.RECOVER:
         return False
-    begun = Operation(
+    operation = Operation(
         id=act.id or me.draw(ID_DIGITS),
         kind=act.kind,
         subject=act.subject,
@@ -41,41 +56,46 @@ def start_operation(s: Contents, me: Actor, act: a.StartOperation) -> bool:
         why=printable(act.why),
         lost=act.lost,
     )
-    s.put(s.keys.operation, begun, act.seconds)
-    s.tell(event_for(replace(act, id=begun.id), me.node))
+    s.put(s.keys.operation, operation, act.seconds)
+    s.tell(event_for(replace(act, id=operation.id), me.node))
     return True
 
 
-def claim_operation(s: Contents, me: Actor, act: a.ClaimOperation) -> bool:
-    found = s.operation
-    if found is None or found.id != act.operation.id or found.executor not in ("", me.node):
+def claim_operation(s: Contents, me: Actor, act: actions.ClaimOperation) -> bool:
+    """Make the actor the operation's executor, unless another node is. The deadline then counts from now."""
+    current = s.operation
+    if current is None or current.id != act.operation.id or current.executor not in ("", me.node):
         return False
     if act.epoch > 0 and not holds_lease(s, me, act.epoch):
         return False
-    s.put(s.keys.operation, replace(found, executor=me.node), found.seconds)
+    s.put(s.keys.operation, replace(current, executor=me.node), current.seconds)
     note_write(s, me)
     return True
 
 
-def ready_operation(s: Contents, _: Actor, act: a.ReadyOperation) -> bool:
-    found, left = s.operation, s.seconds_left(s.keys.operation)
-    if found is None or found.id != act.operation.id or left is None:
+def ready_operation(s: Contents, _: Actor, act: actions.ReadyOperation) -> bool:
+    """Mark the operation as ready, which lets its subject boot and join. The deadline stays the same."""
+    current = s.operation
+    seconds_left = s.seconds_left(s.keys.operation)
+    if current is None or current.id != act.operation.id or seconds_left is None:
         return False
-    s.put(s.keys.operation, replace(found, ready=True), left)
+    s.put(s.keys.operation, replace(current, ready=True), seconds_left)
     return True
 
 
-def renew_operation(s: Contents, _: Actor, act: a.RenewOperation) -> bool:
-    present = s.operation
-    if present is None or present.id != act.operation.id:
+def renew_operation(s: Contents, _: Actor, act: actions.RenewOperation) -> bool:
+    """Move the operation's deadline to `act.seconds` from now."""
+    current = s.operation
+    if current is None or current.id != act.operation.id:
         return False
-    s.put(s.keys.operation, replace(present, seconds=s.clock() - present.since + act.seconds), act.seconds)
+    s.put(s.keys.operation, replace(current, seconds=s.clock() - current.since + act.seconds), act.seconds)
     return True
 
 
-def end_operation(s: Contents, me: Actor, act: a.EndOperation | a.SetMaster) -> bool:
-    found = s.operation
-    if found is None or act.operation is None or found.id != act.operation.id:
+def end_operation(s: Contents, me: Actor, act: actions.EndOperation | actions.SetMaster) -> bool:
+    """Delete the record and add its outcome to the history, if it is still the record of this operation."""
+    current = s.operation
+    if current is None or act.operation is None or current.id != act.operation.id:
         return False
     s.drop(s.keys.operation)
     note_write(s, me)

@@ -1,4 +1,8 @@
-"""Turns the reply of the reading script into `Contents`. Unusable values are left out and reported as warnings."""
+"""Builds the arguments of the script `lua.READ`, and decodes its reply into a `Contents`.
+
+Anyone with access to Redis can write anything there, so a value that cannot be used never raises. It is left out, and
+reported as a warning. A *fingerprint* is a short text by which `lua.WRITE` later checks that a key is unchanged.
+"""
 
 import re
 from collections.abc import Mapping
@@ -14,10 +18,10 @@ from rmqcluster.cluster.store.fields import NAMES_LIMIT, Malformed, Part
 from rmqcluster.cluster.store.keys import OF_NODE, Keys
 
 WARNINGS_LIMIT = 20
-STRANGE_LIMIT = 100  # names removed from a set at once
-NO_EXPIRY = -1  # PTTL of a key without a time limit
+STRANGE_LIMIT = 100  # the most invalid node names that are removed from a set in one write
+NO_EXPIRY = -1  # what PTTL returns for a key without a TTL
 UNIX_TIME = re.compile(r"\d{1,12}(\.\d{1,9})?", re.ASCII)
-ANOTHER_TYPE = "another type"  # the script's fingerprint of it
+ANOTHER_TYPE = "another type"  # the fingerprint of a key that has the wrong Redis type
 
 DECODERS: Mapping[str, Part] = {
     "record": fields.founded,
@@ -31,8 +35,9 @@ DECODERS: Mapping[str, Part] = {
     "written": fields.plain(fields.seconds),
     **dict.fromkeys(("epoch", "went_back", "generation", "schedulers"), fields.plain(fields.number)),
 }
-"""How each signed value is read, by its name in `Keys`. All others are plain text for people, and only hints."""
+"""The validator of each signed key, by its name in `Keys`. All other keys hold plain text, and are only hints."""
 
+# The cluster's sets and strings that every reading fetches, by their names in `Keys`.
 SETS = ("members", "known")
 TEXTS = (
     *("master", "record", "founding", "lease", "operation", "epoch", "went_back", "roll_call", "paused", "change"),
@@ -42,62 +47,82 @@ TEXTS = (
 
 @dataclass(slots=True)
 class ReplyReader:
-    """Turns replies into contents; caches what it decoded, since most of it stays the same."""
+    """A decoder of replies, which remembers the last reply's signed values because most of them do not change."""
 
     keys: Keys
     cookie: Secret | None
     ttl_seconds: float
     warnings: list[str] = field(default_factory=list)
-    others: tuple[Secret, ...] = ()  # cookies of a rotation
-    _opened: dict[str, tuple[str, Opened]] = field(default_factory=dict)
+    others: tuple[Secret, ...] = ()  # further cookies whose signatures are accepted during a rotation
+    _opened: dict[str, tuple[str, Opened]] = field(default_factory=dict)  # by key: the raw text, and what it decoded to
 
     def arguments(self, nodes: frozenset[str]) -> list[str]:
-        """For `lua.READ`; `nodes` are read first, whatever other names the sets hold."""
+        """Return the arguments of `lua.READ`.
+
+        The script reads the keys of a limited number of nodes. `nodes` come first, so other names in the sets cannot
+        crowd them out.
+        """
         sets, texts = ([getattr(self.keys, name) for name in names] for names in (SETS, TEXTS))
-        before, _, _ = self.keys.owner("\0").partition("\0")
-        parts = [getattr(self.keys, name)("").removeprefix(before) for name in OF_NODE]
-        return [str(len(sets)), *sets, str(len(texts)), *texts, before, str(len(parts)), *parts, *sorted(nodes)]
+        node_prefix, _, _ = self.keys.owner("\0").partition("\0")
+        suffixes = [getattr(self.keys, name)("").removeprefix(node_prefix) for name in OF_NODE]
+        return [
+            str(len(sets)),
+            *sets,
+            str(len(texts)),
+            *texts,
+            node_prefix,
+            str(len(suffixes)),
+            *suffixes,
+            *sorted(nodes),
+        ]
 
     def contents(self, reply: list[Any]) -> tuple[Contents, dict[str, str]]:
-        """Also the fingerprint of each value, "" if absent. Never raises because of a foreign value."""
+        """Decode the script's reply. Return its contents, and the fingerprint of each key ("" for an absent one)."""
         (seconds, micros), sets, rows = reply
         texts = [row.split("\n", 3) for row in rows]
         now = int(seconds) + int(micros) / 1e6
-        found, prints, newer = Contents(self.keys, lambda: now), {}, set()
-        self.warnings, before = [], self._opened
+        contents = Contents(self.keys, lambda: now)
+        fingerprints = {}
+        newer_keys = set()
+        self.warnings = []
+        cached = self._opened
         self._opened = {}
-        looked_at = {name for key, *_ in texts if (name := self._node(key))}
+        nodes_read = {name for key, *_ in texts if (name := self._node(key))}
         for key, names, fingerprint in sets:
-            prints[key] = fingerprint
-            found.values[key] = (self._names(key, names, fingerprint) & looked_at, None)
-            found.strange += [Remove(key, name) for name in names if not is_node_name(name)][:STRANGE_LIMIT]
-        for key, fingerprint, left_ms, raw in texts:
-            prints[key] = fingerprint
+            fingerprints[key] = fingerprint
+            contents.values[key] = (self._names(key, names, fingerprint) & nodes_read, None)
+            contents.strange += [Remove(key, name) for name in names if not is_node_name(name)][:STRANGE_LIMIT]
+        for key, fingerprint, ttl_ms, raw in texts:
+            fingerprints[key] = fingerprint
             name = key.rpartition(":")[2]
             if fingerprint == ANOTHER_TYPE:
                 self._warn(key, "holds another type of value")
             elif fingerprint and name in DECODERS:
-                one = self._open(key, raw, DECODERS[name], before.get(key))
-                found.values[key] = (one.value, one.until)
-                newer |= {key} if one.newer else set()
-                if one.signer is not None:
-                    found.signers[key] = one.signer
-                if one.foreign is not None:
-                    found.foreign[key] = one.foreign
+                opened = self._open(key, raw, DECODERS[name], cached.get(key))
+                contents.values[key] = (opened.value, opened.until)
+                newer_keys |= {key} if opened.newer else set()
+                if opened.signer is not None:
+                    contents.signers[key] = opened.signer
+                if opened.foreign is not None:
+                    contents.foreign[key] = opened.foreign
             elif fingerprint:
-                found.values[key] = self._plain(key, name, raw, float(left_ms), now)
-        found.newer, found.warnings = frozenset(newer), tuple(self.warnings)
-        return found, prints
+                contents.values[key] = self._plain(key, name, raw, float(ttl_ms), now)
+        contents.newer = frozenset(newer_keys)
+        contents.warnings = tuple(self.warnings)
+        return contents, fingerprints
 
     def _node(self, key: str) -> str:
-        """The node that the key belongs to; "" for keys of the cluster."""
-        before, _, after = self.keys.owner("\0").partition("\0")
-        return key.removeprefix(before).removesuffix(after) if key.startswith(before) and key.endswith(after) else ""
+        """Return the node name if `key` is a node's owner key, and otherwise ""."""
+        prefix, _, suffix = self.keys.owner("\0").partition("\0")
+        return key.removeprefix(prefix).removesuffix(suffix) if key.startswith(prefix) and key.endswith(suffix) else ""
 
-    def _open(self, key: str, raw: str, read: Part, before: tuple[str, Opened] | None) -> Opened:
+    def _open(self, key: str, raw: str, read: Part, cached: tuple[str, Opened] | None) -> Opened:
+        """Verify and decode a signed value, unless it is the same as in the last reply. Warn if it cannot be used."""
         try:
-            same = before is not None and before[0] == raw
-            opened = before[1] if before and same else codec.open_signed(key, raw, self.cookie, read, self.others)
+            is_unchanged = cached is not None and cached[0] == raw
+            opened = (
+                cached[1] if cached and is_unchanged else codec.open_signed(key, raw, self.cookie, read, self.others)
+            )
         except Malformed as error:
             self._warn(key, f"is ignored: {error}")
             return Opened(None, None, newer=False, foreign=codec.unsigned(raw, read))
@@ -106,29 +131,33 @@ class ReplyReader:
         self._opened[key] = (raw, opened)
         return opened
 
-    def _plain(self, key: str, name: str, raw: str, left_ms: float, now: float) -> tuple[Any, float | None]:
-        """The master's name, the time of the roll call, or a heartbeat, of which only the TTL counts."""
+    def _plain(self, key: str, name: str, raw: str, ttl_ms: float, now: float) -> tuple[Any, float | None]:
+        """Decode an unsigned key, and return its value and the time at which it expires.
+
+        The key is the master's name, the time of the roll call, or a heartbeat. Only a heartbeat's TTL matters.
+        """
         if name == "master":
             return next(iter(self._names(key, [raw], "")), None), None
         if name == "roll_call":
             if not UNIX_TIME.fullmatch(raw):
                 self._warn(key, "is not a time")
             return float(raw) if UNIX_TIME.fullmatch(raw) else None, None
-        if left_ms == NO_EXPIRY:
+        if ttl_ms == NO_EXPIRY:
             self._warn(key, "has no TTL, so it never expires")
             return raw, now + self.ttl_seconds
-        return raw, now + left_ms / 1000
+        return raw, now + ttl_ms / 1000
 
-    def _names(self, key: str, found: list[str], fingerprint: str) -> frozenset[str]:
+    def _names(self, key: str, names: list[str], fingerprint: str) -> frozenset[str]:
+        """Return the valid node names among `names`, and warn about any others."""
         if fingerprint == ANOTHER_TYPE:
             self._warn(key, "holds another type of value")
-        bad = [name for name in found if not is_node_name(name)]
-        if bad:
-            self._warn(key, f"holds an invalid node name ({printable(bad[0], 60)})")
-        good = [name for name in found if is_node_name(name)]
-        if len(good) > NAMES_LIMIT:
-            self._warn(key, f"holds {len(good)} names; only {NAMES_LIMIT} are read")
-        return frozenset(good)
+        invalid = [name for name in names if not is_node_name(name)]
+        if invalid:
+            self._warn(key, f"holds an invalid node name ({printable(invalid[0], 60)})")
+        valid = [name for name in names if is_node_name(name)]
+        if len(valid) > NAMES_LIMIT:
+            self._warn(key, f"holds {len(valid)} names; only {NAMES_LIMIT} are read")
+        return frozenset(valid)
 
     def _warn(self, key: str, problem: str) -> None:
         if len(self.warnings) < WARNINGS_LIMIT:

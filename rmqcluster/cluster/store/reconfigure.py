@@ -1,4 +1,4 @@
-"""Changes the ports and passwords of a running Redis whose only user is the default one, as the demo's is."""
+"""Changes the ports and passwords of the demo's Redis while it runs. Its only user is `default`."""
 
 import hashlib
 from collections.abc import Mapping, Sequence
@@ -14,21 +14,26 @@ SECONDS = 5.0
 
 
 def accept_only(settings: Settings, passwords: Sequence[Secret]) -> None:
-    """Logs in with the configured password, else with the last of these. Raises StoreUnavailable."""
+    """Make Redis accept exactly these passwords. Raises StoreUnavailable.
+
+    It logs in with the configured password, and if that is refused, with the last of the new ones.
+    """
     try:
-        _set(settings, passwords)
+        _set_passwords(settings, passwords)
     except StoreRefused:
-        _set(replace(settings, redis=replace(settings.redis, password=passwords[-1], password_file=None)), passwords)
+        _set_passwords(
+            replace(settings, redis=replace(settings.redis, password=passwords[-1], password_file=None)), passwords
+        )
 
 
-def _set(settings: Settings, passwords: Sequence[Secret]) -> None:
-    hashes = [f"#{hashlib.sha256(one.value.encode()).hexdigest()}" for one in passwords]
+def _set_passwords(settings: Settings, passwords: Sequence[Secret]) -> None:
+    hashes = [f"#{hashlib.sha256(password.value.encode()).hexdigest()}" for password in passwords]
     with closing(client.connect(settings, "rmqcluster-rotate", SECONDS)) as redis, translated(settings.redis.address):
         redis.execute_command("ACL", "SETUSER", "default", "resetpass", *hashes)  # type: ignore[no-untyped-call]
 
 
 def configure(settings: Settings, values: Mapping[str, str]) -> None:
-    """One after the other; open connections stay. Raises StoreUnavailable."""
+    """Apply these settings with CONFIG SET, one after the other. Open connections stay. Raises StoreUnavailable."""
     with closing(client.connect(settings, "rmqcluster-demo", SECONDS)) as redis, translated(settings.redis.address):
         for name, value in values.items():
             redis.config_set(name, value)

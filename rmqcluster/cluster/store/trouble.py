@@ -1,7 +1,7 @@
-"""Translates Redis's errors to StoreUnavailable or StoreRefused, with the address, a plain reason and the fix.
+"""Translates redis-py's errors into StoreUnavailable or StoreRefused, with the address, a plain reason and a fix.
 
-Passwords and URLs never get into a message, and the client's own exception is not chained to ours, since a
-traceback would show what it carries.
+StoreRefused means that waiting will not help. No password or URL gets into a message. For the same reason, redis-py's
+exception is not chained to ours: a traceback would show its text.
 """
 
 import re
@@ -20,16 +20,17 @@ _UNKNOWN_COMMAND_FIX = (
     "remove its rename-command for those in docs/redis.md. If this is a Sentinel's port, "
     "set REDIS_URL=redis+sentinel://HOST:PORT/SERVICE"
 )
-_OF_CLUSTER_MODE = (redis.exceptions.AskError, redis.exceptions.ClusterDownError)  # MOVED is a kind of ASK
+_OF_CLUSTER_MODE = (redis.exceptions.AskError, redis.exceptions.ClusterDownError)  # MovedError is an AskError
 
 
 class PasswordUnreadable(redis.AuthenticationError):
-    """The password file could not be read at the moment of connecting; the text says why."""
+    """The password file could not be read when a connection was opened. The message says why."""
 
 
-# redis-py keeps the code of an error or strips it, depending on its version and on the code; inside a script older
-# servers put it behind a text of their own. So both the code and the text that follows it are searched for.
 _CLUSTER_MODE = "runs in cluster mode, which spreads keys that rmqcluster reads together"
+# Each row has the texts that identify an error, whether it is a refusal, our description of it, and the fix.
+# The texts include both the error's code and its message. Depending on its version, redis-py strips some codes, and
+# older servers put a text of their own before an error inside a script.
 _REPLIES = (
     (("non local key", "cluster is down", "same slot", "in cluster mode"), True, _CLUSTER_MODE, CLUSTER_MODE_FIX),
     (("unknown command", "unknown Redis command"), True, "lacks a command", _UNKNOWN_COMMAND_FIX),
@@ -56,12 +57,12 @@ _REPLIES = (
 
 @contextmanager
 def translated(address: str) -> Iterator[None]:
-    """Raise every error of the client as one of rmqcluster's."""
+    """Turn any error of redis-py inside the block into StoreUnavailable or StoreRefused. `address` is for its text."""
     try:
         yield
     except redis.RedisError as error:
-        kind, what, fix = _translate(error)
-        trouble = kind(f"Redis at {address} {what}" + (f"; {fix}" if fix else ""))
+        error_class, problem, fix = _translate(error)
+        trouble = error_class(f"Redis at {address} {problem}" + (f"; {fix}" if fix else ""))
         trouble.fix = fix
         raise trouble from None
     except UnicodeError:
@@ -69,15 +70,17 @@ def translated(address: str) -> Iterator[None]:
 
 
 def _translate(error: redis.RedisError) -> tuple[type[StoreUnavailable], str, str]:
+    """Return the class of our error, what is wrong with Redis, and how to fix that."""
     if isinstance(error, PasswordUnreadable):
         return StoreRefused, f"was not asked: {printable(str(error), REASON_LIMIT)}", ""
     if isinstance(error, redis.TimeoutError):
         return StoreUnavailable, "did not answer in time", "check that it runs and is not overloaded"
     text = str(error)
-    for signs, refused, what, fix in _REPLIES:
+    for signs, is_refusal, problem, fix in _REPLIES:
         if any(sign.lower() in text.lower() for sign in signs):
-            return StoreRefused if refused else StoreUnavailable, f"{what}: {_reason(text)}", fix
-    if isinstance(error, _OF_CLUSTER_MODE):  # after the table: redis-py counts MASTERDOWN among them
+            return StoreRefused if is_refusal else StoreUnavailable, f"{problem}: {_reason(text)}", fix
+    # This check comes after the table, because redis-py also counts MASTERDOWN among these errors.
+    if isinstance(error, _OF_CLUSTER_MODE):
         return StoreRefused, f"{_CLUSTER_MODE}: {_reason(text)}", CLUSTER_MODE_FIX
     if isinstance(error, redis.AuthenticationError | redis.exceptions.AuthorizationError):
         return StoreRefused, "refuses the login", CREDENTIALS_FIX
@@ -87,6 +90,6 @@ def _translate(error: redis.RedisError) -> tuple[type[StoreUnavailable], str, st
 
 
 def _reason(text: str) -> str:
-    """The server's message on one line, without the arguments that some of its errors repeat, or a script's digest."""
+    """Return the server's message on one line, without a script's digest or the arguments that some errors repeat."""
     message = re.split(r"with args| script: [0-9a-f]{40}", text)[0]
     return printable(message.strip().rstrip(".,"), REASON_LIMIT)

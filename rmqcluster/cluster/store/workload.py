@@ -1,12 +1,15 @@
-"""The report on the workload in Redis.
+"""The stored form of the workload report: the lease holder's warnings about applications, and its measurements.
 
-It is no part of a reading of the cluster: it is large, and no action depends on it. Its age is read from what is left
-of its time to live, so no clocks are compared.
+`read` decodes a report with the validators of `fields.py`. A *gap* is an entry of the report's `unchecked`: it names
+the kinds of warnings that could not be checked, and why.
+
+The report is read separately from the cluster's other keys, because it is large and no action depends on it. Its age is
+derived from its remaining TTL, so no clocks are compared.
 """
 
 from typing import Any
 
-from rmqcluster.cluster.core.workload import report as r
+from rmqcluster.cluster.core.workload import report as reports
 from rmqcluster.cluster.store.fields import (
     Malformed,
     Part,
@@ -23,47 +26,61 @@ from rmqcluster.cluster.store.fields import (
 )
 
 BYTES_MAX = 2 * 1024 * 1024
-_KINDS = frozenset(kind.value for kind in r.WarningKind)
-_LATER_KINDS = (r.WarningKind.REFUSED,)  # than release 0.14
-_OF_EARLIER_RELEASE = (r.Unchecked(_LATER_KINDS, "the member that reports runs an earlier release"),)
+_KINDS = frozenset(kind.value for kind in reports.WarningKind)
+_LATER_KINDS = (reports.WarningKind.REFUSED,)  # the kinds of warnings that release 0.14 does not know
+_OF_EARLIER_RELEASE = (reports.Unchecked(_LATER_KINDS, "the member that reports runs an earlier release"),)
 
 
-def stored_gaps(report: r.WorkloadReport) -> dict[str, object]:
-    """Earlier releases would show a gap of later kinds alone as one of no kind, so it has a field of its own."""
-    later = [gap for gap in report.unchecked if set(gap.kinds) <= set(_LATER_KINDS)]
-    return {"unchecked": [gap for gap in report.unchecked if gap not in later], "later_unchecked": later}
+def stored_gaps(report: reports.WorkloadReport) -> dict[str, object]:
+    """Split the report's gaps into the JSON fields `unchecked` and `later_unchecked`.
+
+    A gap that concerns only the later kinds goes into the second field, which earlier releases ignore. They would
+    otherwise show it as a gap without any kind.
+    """
+    later_gaps = [gap for gap in report.unchecked if set(gap.kinds) <= set(_LATER_KINDS)]
+    return {"unchecked": [gap for gap in report.unchecked if gap not in later_gaps], "later_unchecked": later_gaps}
 
 
-def _with_later_gaps(**fields: Any) -> r.WorkloadReport:
+def _with_later_gaps(**fields: Any) -> reports.WorkloadReport:
+    """Build the report, and merge its two fields of gaps.
+
+    If the second field is missing, an earlier release wrote the report, and so did not check the later kinds.
+    """
     fields["unchecked"] += fields.pop("later_unchecked", _OF_EARLIER_RELEASE)
-    return r.WorkloadReport(**fields)
+    return reports.WorkloadReport(**fields)
 
 
 def _name(value: object) -> str:
-    """Unescaped: it has to equal the broker's."""
+    """Validate a name from the broker, such as a queue's. It is not escaped, because it has to equal the broker's."""
     if not isinstance(value, str):
         raise Malformed("is not text")
     return value
 
 
 def _sentence(value: object) -> str:
-    return text(value, BYTES_MAX)  # a command that was cut short could mean another queue
+    """Validate and escape a text without shortening it: a command that was cut short could name another queue."""
+    return text(value, BYTES_MAX)
 
 
 def _amount(value: object) -> int:
+    """Validate a count or a number of bytes, which may exceed the limit of `fields.number`."""
     if type(value) is not int or not 0 <= value < 2**64:
         raise Malformed("is not an amount")
     return value
 
 
 def _point(value: object) -> tuple[int, ...]:
+    """Validate one point of a time series: a time and a value."""
     if len(point := each(_amount, 2)(value)) != 2:
         raise Malformed("is not a time with a value")
     return point
 
 
 def _of_known_kinds(part: Part) -> Part:
-    """A later release may know further kinds, which must not hide the others."""
+    """Return a validator for a list of warnings or of their kinds, which skips the kinds that we do not know.
+
+    A later release may add kinds, and they must not make the whole report unreadable.
+    """
 
     def is_known(entry: Any) -> bool:
         return _name(entry.get("kind") if isinstance(entry, dict) else entry) in _KINDS
@@ -71,38 +88,39 @@ def _of_known_kinds(part: Part) -> Part:
     return lambda value: tuple(part(entry) for entry in each(lambda entry: entry)(value) if is_known(entry))
 
 
-def _with_follow_up(**fields: Any) -> r.WorkloadWarning:
-    """Release 0.12 stores only the `basis`."""
+def _with_follow_up(**fields: Any) -> reports.WorkloadWarning:
+    """Build a warning. If it has no `follow_up`, as in release 0.12, derive that from its `basis`."""
     if "follow_up" not in fields:
         fields["follow_up"] = _from_basis(fields["kind"], fields["basis"])
-    return r.WorkloadWarning(**fields)
+    return reports.WorkloadWarning(**fields)
 
 
-def _from_basis(kind: r.WarningKind, basis: str) -> r.FollowUp:
+def _from_basis(kind: reports.WarningKind, basis: str) -> reports.FollowUp:
+    """Parse `basis`, the space-separated text in which release 0.12 stored what a rule needs to follow its warning."""
     match kind, basis.split(" "):
-        case r.WarningKind.ALARM, [scale] if scale.isdecimal():
-            return r.FollowUp(scale=int(scale))
-        case r.WarningKind.BACKLOG, [peak] if peak.isdecimal():
-            return r.FollowUp(peak=int(peak))
-        case r.WarningKind.CONNECTIONS, [measure, address, peak] if peak.isdecimal():
-            return r.FollowUp(measure=measure, address=address, peak=int(peak))
-        case r.WarningKind.UNACKNOWLEDGED, holders if basis:
-            return r.FollowUp(holders=tuple(holders))
-    return r.FollowUp()
+        case reports.WarningKind.ALARM, [scale] if scale.isdecimal():
+            return reports.FollowUp(scale=int(scale))
+        case reports.WarningKind.BACKLOG, [peak] if peak.isdecimal():
+            return reports.FollowUp(peak=int(peak))
+        case reports.WarningKind.CONNECTIONS, [measure, address, peak] if peak.isdecimal():
+            return reports.FollowUp(measure=measure, address=address, peak=int(peak))
+        case reports.WarningKind.UNACKNOWLEDGED, holders if basis:
+            return reports.FollowUp(holders=tuple(holders))
+    return reports.FollowUp()
 
 
 _follow_up = record(
-    r.FollowUp, {maybe(_amount): "scale peak", _name: "measure address", each(_name): "holders", flag: "is_limit"}
+    reports.FollowUp, {maybe(_amount): "scale peak", _name: "measure address", each(_name): "holders", flag: "is_limit"}
 )
-_subject = record(r.Subject, {one_of(r.SubjectType): "type", _name: "vhost name"})
+_subject = record(reports.Subject, {one_of(reports.SubjectType): "type", _name: "vhost name"})
 _warning = record(
     _with_follow_up,
     {
-        one_of(r.WarningKind): "kind",
+        one_of(reports.WarningKind): "kind",
         _subject: "subject",
         _sentence: "text culprit member basis",
-        each(record(r.Client, {_name: "account address connection"})): "clients",
-        each(record(r.RemedyStep, {_sentence: "text command row", flag: "names_client"})): "remedy",
+        each(record(reports.Client, {_name: "account address connection"})): "clients",
+        each(record(reports.RemedyStep, {_sentence: "text command row", flag: "names_client"})): "remedy",
         each(_subject): "queues",
         word: "id",
         seconds: "since pause_seconds",
@@ -112,11 +130,13 @@ _warning = record(
     },
     later={_follow_up: "follow_up"},
 )
-_gauge = record(r.Gauge, {_amount: "value limit", each(_point): "history", maybe(seconds): "alarm_seconds"})
-_usage = record(r.LimitUsage, {_amount: "used limit"})
-_member = record(r.MemberGauges, {node: "node", maybe(_gauge): "disk memory", maybe(_usage): "descriptors processes"})
+_gauge = record(reports.Gauge, {_amount: "value limit", each(_point): "history", maybe(seconds): "alarm_seconds"})
+_usage = record(reports.LimitUsage, {_amount: "used limit"})
+_member = record(
+    reports.MemberGauges, {node: "node", maybe(_gauge): "disk memory", maybe(_usage): "descriptors processes"}
+)
 _queue = record(
-    r.BusyQueue,
+    reports.BusyQueue,
     {
         _name: "vhost name type",
         maybe(_amount): "ready unacknowledged consumers",
@@ -124,14 +144,14 @@ _queue = record(
     },
 )
 _account = record(
-    r.BusyAccount,
+    reports.BusyAccount,
     {
         _name: "account address",
         _amount: "connections channels",
         maybe(seconds): "connect_rate publish_rate deliver_rate",
     },
 )
-_unchecked = record(r.Unchecked, {_of_known_kinds(one_of(r.WarningKind)): "kinds", _sentence: "reason"})
+_unchecked = record(reports.Unchecked, {_of_known_kinds(one_of(reports.WarningKind)): "kinds", _sentence: "reason"})
 read = record(
     _with_later_gaps,
     {

@@ -1,4 +1,4 @@
-"""The changes of an action as arguments for the writing script, each value signed."""
+"""Turns an action's reads and changes into the arguments of the script `lua.WRITE`, and signs the values."""
 
 from collections.abc import Mapping
 
@@ -10,27 +10,42 @@ from rmqcluster.cluster.store.reader import ANOTHER_TYPE, DECODERS, SETS
 
 
 def arguments(s: Contents, prints: Mapping[str, str], cookie: Secret) -> list[str]:
-    """For `lua.WRITE`: what has to be unchanged, and what to change then."""
-    sets = {getattr(s.keys, name) for name in SETS}
-    found = [str(len(s.looked_at))]
-    for key, counts in s.looked_at.items():
+    """Return the arguments of `lua.WRITE` for the action that was carried out on the reading `s`.
+
+    First come the conditions. `prints` has each key's fingerprint at the time of the reading. A key whose value the
+    action read must still have that fingerprint; for other keys that it looked at, only their presence must be the
+    same. Then come the Redis commands that make the changes.
+    """
+    set_keys = {getattr(s.keys, name) for name in SETS}
+    script_arguments = [str(len(s.looked_at))]
+    for key, value_matters in s.looked_at.items():
         fingerprint = prints.get(key, "")
-        kind = "names" if key in sets else "text" if counts else "presence"
-        found += [kind, key, fingerprint if counts else "there" if fingerprint else ""]
-    for key in sorted(sets & {change.key for change in s.changes if isinstance(change, Add)}):
+        if value_matters:
+            kind = "text"
+            expected = fingerprint
+        else:
+            kind = "presence"
+            expected = "there" if fingerprint else ""
+        if key in set_keys:
+            kind = "names"
+        script_arguments += [kind, key, expected]
+    # SADD would fail on a key of another Redis type, so such a key is deleted first.
+    for key in sorted(set_keys & {change.key for change in s.changes if isinstance(change, Add)}):
         if prints.get(key) == ANOTHER_TYPE:
-            found += ["DEL", "1", key]
+            script_arguments += ["DEL", "1", key]
     for change in s.changes:
-        command, *given = _command(change, s, cookie)
-        found += [command, str(len(given)), *given]
-    return found
+        command, *command_arguments = _command(change, s, cookie)
+        script_arguments += [command, str(len(command_arguments)), *command_arguments]
+    return script_arguments
 
 
-def _command(change: Change, s: Contents, cookie: Secret) -> list[str]:
+def _command(change: Change, contents: Contents, cookie: Secret) -> list[str]:
+    """Return the Redis command that makes one change, followed by its arguments."""
     match change:
         case Put(key, value, seconds):
-            ends = [] if seconds is None else ["PX", str(max(1, int(seconds * 1000)))]
-            return ["SET", key, _text(key, value, None if seconds is None else s.clock() + seconds, cookie), *ends]
+            expiry = [] if seconds is None else ["PX", str(max(1, int(seconds * 1000)))]
+            until = None if seconds is None else contents.clock() + seconds
+            return ["SET", key, _text(key, value, until, cookie), *expiry]
         case Delete(key):
             return ["DEL", key]
         case Add(key, name):
@@ -38,9 +53,10 @@ def _command(change: Change, s: Contents, cookie: Secret) -> list[str]:
         case Remove(key, name):
             return ["SREM", key, name]
         case Event():
-            return ["XADD", s.keys.events, *events.to_fields(change, s.keys.events, cookie)]
+            return ["XADD", contents.keys.events, *events.to_fields(change, contents.keys.events, cookie)]
 
 
 def _text(key: str, value: codec.Signed, until: float | None, cookie: Secret) -> str:
-    signed = key.rpartition(":")[2] in DECODERS
-    return codec.sign(key, value, until, cookie) if signed else str(value)
+    """Return the text to store: signed JSON if the key is a signed one, and otherwise the plain value."""
+    is_signed = key.rpartition(":")[2] in DECODERS
+    return codec.sign(key, value, until, cookie) if is_signed else str(value)
