@@ -1,13 +1,13 @@
-"""Observe, decide, act: one tick of a supervisor. No thread, no select and no clock of its own.
+"""One tick of a supervisor: observe the cluster, decide by the rules, announce this member's state, and act.
 
-The same code runs in production, driven by `supervisor`, and in the simulation, driven by its scheduler.
+An `Agent` has no thread or clock of its own, and waits for no input. So the same code runs in production, where
+`supervisor.py` calls it, and in the simulation.
 """
 
 from collections.abc import Callable
 from dataclasses import replace
 
-from rmqcluster.cluster.core import evidence as e
-from rmqcluster.cluster.core import repairs
+from rmqcluster.cluster.core import evidence, repairs
 from rmqcluster.cluster.core.actions import ExitProcess
 from rmqcluster.cluster.core.certificates import TlsState
 from rmqcluster.cluster.core.disk import DiskHealth
@@ -31,7 +31,7 @@ from rmqcluster.cluster.core.queues import plugin_data, single_copies
 from rmqcluster.cluster.core.records import Identity, Snapshot
 from rmqcluster.cluster.core.remarks import QueueNote
 from rmqcluster.cluster.core.risks import LastBackup
-from rmqcluster.cluster.rules import announcement as say
+from rmqcluster.cluster.rules import announcement as announcing
 from rmqcluster.cluster.rules.engine import Rule, decide
 from rmqcluster.cluster.rules.failing_disk import disk_unusable
 from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
@@ -44,18 +44,23 @@ from rmqcluster.supervisor.agent.memory import Memory, observe
 
 
 class Agent:
-    """The decision loop of one member. `tick` may be called at any rate; only changes are logged and written."""
+    """The decisions of one member. `tick` may be called at any rate, because only changes are logged and written.
+
+    Each tick publishes a `snapshot` of what it observed and decided, which other threads may read.
+    """
 
     def __init__(self, identity: Identity, policy: Policy, parts: Parts) -> None:
-        self._identity, self._policy, self._parts = identity, policy, parts
+        self._identity = identity
+        self._policy = policy
+        self._parts = parts
         self.memory = Memory(started_at=parts.clock.monotonic())
-        self._hands = Executor(identity, self.memory, parts)
-        self._said: dict[str, tuple[int, str, str]] = {}
-        self._warned: tuple[str, ...] = ()
-        self._disk: Disk | None = None
-        self._trouble: tuple[str, ...] = ()  # from the last completed tick and since
-        self._new_trouble: tuple[str, ...] = ()
-        self._found: tuple[QueueNote, ...] = ()  # by the last queue inspection
+        self._executor = Executor(identity, self.memory, parts)
+        self._last_decisions: dict[str, tuple[int, str, str]] = {}  # by table of rules: rule, state and reason
+        self._logged_warnings: tuple[str, ...] = ()
+        self._disk: Disk | None = None  # the last successful reading of the volume
+        self._trouble: tuple[str, ...] = ()  # what was reported during the last completed tick, or since
+        self._new_trouble: tuple[str, ...] = ()  # what was reported since the last completed tick
+        self._queue_notes: tuple[QueueNote, ...] = ()  # from the last queue inspection
         self._diagnoses: tuple[repairs.Diagnosis, ...] = ()
         self._single_copies: single_copies.SingleCopies | None = None
         self._stuck_queues: tuple[str, ...] = ()
@@ -63,11 +68,13 @@ class Agent:
         self._disk_news = DiskNews()
         self._conversions = ConversionWatch()
         self._plugin_data: plugin_data.PluginData | None = None
-        self._found_in: tuple[float, tuple[str, ...]] = (0.0, ())  # time of that inspection, and the alarms since
-        self._full: frozenset[str] = frozenset()
+        # The time of the inspection, and the broker's alarms, from which the notes were derived.
+        self._notes_basis: tuple[float, tuple[str, ...]] = (0.0, ())
+        self._full_queues: frozenset[str] = frozenset()  # those at their length limit
         self.snapshot: Snapshot | None = None
+        # `run/member.py` connects these hooks to the HTTP server and to the threads that make the checks.
         self.on_snapshot: Callable[[Snapshot], None] = lambda _snapshot: None
-        self.sign_of_life: Callable[[str], None] = lambda _words: None  # until the first snapshot exists
+        self.sign_of_life: Callable[[str], None] = lambda _text: None  # for failed ticks before the first snapshot
         self.name_trouble: Callable[[], str] = lambda: ""
         self.tls_state: Callable[[], TlsState | None] = lambda: None
         self.login_checks: Callable[[], tuple[LoginCheck, ...] | None] = lambda: None
@@ -77,7 +84,7 @@ class Agent:
         self.monitor_rules: tuple[Rule, ...] = MONITOR_RULES
 
     def request_stop(self) -> None:
-        """Note that a stop was requested; a second request changes nothing."""
+        """Remember that this supervisor was asked to stop. A second request changes nothing."""
         if self.memory.stop_asked_at is None:
             self.memory.stop_asked_at = self._parts.clock.monotonic()
 
@@ -88,63 +95,77 @@ class Agent:
 
     @property
     def trouble(self) -> str:
-        """What keeps this supervisor from working, "" when nothing does."""
+        """A description of what keeps this supervisor from working, or "" if nothing does."""
         return "; ".join(self._trouble)
 
     def continue_without_decision(self, trouble: str, broker_runs: bool) -> None:
-        """Publish the trouble beside what Redis holds: a tick failed, but the loop goes on."""
+        """Announce and publish the trouble that made a tick fail, so that the supervisor does not look dead.
+
+        The last snapshot is published again, with the current time and the newest reading of Redis.
+        """
         self.report_trouble(trouble)
         self._parts.worker.announce_trouble(self.trouble, broker_runs)
         if self.snapshot is None:
             self.sign_of_life(trouble)
         else:
-            now, reading = self._parts.clock.monotonic(), self._parts.worker.reading()
+            now = self._parts.clock.monotonic()
+            reading = self._parts.worker.reading()
             bugs = self._parts.journal.bugs.total()
-            o = replace(self.snapshot.observation, now=now, store=reading.view)
-            o = replace(o, store_trouble=reading.trouble, store_fix=reading.fix)
-            said = replace(self.snapshot.said, trouble=self.trouble, crash_loop=False)
-            self.snapshot = replace(self.snapshot, tick_at=now, observation=o, said=said, bugs=bugs)
+            observation = replace(self.snapshot.observation, now=now, store=reading.view)
+            observation = replace(observation, store_trouble=reading.trouble, store_fix=reading.fix)
+            announcement = replace(self.snapshot.said, trouble=self.trouble, crash_loop=False)
+            self.snapshot = replace(self.snapshot, tick_at=now, observation=observation, said=announcement, bugs=bugs)
             self.on_snapshot(self.snapshot)
 
     def report_trouble(self, text: str) -> None:
-        """Log it once, and show it until a tick completes without it."""
+        """Add a problem to `trouble`, and write it to the log and the history if it is new.
+
+        It stays there until a tick completes during which it was not reported again.
+        """
         self._new_trouble = tuple(dict.fromkeys((*self._new_trouble, text)))
         if text not in self._trouble:
             self._trouble = (*self._trouble, text)
             self.event("trouble", f"{text}; running processes continue")
 
     def broker_exits(self) -> tuple[Exit, ...]:
-        """The unexpected exits of my broker that still count."""
+        """Return the broker's unexpected exits since it last ran stably."""
         return self._parts.broker.state().exits
 
     def event(self, kind: str, text: str) -> None:
-        """Write something that happened outside a decision to log and history."""
-        self._hands.event(kind, text)
+        """Write something that happened outside any decision to the log and the history."""
+        self._executor.event(kind, text)
 
     def tick(self) -> ExitProcess | None:
-        """Observe once, decide by both tables, act. Returns the request to exit, if any."""
-        o = self._remember_peers(self._observe())
-        self._say_warnings(o)
-        decision = decide(self.member_rules, o)
-        monitors = o.store is not None and e.stage(o) is Stage.MEMBER
-        monitor = decide(self.monitor_rules, o) if monitors else None
+        """Observe once, decide and act. Return the request to exit, if there is one.
+
+        There are two tables of rules. The member's rules look after this node. The monitor's rules look after the
+        cluster, and apply only on a member that can read Redis.
+        """
+        observation = self._remember_peers(self._observe())
+        self._log_new_warnings(observation)
+        decision = decide(self.member_rules, observation)
+        may_monitor = observation.store is not None and evidence.stage(observation) is Stage.MEMBER
+        monitor_decision = decide(self.monitor_rules, observation) if may_monitor else None
         self._say_change("member", decision)
-        for event in self._disk_news.events(o, decision):
+        for event in self._disk_news.events(observation, decision):
             self._parts.worker.submit(event)
-        if ending := self.memory.end_again(o.store):
-            self._parts.worker.submit(ending)
-        said = self._announce(o, decision)
-        self.memory.time_recovery(o)
-        self._publish(o, decision, monitor, said)  # first: an action that fails must not make the loop look dead
-        leaving = self._hands.carry_out(o, decision)
-        if monitor is not None and leaving is None:
-            self._say_change("monitor", monitor)
-            self._hands.carry_out(o, monitor)
-        self._count(o)
-        self._trouble, self._new_trouble = self._new_trouble, ()
-        return leaving
+        if undelivered_end := self.memory.end_again(observation.store):
+            self._parts.worker.submit(undelivered_end)
+        announcement = self._announce(observation, decision)
+        self.memory.time_recovery(observation)
+        # Publish before acting, so that an action that raises does not make the loop look dead.
+        self._publish(observation, decision, monitor_decision, announcement)
+        exit_request = self._executor.carry_out(observation, decision)
+        if monitor_decision is not None and exit_request is None:
+            self._say_change("monitor", monitor_decision)
+            self._executor.carry_out(observation, monitor_decision)
+        self._raise_generation(observation)
+        self._trouble = self._new_trouble
+        self._new_trouble = ()
+        return exit_request
 
     def _observe(self) -> Observation:
+        """Collect the newest state of the broker, the disk, Redis and the peers into one observation."""
         parts = self._parts
         broker = parts.broker.state()
         if parts.prober.active != (broker.phase is BrokerPhase.READY):
@@ -163,7 +184,10 @@ class Agent:
         )
 
     def _examine_disk(self, broker: BrokerState) -> Disk:
-        """An unusable volume is not read: once it is unmounted, it would look blank."""
+        """Return the state of the disk, and note its health and the result of the check of its files.
+
+        An unusable volume is not read again, because it would look blank once the operator has unmounted it.
+        """
         memory = self.memory
         memory.disk_health = self.disk_health(broker.phase is BrokerPhase.DOWN)
         is_unusable = memory.disk_health is not None and memory.disk_health.is_unusable
@@ -173,7 +197,7 @@ class Agent:
         return disk
 
     def _read_disk(self) -> Disk:
-        """The volume as it is, or as it was while it cannot be read under a running broker."""
+        """Read the volume. If that fails while the broker runs, report the trouble and return the last reading."""
         try:
             self._disk = self._parts.volume.read()
         except RmqclusterError as error:
@@ -182,106 +206,151 @@ class Agent:
             self.report_trouble(str(error))
         return self._disk
 
-    def _count(self, o: Observation) -> None:
-        """Raise the generation while the broker serves; it is written before it is announced."""
-        due = while_running(o, self.memory.counted_at) if e.membership_confirmed(o) else None
-        if due is not None and not disk_unusable(o):
+    def _raise_generation(self, observation: Observation) -> None:
+        """Raise the disk's generation if that is due. It reaches the disk before the next tick announces it."""
+        if not evidence.membership_confirmed(observation):
+            return
+        generation = while_running(observation, self.memory.counted_at)
+        if generation is not None and not disk_unusable(observation):
             try:
-                self._parts.volume.raise_generation(due)
-                self.memory.counted_at = o.now
+                self._parts.volume.raise_generation(generation)
+                self.memory.counted_at = observation.now
             except RmqclusterError as error:
                 self.report_trouble(f"its generation cannot be written to the disk: {error}")
 
-    def _announce(self, o: Observation, decision: Decision) -> Announcement:
-        memory, parts = self.memory, self._parts
-        memory.was_registered = registered = e.registers(o)
-        troubles = say.troubles(o, decision, [self.trouble, self.name_trouble(), *memory.failing_acts(o.now)])
-        said = replace(say.announcement(o, decision, self._identity, self._notes(o), troubles), tls=self.tls_state())
-        said = replace(said, logins=self.login_checks())
-        if said.inspected_seconds is not None:
-            said = replace(
-                said,
+    def _announce(self, observation: Observation, decision: Decision) -> Announcement:
+        """Build this member's announcement, hand it to the store worker as the next heartbeat, and return it.
+
+        This also tells the store worker and the prober whether things are calm enough for them to poll less often.
+        """
+        memory = self.memory
+        parts = self._parts
+        memory.was_registered = registered = evidence.registers(observation)
+        troubles = announcing.troubles(
+            observation, decision, [self.trouble, self.name_trouble(), *memory.failing_acts(observation.now)]
+        )
+        announcement = replace(
+            announcing.announcement(observation, decision, self._identity, self._notes(observation), troubles),
+            tls=self.tls_state(),
+        )
+        announcement = replace(announcement, logins=self.login_checks())
+        if announcement.inspected_seconds is not None:  # only a lease holder that has inspected the queues
+            announcement = replace(
+                announcement,
                 single_copies=self._single_copies,
                 plugin_data=self._plugin_data,
                 stuck_queues=self._stuck_queues,
                 last_backup=self._last_backup,
             )
         if self.snapshot is not None:
-            said = say.with_standing_blockers(o, said, self.snapshot.said)
-        held = say.held_operation(o, memory.held, memory.left_open)
-        if held != memory.held:
-            memory.held = held
-        parts.worker.announce(say.heartbeat(o, said, held))
-        quiet = registered and o.store is not None and o.busy is None and not e.membership_is_changing(o)
-        parts.worker.settled = quiet or decision.held is not None
-        parts.prober.settled = quiet
-        return said
+            announcement = announcing.with_standing_blockers(observation, announcement, self.snapshot.said)
+        held_operation = announcing.held_operation(observation, memory.held, memory.left_open)
+        if held_operation != memory.held:
+            memory.held = held_operation
+        parts.worker.announce(announcing.heartbeat(observation, announcement, held_operation))
+        is_calm = (
+            registered
+            and observation.store is not None
+            and observation.busy is None
+            and not evidence.membership_is_changing(observation)
+        )
+        parts.worker.settled = is_calm or decision.held is not None
+        parts.prober.settled = is_calm
+        return announcement
 
-    def _notes(self, o: Observation) -> tuple[QueueNote, ...]:
-        """The result of the last queue inspection, also while the next one is due."""
-        alarms = o.view.alarms if o.view is not None else ()
-        if o.queues is not None and self._found_in != (o.queues_at, alarms):
-            self._found_in = (o.queues_at, alarms)
-            self._full = queue_notes.full(o.queues, self._full)
-            self._found = queue_notes.in_words(o.queues, o.policy.replicas, self._full, alarms)
-            self._diagnoses = repairs.diagnose(o.queues)
-            self._stuck_queues = queue_notes.stuck_labels(o.queues)
-            backup_at = o.queues.backup_at
-            self._last_backup = None if backup_at is None else LastBackup(backup_at, o.policy.backup_overdue_hours)
-            self._single_copies = single_copies.count(o.queues)
-            self._plugin_data = plugin_data.announced(o.queues.plugin_data)
-        return self._conversions.notes(o, (*repairs.notes(o, self._diagnoses), *self._found))
+    def _notes(self, observation: Observation) -> tuple[QueueNote, ...]:
+        """Return the notes about the queues from the last inspection, even if the next one is due.
 
-    def _remember_peers(self, o: Observation) -> Observation:
-        """Keep on disk what is known of the others, and ask them directly for what Redis does not hold.
-
-        Written before it is announced: others only rely on what the disk already has.
+        After a new inspection, or a change of the alarms, this derives all that is announced about the queues again.
         """
-        prober, due = self._parts.prober, say.marker_due(o)
-        prober.want_peers(say.brokers_to_ask(o))
-        prober.want_disks(say.disks_to_ask(o))
-        if due is not None and due != o.disk.marker and o.busy != OperationKind.RETIRE:  # that writes its own
-            o = self._keep_marker(o, due)
-        since = max(o.broker.since, self.memory.provisioned_at)
-        prober.want_provisioned(since if say.needs_provisioning_state(o) else None)
+        alarms = observation.view.alarms if observation.view is not None else ()
+        if observation.queues is not None and self._notes_basis != (observation.queues_at, alarms):
+            self._notes_basis = (observation.queues_at, alarms)
+            self._full_queues = queue_notes.full(observation.queues, self._full_queues)
+            self._queue_notes = queue_notes.in_words(
+                observation.queues, observation.policy.replicas, self._full_queues, alarms
+            )
+            self._diagnoses = repairs.diagnose(observation.queues)
+            self._stuck_queues = queue_notes.stuck_labels(observation.queues)
+            backup_at = observation.queues.backup_at
+            self._last_backup = (
+                None if backup_at is None else LastBackup(backup_at, observation.policy.backup_overdue_hours)
+            )
+            self._single_copies = single_copies.count(observation.queues)
+            self._plugin_data = plugin_data.announced(observation.queues.plugin_data)
+        return self._conversions.notes(observation, (*repairs.notes(observation, self._diagnoses), *self._queue_notes))
+
+    def _remember_peers(self, observation: Observation) -> Observation:
+        """Save what is known of the other members in the marker, and tell the prober what to ask them directly.
+
+        Returns the observation with the new marker. The marker is written before its contents are announced, so that
+        other members rely only on what is already on the disk.
+        """
+        prober = self._parts.prober
+        new_marker = announcing.marker_due(observation)
+        prober.want_peers(announcing.brokers_to_ask(observation))
+        prober.want_disks(announcing.disks_to_ask(observation))
+        # A member that is retiring writes its own marker, which must not be overwritten.
+        if (
+            new_marker is not None
+            and new_marker != observation.disk.marker
+            and observation.busy != OperationKind.RETIRE
+        ):
+            observation = self._update_marker(observation, new_marker)
+        changed_at = max(observation.broker.since, self.memory.provisioned_at)
+        prober.want_provisioned(changed_at if announcing.needs_provisioning_state(observation) else None)
         if prober.unread:
             self.report_trouble(prober.unread)
-        prober.watch_lost(say.lost_to_ask(o, self._identity.http))
-        return o
+        prober.watch_lost(announcing.lost_to_ask(observation, self._identity.http))
+        return observation
 
-    def _keep_marker(self, o: Observation, fresh: Marker) -> Observation:
-        if disk_unusable(o):
-            return o
+    def _update_marker(self, observation: Observation, marker: Marker) -> Observation:
+        """Write the marker and return the observation with it, or the unchanged one if the marker cannot be written."""
+        if disk_unusable(observation):
+            return observation
         try:
-            self._parts.volume.write_marker(fresh)
+            self._parts.volume.write_marker(marker)
         except RmqclusterError as error:
             self.report_trouble(str(error))
-            return o
-        return replace(o, disk=replace(o.disk, marker=fresh))
+            return observation
+        return replace(observation, disk=replace(observation.disk, marker=marker))
 
-    def _say_warnings(self, o: Observation) -> None:
-        warnings = o.store.warnings if o.store is not None else self._warned
-        for warning in sorted(set(warnings) - set(self._warned)):
+    def _log_new_warnings(self, observation: Observation) -> None:
+        """Log the warnings about Redis that the previous reading did not have."""
+        warnings = observation.store.warnings if observation.store is not None else self._logged_warnings
+        for warning in sorted(set(warnings) - set(self._logged_warnings)):
             self._parts.journal.say(warning, kind="warning")
-        self._warned = warnings
+        self._logged_warnings = warnings
 
-    def _say_change(self, who: str, decision: Decision) -> None:
-        """Log a decision only when its text changes, not when another rule gives the same one."""
-        before, said = self._said.get(who), (decision.rule, str(decision.held or decision.state), decision.reason)
-        self._said[who] = said
-        is_news = before is None or (before[:2] != said[:2] and before[1:] != said[1:])
-        if is_news and (who == "member" or decision.actions or decision.state):
+    def _say_change(self, table: str, decision: Decision) -> None:
+        """Log a decision if it differs from the previous one of the same table ("member" or "monitor").
+
+        It differs if its state has changed, or both its rule and its reason. A monitor's decision is logged only if it
+        has an action or a state.
+        """
+        previous = self._last_decisions.get(table)
+        current = (decision.rule, str(decision.held or decision.state), decision.reason)
+        self._last_decisions[table] = current
+        is_news = previous is None or (previous[:2] != current[:2] and previous[1:] != current[1:])
+        if is_news and (table == "member" or decision.actions or decision.state):
             text = str(decision.held or decision.reason)
-            self._parts.journal.say(text, kind=decision.state or who, rule=decision.rule)
+            self._parts.journal.say(text, kind=decision.state or table, rule=decision.rule)
 
-    def _publish(self, o: Observation, decision: Decision, monitor: Decision | None, said: Announcement) -> None:
-        registered = o.store is not None and o.me in o.store.members and o.me in o.store.heartbeats
+    def _publish(
+        self, observation: Observation, decision: Decision, monitor: Decision | None, announcement: Announcement
+    ) -> None:
+        """Make this tick's observation and decisions available to other threads as `snapshot`."""
+        registered = (
+            observation.store is not None
+            and observation.me in observation.store.members
+            and observation.me in observation.store.heartbeats
+        )
         self.snapshot = Snapshot(
-            o.now,
-            o,
+            observation.now,
+            observation,
             decision,
             monitor,
-            said,
+            announcement,
             registered,
             bugs=self._parts.journal.bugs.total(),
             counts=self.memory.counts,

@@ -1,16 +1,17 @@
-"""How the time for one stop is divided."""
+"""Shares the time that a supervisor has for its shutdown among the steps of that shutdown."""
 
 from collections.abc import Callable
 
-RESERVE_SECONDS = 0.8  # of a stop: for the HTTP server, the log and the interpreter to shut down
+RESERVE_SECONDS = 0.8  # kept back for the HTTP server, the log and the interpreter to shut down
 SHARE_SECONDS_MIN = 0.05
 
 
 class StopBudget:
-    """The time that one stop may take, whatever hangs."""
+    """The deadline for a requested stop, which holds even if some step hangs."""
 
     def __init__(self, seconds: float, monotonic: Callable[[], float]) -> None:
-        self._seconds, self._monotonic = seconds, monotonic
+        self._seconds = seconds
+        self._monotonic = monotonic
         self._ends_at: float | None = None
 
     @property
@@ -18,12 +19,17 @@ class StopBudget:
         return self._ends_at is not None
 
     def begin(self) -> None:
+        """Start the countdown, unless it is running already."""
         if self._ends_at is None:
             self._ends_at = self._monotonic() + self._seconds
 
     def share(self, seconds: float) -> float:
-        """At most so long, leaving time for the later steps; unlimited by the budget when no stop was requested."""
+        """Return how long a step that would like `seconds` may take.
+
+        Before a stop was requested, it gets all of them. Afterwards it gets at most what remains before the reserve,
+        but never less than SHARE_SECONDS_MIN.
+        """
         if self._ends_at is None:
             return seconds
-        left = self._ends_at - RESERVE_SECONDS - self._monotonic()
-        return max(SHARE_SECONDS_MIN, min(seconds, left))
+        seconds_left = self._ends_at - RESERVE_SECONDS - self._monotonic()
+        return max(SHARE_SECONDS_MIN, min(seconds, seconds_left))

@@ -1,4 +1,7 @@
-"""How long this member's certificate lasts. Read on a thread of its own, as the files may be renewed in place."""
+"""Tracks when this member's TLS certificates expire.
+
+A thread reads the files once a minute, because they may be renewed while the member runs.
+"""
 
 import time
 from collections.abc import Callable
@@ -12,23 +15,36 @@ CHECK_SECONDS = 60.0
 
 
 class CertificateWatch:
+    """Keeps `state` up to date, which the supervisor announces.
+
+    It covers the member's own certificate, its CAs, and the optional public certificate for outside clients.
+    """
+
     def __init__(self, tls: TlsSettings, unix_seconds: Callable[[], float] = time.time) -> None:
-        self._tls, self._unix_seconds = tls, unix_seconds
+        self._tls = tls
+        self._unix_seconds = unix_seconds
         self.state = TlsState(tls.mode.value)
 
     def step(self) -> float:
+        """Read the certificates and update `state`. Return the seconds until the next step."""
         now = self._unix_seconds()
-        own = validities(self._tls)
-        public = validities(TlsSettings(cert=self._tls.public_cert))
-        chains = {RiskKind.CERTIFICATE: own[:1], RiskKind.CA: own[1:], RiskKind.PUBLIC_CERTIFICATE: public}
+        own_chain = validities(self._tls)
+        public_chain = validities(TlsSettings(cert=self._tls.public_cert))
+        chains = {
+            RiskKind.CERTIFICATE: own_chain[:1],
+            RiskKind.CA: own_chain[1:],
+            RiskKind.PUBLIC_CERTIFICATE: public_chain,
+        }
         expiring = tuple(
             kind.value for kind, chain in chains.items() if any(is_near_end(kind, *validity, now) for validity in chain)
         )
-        is_read = own and (public or self._tls.public_cert is None)
+        # If a file could not be read, it is unknown what is about to expire, which None stands for.
+        all_were_read = own_chain and (public_chain or self._tls.public_cert is None)
         own_days, ca_days, public_days = (_days_left(chain, now) for chain in chains.values())
-        self.state = TlsState(self._tls.mode.value, own_days, ca_days, public_days, expiring if is_read else None)
+        self.state = TlsState(self._tls.mode.value, own_days, ca_days, public_days, expiring if all_were_read else None)
         return CHECK_SECONDS
 
 
 def _days_left(chain: list[Validity], now: float) -> int | None:
+    """Return the whole days until the first of these certificates expires, or None if there is none."""
     return min((max(0, int((validity.not_after - now) // DAY_SECONDS)) for validity in chain), default=None)

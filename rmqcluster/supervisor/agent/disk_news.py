@@ -1,4 +1,7 @@
-"""Events for the history about troubles of a disk that lead to no action."""
+"""Creates history events for the two disk problems that lead to no action: damaged files, and a slow disk.
+
+Actions record themselves, so these problems would otherwise be missing from the history.
+"""
 
 from collections.abc import Iterator
 
@@ -8,17 +11,20 @@ from rmqcluster.cluster.core.model import Decision, Observation
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.remarks import Code, HoldKind
 
-CALM_SECONDS = 3600.0  # a disk at the threshold is slow on and off, which is reported once
+# A slow disk is reported again only after this long without slowness, because a disk near the threshold is slow
+# on and off.
+CALM_SECONDS = 3600.0
 
 
 class DiskNews:
-    """Remembers what has been recorded."""
+    """Remembers which disk problems it has reported, so that each is reported once."""
 
     def __init__(self) -> None:
-        self._hold = ""
-        self._slow_at: float | None = None
+        self._hold = ""  # the last reported reason for holding this member with damaged files
+        self._slow_at: float | None = None  # when the disk was last seen to be slow
 
     def events(self, o: Observation, decision: Decision) -> Iterator[Event]:
+        """Yield an event if this member is newly held for damaged files, and one if its disk has become slow."""
         hold = decision.held
         if o.disk.damage is None:
             self._hold = ""

@@ -1,4 +1,7 @@
-"""Probes the data volume with a small synced write, in a thread of its own."""
+"""Finds out whether the data volume is sound, slow, hanging or failed, by a small synced write every few seconds.
+
+A thread of its own calls `step`, since the write may hang. The loop only reads the result, through `health`.
+"""
 
 import errno
 import os
@@ -11,9 +14,10 @@ from rmqcluster.cluster.core.disk import HANG_SECONDS, SLOW_SECONDS, DiskHealth,
 from rmqcluster.supervisor.agent.ports import Clock
 
 PROBE_SECONDS = 5.0
-SLOW_PROBES = 3  # in a row
+SLOW_PROBES = 3  # the disk counts as slow after this many slow probes in a row
 FILE_NAME = "probe"
-# These say nothing about the device. A missing directory may be a volume that was unmounted after it had failed.
+# These errors do not show whether the device works. A missing directory may be a volume that was unmounted after
+# it had failed.
 _INCONCLUSIVE = frozenset(
     {errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EACCES, errno.EPERM, errno.ENOENT}
 )
@@ -28,7 +32,7 @@ class DiskProbe:
         clock: Clock,
         find_shortage: Callable[[Path], Shortage | None] = lambda _directory: None,
     ) -> None:
-        """`volume` is the name by which the operator knows the disk, and `directory` our own on it."""
+        """Probe a file in `directory`, our own on the volume. `volume` is the path that messages show."""
         self._volume = str(volume)
         self._file = directory / FILE_NAME
         self._lock = lock
@@ -37,19 +41,22 @@ class DiskProbe:
         self._health: DiskHealth | None = None
         self._writing_since: float | None = None
         self._durations: deque[float] = deque([0.0], maxlen=SLOW_PROBES)
-        self._is_unused = False
+        self._may_release_lock = False  # true while the disk is unusable and no broker runs
 
     def health(self, is_broker_down: bool) -> DiskHealth | None:
-        """Returns what the probes have shown; None before the first. Never blocks."""
-        since = self._writing_since
-        if since is not None and self._clock.monotonic() - since >= HANG_SECONDS:
+        """Return what the probes have shown, or None before the first one has ended. This never blocks.
+
+        `is_broker_down` tells the probe whether it may release the directory lock of a failed disk.
+        """
+        writing_since = self._writing_since
+        if writing_since is not None and self._clock.monotonic() - writing_since >= HANG_SECONDS:
             return DiskHealth(DiskState.HANGING, self._volume)
         health = self._health
-        self._is_unused = is_broker_down and health is not None and health.is_unusable
+        self._may_release_lock = is_broker_down and health is not None and health.is_unusable
         return health
 
     def step(self) -> float:
-        """Probe once. Returns the seconds until the next probe."""
+        """Probe the disk once, and retake the lock if it was released. Return the seconds until the next probe."""
         began_at = self._clock.monotonic()
         self._writing_since = began_at
         try:
@@ -66,23 +73,27 @@ class DiskProbe:
         return PROBE_SECONDS
 
     def _note_failure(self, error: OSError) -> None:
+        """Update the health after a failed probe. An inconclusive error never clears an earlier failure."""
         reason = error.strerror or str(error)
         is_blank = self._health is None and error.errno == errno.ENOENT
         has_failed = self._health is not None and self._health.is_unusable
         if error.errno not in _INCONCLUSIVE:
             self._health = DiskHealth(DiskState.FAILED, self._volume, reason)
-            if self._is_unused:
-                self._lock.suspend()  # or the operator could not unmount the volume
+            if self._may_release_lock:
+                self._lock.suspend()  # the open lock file would keep the operator from unmounting the volume
         elif not is_blank and not has_failed:
             self._health = self._shortage() or DiskHealth(DiskState.UNKNOWN, self._volume, reason)
 
     def _shortage(self) -> DiskHealth | None:
-        """Reports a volume that takes no new file. A state of its own would mean a failed disk to earlier releases."""
+        """Return the health of a volume that is out of space, inodes or quota, or None if it takes new files.
+
+        The state is UNKNOWN, because earlier releases would take a new state for a failed disk.
+        """
         shortage = self._find_shortage(self._file.parent)
         return DiskHealth(DiskState.UNKNOWN, self._volume, f"run out of {shortage}", shortage) if shortage else None
 
     def _write(self) -> None:
-        """Overwrites the same block, which needs no free space."""
+        """Write and sync the probe file. It overwrites the same block each time, which needs no free space."""
         descriptor = os.open(self._file, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW, 0o600)
         try:
             os.write(descriptor, b"rmqcluster checks that this volume takes writes\n")

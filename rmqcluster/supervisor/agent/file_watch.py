@@ -1,4 +1,8 @@
-"""Checks the broker's files before each boot, and records their progress while it runs. Both happen off the loop."""
+"""Schedules the detection of damaged broker files.
+
+While the broker runs, a thread records how far its Raft logs reach. While it is down, that thread compares the files
+with the record, and the next boot waits for the result. `broker/node/file_check.py` does the actual reading.
+"""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -10,31 +14,38 @@ from rmqcluster.supervisor.agent.journal import Journal
 from rmqcluster.supervisor.agent.ports import Files
 
 RECORD_SECONDS = 5.0
-RECHECK_SECONDS = 30.0  # the operator may put a file back, or make room
+RECHECK_SECONDS = 30.0  # a bad result is checked again, because the operator may put a file back or make room
 
 
 @dataclass(frozen=True, slots=True)
 class _Request:
+    """The circumstances of one check. When any of them changes, the files are checked again."""
+
     down_since: float
-    accepted_at: float | None
-    is_suspect: bool
+    accepted_at: float | None  # when the operator last chose to boot with damaged files
+    is_suspect: bool  # the last boot failed because of one of the broker's files
 
 
 class FileWatch:
+    """Passes requests from the loop, which calls `follow`, to the thread that calls `step`, and answers back."""
+
     def __init__(self, files: Files, journal: Journal) -> None:
         self._files = files
         self._journal = journal
         self._is_recording = False
-        self._was_starved = False
+        self._was_starved = False  # the broker lately lacked the space, inodes, quota or descriptors for a file
         self._request: _Request | None = None
         self._answer: tuple[_Request, FileCheck] | None = None
         self.wake: Callable[[], None] = lambda: None
         self.on_answer: Callable[[], None] = lambda: None
 
     def follow(self, disk: Disk | None, broker: BrokerState, accepted_at: float | None) -> FileCheck | None:
-        """Returns what the check since the broker's exit has found; None until it has ended. Never blocks.
+        """Tell the thread what to do now, and return the result of the check since the broker's exit.
 
-        `disk` is None while it cannot be used. A new `accepted_at` calls for a new check.
+        This never blocks.
+
+        Returns None while that check is pending, and an empty result if none is needed: the broker runs, or the disk
+        has no member's data. `disk` is None while the disk is unusable. A new `accepted_at` leads to a new check.
         """
         self._was_starved = broker.was_starved
         has_member_data = disk is not None and disk.kind is DiskKind.DATA
@@ -53,7 +64,10 @@ class FileWatch:
         return answer[1] if answer is not None and answer[0] is self._request else None
 
     def step(self) -> float:
-        """Check or record once. Returns the seconds until the next step."""
+        """Check the files if that is requested, or else record their progress.
+
+        Return the seconds until the next step.
+        """
         request = self._request
         if request is None:
             if self._is_recording:
@@ -62,13 +76,15 @@ class FileWatch:
             return RECORD_SECONDS
         answer = self._answer
         if answer is None or answer[0] is not request:
-            self._answer = (request, self._check(request) or FileCheck())  # if it cannot tell, the broker has to
-        elif answer[1] != FileCheck():
+            # If the check itself fails, let the broker boot and find out.
+            self._answer = (request, self._check(request) or FileCheck())
+        elif answer[1] != FileCheck():  # only a bad result is checked again
             self._answer = (request, self._check(request) or answer[1])
         self.on_answer()
         return RECHECK_SECONDS
 
     def _check(self, request: _Request) -> FileCheck | None:
+        """Check the files. If the check itself fails, log that and return None."""
         try:
             return self._files.check(is_suspect=request.is_suspect, was_starved=self._was_starved)
         except OSError as error:

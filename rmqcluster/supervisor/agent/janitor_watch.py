@@ -1,8 +1,12 @@
-"""Keeps the janitor running in this member's broker. Once started, it needs no supervisor."""
+"""Keeps the *janitor* running in this member's broker, and copies its notes into the history.
+
+The janitor is Erlang code that we load into the broker, where it removes the temporary queues of a lost member. Once
+started, it works without the supervisor.
+"""
 
 from collections.abc import Callable, Iterator
 
-from rmqcluster.cluster.core import evidence as e
+from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.model import BrokerPhase, Observation
 from rmqcluster.cluster.core.queues.temporary import JanitorNote, Removal
 from rmqcluster.cluster.core.records import Event
@@ -12,11 +16,14 @@ from rmqcluster.supervisor.agent.journal import Journal
 
 RENEW_SECONDS = 300.0
 RETRY_SECONDS = 5.0
-# Between the readings of its notes, after a member came or went. A silent one is missed some seconds before its drop.
+# The pauses between readings of the janitor's notes after a member came or went. There are several, because the
+# broker misses a silent member some seconds before the janitor drops the link to it.
 FOLLOW_UP_SECONDS = (5.0, 5.0, 5.0, 15.0, 45.0)
 
 
 class JanitorWatch:
+    """Works out in `follow`, on the loop, how the janitor should run. Another thread applies that in `step`."""
+
     def __init__(
         self,
         ensure: Callable[[bool], list[JanitorNote]],
@@ -25,29 +32,37 @@ class JanitorWatch:
         node: str,
         submit: Callable[[Event], None],
     ) -> None:
-        """`ensure` takes whether the queues of an unreachable member are removed too."""
+        """`ensure` starts or reconfigures the janitor, and returns its notes.
+
+        Its argument says whether the queues of a member that is merely unreachable are removed too. `submit` queues an
+        event for the history.
+        """
         self._ensure = ensure
         self._removal = removal
         self._journal = journal
         self._node = node
         self._submit = submit
-        self._may_be_paused = True
-        self._running: frozenset[str] | None = None
+        self._may_be_paused = True  # until Redis has been read, assume that the operator has paused the cluster
+        self._running: frozenset[str] | None = None  # the nodes that the broker last saw running
         self._pauses: Iterator[float] = iter(())
         self._recorded = (0.0, 0)  # the boot and the serial number of the last note in the history
-        self._wanted: tuple[float, bool] | None = None  # since when the broker serves, and the argument of `ensure`
+        # The broker's boot time and the argument for `ensure`, or None if no janitor should be started.
+        self._wanted: tuple[float, bool] | None = None
         self._has_failed = False
         self.wake: Callable[[], None] = lambda: None
 
     def follow(self, o: Observation) -> None:
-        """Make a step due after a boot, when a pause begins or ends, and when a member comes or goes. Never blocks."""
+        """Wake the thread after a boot, when a pause begins or ends, and when a member comes or goes.
+
+        The loop calls this with every observation `o`, and it never blocks.
+        """
         if o.store is not None:
             self._may_be_paused = o.store.paused is not None
         is_same_boot = self._wanted is not None and self._wanted[0] == o.broker.since
-        is_member = is_same_boot or (o.broker.phase is BrokerPhase.READY and e.membership_confirmed(o))
-        is_fit = can_run_janitor(o.broker.version) and KHEPRI in (o.disk.flags or ()) and not o.disk.adopting
+        is_member = is_same_boot or (o.broker.phase is BrokerPhase.READY and evidence.membership_confirmed(o))
+        can_have_janitor = can_run_janitor(o.broker.version) and KHEPRI in (o.disk.flags or ()) and not o.disk.adopting
         wanted = None
-        if is_member and is_fit and self._removal is not Removal.NEVER:
+        if is_member and can_have_janitor and self._removal is not Removal.NEVER:
             wanted = (o.broker.since, self._removal is Removal.UNREACHABLE and not self._may_be_paused)
         running = o.view.running if o.view is not None else self._running
         has_changed = self._running not in (None, running)
@@ -59,12 +74,13 @@ class JanitorWatch:
             self.wake()
 
     def step(self) -> float:
-        """Start or renew the janitor, and record its new notes. Returns the seconds until the next step."""
+        """Start or renew the janitor, and record its new notes. Return the seconds until the next step."""
         wanted = self._wanted
         if wanted is None:
             return RENEW_SECONDS
+        booted_at, removes_unreachable = wanted
         try:
-            notes = self._ensure(wanted[1])
+            notes = self._ensure(removes_unreachable)
         except CommandFailed as error:
             if not self._has_failed and wanted == self._wanted:
                 self._journal.say(f"the removal of temporary queues is not set up yet: {error}", kind="trouble")
@@ -72,7 +88,7 @@ class JanitorWatch:
             return RETRY_SECONDS
         self._has_failed = False
         for note in notes:
-            if (wanted[0], note.serial) > self._recorded:
-                self._recorded = (wanted[0], note.serial)
+            if (booted_at, note.serial) > self._recorded:
+                self._recorded = (booted_at, note.serial)
                 self._submit(Event(self._node, note.kind, note.text))
         return next(self._pauses, RENEW_SECONDS)

@@ -1,7 +1,7 @@
-"""The log: one line for each change, never for each tick.
+"""The supervisor's log on standard output, which also carries the broker's output.
 
-Lines go through a bounded queue to one writer thread: a blocked or closed standard output costs lines, which
-are counted, and never a heartbeat.
+Lines go through a bounded queue to one writer thread. If standard output is blocked or closed, lines are dropped and
+counted, so that logging can never delay a heartbeat.
 """
 
 import json
@@ -18,12 +18,13 @@ QUEUE_LIMIT = 2000
 
 
 class Journal:
-    """Formats lines as text or JSON. Never raises and never blocks."""
+    """A log that neither raises nor blocks. `actor` is the node's name, and `style` is "json" or else plain text."""
 
     def __init__(self, actor: str, style: str) -> None:
-        self._actor, self._style = actor, style
+        self._actor = actor
+        self._style = style
         self._queue: queue.Queue[str | None] = queue.Queue(QUEUE_LIMIT)
-        self._lost = 0
+        self._lost = 0  # lines that were dropped and not reported yet
         self.bugs: Counter[str] = Counter()  # how often each kind of unexpected error occurred
         self._thread = threading.Thread(target=self._write, name="journal", daemon=True)
 
@@ -31,7 +32,10 @@ class Journal:
         self._thread.start()
 
     def stop(self, seconds: float = 1.0) -> None:
-        """Write what is queued, waiting at most `seconds`."""
+        """Write the queued lines and end the thread, waiting at most `seconds`.
+
+        If the queue is full, give up at once.
+        """
         try:
             self._queue.put_nowait(None)
         except queue.Full:
@@ -39,16 +43,20 @@ class Journal:
         self._thread.join(seconds)
 
     def say(self, text: str, *, kind: str = "note", rule: int = 0, epoch: int = 0) -> None:
+        """Log one line. `rule` is the number of the rule that led to it, if any."""
         now = datetime.now(UTC)
         if self._style == "json":
             record = {"time": now.isoformat(), "node": self._actor, "kind": kind, "text": printable(text)}
             self._put(json.dumps(record | {"rule": rule, "epoch": epoch}))
             return
-        by = f" [{rule}]" if rule else ""
-        self._put(f"{now:%Y-%m-%dT%H:%M:%S.%f}"[:-3] + f"Z rmqcluster {kind}{by} {printable(text)}")
+        rule_label = f" [{rule}]" if rule else ""
+        self._put(f"{now:%Y-%m-%dT%H:%M:%S.%f}"[:-3] + f"Z rmqcluster {kind}{rule_label} {printable(text)}")
 
     def bug(self, where: str, error: Exception) -> str:
-        """Count an unexpected error, and log the first of its kind with its traceback. Returns its kind."""
+        """Count an unexpected error, and log its traceback the first time that it occurs.
+
+        Returns a short description with its type and place, by which errors are also told apart.
+        """
         frames = traceback.extract_tb(error.__traceback__)
         place = f" ({frames[-1].filename.rpartition('rmqcluster/')[2]}:{frames[-1].lineno})" if frames else ""
         kind = f"a bug in {where}: {type(error).__name__}{place}"
@@ -59,7 +67,7 @@ class Journal:
         return kind
 
     def broker_line(self, line: str) -> None:
-        """A line of the broker's own output, passed on as it is in text style."""
+        """Pass on a line of the broker's output. In text style it gets no prefix, since it has its own."""
         if self._style == "json":
             self.say(line, kind="broker")
         else:
@@ -72,9 +80,11 @@ class Journal:
             self._lost += 1
 
     def _write(self) -> None:
+        """Write queued lines to standard output until `stop` queues None. This is the writer thread."""
         while (line := self._queue.get()) is not None:
             if self._lost:
-                line, self._lost = f"{line}\n({self._lost} log lines were lost: standard output was blocked)", 0
+                line = f"{line}\n({self._lost} log lines were lost: standard output was blocked)"
+                self._lost = 0
             try:
                 sys.stdout.write(line + "\n")
                 sys.stdout.flush()

@@ -1,6 +1,11 @@
-"""Keeps the lease holder's own processes running: a migration's forwarder, and the finisher of a conversion.
+"""Starts and stops a supervisor's background processes. A `Keeper` looks after one `Job`, of which there are three:
 
-They are processes so that no supervisor imports pika, or waits for them.
+- The *forwarder* moves messages from another broker during a migration. It runs on the lease holder.
+- The *finisher* completes a queue conversion whose command has died. The lease holder starts it.
+- The *heir* runs once after an update, and signs the journal of a migration that an earlier release began.
+
+A migration's *journal* is the global parameter that describes it. The class `Journal` is unrelated: it is the log. The
+jobs are separate processes so that a supervisor neither imports pika nor waits for them.
 """
 
 import json
@@ -26,28 +31,34 @@ from rmqcluster.errors import CommandFailed
 from rmqcluster.supervisor.agent.conversion_watch import ConversionWatch
 from rmqcluster.supervisor.agent.journal import Journal
 
-RESTART_SECONDS, INHERIT_SECONDS = 5.0, 30.0
-JOURNAL_KEYS = "JOURNAL_KEYS"  # among the secrets of a forwarder
-SIGNING_FILE = "signs-journals"  # beside the marker: this volume has no journal to inherit
+RESTART_SECONDS = 5.0
+INHERIT_SECONDS = 30.0
+JOURNAL_KEYS = "JOURNAL_KEYS"  # the name of the secret that holds the keys for a migration's journal
+SIGNING_FILE = "signs-journals"  # a file beside the marker, which records that the heir is no longer needed
 
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """`is_wanted` also gets the time at which the last process that exited with 0 was started.
+    """A Python module to run as a background process, and when to run it.
 
-    True starts a process, False ends it, and None leaves it as it is.
+    `is_wanted` gets the observation, and the start time of the last process that exited with 0. It returns True to
+    start a process, False to end it, and None to leave things as they are.
     """
 
     title: str
     module: str
     is_wanted: Callable[[Observation, float | None], bool | None]
-    secrets: Callable[[Settings], Mapping[str, str]]  # the only ones that it gets, by their variables
-    follows_rotation: bool = False  # it is started anew when those change
-    restart_seconds: float = RESTART_SECONDS
+    secrets: Callable[[Settings], Mapping[str, str]]  # returns all secrets that it gets, by variable name
+    follows_rotation: bool = False  # whether it is restarted when those secrets change
+    restart_seconds: float = RESTART_SECONDS  # the least time between two starts
 
 
 def is_wanted(o: Observation) -> bool | None:
-    """None if that is unknown: a forwarder goes on while Redis is away, and the source admits only one at a time."""
+    """Tell whether this member should run the forwarder: it holds the lease, and a migration is under way.
+
+    Returns None if that is unknown, so a forwarder goes on while Redis is away. That is safe, because the source broker
+    admits only one forwarder at a time.
+    """
     if o.stop_asked_at is not None:
         return False
     if o.store is None or o.store.lease is None:
@@ -58,61 +69,84 @@ def is_wanted(o: Observation) -> bool | None:
 
 
 def forwarder() -> Job:
+    """Return the job that forwards a migration's messages from the source broker."""
     module = "rmqcluster.operate.migration.forwarder"
-    return Job("the forwarder of the migration", module, lambda o, _: is_wanted(o), _for_journal, follows_rotation=True)
+    return Job(
+        "the forwarder of the migration",
+        module,
+        lambda observation, _: is_wanted(observation),
+        _migration_secrets,
+        follows_rotation=True,
+    )
 
 
 def heir(settings: Settings) -> Job:
-    """The forwarder follows only a signed journal, and earlier releases signed none.
+    """Return the job that signs the journal of a migration that an earlier release began.
 
-    So a member that has run one of those signs, once, the journal that it finds: it would have followed that anyway.
+    The forwarder follows only a signed journal, and earlier releases signed none. So a member that was updated from one
+    of them signs whatever journal it finds, once. Its old forwarder would have followed that journal anyway.
     """
-    file = settings.paths.mnesia_base / "rmqcluster" / settings.node / SIGNING_FILE
-    is_over = file.exists()
+    done_file = settings.paths.mnesia_base / "rmqcluster" / settings.node / SIGNING_FILE
+    is_done = done_file.exists()
     # Earlier releases neither created the default account, nor could migrate with it.
     may_have_migrated = bool(_administrator(settings)) and settings.default_account is None
 
-    def is_needed(o: Observation, done_at: float | None) -> bool | None:
-        nonlocal is_over
-        if not is_over and (done_at is not None or o.disk.kind is not DiskKind.DATA or not may_have_migrated):
-            is_over = True
+    def is_needed(observation: Observation, done_at: float | None) -> bool | None:
+        nonlocal is_done
+        if not is_done and (done_at is not None or observation.disk.kind is not DiskKind.DATA or not may_have_migrated):
+            is_done = True
             with suppress(OSError):  # a full disk is reported elsewhere
-                write_file(file, b"")
-        return False if is_over or o.stop_asked_at is not None else o.view is not None or None
+                write_file(done_file, b"")
+        if is_done or observation.stop_asked_at is not None:
+            return False
+        return True if observation.view is not None else None  # it needs a broker that answers
 
     module = "rmqcluster.operate.migration.heir"
-    return Job("the check for an earlier migration", module, is_needed, _for_journal, restart_seconds=INHERIT_SECONDS)
+    return Job(
+        "the check for an earlier migration", module, is_needed, _migration_secrets, restart_seconds=INHERIT_SECONDS
+    )
 
 
 def finisher() -> Job:
-    """Once started, it goes on without the lease: its record in Redis keeps a second one out."""
+    """Return the job that finishes an abandoned conversion.
+
+    Once started, it goes on even if this member loses the lease. Its operation record keeps a second finisher out.
+    """
     watch = ConversionWatch()
 
-    def is_needed(o: Observation, checked_at: float | None) -> bool | None:
-        return False if o.stop_asked_at is not None else watch.may_be_abandoned(o, checked_at) or None
+    def is_needed(observation: Observation, checked_at: float | None) -> bool | None:
+        if observation.stop_asked_at is not None:
+            return False
+        return True if watch.may_be_abandoned(observation, checked_at) else None
 
     return Job("the finisher of the conversion", "rmqcluster.operate.conversion.finisher", is_needed, _cookie_and_redis)
 
 
 def _administrator(settings: Settings) -> dict[str, str]:
+    """Return the variables with an administrator's login, or none if no such account is configured."""
     admin = next((account for account in settings.known_accounts if account.rights is Rights.ADMINISTRATOR), None)
     return {"MQ_ADMIN_USER": admin.name, "MQ_ADMIN_PASS": admin.password.value} if admin else {}
 
 
-def _for_journal(settings: Settings) -> dict[str, str]:
+def _migration_secrets(settings: Settings) -> dict[str, str]:
+    """Return the secrets of the forwarder and the heir: an administrator's login, and the journal's signing keys."""
     return {**_administrator(settings), JOURNAL_KEYS: " ".join(key.value for key in signer(settings, MIGRATION).keys)}
 
 
 def _cookie_and_redis(settings: Settings) -> dict[str, str]:
+    """Return the secrets of the finisher: the Erlang cookie, and the login for Redis."""
     redis = settings.redis
     secrets = ((table.ERLANG_COOKIE, settings.cookie), (table.REDIS_URL, redis.url))
-    given = {row.name: secret.value for row, secret in secrets if secret}
-    if redis.password_file is not None and os.access(redis.password_file, os.R_OK):  # it may have been rotated
-        return {**given, f"{table.REDIS_PASS.name}_FILE": str(redis.password_file)}
-    return {**given, table.REDIS_PASS.name: redis.password.value} if redis.password else given
+    variables = {row.name: secret.value for row, secret in secrets if secret}
+    # Prefer the file, because the password may have been rotated since it was read.
+    if redis.password_file is not None and os.access(redis.password_file, os.R_OK):
+        return {**variables, f"{table.REDIS_PASS.name}_FILE": str(redis.password_file)}
+    return {**variables, table.REDIS_PASS.name: redis.password.value} if redis.password else variables
 
 
 class Keeper:
+    """Keeps one job's process running for as long as the job wants it."""
+
     def __init__(
         self,
         job: Job,
@@ -122,15 +156,19 @@ class Keeper:
         children: Children,
         log: Journal,
     ) -> None:
-        self._settings, self._environment, self._children, self._log = settings, environment, children, log
-        self._job, self._python = job, python
+        self._settings = settings
+        self._environment = environment
+        self._children = children
+        self._log = log
+        self._job = job
+        self._python = python
         self._child: Child | None = None
-        self._secrets: Mapping[str, str] = {}  # as the last child got them
+        self._secrets: Mapping[str, str] = {}  # the secrets that the last process was given
         self._started_at = -math.inf
-        self._done_as_of: float | None = None
+        self._done_as_of: float | None = None  # the start time of the last process that exited with 0
 
     def follow(self, o: Observation) -> None:
-        """On the main thread. Never blocks."""
+        """Start or stop the process as the observation `o` requires. The loop calls this, and it never blocks."""
         if self._child is not None and self._child.exit_status is not None:
             if self._child.exit_status == 0:
                 self._done_as_of = self._started_at
@@ -138,7 +176,7 @@ class Keeper:
         wanted = self._job.is_wanted(o, self._done_as_of)
         if self._child is not None:
             if wanted is False or (self._job.follows_rotation and self._job.secrets(self._settings) != self._secrets):
-                self._child.signal(SIGTERM)  # a forwarder ends its batch first
+                self._child.signal(SIGTERM)  # a forwarder finishes its current batch first
         elif wanted and o.now > self._started_at + self._job.restart_seconds:
             self._started_at = o.now
             try:
@@ -147,15 +185,20 @@ class Keeper:
                 self._log.say(f"{self._job.title} cannot be started: {error}", kind="trouble")
 
     def _start(self) -> Child:
-        """It gets its secrets as they were read: their files may be root's alone."""
-        hidden = {name for row in table.ROWS.values() if row.secret for name in row.names}
-        hidden |= {name for name in (*table.ROWS, *self._environment) if name.startswith("MQ_")}
-        hidden.update(default_account.VARIABLES)
-        environment = {**self._environment, **dict.fromkeys(hidden, "")}  # an empty one also hides that in `.env`
+        """Start the process with all secret variables blanked, and pass its own secrets as JSON on stdin.
+
+        It cannot read them from their files itself, because those may be readable only by root.
+        """
+        hidden_names = {name for row in table.ROWS.values() if row.secret for name in row.names}
+        hidden_names |= {name for name in (*table.ROWS, *self._environment) if name.startswith("MQ_")}
+        hidden_names.update(default_account.VARIABLES)
+        # Blank them instead of removing them, because an empty variable also overrides the one in `.env`.
+        environment = {**self._environment, **dict.fromkeys(hidden_names, "")}
         self._secrets = self._job.secrets(self._settings)
-        with os.fdopen(syscalls.memfd_create("secrets"), "w+") as given:
-            json.dump(self._secrets, given)
-            given.seek(0)
+        with os.fdopen(syscalls.memfd_create("secrets"), "w+") as secrets_file:
+            json.dump(self._secrets, secrets_file)
+            secrets_file.seek(0)
             python = self._python
-            argv, variables = [*python.argv, "-m", self._job.module], python.environment(environment)
-            return self._children.spawn(argv, env=variables, stdin=given.fileno(), pass_fds=python.descriptors)
+            argv = [*python.argv, "-m", self._job.module]
+            variables = python.environment(environment)
+            return self._children.spawn(argv, env=variables, stdin=secrets_file.fileno(), pass_fds=python.descriptors)

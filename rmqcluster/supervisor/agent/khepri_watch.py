@@ -1,7 +1,7 @@
 """Turns `pause_minority` off in a running broker once its metadata is known to be in Khepri.
 
-A founder and a joiner boot with that setting, since their store is not known yet. So does a member on Mnesia, which
-may move to Khepri at any time.
+On Khepri the setting pauses nothing, but makes channels withhold their confirms. A founder or joiner boots with it all
+the same, because its metadata store is not known yet. So does a member on Mnesia, which may move to Khepri at any time.
 """
 
 from collections.abc import Callable
@@ -16,10 +16,12 @@ RETRY_SECONDS = 15.0
 
 
 class KhepriWatch:
+    """Notices in `follow`, on the loop, that the broker is on Khepri. Another thread changes the setting in `step`."""
+
     def __init__(
         self, remove_from_file: Callable[[], bool], remove_from_broker: Callable[[], None], journal: Journal
     ) -> None:
-        """`remove_from_file` returns whether the broker's configuration had the setting."""
+        """`remove_from_file` edits the broker's configuration file, and returns whether that had the setting."""
         self._remove_from_file = remove_from_file
         self._remove_from_broker = remove_from_broker
         self._journal = journal
@@ -29,8 +31,8 @@ class KhepriWatch:
         self.wake: Callable[[], None] = lambda: None
 
     def follow(self, o: Observation) -> None:
-        """Make a step due when a member begins to serve on Khepri. Never blocks."""
-        # A node that is no member yet may run alone on Khepri, and then join a cluster on Mnesia.
+        """Wake the thread when the observation `o` shows that this member has begun to serve on Khepri."""
+        # Only a member counts: any other node may run alone on Khepri, and then join a cluster that is on Mnesia.
         is_member = o.disk.kind is DiskKind.DATA and o.broker.phase is BrokerPhase.READY
         served_on_khepri = self._serves_on_khepri
         self._serves_on_khepri = is_member and has_khepri(o.disk.flags) is True
@@ -38,10 +40,14 @@ class KhepriWatch:
             self.wake()
 
     def step(self) -> float:
-        """Remove the setting if the broker has it. Returns the seconds until the next step."""
+        """Remove the setting from the file, and then from the running broker.
+
+        Return the seconds until the next step.
+        """
         if not self._serves_on_khepri:
             return IDLE_SECONDS
         try:
+            # Remember the answer for a retry, when the file no longer has the setting.
             self._broker_has_setting |= self._remove_from_file()
             if self._broker_has_setting:
                 self._remove_from_broker()

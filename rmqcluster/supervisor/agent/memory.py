@@ -1,15 +1,17 @@
-"""What a supervisor remembers between ticks, and how an observation is made from it.
+"""The first step of a tick: `observe` builds the immutable `Observation` on which the rules decide.
 
-Nothing here survives the process; what must survive is on the volume (marker, epoch) or in Redis.
+The rules keep no state. So whatever they need to know about the past, such as since when a condition has held, is kept
+in `Memory` between ticks. None of it survives the process; what must survive is on the volume or in Redis.
+
+Times are monotonic seconds. An *instance* is one run of a supervisor. A `StoreView` is one reading of Redis, whereas a
+`View` is a broker's list of members and running nodes.
 """
 
 import threading
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields, replace
 
-from rmqcluster.cluster.core import evidence as e
-from rmqcluster.cluster.core import model
-from rmqcluster.cluster.core import upkeep as u
+from rmqcluster.cluster.core import evidence, model, upkeep
 from rmqcluster.cluster.core.actions import EndOperation
 from rmqcluster.cluster.core.differences import stamp_wanted
 from rmqcluster.cluster.core.disk import DiskHealth, FileCheck
@@ -37,76 +39,83 @@ from rmqcluster.cluster.rules.partition import side_looks_smaller
 from rmqcluster.supervisor.agent.prober import GAP_SECONDS, ProbeAnswers
 from rmqcluster.supervisor.agent.store_worker import Reading
 
-RECOVERY_SECONDS = (5.0, 10.0, 20.0, 30.0, 60.0, 120.0, 300.0, 600.0, 1800.0, 3600.0)
-FAILING_SECONDS = 600.0  # above the longest pause between two attempts plus one attempt
+RECOVERY_SECONDS = (5.0, 10.0, 20.0, 30.0, 60.0, 120.0, 300.0, 600.0, 1800.0, 3600.0)  # histogram buckets
+# An action is no longer reported as failing after this long without a failure. That is more than the longest
+# pause between two attempts, plus one attempt.
+FAILING_SECONDS = 600.0
 _MAINTENANCE = (OperationKind.DRAIN, OperationKind.REVIVE, OperationKind.RETIRE)
 
 
 @dataclass(slots=True)
 class Memory:
-    """Facts that only this process knows.
+    """What this supervisor remembers between ticks. `observe` copies each field that `Observation` also has.
 
-    Other threads than the loop replace whole fields, or call a method: what depends on the old value is changed under
-    the lock, so that no change is lost.
+    Threads other than the loop may only replace a whole field, or call a method. The methods take the lock for a change
+    that depends on the old value, so that no change is lost.
     """
 
     started_at: float
-    stop_asked_at: float | None = None
-    stop_signalled: bool = False
-    stop_killed: bool = False
+    stop_asked_at: float | None = None  # when this supervisor was asked to stop
+    stop_signalled: bool = False  # the broker has had SIGTERM for that stop
+    stop_killed: bool = False  # the broker has had SIGKILL for that stop
     broker_stops: int = 0  # how often this supervisor has stopped or killed its broker
-    seen_cluster_id: str | None = None
-    owner_key: tuple[str, int] | None = None
-    owner_moved_at: float = 0.0
-    owner_moves: int = 0
-    was_registered: bool = False
-    strayed: bool = False
+    seen_cluster_id: str | None = None  # the id of a committed cluster that this process has seen
+    owner_key: tuple[str, int] | None = None  # another instance that owns our node name, and its heartbeat's number
+    owner_moved_at: float = 0.0  # when that owner last sent a heartbeat, or was first seen
+    owner_moves: int = 0  # how many of its heartbeats we have seen
+    was_registered: bool = False  # our last announcement also registered this member
+    strayed: bool = False  # the broker was seen running outside the cluster that it was to join
     founding: Founding = field(default_factory=Founding)
-    contents: BrokerContents | None = None
-    lease_since: float | None = None
-    roll_calls: int = 0
-    roll_call_seconds: float = 0.0  # its age at the last reading
-    suspects: frozenset[str] = frozenset()
-    act_failed_at: float | None = None
-    tables_asked_at: float | None = None
-    tables_check: TablesCheck | None = None
-    failures: int = 0
-    failed_act: str = ""
-    failing: Mapping[str, tuple[int, float, str]] = field(default_factory=dict)  # action: failures, last time, reason
+    contents: BrokerContents | None = None  # what the founding broker held when it was last inspected
+    lease_since: float | None = None  # since when this instance has held the lease
+    roll_calls: int = 0  # how many have begun in quick succession
+    roll_call_seconds: float = 0.0  # the age of the roll call at the last reading
+    suspects: frozenset[str] = frozenset()  # the suspects that were already reported
+    act_failed_at: float | None = None  # when the last long action failed; None after a success
+    tables_asked_at: float | None = None  # when the booting broker's Mnesia tables were last checked
+    tables_check: TablesCheck | None = None  # why they were not loaded, and since when
+    failures: int = 0  # how many long actions have failed in a row
+    failed_act: str = ""  # the name of the last one that failed
+    failing: Mapping[str, tuple[int, float, str]] = field(default_factory=dict)  # by action: count, last time, reason
     provision_failed_at: float | None = None
-    handled: frozenset[str] = frozenset()
-    read_at: float | None = None  # when the last reading was taken
-    operation_read: tuple[str, float] = ("", 0.0)  # the operation under way, and how old it was when I first read it
-    confirmed: tuple[str, float] = ("", 0.0)  # the operation whose record was read again last, and when
-    ending: EndOperation | None = None  # repeated until the record is gone
-    held: tuple[Operation, float] | None = None  # the operation that I carry out, and when it is overdue
-    left_open: str = ""  # the operation whose command timed out and may still run
-    queues: QueueReport | None = None
-    queues_at: float = 0.0
-    converting_at: float = 0.0
-    live: frozenset[tuple[str, str]] = frozenset()  # members that serve, each with its supervisor's instance
-    members_changed_at: float = 0.0
-    silent_since: Mapping[tuple[str, str], float] = field(default_factory=dict)  # by node and instance
+    handled: frozenset[str] = frozenset()  # the steps of operations that this process has begun
+    read_at: float | None = None  # when Redis was last read
+    # The id of the current operation, and how old it already was at the last reading that lacked it. More than a moment
+    # suggests that its record came back with an older copy of Redis.
+    operation_read: tuple[str, float] = ("", 0.0)
+    confirmed: tuple[str, float] = ("", 0.0)  # the operation's id at the last extra reading of its record, and when
+    ending: EndOperation | None = None  # the end of our last operation, which is resent until its record is gone
+    held: tuple[Operation, float] | None = None  # the operation that this member carries out, and its deadline
+    left_open: str = ""  # the id of an operation whose command timed out, and may still be running
+    queues: QueueReport | None = None  # the last queue inspection; None if there is none, or it is outdated
+    queues_at: float = 0.0  # when that inspection began
+    converting_at: float = 0.0  # when an operation that a command carries out, such as a conversion, was last seen
+    live: frozenset[tuple[str, str]] = frozenset()  # the node and instance of each member that serves
+    members_changed_at: float = 0.0  # when those last changed
+    # For each node and instance that served and has stopped announcing itself, since when it is silent.
+    silent_since: Mapping[tuple[str, str], float] = field(default_factory=dict)
+    # The start and end of the last silence from which a member came back without a restart.
     last_silence: tuple[float, float] | None = None
-    rebalanced_at: float = 0.0
+    rebalanced_at: float = 0.0  # the time of the inspection on which the last rebalance was based
+    # For each member that our broker sees down, since when it does.
     missed_since: Mapping[str, float] = field(default_factory=dict)
     observed_at: float = 0.0
-    frozen_since: float | None = None
-    smaller_side_since: float | None = None
-    unchecked_since: float | None = None
-    fails_alone_since: float | None = None
+    frozen_since: float | None = None  # since when the broker has looked frozen
+    smaller_side_since: float | None = None  # since when it has seemed to be on the smaller side of a partition
+    unchecked_since: float | None = None  # since when the check of its files has been pending
+    fails_alone_since: float | None = None  # since when our disk has been unusable while a majority's are sound
     disk_health: DiskHealth | None = None
-    files: FileCheck | None = field(default_factory=FileCheck)
-    damage_accepted_at: float | None = None
+    files: FileCheck | None = field(default_factory=FileCheck)  # the check's result; None while it is pending
+    damage_accepted_at: float | None = None  # when the operator last chose to boot with damaged files
     drained: bool = False
     operated_at: float = 0.0  # when this supervisor last finished an operation
-    stop_prepared: bool = False
-    hopeless_since: float = 0.0
+    stop_prepared: bool = False  # queue leaders were moved away for the requested stop
+    hopeless_since: float = 0.0  # the last time at which the broker ran, or there was a founding or a member to join
     counted_at: float = 0.0  # when the generation of the disk last rose
-    provisioned_at: float = 0.0  # what was read about it earlier is out of date
-    wanted: str | None = None  # my stamp, when the cluster's record was last known
-    counts: Counts = field(default_factory=dict)
-    lost_at: float | None = None  # when a member was lost, until all queues are fully replicated
+    provisioned_at: float = 0.0  # when this supervisor last provisioned; stamps that were read earlier are outdated
+    wanted: str | None = None  # the stamp that this member wants, as of the last time the cluster's stamp was known
+    counts: Counts = field(default_factory=dict)  # for the metrics
+    lost_at: float | None = None  # when a member was lost; None once all queues are fully replicated again
     recovery_seconds: Histogram = field(default_factory=lambda: Histogram(RECOVERY_SECONDS))
     _lock: threading.Lock = field(default_factory=threading.Lock, repr=False, compare=False)
 
@@ -121,51 +130,57 @@ class Memory:
             self.handled -= {step}
 
     def count(self, what: Counted, rule: int = 0) -> None:
-        """Count one more, for the metrics."""
+        """Add one to a counter of the metrics. Refusals are counted separately for each `rule`."""
         with self._lock:
             self.counts = {**self.counts, (what, rule): self.counts.get((what, rule), 0) + 1}
 
     def learn(self, identity: Identity, now: float, view: StoreView) -> None:
-        """Keep what must be remembered from a reading."""
+        """Update what is remembered from a reading of Redis.
+
+        That is the cluster's id, any other owner of our node name, the current operation, the lease, and who serves.
+        """
         if view.record is not None:
             self.seen_cluster_id = view.record.cluster_id
         for node, announced in sorted(view.announcements.items()):
             if node != identity.me and announced.has_identity and announced.cluster_id:
                 self.seen_cluster_id = announced.cluster_id
         owner = view.owner
-        key = (owner.instance, owner.sequence) if owner and owner.instance != identity.instance else None
-        if key != self.owner_key:
-            same_owner = key is not None and self.owner_key is not None and key[0] == self.owner_key[0]
+        owner_key = (owner.instance, owner.sequence) if owner and owner.instance != identity.instance else None
+        if owner_key != self.owner_key:
+            same_owner = owner_key is not None and self.owner_key is not None and owner_key[0] == self.owner_key[0]
             self.owner_moves = self.owner_moves + 1 if same_owner else 0
-            self.owner_key, self.owner_moved_at = key, now
-        under_way = view.operation.id if view.operation is not None else ""
-        if under_way != self.operation_read[0]:
-            unread = view.at - self.read_at if self.read_at is not None else 0.0
-            self.operation_read = (under_way, max(0.0, view.operation_age_seconds - unread))
+            self.owner_key = owner_key
+            self.owner_moved_at = now
+        operation_id = view.operation.id if view.operation is not None else ""
+        if operation_id != self.operation_read[0]:
+            seconds_between_readings = view.at - self.read_at if self.read_at is not None else 0.0
+            self.operation_read = (operation_id, max(0.0, view.operation_age_seconds - seconds_between_readings))
         if view.operation is not None and KINDS[view.operation.kind].by is By.COMMAND:
             self.converting_at = now
         self.read_at = view.at
-        mine = view.lease is not None and view.lease.instance == identity.instance
-        self.lease_since = (self.lease_since or now) if mine else None
-        self.suspects = frozenset(n for n in self.suspects if n not in view.heartbeats)
-        live = u.serving(view)
+        holds_lease = view.lease is not None and view.lease.instance == identity.instance
+        self.lease_since = (self.lease_since or now) if holds_lease else None
+        self.suspects = frozenset(node for node in self.suspects if node not in view.heartbeats)
+        live = upkeep.serving(view)
         if live != self.live:
             self._note_silences(now, live, view)
-            self.live, self.members_changed_at = live, now
+            self.live = live
+            self.members_changed_at = now
 
     def _note_silences(self, now: float, live: frozenset[tuple[str, str]], view: StoreView) -> None:
-        """Note who has fallen silent, and when such a member serves again under the same supervisor."""
-        if returned := [since for member, since in self.silent_since.items() if member in live]:
-            self.last_silence = (max(returned), now)
+        """Note which members have stopped announcing themselves, and when one serves again without a restart."""
+        if ended_silences := [since for member, since in self.silent_since.items() if member in live]:
+            self.last_silence = (max(ended_silences), now)
         instances = dict(live)
         still_silent = {member: since for member, since in self.silent_since.items() if not instances.get(member[0])}
         newly_silent = ((node, instance) for node, instance in self.live if instance and node not in view.announcements)
         self.silent_since = still_silent | dict.fromkeys(newly_silent, now)
 
     def learn_of_commit(self, disk: Disk, view: StoreView) -> None:
-        """Remember that another node saw the founding on this disk committed, which Redis may have forgotten since.
+        """Remember that the founding on this disk was committed, if another node announces that it saw the commit.
 
-        Only a node with that cluster's data takes it over: blank nodes would pass it on beyond `clear --identity`.
+        Redis may have lost the commit since. Only a node with that cluster's data adopts this knowledge: blank nodes
+        would keep passing it on even after the operator's `clear --identity`.
         """
         if self.seen_cluster_id is not None or disk.kind is not model.DiskKind.UNCOMMITTED:
             return
@@ -173,39 +188,54 @@ class Memory:
             self.seen_cluster_id = disk.cluster_id
 
     def count_roll_calls(self, age_seconds: float, policy: Policy) -> None:
-        """Count those that begin in quick succession; one that gets twice as old as it has to ends the series."""
-        began = age_seconds < self.roll_call_seconds
-        self.roll_calls = 0 if age_seconds > 2 * policy.roll_call_seconds else self.roll_calls + began
+        """Count the roll calls that begin in quick succession, given the age of the current one.
+
+        The count is reset once a roll call is twice as old as it needs to be.
+        """
+        has_restarted = age_seconds < self.roll_call_seconds
+        self.roll_calls = 0 if age_seconds > 2 * policy.roll_call_seconds else self.roll_calls + has_restarted
         self.roll_call_seconds = age_seconds
 
     def failed(self, act: str, now: float) -> None:
+        """Note that a long action failed, so that the rules back off."""
         with self._lock:
-            self.act_failed_at, self.failures, self.failed_act = now, self.failures + 1, act
+            self.act_failed_at = now
+            self.failures = self.failures + 1
+            self.failed_act = act
 
     def failed_because(self, act: str, now: float, why: str) -> None:
+        """Count a failure of this action and keep its reason, for `failing_acts`."""
         with self._lock:
-            self.failing = {**self.failing, act: (self.failing.get(act, (0, now, ""))[0] + 1, now, why)}
+            earlier_failures, _, _ = self.failing.get(act, (0, now, ""))
+            self.failing = {**self.failing, act: (earlier_failures + 1, now, why)}
 
     def failing_acts(self, now: float) -> list[str]:
-        """Actions that failed repeatedly; one that is no longer tried drops out after a while."""
-        known = [(act, *row) for act, row in sorted(self.failing.items()) if now - row[1] < FAILING_SECONDS]
-        return [f"{act} failed {times} times in a row, last: {why}" for act, times, _, why in known if times > 1]
+        """Describe each action that has failed more than once in a row, unless it has not been tried for a while."""
+        recent = [(act, *row) for act, row in sorted(self.failing.items()) if now - row[1] < FAILING_SECONDS]
+        return [f"{act} failed {times} times in a row, last: {why}" for act, times, _, why in recent if times > 1]
 
     def succeeded(self, act: str, read_only: bool = False) -> None:
-        """Reset the failures; a successful inspection does not reset those of an action."""
+        """Clear this action's failures, and end the back-off.
+
+        A `read_only` action, such as an inspection, ends the back-off only if it was itself the last one to fail.
+        """
         with self._lock:
             self.failing = {name: row for name, row in self.failing.items() if name != act}
             if not read_only or act == self.failed_act:
-                self.act_failed_at, self.failures = None, 0
+                self.act_failed_at = None
+                self.failures = 0
 
     def tables_seen(self, now: float, booting_since: float, why_not: str) -> None:
-        """Note the state of this boot's metadata tables; findings of an earlier boot do not count."""
-        before = self.tables_check
-        same = before is not None and before.why_not == why_not and before.since >= booting_since
-        self.tables_check = before if same else TablesCheck(why_not, now)
+        """Note why the booting broker's Mnesia tables were not loaded, and since when that has been the reason.
+
+        A result from before `booting_since` belongs to an earlier boot, and does not count.
+        """
+        previous = self.tables_check
+        is_unchanged = previous is not None and previous.why_not == why_not and previous.since >= booting_since
+        self.tables_check = previous if is_unchanged else TablesCheck(why_not, now)
 
     def end_again(self, store: StoreView | None) -> EndOperation | None:
-        """An end that Redis did not receive, to be repeated until its record is gone."""
+        """Return the action that ends our last operation, if Redis still has that record and so needs it again."""
         ending = self.ending
         if ending is None or store is None:
             return None
@@ -217,16 +247,22 @@ class Memory:
         return None
 
     def time_recovery(self, o: Observation) -> None:
-        """Only the lease holder inspects the queues, so it alone knows when they are fully replicated again."""
-        if o.missed_since or not u.holds_lease(o):
+        """Measure the time from a member's loss until all queues are fully replicated again, for the metrics.
+
+        Only the lease holder inspects the queues, so only it can complete a measurement.
+        """
+        if o.missed_since or not upkeep.holds_lease(o):
             self.lost_at = min(o.missed_since.values(), default=None)
-        elif self.lost_at is not None and len(u.live_members(o)) >= o.policy.size and u.is_fully_replicated(o):
-            self.recovery_seconds, self.lost_at = self.recovery_seconds.plus(o.now - self.lost_at), None
+        elif (
+            self.lost_at is not None and len(upkeep.live_members(o)) >= o.policy.size and upkeep.is_fully_replicated(o)
+        ):
+            self.recovery_seconds = self.recovery_seconds.plus(o.now - self.lost_at)
+            self.lost_at = None
 
     def follow_maintenance(self, answers: ProbeAnswers, busy: str | None) -> None:
-        """Take the broker's word on its maintenance, which `rabbitmq-upgrade` begins and ends without us.
+        """Take over the broker's own report of whether it is drained, since `rabbitmq-upgrade` can change that too.
 
-        An answer counts only if it was asked for after this supervisor's own drain or revival had ended.
+        An answer counts only if it was requested after this supervisor's own last operation had ended.
         """
         if busy in _MAINTENANCE or answers.at <= self.operated_at:
             return
@@ -234,12 +270,14 @@ class Memory:
             self.drained = answers.facts.is_drained
 
     def watch(self, now: float, view: View | None) -> None:
-        """Note since when my broker misses which members; an unknown changes nothing."""
+        """Note since when our broker has seen each absent member down. Without a `view`, nothing changes."""
         if view is not None:
-            gone = view.members - view.running
-            self.missed_since = {n: self.missed_since.get(n, now) for n in sorted(gone)}
+            absent = view.members - view.running
+            self.missed_since = {node: self.missed_since.get(node, now) for node in sorted(absent)}
 
 
+# `observe` copies the fields of Identity and Memory to those of Observation that have the same name. It computes the
+# three exceptions itself.
 OBSERVED = {field.name for field in fields(Observation)}
 OF_IDENTITY = tuple(field.name for field in fields(Identity) if field.name in OBSERVED - {"wanted_stamp"})
 OF_MEMORY = tuple(field.name for field in fields(Memory) if field.name in OBSERVED - {"hopeless_since", "founding"})
@@ -256,27 +294,31 @@ def observe(
     answers: ProbeAnswers,
     busy: str | None,
 ) -> Observation:
-    """One immutable snapshot of everything known."""
+    """Update `memory` from the newest inputs, and return everything that is known as one immutable observation.
+
+    `reading` comes from Redis, and `answers` from the brokers. `busy` names the long action that is running, if any.
+    """
     if reading.view is not None:
         memory.learn(identity, now, reading.view)
         memory.learn_of_commit(disk, reading.view)
         memory.count_roll_calls(reading.view.roll_call_seconds, policy)
     facts = answers.facts if broker.phase is BrokerPhase.READY else None
-    is_newest = answers.provisioned_since >= memory.provisioned_at
-    missed = memory.missed_since.keys()
+    is_stamp_current = answers.provisioned_since >= memory.provisioned_at
+    missed_before = memory.missed_since.keys()
     memory.watch(now, facts.view if facts else None)
-    if disk.adopting and missed != memory.missed_since.keys():
-        memory.members_changed_at = now  # Redis does not tell of a member without a supervisor
+    if disk.adopting and missed_before != memory.missed_since.keys():
+        memory.members_changed_at = now  # during an adoption, Redis knows nothing of members without a supervisor
     memory.follow_maintenance(answers, busy)
     if broker.phase is not BrokerPhase.READY:
-        memory.drained = False  # maintenance does not outlive the broker's run
+        memory.drained = False  # a restart of the broker ends its maintenance mode
     if now - memory.observed_at > GAP_SECONDS:
-        memory.frozen_since = None  # this process stood still too, so the broker had no chance to answer
+        # This process was paused too, so it cannot know that these conditions have held all the time.
+        memory.frozen_since = None
         memory.smaller_side_since = None
         memory.fails_alone_since = None
     memory.observed_at = now
-    broker = _with_facts(broker, answers.provisioned if facts and is_newest else None)
-    o = Observation(
+    broker = _with_facts(broker, answers.provisioned if facts and is_stamp_current else None)
+    observation = Observation(
         now=now,
         policy=policy,
         disk=disk,
@@ -291,7 +333,7 @@ def observe(
         view=facts.view if facts else None,
         is_full=facts is not None and facts.is_full is True,
         probe_failed=bool(answers.trouble),
-        peer_views=_heard(answers, reading, now - 2 * policy.heartbeat_seconds, memory.missed_since),
+        peer_views=_current_peer_views(answers, reading, now - 2 * policy.heartbeat_seconds, memory.missed_since),
         peer_disks=answers.disks,
         silence=answers.silence,
         claim_safe_until=reading.claim_safe_until,
@@ -302,44 +344,64 @@ def observe(
         **{name: getattr(identity, name) for name in OF_IDENTITY},
         **{name: getattr(memory, name) for name in OF_MEMORY},
     )
-    return _conclude(memory, o)
+    return _conclude(memory, observation)
 
 
-def _with_facts(broker: BrokerState, found: BrokerFacts | None) -> BrokerState:
-    found = found or BrokerFacts()
-    return replace(broker, stamp=found.stamp, broker_cluster_id=found.broker_cluster_id, covers=found.covers)
+def _with_facts(broker: BrokerState, facts: BrokerFacts | None) -> BrokerState:
+    """Add what the broker says it was provisioned with to its state. Without `facts`, that is unknown."""
+    facts = facts or BrokerFacts()
+    return replace(broker, stamp=facts.stamp, broker_cluster_id=facts.broker_cluster_id, covers=facts.covers)
 
 
 def _wanted_stamp(identity: Identity, memory: Memory, broker: BrokerState, view: StoreView | None) -> str | None:
-    """Only the lease holder reads the cluster's record; the others go by its announcement."""
+    """Return the stamp that the cluster should have according to this member's configuration.
+
+    That depends on the cluster's present stamp. Only the lease holder reads it from its broker, so other members take
+    it from the lease holder's announcement. While neither is available, the last result stands.
+    """
     holder = view.announcements.get(view.lease.node) if view and view.lease else None
-    known = broker if broker.stamp is not None else holder
-    if identity.wanted_stamp and known and known.stamp is not None:
-        memory.wanted = stamp_wanted(identity.wanted_stamp, identity.origin, known.stamp, known.covers)
+    source = broker if broker.stamp is not None else holder
+    if identity.wanted_stamp and source and source.stamp is not None:
+        memory.wanted = stamp_wanted(identity.wanted_stamp, identity.origin, source.stamp, source.covers)
     return memory.wanted or identity.wanted_stamp
 
 
-def _heard(answers: ProbeAnswers, reading: Reading, not_before: float, missed: Mapping[str, float]) -> dict[str, View]:
-    """Drop answers that a peer gave before my broker lost it: they would keep it alive."""
-    announced = reading.view.announcements if reading.view is not None else {}
-    views = answers.peer_views(announced, not_before)
-    return {node: view for node, view in views.items() if answers.peers[node][1] >= missed.get(node, 0.0)}
+def _current_peer_views(
+    answers: ProbeAnswers, reading: Reading, not_before: float, missed_since: Mapping[str, float]
+) -> dict[str, View]:
+    """Return the views that peers gave when asked directly, without those that are outdated.
+
+    An answer from before our broker lost that peer is dropped, because it would make the peer look alive.
+    """
+    announcements = reading.view.announcements if reading.view is not None else {}
+    views = answers.peer_views(announcements, not_before)
+    return {node: view for node, view in views.items() if answers.peers[node][1] >= missed_since.get(node, 0.0)}
 
 
-def _conclude(memory: Memory, o: Observation) -> Observation:
-    """Remember what follows from the whole observation, and compare the disk with it."""
-    if o.broker.phase is not BrokerPhase.DOWN or e.join_target(o) is not None or e.open_claim(o) is not None:
-        memory.hopeless_since = o.now
-    memory.founding = remembered(o)
-    memory.frozen_since = (memory.frozen_since or o.now) if broker_frozen(o) else None
-    memory.smaller_side_since = (memory.smaller_side_since or o.now) if side_looks_smaller(o) else None
-    memory.fails_alone_since = (memory.fails_alone_since or o.now) if fails_alone(o) else None
-    memory.unchecked_since = (memory.unchecked_since or o.now) if o.files is None else None
-    if e.strayed(o):
+def _conclude(memory: Memory, observation: Observation) -> Observation:
+    """Draw the conclusions that need the whole observation.
+
+    This updates the timers in `memory`, which the next tick observes. It returns the observation with its disk marked
+    as an old copy or as damaged, if it is.
+    """
+    if (
+        observation.broker.phase is not BrokerPhase.DOWN
+        or evidence.join_target(observation) is not None
+        or evidence.open_claim(observation) is not None
+    ):
+        memory.hopeless_since = observation.now
+    memory.founding = remembered(observation)
+    memory.frozen_since = (memory.frozen_since or observation.now) if broker_frozen(observation) else None
+    memory.smaller_side_since = (
+        (memory.smaller_side_since or observation.now) if side_looks_smaller(observation) else None
+    )
+    memory.fails_alone_since = (memory.fails_alone_since or observation.now) if fails_alone(observation) else None
+    memory.unchecked_since = (memory.unchecked_since or observation.now) if observation.files is None else None
+    if evidence.strayed(observation):
         memory.strayed = True
-    elif e.stage(o) is model.Stage.MEMBER:
+    elif evidence.stage(observation) is model.Stage.MEMBER:
         memory.strayed = False
-    if went_back(o) and not was_never_committed(o):
-        return replace(o, disk=replace(o.disk, went_back=True))
-    damage = diagnose(o)
-    return o if damage is None else replace(o, disk=replace(o.disk, damage=damage))
+    if went_back(observation) and not was_never_committed(observation):
+        return replace(observation, disk=replace(observation.disk, went_back=True))
+    damage = diagnose(observation)
+    return observation if damage is None else replace(observation, disk=replace(observation.disk, damage=damage))

@@ -1,6 +1,8 @@
-"""The last checks before a member is removed or admitted. They are pure, and read what the runner has just fetched.
+"""The last checks before a member is removed or admitted.
 
-Each raises OperationRefused, or NotYet if the obstacle may go away by itself while the operation still has time.
+They are pure. `OperationRunner` gives them a fresh inspection of the queues (`report`), a fresh reading of Redis
+(`view`), and the observation `o` on which the operation was begun. Each raises OperationRefused, or NotYet if the
+obstacle may go away by itself while the operation still has time.
 """
 
 from rmqcluster.cluster.core import upkeep
@@ -23,9 +25,10 @@ def is_young(operation: Operation, o: Observation) -> bool:
 
 
 def check_spared(node: str, report: QueueReport, operation: Operation, o: Observation) -> None:
-    """Check that no queue loses its majority with `node`. Replicas that only have to catch up are waited for.
+    """Check that no queue loses its majority if `node` is removed.
 
-    A member that dies while it becomes leader leaves its queue without one for half a minute (measured on 3.10.8).
+    If other replicas only have to catch up, the operation waits for them. That can take a while: a member that dies
+    while it becomes a queue's leader leaves the queue without one for half a minute (measured on 3.10.8).
     """
     critical = critical_without(report, node)
     if not critical:
@@ -37,32 +40,38 @@ def check_spared(node: str, report: QueueReport, operation: Operation, o: Observ
 
 
 def check_gone(node: str, report: QueueReport, operation: Operation, o: Observation, view: StoreView) -> None:
-    """Check that no member reports `node` alive. RabbitMQ itself would remove a node that is only paused.
+    """Check that the broker of `node` is really down. RabbitMQ itself would also remove a node that is only paused.
 
-    Every running member has to report whom it sees: after a flush Redis is empty, which is no evidence.
+    Every running member has to announce whom it sees, and none may see `node`. Missing announcements prove nothing,
+    because Redis may just have been emptied. For a `replace`, this also checks that the node may be replaced.
     """
     announcement = view.announcements.get(node)
     broker_views = {name: other.view for name, other in view.announcements.items() if other.view is not None}
-    witnesses = sorted(name for name, seen in broker_views.items() if name != node and node in seen.running)
-    runs = node == o.me or node in report.running or node in view.heartbeats or bool(witnesses)
+    witnesses = sorted(
+        name for name, broker_view in broker_views.items() if name != node and node in broker_view.running
+    )
+    is_running = node == o.me or node in report.running or node in view.heartbeats or bool(witnesses)
     if announcement is not None and _gives_up_data(operation, announcement):
-        if runs or announcement.state != REPLACING:
+        if is_running or announcement.state != REPLACING:
             reason = f"the broker of {node} is still trying to boot"
             raise NotYet(reason) if is_young(operation, o) else OperationRefused(f"{reason}: try again if that fails")
-    elif runs:
+    elif is_running:
         source = f", as reported by {', '.join(witnesses)}" if witnesses else ""
         raise OperationRefused(f"{node} runs{source}: only a member that is down can be removed")
     if announcement is not None and announcement.broker is not BrokerPhase.DOWN:
         raise OperationRefused(f"the broker of {node} is {announcement.broker}: stop it first")
-    if unheard := sorted(report.running - broker_views.keys() - {o.me}):
-        reason = f"{', '.join(unheard)} runs and does not report whether it sees {node}"
+    if silent_members := sorted(report.running - broker_views.keys() - {o.me}):
+        reason = f"{', '.join(silent_members)} runs and does not report whether it sees {node}"
         raise NotYet(reason) if is_young(operation, o) else OperationRefused(f"{reason}: check its supervisor")
     if operation.kind is OperationKind.REPLACE:
         _check_replaceable(node, view, operation, o)
 
 
 def check_place(subject: str, report: QueueReport, o: Observation) -> None:
-    """Check that the cluster has room. A node that was configured with a larger size brings its own place."""
+    """Check that the cluster has room for `subject` as a member.
+
+    If the subject was configured with a larger RMQCLUSTER_SIZE than this member, its size counts.
+    """
     announcement = o.store.announcements.get(subject) if o.store is not None else None
     size = max(o.policy.size, announcement.size if announcement is not None else 0)
     if subject not in report.members and len(report.members) >= size:
@@ -72,18 +81,18 @@ def check_place(subject: str, report: QueueReport, o: Observation) -> None:
         )
 
 
-def _check_replaceable(node: str, view: StoreView, operation: Operation, o: Observation) -> None:
+def _check_replaceable(node: str, view: StoreView, operation: Operation, observation: Observation) -> None:
     """Check that `node` has no data that counts, that it may join again, and that nobody waits for its old disk."""
     announcement = view.announcements.get(node)
-    refused = f"{node} cannot be replaced"
+    refusal = f"{node} cannot be replaced"
     if announcement is None:
-        raise OperationRefused(f"{refused}: it is not heard; start it with an empty volume first")
+        raise OperationRefused(f"{refusal}: it is not heard; start it with an empty volume first")
     if announcement.disk not in (DiskKind.BLANK, DiskKind.AMNESIC) and not _gives_up_data(operation, announcement):
         reason = f"it announces a disk that is not blank ({announcement.disk})"
-        raise OperationRefused(f"{refused}: {reason}; start it with an empty volume first")
+        raise OperationRefused(f"{refusal}: {reason}; start it with an empty volume first")
     if version_obstacle := join_refusal(node, view.announcements.values()):
-        raise OperationRefused(f"{refused}: {version_obstacle}")
-    if not operation.consent and (reason_to_wait := upkeep.disk_may_return(o, node, announcement)):
+        raise OperationRefused(f"{refusal}: {version_obstacle}")
+    if not operation.consent and (reason_to_wait := upkeep.disk_may_return(observation, node, announcement)):
         raise OperationRefused(f"{node} is not replaced by itself any more: {reason_to_wait}")
 
 

@@ -1,7 +1,12 @@
-"""Carries out operations: guards checked again right before, one broker command each, an end that is always reported.
+"""Carries out operations, such as a drain, a forget or a repair, on a thread other than the loop's.
 
-An end is *done*, *failed* or *refused*, and deletes the record. The outcome of a command that timed out is
-unknown: the record then stays until its deadline, and nothing else starts before.
+An operation has a *record* in Redis, which requests it and locks out all others, and may have a *subject*, the node
+that it is about. Right before it acts, the runner checks that the record and the lease are unchanged, and that the
+operation is still safe. Some operations have several steps (`Perform.part`), for each of which the rules call the
+runner again.
+
+An operation ends as *done*, *failed* or *refused*, which deletes its record and is always reported. If a broker command
+times out, its effect is unknown. The record then stays until its deadline, so that nothing else starts meanwhile.
 """
 
 import math
@@ -9,8 +14,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 
-from rmqcluster.cluster.core import operations, placement, repairs
-from rmqcluster.cluster.core import upkeep as u
+from rmqcluster.cluster.core import operations, placement, repairs, upkeep
 from rmqcluster.cluster.core.actions import (
     ClaimOperation,
     EndOperation,
@@ -34,7 +38,7 @@ from rmqcluster.cluster.core.operations import (
     recovered_id,
     step,
 )
-from rmqcluster.cluster.core.queues import facts as q
+from rmqcluster.cluster.core.queues import facts as queue_facts
 from rmqcluster.cluster.core.records import Event, Identity
 from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.core.retirement import retiring
@@ -44,20 +48,24 @@ from rmqcluster.supervisor.agent.memory import Memory
 from rmqcluster.supervisor.agent.operation_checks import NotYet
 from rmqcluster.supervisor.agent.ports import Clock, Commands, Store, Volume
 
-Tell = Callable[[str, str, str], None]  # kind, text, id of the operation
-AskLost = Callable[[], Silence | None]
+Tell = Callable[[str, str, str], None]  # writes an event to the log and the history: kind, text, operation id
+AskLost = Callable[[], Silence | None]  # asks the members that the operator has given up for a sign of life
 
 
 class NotMine(RmqclusterError):
-    """The record is gone, or another member may carry it out now."""
+    """The operation is no longer this member's to carry out: its record is gone, or another member has it."""
 
 
 class NotSeen(RmqclusterError):
-    """The queues could not be read, so nothing was begun."""
+    """The queues could not be inspected, so nothing was begun."""
 
 
 class OperationRunner:
-    """`run` is one operation from its last check to its end; it is called off the loop."""
+    """Runs one step of an operation at a time.
+
+    Each kind of operation has a method. It returns the text with which the operation ends as done, or "" if the
+    operation goes on and its record has to stay.
+    """
 
     def __init__(
         self,
@@ -71,10 +79,16 @@ class OperationRunner:
         tell: Tell,
         ask_lost: AskLost,
     ) -> None:
-        self._me, self._memory, self._clock = identity.me, memory, clock
+        self._me = identity.me
+        self._memory = memory
+        self._clock = clock
         self._host = identity.host
-        self._store, self._volume, self._commands = store, volume, commands
-        self._submit, self._tell, self._ask_lost = submit, tell, ask_lost
+        self._store = store
+        self._volume = volume
+        self._commands = commands
+        self._submit = submit
+        self._tell = tell
+        self._ask_lost = ask_lost
         self._acts: dict[OperationKind, Callable[[Perform, Observation], str]] = {
             OperationKind.STOP: self._stop,
             OperationKind.DRAIN: self._drain,
@@ -100,9 +114,10 @@ class OperationRunner:
         }
 
     def run(self, act: Perform, o: Observation, rule: int) -> None:
-        """Never raises expected errors: every end is an event, and deletes the record unless the outcome is unknown.
+        """Carry out one step of an operation, as the rule numbered `rule` has asked, and report how it went.
 
-        `rule` is the one that asked for it.
+        An expected error is never raised. It ends the operation, lets the step be retried, or leaves the outcome
+        unknown.
         """
         operation = act.operation
         try:
@@ -110,19 +125,21 @@ class OperationRunner:
             self._still_mine(act, o)
             with self._commands.within(self._seconds_left(act, o, asked_at)):
                 text = self._acts[operation.kind](act, o)
-        except NotMine as moved:
+        except NotMine as not_mine:
             self._memory.undone(step(operation, act.part))
-            self._fail("waiting", f"{operation.kind} was not begun here: {moved}", operation)
+            self._fail("waiting", f"{operation.kind} was not begun here: {not_mine}", operation)
         except NotYet as reason:
             self._memory.undone(step(operation, act.part))
-            self._memory.act_failed_at = self._clock.monotonic()  # retried soon, as nothing failed
+            # Pause briefly before the retry, but count no failure, which would lengthen the pause.
+            self._memory.act_failed_at = self._clock.monotonic()
             self._tell("waiting", f"{operation.kind} was not begun yet: {reason}", operation.id)
         except OperationRefused as refusal:
-            # A failure delays the monitor's own work, which may be what the operator's request is waiting for.
+            # Do not count the refusal of an operator's request as a failure. That would delay the monitor's own
+            # work, which may be just what the request is waiting for.
             end = EndOperation(operation, "refused", str(refusal), rule, refusal.code)
             self._end(end, failed=operations.is_automatic(operation))
         except (StoreUnavailable, NotSeen) as error:
-            self._memory.undone(step(operation, act.part))  # nothing was begun: it is retried
+            self._memory.undone(step(operation, act.part))  # nothing was begun, so the step is retried
             self._fail("failed", f"{operation.kind} was not begun: {error}", operation)
         except RmqclusterError as error:
             if operation.kind is OperationKind.STOP or act.part > 1:
@@ -145,27 +162,35 @@ class OperationRunner:
         finally:
             self._memory.operated_at = self._clock.monotonic()
 
-    def _seconds_left(self, act: Perform, o: Observation, claimed_at: float) -> float:
-        """Until the record's deadline, after which another operation may begin; a stop has a budget of its own."""
+    def _seconds_left(self, act: Perform, observation: Observation, claimed_at: float) -> float:
+        """Return the seconds until the operation's deadline, after which another operation may begin.
+
+        A stop is not limited here, because it has a time budget of its own.
+        """
         operation = act.operation
-        if operation.kind is OperationKind.STOP or o.store is None:
+        if operation.kind is OperationKind.STOP or observation.store is None:
             return math.inf
-        ends_at = o.store.at + o.store.operation_left_seconds
+        ends_at = observation.store.at + observation.store.operation_left_seconds
         if act.part == 1 and operation.executor == "":
-            ends_at = claimed_at + operation.seconds  # counted again from the claim
+            ends_at = claimed_at + operation.seconds  # claiming the record has restarted its deadline
         return ends_at - self._clock.monotonic()
 
     def _end(self, end: EndOperation, failed: bool) -> None:
+        """Queue the end of the operation for Redis. If it `failed`, the rules also back off."""
         if failed:
             self._memory.failed(end.operation.kind, self._clock.monotonic())
-        # The status promises that a failing act is retried, which a repair is not for long. It has its own note.
+        # The status says of a failing action that it is being retried, but a repair gets only a few tries. So
+        # repairs are left out here, and have a note of their own.
         if end.outcome == "failed" and not operations.KINDS[end.operation.kind].repairs:
             self._memory.failed_because(end.operation.kind, self._clock.monotonic(), end.text)
         self._memory.ending = end
         self._submit(end)
 
     def _leave_open(self, kind: str, text: str, operation: Operation) -> None:
-        """Its command may still run: the record stays until its deadline, also when Redis is emptied before."""
+        """Report an unknown outcome. The command may still be running, so the record stays until its deadline.
+
+        If Redis is emptied before then, the heartbeat restores the record.
+        """
         self._memory.left_open = operation.id
         self._fail(kind, text, operation)
         if operations.is_repair(operation):
@@ -173,119 +198,147 @@ class OperationRunner:
             self._submit(Event(self._me, "unknown", result, operation=operation.id, code=Code.REPAIR))
 
     def _fail(self, kind: str, text: str, operation: Operation) -> None:
+        """Report a failed attempt and make the rules back off, without ending the operation."""
         self._memory.failed(operation.kind, self._clock.monotonic())
         self._tell(kind, text, operation.id)
 
-    def _still_mine(self, act: Perform, o: Observation) -> None:
-        """Check that the record, and the lease for a cluster operation, are still mine right now (S12).
+    def _still_mine(self, act: Perform, observation: Observation) -> None:
+        """Check that the record, and for the lease holder's operation also the lease, are unchanged. Raises NotMine.
 
-        What the lease holder may do is claimed in the record: the next holder leaves it alone until its deadline.
+        This keeps promise S12 of `docs/promises.md`. An operation that names no executor is claimed here, by writing
+        this member into its record. The next lease holder then leaves it alone until its deadline.
         """
-        operation, now = act.operation, self._store.read_operation()
-        if now is None or now.id != operation.id:
+        operation = act.operation
+        current = self._store.read_operation()
+        if current is None or current.id != operation.id:
             raise NotMine("its record is gone")
         lease = self._store.read_lease() if act.epoch else None
-        if act.epoch and lease != (o.store.lease if o.store else None):
+        if act.epoch and lease != (observation.store.lease if observation.store else None):
             raise NotMine("the lease has moved")
         if act.part == 1 and operation.executor == "":
-            mine = lease is not None and lease.node == self._me
-            if not self._store.apply(ClaimOperation(operation, act.epoch if mine else 0)):
+            holds_lease = lease is not None and lease.node == self._me
+            if not self._store.apply(ClaimOperation(operation, act.epoch if holds_lease else 0)):
                 raise NotMine("another member has begun it")
 
-    def _stop(self, act: Perform, o: Observation) -> str:
-        """Move leaders away, even if a queue needs this member: the broker stops soon in any case.
+    def _stop(self, act: Perform, observation: Observation) -> str:
+        """Prepare this member's stop by moving its queue leaders away.
 
-        The record stays: it ends when this member has left.
+        They are moved even if a queue needs this member, because the broker stops soon in any case. The step then
+        fails, and is retried. The record stays until this member has left.
         """
-        critical = q.critical_without(self._commands.glance_at_queues(), self._me)  # a stop has only seconds
-        asked_at = o.stop_asked_at if o.stop_asked_at is not None else o.now
-        left = asked_at + o.policy.stop_seconds - operations.STOPPING_TAKES_SECONDS - self._clock.monotonic()
-        if left > 0:
-            self._commands.prepare_stop(left)
+        # A stop has only a few seconds, which is not enough for a full inspection.
+        critical = queue_facts.critical_without(self._commands.glance_at_queues(), self._me)
+        asked_at = observation.stop_asked_at if observation.stop_asked_at is not None else observation.now
+        seconds_left = (
+            asked_at + observation.policy.stop_seconds - operations.STOPPING_TAKES_SECONDS - self._clock.monotonic()
+        )
+        if seconds_left > 0:
+            self._commands.prepare_stop(seconds_left)
         if critical:
-            raise CommandFailed(f"needed by {u.listed(critical)}")
+            raise CommandFailed(f"needed by {upkeep.listed(critical)}")
         self._memory.stop_prepared = True
         return ""
 
-    def _drain(self, act: Perform, o: Observation) -> str:
+    def _drain(self, act: Perform, observation: Observation) -> str:
+        """Put this member into maintenance, unless another member is in maintenance or a queue needs this one."""
         report = self._inspect_queues()
-        away = {n for n, a in (o.store or StoreView()).announcements.items() if a.drained} | report.drained
-        if away := away - {self._me}:
-            revive = placement.reviving(away)
-            raise OperationRefused(f"{', '.join(sorted(away))} is already in maintenance. First type: {revive}")
-        critical = q.critical_without(report, self._me)
+        announcements = (observation.store or StoreView()).announcements
+        drained = {node for node, announcement in announcements.items() if announcement.drained} | report.drained
+        if drained := drained - {self._me}:
+            revive_command = placement.reviving(drained)
+            raise OperationRefused(
+                f"{', '.join(sorted(drained))} is already in maintenance. First type: {revive_command}"
+            )
+        critical = queue_facts.critical_without(report, self._me)
         if critical:
-            small = all(len(one.members) == 2 for one in report.queues if one.label in critical)
-            needed = f"{self._me} is needed by {u.listed(critical)}"
-            if small and q.METADATA_STORE not in critical:
-                do = "too few replicas to serve without it; add one, or stop it without a drain"
-                raise OperationRefused(f"{needed}: {do}", code=TOO_FEW_REPLICAS)
+            all_have_two_replicas = all(len(queue.members) == 2 for queue in report.queues if queue.label in critical)
+            needed = f"{self._me} is needed by {upkeep.listed(critical)}"
+            if all_have_two_replicas and queue_facts.METADATA_STORE not in critical:
+                advice = "too few replicas to serve without it; add one, or stop it without a drain"
+                raise OperationRefused(f"{needed}: {advice}", code=TOO_FEW_REPLICAS)
             raise OperationRefused(f"{needed}: try again when they are caught up")
-        self._memory.drained = True  # even if the outcome is unknown: no leader or replica is moved there
+        # Set this first, so that no leader or replica is moved here even if the drain's outcome is unknown.
+        self._memory.drained = True
         try:
-            streams = self._commands.drain()
+            unmoved_streams = self._commands.drain()
         except CommandFailed as error:
             self._memory.drained = error.timed_out
             raise
-        if streams:
-            until = "Their stream publishers cannot connect until it is stopped or revived"
-            return f"{self._me} is in maintenance, but the leaders of {u.listed(streams)} did not move. {until}"
+        if unmoved_streams:
+            consequence = "Their stream publishers cannot connect until it is stopped or revived"
+            streams = upkeep.listed(unmoved_streams)
+            return f"{self._me} is in maintenance, but the leaders of {streams} did not move. {consequence}"
         return f"{self._me} is in maintenance: no client, no leader"
 
-    def _revive(self, act: Perform, o: Observation) -> str:
+    def _revive(self, act: Perform, observation: Observation) -> str:
         self._commands.revive()
         self._memory.drained = False
         return f"{self._me} serves again"
 
-    def _retire(self, act: Perform, o: Observation) -> str:
-        """The disk learns of it before the cluster: a member that is forgotten may look like a cluster of one."""
-        leaving, relocation = (act.operation.lost or frozenset()) | {self._me}, self._commands.relocation
+    def _retire(self, act: Perform, observation: Observation) -> str:
+        """Move this member's replicas to the members that stay, and then leave the cluster for good.
+
+        The marker records the departure before the cluster learns of it, because a forgotten member could otherwise
+        look like a cluster of one. If the member does not get as far as leaving, its maintenance is ended again.
+        """
+        leaving = (act.operation.lost or frozenset()) | {self._me}
+        relocation = self._commands.relocation
         staying = self._may_retire(self._inspect_queues(), leaving).members - leaving
-        was_drained, self._memory.drained, has_left = self._memory.drained, True, False
+        was_drained = self._memory.drained
+        self._memory.drained = True
+        has_left = False
         try:
             if not relocation.evacuate(staying):
                 return UNFINISHED
             members = self._may_retire(self._commands.queues(), leaving).members
-            self._still_mine(act, o)
-            assert o.disk.marker is not None, "a confirmed member has a marker"
-            self._volume.write_marker(retiring(o.disk.marker, self._me, members))
+            self._still_mine(act, observation)
+            assert observation.disk.marker is not None, "a confirmed member has a marker"
+            self._volume.write_marker(retiring(observation.disk.marker, self._me, members))
             relocation.leave(staying)
             has_left = True
         finally:
             if not (has_left or was_drained):
-                with suppress(CommandFailed):  # its application may be stopped: the next boot ends the maintenance
-                    self._revive(act, o)
+                # This fails if RabbitMQ's application is stopped, and the next boot then ends the maintenance.
+                with suppress(CommandFailed):
+                    self._revive(act, observation)
         return f"{self._me} is no longer a member"
 
-    def _may_retire(self, report: q.QueueReport, leaving: frozenset[str]) -> q.QueueReport:
-        if words := placement.why_not_retire(report, self._me, leaving):
-            raise OperationRefused(words)
+    def _may_retire(self, report: queue_facts.QueueReport, leaving: frozenset[str]) -> queue_facts.QueueReport:
+        """Return `report` if it shows that this member can retire, and raise OperationRefused otherwise."""
+        if obstacle := placement.why_not_retire(report, self._me, leaving):
+            raise OperationRefused(obstacle)
         return report
 
-    def _spread(self, act: Perform, o: Observation) -> str:
-        report, self._memory.queues = self._inspect_queues(), None
-        if words := placement.why_not_move(report, report.drained):
-            raise OperationRefused(words)
-        if (left := self._commands.relocation.spread()).labels:
+    def _spread(self, act: Perform, observation: Observation) -> str:
+        """Spread the replicas evenly over the members, and then the leaders."""
+        report = self._inspect_queues()
+        self._memory.queues = None
+        if obstacle := placement.why_not_move(report, report.drained):
+            raise OperationRefused(obstacle)
+        if (remaining := self._commands.relocation.spread()).labels:
             return UNFINISHED
         self._commands.rebalance(None)
-        if left.withheld:
-            return f"leaders are spread, and replicas where there is room; {placement.no_room(left.withheld)}"
+        if remaining.withheld:
+            return f"leaders are spread, and replicas where there is room; {placement.no_room(remaining.withheld)}"
         return "replicas and leaders are spread over the members"
 
-    def _forget(self, act: Perform, o: Observation) -> str:
-        """Check a fresh queue inspection and a fresh reading; return when nothing lists the subject."""
+    def _forget(self, act: Perform, observation: Observation) -> str:
+        """Remove the subject from the cluster, if fresh readings of the queues and of Redis show that it is safe.
+
+        A `replace` then admits the node again as a new member, and adds its replicas in a later step.
+        """
         if act.part > 1:
-            return self._grow_for_join(act, o)
-        operation, report = act.operation, self._inspect_queues()
+            return self._grow_for_join(act, observation)
+        operation = act.operation
+        report = self._inspect_queues()
         node = operation.subject
-        checks.check_gone(node, report, operation, o, self._store.snapshot())
-        checks.check_spared(node, report, operation, o)
-        dying = () if operation.consent else q.lost_with(report, node)
-        if dying:
-            raise OperationRefused(f"{node} holds the only copy of {u.listed(dying)}")
-        self._still_mine(act, o)
-        if node in report.members or any(stray == node for _, stray in q.strays(report)):
+        checks.check_gone(node, report, operation, observation, self._store.snapshot())
+        checks.check_spared(node, report, operation, observation)
+        only_copies = () if operation.consent else queue_facts.lost_with(report, node)
+        if only_copies:
+            raise OperationRefused(f"{node} holds the only copy of {upkeep.listed(only_copies)}")
+        self._still_mine(act, observation)
+        if node in report.members or any(stray == node for _, stray in queue_facts.strays(report)):
             self._commands.forget(node)
         self._memory.queues = None
         if operation.kind is OperationKind.REPLACE:
@@ -294,111 +347,139 @@ class OperationRunner:
             self._submit(ForgetName(node, act.epoch))
         return f"{node} is no longer a member"
 
-    def _admit(self, act: Perform, o: Observation) -> str:
-        """A blank node joins under a name that nothing lists: as an amnesiac voter it could lose messages (S4)."""
+    def _admit(self, act: Perform, observation: Observation) -> str:
+        """Let a blank node join, if no queue still lists its name. A later step adds its replicas.
+
+        Under a name that is still listed, it would vote without the log that it once had, which could lose messages
+        (promise S4 of `docs/promises.md`).
+        """
         if act.part > 1:
-            return self._grow_for_join(act, o)
-        subject, asked_at = act.operation.subject, self._clock.monotonic()
+            return self._grow_for_join(act, observation)
+        subject = act.operation.subject
+        asked_at = self._clock.monotonic()
         report = self._inspect_queues()
-        self._memory.queues, self._memory.queues_at = report, asked_at
-        listed = q.replicas_on(report, subject)
-        checks.check_place(subject, report, o)
-        if listed and act.operation.kind is OperationKind.REJOIN and subject not in report.members:
-            self._finish_forgetting(act, o, report)
-        elif listed:
-            raise OperationRefused(f"{subject} is still a replica of {u.listed(listed)}: its old self is removed first")
+        self._memory.queues = report
+        self._memory.queues_at = asked_at
+        listing_queues = queue_facts.replicas_on(report, subject)
+        checks.check_place(subject, report, observation)
+        if listing_queues and act.operation.kind is OperationKind.REJOIN and subject not in report.members:
+            self._finish_forgetting(act, observation, report)
+        elif listing_queues:
+            raise OperationRefused(
+                f"{subject} is still a replica of {upkeep.listed(listing_queues)}: its old self is removed first"
+            )
         return self._admit_subject(act.operation)
 
-    def _finish_forgetting(self, act: Perform, o: Observation, report: q.QueueReport) -> None:
+    def _finish_forgetting(self, act: Perform, observation: Observation, report: queue_facts.QueueReport) -> None:
         """Remove the replicas that an interrupted forget left on the subject. No queue is deleted."""
         subject = act.operation.subject
-        held = (queue for queue in report.queues if queue.is_replicated and subject in queue.members)
-        if stuck := tuple(sorted(queue.label for queue in held if queue.leader not in report.members)):
-            words = f"{subject} is still a replica of {u.listed(stuck)}, which no member leads"
-            is_hopeless = q.critical_without(report, subject, in_the_end=True) or q.dies_with(report, subject)
-            if checks.is_young(act.operation, o) and not is_hopeless:
-                raise NotYet(words)
-            raise OperationRefused(f"{words}: bring their other replicas back, or delete them, and try again")
-        self._still_mine(act, o)
+        with_replica = (queue for queue in report.queues if queue.is_replicated and subject in queue.members)
+        if leaderless := tuple(sorted(queue.label for queue in with_replica if queue.leader not in report.members)):
+            obstacle = f"{subject} is still a replica of {upkeep.listed(leaderless)}, which no member leads"
+            without_majority = queue_facts.critical_without(report, subject, in_the_end=True)
+            is_hopeless = without_majority or queue_facts.dies_with(report, subject)
+            if checks.is_young(act.operation, observation) and not is_hopeless:
+                raise NotYet(obstacle)
+            raise OperationRefused(f"{obstacle}: bring their other replicas back, or delete them, and try again")
+        self._still_mine(act, observation)
         self._commands.forget(subject)
         self._memory.queues = None
 
     def _admit_subject(self, operation: Operation) -> str:
-        """The record stays until its subject is a member and caught up."""
+        """Mark the record as ready, so that the subject boots. The record stays until it has joined and caught up."""
         if not self._store.apply(ReadyOperation(operation)):
             raise NotMine("its record is gone")
         return ""
 
-    def _inspect_queues(self) -> q.QueueReport:
+    def _inspect_queues(self) -> queue_facts.QueueReport:
+        """Inspect the queues before anything is changed. Raises NotSeen, which lets the step be retried."""
         try:
             return self._commands.queues()
         except CommandFailed as error:
             raise NotSeen(str(error)) from error
 
-    def _grow(self, act: Perform, o: Observation) -> str:
+    def _grow(self, act: Perform, observation: Observation) -> str:
         self._memory.queues = None
         self._commands.grow()
         return "the missing replicas were added on the running members that have room, and now catch up"
 
-    def _prune(self, act: Perform, o: Observation) -> str:
+    def _prune(self, act: Perform, observation: Observation) -> str:
         self._memory.queues = None
         return self._commands.prune()
 
-    def _apply(self, act: Perform, o: Observation) -> str:
+    def _apply(self, act: Perform, observation: Observation) -> str:
+        """Apply the definitions that a command has handed to the brokers. The record's `why` identifies them."""
         try:
             return self._commands.apply(act.operation.why)
         finally:
-            self._memory.provisioned_at, self._memory.queues = self._clock.monotonic(), None
+            self._memory.provisioned_at = self._clock.monotonic()
+            self._memory.queues = None
 
-    def _grow_for_join(self, act: Perform, o: Observation) -> str:
+    def _grow_for_join(self, act: Perform, observation: Observation) -> str:
+        """Add the replicas of a node that has joined. The rules end the operation once they have caught up."""
         self._memory.queues = None
         self._commands.grow()
         return ""
 
-    def _rebalance(self, act: Perform, o: Observation) -> str:
-        seen = o.queues if u.is_fully_replicated(o) else None
-        self._commands.rebalance(replace(seen, running=u.usable(o)) if seen is not None else None)
-        self._memory.rebalanced_at = o.queues_at  # members that returned since then may not have been caught up
+    def _rebalance(self, act: Perform, observation: Observation) -> str:
+        """Spread the queue leaders. The last inspection is reused if it found all queues fully replicated."""
+        report = observation.queues if upkeep.is_fully_replicated(observation) else None
+        self._commands.rebalance(replace(report, running=upkeep.usable(observation)) if report is not None else None)
+        # Note the inspection's time rather than the present, because members that have returned since then may
+        # not have caught up in time for this rebalance.
+        self._memory.rebalanced_at = observation.queues_at
         self._memory.queues = None
         return "queue leaders are rebalanced over the running members"
 
-    def _repair_streams(self, act: Perform, o: Observation) -> str:
-        diagnosis, report = self._begin_repair(act, o)
+    def _repair_streams(self, act: Perform, observation: Observation) -> str:
+        diagnosis, report = self._begin_repair(act, observation)
         self._commands.repair_streams(report)
-        return f"the stream coordinator has another leader, and the replicas of {u.listed(diagnosis.labels)} run again"
+        streams = upkeep.listed(diagnosis.labels)
+        return f"the stream coordinator has another leader, and the replicas of {streams} run again"
 
-    def _restart_parts(self, act: Perform, o: Observation) -> str:
-        diagnosis, _ = self._begin_repair(act, o)
+    def _restart_parts(self, act: Perform, observation: Observation) -> str:
+        """Start the listeners, replicas, vhosts or plugins that the diagnosis found stopped."""
+        diagnosis, _ = self._begin_repair(act, observation)
         self._commands.restart_parts(diagnosis.parts)
-        return f"started again: {u.listed(diagnosis.labels)}"
+        return f"started again: {upkeep.listed(diagnosis.labels)}"
 
-    def _rebuild_replica(self, act: Perform, o: Observation) -> str:
-        diagnosis, _ = self._begin_repair(act, o)
+    def _rebuild_replica(self, act: Perform, observation: Observation) -> str:
+        diagnosis, _ = self._begin_repair(act, observation)
         [replica] = diagnosis.parts
-        kept = self._commands.rebuild_replica(replica)
+        old_directory = self._commands.rebuild_replica(replica)
         cause = f" (in the old one, {replica.evidence})" if replica.evidence else ""
-        return f"{replica.label} has a new replica{cause}" + (f"; the old files are kept in {kept}" if kept else "")
+        old_files = f"; the old files are kept in {old_directory}" if old_directory else ""
+        return f"{replica.label} has a new replica{cause}" + old_files
 
-    def _begin_repair(self, act: Perform, o: Observation) -> tuple[repairs.Diagnosis, q.QueueReport]:
-        """Count a try, if a fresh inspection still calls for the repair. No repair runs uncounted."""
-        if o.store is not None and o.store.paused is not None:
+    def _begin_repair(
+        self, act: Perform, observation: Observation
+    ) -> tuple[repairs.Diagnosis, queue_facts.QueueReport]:
+        """Confirm the fault by a fresh inspection, count the attempt, and return the diagnosis and the inspection.
+
+        The number of attempts is limited, so a repair that cannot be counted is refused.
+        """
+        if observation.store is not None and observation.store.paused is not None:
             raise OperationRefused("the cluster was paused before the repair began")
-        report = u.with_known_damage(o, self._inspect_queues())
+        report = upkeep.with_known_damage(observation, self._inspect_queues())
         self._memory.queues = None
-        diagnosis = next((due for due in repairs.next_tries(report) if due.repair.kind is act.operation.kind), None)
+        diagnosis = next(
+            (candidate for candidate in repairs.next_tries(report) if candidate.repair.kind is act.operation.kind), None
+        )
         if diagnosis is None:
             raise OperationRefused("a new inspection did not confirm the fault, so nothing was changed")
         try:
             self._commands.count_try(diagnosis, report.running)
         except CommandFailed as error:
             raise OperationRefused(f"nothing was changed: {error}") from error
-        self._still_mine(act, o)
+        self._still_mine(act, observation)
         return diagnosis, report
 
-    def _recover(self, act: Perform, o: Observation) -> str:
-        """Continue alone, one step at a time; the last one gives the cluster a new id, so that no old disk matches.
+    def _recover(self, act: Perform, observation: Observation) -> str:
+        """Take one step towards continuing alone, after the majority of the members was lost for good.
 
-        Right before each step the given-up members are asked once more.
+        Step 1 prepares the boot, and step 2 lets the waiting broker finish it. Step 3 forgets the lost members, and
+        gives the cluster a new id so that no old disk matches it. Before each step, the lost members are asked once
+        more, and any answer ends the operation.
         """
         silence = self._ask_lost()
         if silence is None:
@@ -411,11 +492,12 @@ class OperationRunner:
         if act.part == 2:
             self._commands.release()
             return ""
-        before = o.disk.marker.members if o.disk.marker is not None else ()
-        listed = frozenset(before) | (o.view.members if o.view is not None else frozenset())
-        lost = self._commands.settle(listed - {self._me})
+        marker_members = observation.disk.marker.members if observation.disk.marker is not None else ()
+        broker_members = observation.view.members if observation.view is not None else frozenset()
+        old_members = frozenset(marker_members) | broker_members
+        leaderless = self._commands.settle(old_members - {self._me})
         cluster_id = recovered_id(act.operation)
-        marker = Marker(cluster_id, Stage.MEMBER, o.disk.epoch_high, self._host, members=(self._me,))
-        self._volume.write_marker(replace(marker, adopting=o.disk.adopting))
-        without = f"; no local replica of {u.listed(lost)}" if lost else ""
-        return f"{self._me} continues alone as cluster {cluster_id[:8]}{without}"
+        marker = Marker(cluster_id, Stage.MEMBER, observation.disk.epoch_high, self._host, members=(self._me,))
+        self._volume.write_marker(replace(marker, adopting=observation.disk.adopting))
+        caveat = f"; no local replica of {upkeep.listed(leaderless)}" if leaderless else ""
+        return f"{self._me} continues alone as cluster {cluster_id[:8]}{caveat}"

@@ -1,8 +1,8 @@
-"""What the supervisor needs from the outside, as structural protocols.
+"""The interfaces ("ports") through which a supervisor uses Redis, its volume, its broker and the clock.
 
-Adapters (packages `store`, `broker`, `process`) and the fakes of the tests have these shapes; they need not
-import this module. Every call is bounded in time by its adapter. Only the long calls of `BrokerApi` and
-`Commands` may take longer than a second; those run on a worker, never on the loop.
+They are structural protocols, so the real classes in `cluster/store` and `broker`, and the tests' fakes, need not
+import this module. Except for `Files`, each implementation puts a time limit on its calls. Calls that can be slow, as
+in `BrokerApi`, `Commands` and `Files`, are made on worker threads, never on the loop.
 """
 
 from collections.abc import Mapping, Sequence
@@ -22,18 +22,21 @@ from rmqcluster.cluster.core.repairs import Diagnosis
 
 
 class Store(Protocol):
-    """Redis, bound to one node name and instance. Raises StoreUnavailable (or StoreRefused)."""
+    """The cluster's state in Redis, as one run of one node's supervisor uses it.
+
+    Every call can raise StoreUnavailable, or its subclass StoreRefused.
+    """
 
     def write_heartbeat(self, heartbeat: Heartbeat) -> StoreView | None:
-        """Returns the reading that the write was based on, with its changes; None if there is none to use."""
+        """Write a heartbeat. Return the reading that it was based on, with its changes, or None if there is none."""
         ...
 
     def snapshot(self) -> StoreView:
-        """Everything under the prefix in at most two round trips; `at` is left 0 for the caller to fill."""
+        """Read the cluster's state, in at most two round trips. The caller fills in `at`, which is left 0."""
         ...
 
     def apply(self, action: StoreAction) -> bool:
-        """Carry out one store action in one atomic step; False when its condition did not hold."""
+        """Carry out an action atomically. Returns False if its condition did not hold."""
         ...
 
     def read_lease(self) -> Lease | None: ...
@@ -56,40 +59,47 @@ class Volume(Protocol):
 
     def write_marker(self, marker: Marker) -> None: ...
 
-    def raise_epoch(self, epoch: int) -> None: ...
+    def raise_epoch(self, epoch: int) -> None:
+        """Store this epoch, unless the disk already has a higher one."""
+        ...
 
-    def raise_generation(self, generation: int) -> None: ...
+    def raise_generation(self, generation: int) -> None:
+        """Store this generation, unless the disk already has a higher one."""
+        ...
 
     def empty(self) -> None:
-        """Delete the broker's data. Raises IdentityRefused when it is a member's."""
+        """Delete the broker's data. Raises IdentityRefused if it is a member's data."""
         ...
 
     def set_aside(self, damage: str = "") -> Path:
-        """Move the broker's data into a dated directory beside it, so that the disk is blank; returns its path.
+        """Move the broker's data into a dated directory, so that the disk is blank. Return that directory.
 
-        The volume remembers `damage`, if that is the reason.
+        If the reason is damage, `damage` describes it, and the volume keeps a note of that.
         """
         ...
 
     def forget_progress(self) -> None:
-        """Drop the record of how far the logs had got."""
+        """Delete the record of how far the Raft logs reached, against which the files are checked before a boot."""
         ...
 
 
 class Files(Protocol):
-    """The broker's own files; slow. Raises OSError."""
+    """Detects damage to the broker's files. Its calls are slow, and raise OSError.
+
+    `was_starved` says that the broker lately lacked the space, inodes, quota or descriptors for a file.
+    """
 
     def record(self, *, was_starved: bool = False) -> None:
-        """While the broker runs: note how far its logs have got. `was_starved`: it has been refused a file."""
+        """Record how far the running broker's Raft logs reach."""
         ...
 
     def check(self, *, is_suspect: bool, was_starved: bool = False) -> FileCheck:
-        """While it is down: compare them with that note. `is_suspect`: a boot has complained of a file."""
+        """Compare the stopped broker's files with that record. `is_suspect` says that a boot has failed on a file."""
         ...
 
 
 class BrokerProcess(Protocol):
-    """This member's own broker process; none of these calls blocks."""
+    """This member's broker process. None of these calls blocks."""
 
     def start(self, boot: Boot) -> None: ...
 
@@ -98,14 +108,14 @@ class BrokerProcess(Protocol):
     def kill(self) -> None: ...
 
     def abort(self) -> None:
-        """Close its connections as far as it still answers, then kill it."""
+        """Close the broker's connections if it still responds, and then kill it."""
         ...
 
     def state(self) -> BrokerState: ...
 
 
 class SupervisedBroker(BrokerProcess, Protocol):
-    """What the loop does with the broker process besides."""
+    """The broker process as the loop sees it, which feeds it its output, its sd_notify messages and its exit."""
 
     @property
     def pid(self) -> int | None: ...
@@ -122,56 +132,59 @@ class SupervisedBroker(BrokerProcess, Protocol):
 
 
 class BrokerApi(Protocol):
-    """What brokers report over their own ports. Raises BrokerUnavailable (or BrokerRefused)."""
+    """Read-only questions to this member's broker and to its peers. Raises BrokerUnavailable or BrokerRefused."""
 
     def facts(self) -> BrokerFacts:
-        """Read my own broker."""
+        """Ask this member's broker whom it sees, and whether it is drained or full."""
         ...
 
     def provisioned(self) -> BrokerFacts:
-        """The same, complete; slow, as it runs a command."""
+        """Read the broker's facts including what it was provisioned with. This runs a command, and so is slow."""
         ...
 
     def peer_view(self, node: str, address: str) -> View:
-        """Whom that broker lists; without an address it is asked by a command, which needs no account."""
+        """Ask a peer's broker whom it sees. If `address` is empty, a command asks it, which needs no account."""
         ...
 
     def signs_of_life(self, lost: Mapping[str, tuple[str, ...]]) -> tuple[str, ...]:
-        """What of these members still answers, at these addresses or to epmd, as text.
+        """Try these members' addresses and their epmd, and describe whatever still answers.
 
-        Raises BrokerUnavailable when this machine cannot ask: that does not count as silence.
+        Raises BrokerUnavailable if this machine cannot ask, so that this is not mistaken for their silence.
         """
         ...
 
     def peer_disk(self, address: str) -> DiskReport:
-        """What another member's supervisor reports of its disk."""
+        """Ask another member's supervisor about its disk."""
         ...
 
 
 class Relocating(Protocol):
-    """Moves replicas between running members; slow. Raises CommandFailed."""
+    """Moves replicas between running members. Its calls are slow, and raise CommandFailed."""
 
     def spread(self) -> Steps:
-        """Even out the replicas of quorum queues and streams over all members. Returns what is left to do."""
+        """Spread the replicas of quorum queues and streams evenly over all members. Return what is left to do."""
         ...
 
     def evacuate(self, staying: frozenset[str]) -> bool:
-        """Enter maintenance, move all my replicas to these members, then disconnect my clients. False: out of time."""
+        """Enter maintenance, move this member's replicas to the `staying` ones, and then disconnect its clients.
+
+        Returns False if the time ran out first.
+        """
         ...
 
     def leave(self, staying: frozenset[str]) -> None:
-        """Stop my broker's application; returns when these members no longer list it."""
+        """Stop this broker's application, and return once the `staying` members no longer list it."""
         ...
 
 
 class Commands(Protocol):
-    """Acts on the broker through its own tools; slow. Raises CommandFailed."""
+    """Inspects and changes the cluster through this member's broker. Its calls are slow, and raise CommandFailed."""
 
     @property
     def relocation(self) -> Relocating: ...
 
     def within(self, seconds: float) -> AbstractContextManager[None]:
-        """Inside, no command starts that may still run after so many seconds."""
+        """Return a context in which no command is started that could still be running `seconds` from now."""
         ...
 
     def join(self, target: str) -> None: ...
@@ -179,80 +192,84 @@ class Commands(Protocol):
     def provision(self, cluster_id: str) -> None: ...
 
     def apply(self, request: str) -> str:
-        """Apply the definitions that were handed over under this name; returns a summary."""
+        """Apply the definitions that a command has handed to the brokers under this name. Return a summary."""
         ...
 
     def prune(self) -> str:
-        """Remove what was provisioned and is no longer configured, except queues with messages; returns a summary."""
+        """Remove what was provisioned and is no longer configured, except queues with messages. Return a summary."""
         ...
 
     def queues(self) -> QueueReport:
-        """All queues with their replicas, leaders, and who has caught up."""
+        """Inspect all queues: their replicas, their leaders, and which replicas have caught up."""
         ...
 
     def glance_at_queues(self) -> QueueReport:
-        """The same from a single look, which is quick. A queue that is being declared or deleted seems broken."""
+        """Inspect the queues quickly, without a second look. One that is being declared or deleted seems broken."""
         ...
 
     def strange_contents(self) -> tuple[str, ...]:
-        """What my broker holds that no founding creates, as text."""
+        """Describe the accounts, vhosts and queues in this broker that no founding creates."""
         ...
 
     def forget(self, node: str) -> None:
-        """Remove a stopped node from the cluster; returns when nothing lists it any more."""
+        """Remove a stopped node from the cluster, and return once nothing lists it any more."""
         ...
 
     def grow(self) -> None:
-        """Bring every queue to its own target on the running members."""
+        """Add replicas on the running members, until each queue has the number that it should have."""
         ...
 
     def rebalance(self, seen: QueueReport | None) -> None:
-        """Spread the leaders of the quorum queues over the running members; `seen` saves the first inspection."""
+        """Spread the quorum queues' leaders over the running members. A recent inspection, `seen`, saves a new one."""
         ...
 
     def repair_streams(self, seen: QueueReport) -> None:
-        """Move the stream coordinator's leader; returns when the untracked streams of `seen` run all their replicas."""
+        """Move the stream coordinator's leader, and wait until the streams that it had lost track of run again.
+
+        `seen` is the inspection that found those streams.
+        """
         ...
 
     def count_try(self, diagnosis: Diagnosis, nodes: frozenset[str]) -> None:
-        """Make the brokers of `nodes` remember that this repair begins."""
+        """Record in the brokers of `nodes` that an attempt at this repair begins."""
         ...
 
     def restart_parts(self, parts: Sequence[DownPart]) -> None:
-        """Start these parts; returns if they then run, or are still loading their data."""
+        """Start these stopped parts of the brokers. Fails unless they then run, or are still loading their data."""
         ...
 
     def rebuild_replica(self, replica: DownPart) -> str | None:
-        """Replace a replica of a quorum queue. Returns the directory of its old files, if it had any."""
+        """Replace a replica of a quorum queue. Return the directory that keeps its old files, if it had any."""
         ...
 
     def drain(self) -> tuple[str, ...]:
-        """Enter maintenance. Returns the streams that this member may still lead."""
+        """Enter maintenance. Return the streams that this member may still lead."""
         ...
 
     def revive(self) -> None: ...
 
     def prepare_boot(self) -> None:
-        """For `recover`, while the broker is down: the next boot waits for no other member, if RabbitMQ can."""
+        """Make the stopped broker's next boot wait for no other member, if RabbitMQ can. Step 1 of `recover`."""
         ...
 
     def release(self) -> None:
-        """For `recover`, while the broker waits for a majority: let it boot."""
+        """Let a broker that is waiting for a majority finish its boot. Step 2 of `recover`."""
         ...
 
     def settle(self, lost: frozenset[str]) -> tuple[str, ...]:
-        """For `recover`, once the broker serves: forget the lost members. Returns the queues still without a leader."""
+        """Forget the lost members, and return the queues that still have no leader. Step 3 of `recover`."""
         ...
 
     def load_tables(self, missed: Mapping[str, frozenset[str] | None]) -> str:
-        """While the broker boots: load its metadata if it should. Returns why it should not, "" when it was done.
+        """Make the booting broker load its Mnesia tables from its own disk, if that is safe.
 
-        `missed`: member -> whom it missed when it last ran with a majority; None unknown.
+        Returns "" if it was done, and otherwise the reason why not. `missed` says for each member which peers were down
+        when it last ran with a majority, or None if that is unknown.
         """
         ...
 
     def prepare_stop(self, seconds: float) -> None:
-        """Move the leaders away, within so many seconds."""
+        """Move this member's queue leaders away, taking at most `seconds`."""
         ...
 
 

@@ -1,8 +1,11 @@
-"""All communication of a supervisor with Redis, off the loop: the heartbeat, then actions in order, then one reading.
+"""Does a supervisor's regular work with Redis, so that a slow or dead Redis never blocks the loop.
 
-A slow or dead Redis delays this worker only. `step` does one round; in production a thread
-calls it, in the simulation the scheduler does. It decides only whether Redis can be trusted: it reports since
-when replies have been timely, and passes on no reading of a Redis that went back to an older copy.
+The loop hands over its announcement, actions and events, and picks up the latest reading. Each call of `step` is one
+round: write the heartbeat, carry out the queued actions in order, read the cluster's state, and write a few events. In
+production a thread calls it, and in the simulation the scheduler does.
+
+The worker judges only whether Redis can be trusted. It reports since when replies have been timely, and passes on no
+reading from a Redis that has gone back to an older copy.
 """
 
 import threading
@@ -18,151 +21,163 @@ from rmqcluster.errors import StoreRefused, StoreUnavailable
 from rmqcluster.supervisor.agent.ports import Clock, Store
 
 UNSETTLED_SECONDS = 0.25  # how often Redis is read while something is changing
-REFUSED_SECONDS = 5.0  # how long to wait before asking a Redis again that refused us
-EXPIRY_MARGIN_SECONDS = 0.05
+REFUSED_SECONDS = 5.0  # the pause after Redis has refused us, as it does for a wrong password
+EXPIRY_MARGIN_SECONDS = 0.05  # how long after a key's expected expiry Redis is read again
 QUEUE_LIMIT = 100
 EVENTS_PER_ROUND = 5
-LATENCY_SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)
-LOOP_DEAD_SECONDS = 10.0  # a loop that is silent for so long no longer vouches for its broker
+LATENCY_SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)  # histogram buckets
+LOOP_DEAD_SECONDS = 10.0  # after this long without a word from the loop, heartbeats stop vouching for the broker
 
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """The newest reading, and how far it can be trusted. Times are monotonic seconds."""
+    """The latest reading of Redis, and how far it can be trusted. Times are monotonic seconds."""
 
-    view: StoreView | None = None
-    trouble: str = ""
-    fix: str = ""
-    refused: bool = False
-    since: float = 0.0  # since when `view` is present, or absent
-    steady_since: float | None = None
-    claim_safe_until: float = 0.0
+    view: StoreView | None = None  # None if there is no recent one
+    trouble: str = ""  # why the last round failed
+    fix: str = ""  # what the operator can do about that
+    refused: bool = False  # Redis answered, but denied us access
+    since: float = 0.0  # since when `view` has been present, or absent
+    steady_since: float | None = None  # since when Redis has answered without a gap, and without being emptied
+    claim_safe_until: float = 0.0  # until when our claim to found cannot have expired
     last_contact_at: float | None = None
 
 
 class StoreWorker:
-    """Owns the connection of one instance to the store."""
+    """The go-between of the loop and Redis, for one `instance` (run) of a supervisor."""
 
     def __init__(self, store: Store, policy: Policy, clock: Clock, instance: str) -> None:
-        self._store, self._policy, self._clock, self._instance = store, policy, clock, instance
+        self._store = store
+        self._policy = policy
+        self._clock = clock
+        self._instance = instance
         self._lock = threading.Lock()
-        self._idle = threading.Event()
+        self._idle = threading.Event()  # set when both queues have been worked off
         self._acts: deque[StoreAction] = deque(maxlen=QUEUE_LIMIT)
         self._events: deque[Event] = deque(maxlen=QUEUE_LIMIT)
         self._announced_at = clock.monotonic()
-        self._heartbeat: Heartbeat | None = None
-        self._written: Heartbeat | None = None
-        self._refused: tuple[StoreAction, float] | None = None
+        self._heartbeat: Heartbeat | None = None  # what the loop wants written
+        self._last_written: Heartbeat | None = None  # None makes the next round write at once
+        self._last_refusal: tuple[StoreAction, float] | None = None  # the action, and when it was refused
         self._sequence = 0
-        self._known_writes: Mapping[str, float] = {}  # of the last reading
-        self._epoch = 0  # the highest that I read
+        self._known_writes: Mapping[str, float] = {}  # the time of each node's last write, as last read
+        self._epoch = 0  # the highest epoch that was read so far
         self._next_heartbeat_at = clock.monotonic()
         self._reading = Reading(since=clock.monotonic())
-        self.latency = Histogram(LATENCY_SECONDS)  # of the readings that Redis gave
-        self.settled = False
+        self.latency = Histogram(LATENCY_SECONDS)  # how long the successful readings took
+        self.settled = False  # set by the loop while nothing is changing, so that Redis is read less often
         self.on_reading: Callable[[], None] = lambda: None
         self.on_act: Callable[[StoreAction, bool], None] = lambda _action, _done: None
         self.wake: Callable[[], None] = lambda: None
 
     def submit(self, act: StoreAction | Event) -> None:
-        """Queue one action; the store checks its condition when it is carried out.
+        """Queue an action or an event. An action's condition is checked only when it is carried out.
 
-        An action that was just refused is skipped for a moment: decided again on every reading, it would make the
-        loop and this worker wake each other without pause until its time has come.
+        An action is ignored if it is already queued, or was refused a moment ago. The rules decide on it again after
+        every reading, so the loop and this worker would otherwise keep waking each other until Redis accepts it.
         """
         with self._lock:
             if isinstance(act, Event):
                 self._events.append(act)
-            elif act in self._acts or (self._refused is not None and self._is_refused(act, *self._refused)):
+            elif act in self._acts or (self._last_refusal is not None and self._is_refused(act, *self._last_refusal)):
                 return
             else:
                 self._acts.append(act)
             if isinstance(act, Leave) and self._heartbeat is not None:
                 # A heartbeat prepared earlier must not register a leaving member again.
-                gone = replace(self._heartbeat, registered=False, keep_lease=False, keep_claim=False)
-                self._heartbeat = None if act.final else gone
+                unregistered = replace(self._heartbeat, registered=False, keep_lease=False, keep_claim=False)
+                self._heartbeat = None if act.final else unregistered
             if isinstance(act, EndOperation) and self._heartbeat is not None:
+                # Nor must it restore the record of an operation that has ended.
                 self._heartbeat = replace(self._heartbeat, operation=None)
             self._idle.clear()
         self.wake()
 
-    def _is_refused(self, act: StoreAction, refused: StoreAction, at: float) -> bool:
-        return act == refused and self._clock.monotonic() - at < UNSETTLED_SECONDS
+    def _is_refused(self, act: StoreAction, refused_act: StoreAction, refused_at: float) -> bool:
+        return act == refused_act and self._clock.monotonic() - refused_at < UNSETTLED_SECONDS
 
     def drain(self, seconds: float) -> bool:
-        """Wait until every queued action was tried and every event written, at most so long."""
+        """Wait up to `seconds` until all queued actions were tried and all events written. Return whether they were."""
         with self._lock:
             if not self._acts and not self._events:
                 return True
         return self._idle.wait(seconds)
 
     def announce(self, heartbeat: Heartbeat) -> None:
-        """Set what to announce; a change is written at once, otherwise with the next heartbeat."""
+        """Set the heartbeat to write from now on. A changed one is written at once, an equal one when it is due."""
         with self._lock:
             changed = heartbeat != self._heartbeat
-            self._heartbeat, self._announced_at = heartbeat, self._clock.monotonic()
+            self._heartbeat = heartbeat
+            self._announced_at = self._clock.monotonic()
         if changed:
             self.wake()
 
     def announce_trouble(self, trouble: str, runs: bool) -> None:
-        """Announce the trouble of a failing loop: its last announcement stands as far as its broker runs."""
+        """Repeat the last announcement with `trouble` added, for a loop whose ticks fail.
+
+        Unless the broker still `runs`, it is announced as down and the registration is no longer renewed.
+        """
         with self._lock:
             heartbeat = self._heartbeat
         if heartbeat is None:
             return
         phase = heartbeat.announcement.broker if runs else BrokerPhase.DOWN
-        said = replace(heartbeat.announcement, trouble=trouble, crash_loop=False, broker=phase)
-        self.announce(replace(heartbeat, announcement=said, registered=heartbeat.registered and runs))
+        announcement = replace(heartbeat.announcement, trouble=trouble, crash_loop=False, broker=phase)
+        self.announce(replace(heartbeat, announcement=announcement, registered=heartbeat.registered and runs))
 
     def reading(self) -> Reading:
-        """The newest reading; its view is None when it is older than two heartbeats."""
+        """Return the latest reading. Its `view` is None if it is older than two heartbeats."""
         with self._lock:
             reading = self._reading
-        limit = 2 * self._policy.heartbeat_seconds
-        if reading.view is not None and self._clock.monotonic() - reading.view.at > limit:
-            return replace(reading, view=None, since=reading.view.at + limit, trouble=reading.trouble or "no reply")
+        max_age = 2 * self._policy.heartbeat_seconds
+        if reading.view is not None and self._clock.monotonic() - reading.view.at > max_age:
+            return replace(reading, view=None, since=reading.view.at + max_age, trouble=reading.trouble or "no reply")
         return reading
 
     def step(self) -> float:
-        """One round with the store. Returns the seconds until the next one is due."""
+        """Do one round with Redis. Return the seconds until the next one is due."""
         asked_at = self._clock.monotonic()
         try:
-            # The heartbeat comes first: an event wakes the others, which then read the announcement.
-            view, reads_at = self._write_heartbeat(), asked_at
+            # The heartbeat comes first, because an event wakes the other members, which then read our
+            # announcement.
+            view = self._write_heartbeat()
+            read_began_at = asked_at
             if view is None or self._acts or not self.settled:  # at rest the heartbeat's own reading is enough
                 self._carry_out()
-                reads_at, view = self._clock.monotonic(), self._store.snapshot()
+                read_began_at = self._clock.monotonic()
+                view = self._store.snapshot()
             view = replace(view, at=asked_at)
-            self.latency = self.latency.plus(self._clock.monotonic() - reads_at)
-            if missed := self._missed_writes(view):
-                self._start_over(view, missed[0])
+            self.latency = self.latency.plus(self._clock.monotonic() - read_began_at)
+            if missing_writers := self._missed_writes(view):
+                self._start_over(view, missing_writers[0])
                 return 0.0
         except StoreUnavailable as error:
             self._failed(asked_at, error)
             return REFUSED_SECONDS if isinstance(error, StoreRefused) else 1.0
         self._succeeded(asked_at, view)
-        return 0.0 if self._tell_events() else self._pause_seconds(view)
+        return 0.0 if self._write_events() else self._pause_seconds(view)
 
     def _carry_out(self) -> None:
+        """Carry out the queued actions in order, and report each result to `on_act`."""
         while True:
             with self._lock:
                 act = self._acts[0] if self._acts else None
             if act is None:
                 return
             try:
-                done = self._store.apply(act)
-                self._refused = None if done else (act, self._clock.monotonic())
-                self.on_act(act, done)
-            finally:  # an action that hits a bug does not block those behind it
+                accepted = self._store.apply(act)
+                self._last_refusal = None if accepted else (act, self._clock.monotonic())
+                self.on_act(act, accepted)
+            finally:  # remove the action even if it raised, or it would block those behind it
                 with self._lock:
                     if self._acts and self._acts[0] is act:
                         self._acts.popleft()
 
-    def _tell_events(self) -> bool:
-        """Write a few events; the history never delays a heartbeat. Returns whether more wait.
+    def _write_events(self) -> bool:
+        """Write a few of the queued events, and return whether more may be waiting.
 
-        An event that the store refuses is dropped: the log has it, and the last reading proved that the
-        store works.
+        Only a few are written in a round, so that the history never delays a heartbeat. An event that Redis does not
+        take is dropped: the log has it, and the last reading has shown that Redis works otherwise.
         """
         for _ in range(EVENTS_PER_ROUND):
             with self._lock:
@@ -179,77 +194,102 @@ class StoreWorker:
         return True
 
     def _write_heartbeat(self) -> StoreView | None:
+        """Write the heartbeat if it has changed or is due. Return the reading that came with the write, if any."""
         with self._lock:
             heartbeat = self._heartbeat
-        if heartbeat is None or (heartbeat == self._written and self._clock.monotonic() < self._next_heartbeat_at):
+        if heartbeat is None or (heartbeat == self._last_written and self._clock.monotonic() < self._next_heartbeat_at):
             return None
         self._sequence += 1
         started_at = self._clock.monotonic()
         if started_at - self._announced_at > max(LOOP_DEAD_SECONDS, 2 * self._policy.heartbeat_seconds):
-            heartbeat = replace(heartbeat, registered=False, keep_lease=False, keep_claim=False)  # the loop is silent
-        said = heartbeat.announcement
-        numbered = replace(said, beat_sequence=self._sequence)
+            # The loop seems to hang, so let the registration, the lease and the claim expire.
+            heartbeat = replace(heartbeat, registered=False, keep_lease=False, keep_claim=False)
+        announcement = heartbeat.announcement
+        numbered = replace(announcement, beat_sequence=self._sequence)
         view = self._store.write_heartbeat(
-            replace(heartbeat, announcement=numbered, written_at=self._known_writes.get(said.node, 0.0))
+            replace(heartbeat, announcement=numbered, written_at=self._known_writes.get(announcement.node, 0.0))
         )
-        self._written = heartbeat
+        self._last_written = heartbeat
         self._next_heartbeat_at = started_at + self._policy.heartbeat_seconds
         if heartbeat.keep_claim:
             with self._lock:
-                safe = started_at + self._policy.claim_seconds - 1.0
-                self._reading = replace(self._reading, claim_safe_until=safe)
+                safe_until = started_at + self._policy.claim_seconds - 1.0
+                self._reading = replace(self._reading, claim_safe_until=safe_until)
         return view
 
     def _missed_writes(self, view: StoreView) -> list[str]:
-        """Members whose last known write Redis no longer has. An emptied Redis has none at all."""
-        return [n for n, at in sorted(self._known_writes.items()) if view.written.get(n, at) < at]
+        """Return the members whose last write in `view` is older than one that we have read before.
+
+        That shows that Redis has gone back to an older copy. An emptied Redis has no writes at all, and does not count.
+        """
+        return [
+            node
+            for node, written_at in sorted(self._known_writes.items())
+            if view.written.get(node, written_at) < written_at
+        ]
 
     def _start_over(self, view: StoreView, missed: str) -> None:
-        """Redis no longer has what I read from it: it holds an older copy. All members register again."""
-        found = view.operation
-        dropped = f"; {in_words(found)} is dropped: request it again if it is still wanted" if found else ""
-        text = f"Redis went back to an older copy: all members register again, under a higher epoch{dropped}"
-        act = StartOver(missed, self._known_writes[missed], self._epoch, text, found.id if found else "")
-        self.on_act(act, self._store.apply(act))
-        self._written = None
+        """Have Redis discard the outdated state of an older copy, so that all members register again.
 
-    def _failed(self, at: float, error: StoreUnavailable) -> None:
+        `missed` is a member whose last write is missing from that copy.
+        """
+        operation = view.operation
+        dropped = f"; {in_words(operation)} is dropped: request it again if it is still wanted" if operation else ""
+        text = f"Redis went back to an older copy: all members register again, under a higher epoch{dropped}"
+        act = StartOver(missed, self._known_writes[missed], self._epoch, text, operation.id if operation else "")
+        self.on_act(act, self._store.apply(act))
+        self._last_written = None
+
+    def _failed(self, asked_at: float, error: StoreUnavailable) -> None:
+        """Record a failed round, drop the queued actions, and wake the loop. The last view stays if it is recent."""
         with self._lock:
-            old = self._reading
-            stale = old.view is not None and at - old.view.at > self._policy.heartbeat_seconds
+            previous = self._reading
+            is_stale = previous.view is not None and asked_at - previous.view.at > self._policy.heartbeat_seconds
             self._reading = replace(
-                old,
-                view=None if stale else old.view,
-                since=at if stale else old.since,
+                previous,
+                view=None if is_stale else previous.view,
+                since=asked_at if is_stale else previous.since,
                 steady_since=None,
                 trouble=str(error),
                 fix=error.fix,
                 refused=isinstance(error, StoreRefused),
             )
-            # The action is decided again on the next reading; it must not wait here and be carried out late.
+            # A queued action must not be carried out late. The rules decide again after the next reading.
             self._acts.clear()
-        self._written = None
+        self._last_written = None
         self.on_reading()
 
-    def _succeeded(self, at: float, view: StoreView) -> None:
-        self._known_writes, self._epoch = view.written, max(self._epoch, view.epoch)
+    def _succeeded(self, asked_at: float, view: StoreView) -> None:
+        """Publish a new reading, and wake the loop. If Redis was emptied, the next round writes a heartbeat at once."""
+        self._known_writes = view.written
+        self._epoch = max(self._epoch, view.epoch)
         with self._lock:
-            old = self._reading
-            late = old.last_contact_at is None or at - old.last_contact_at > 2 * self._policy.heartbeat_seconds
-            emptied = old.view is not None and view.roll_call_seconds + 1.0 < old.view.roll_call_seconds
-            mine = view.claim is not None and view.claim.instance == self._instance
+            previous = self._reading
+            had_gap = (
+                previous.last_contact_at is None
+                or asked_at - previous.last_contact_at > 2 * self._policy.heartbeat_seconds
+            )
+            # A roll call that has become younger is a new one, and only an emptied Redis gets a new one.
+            was_emptied = previous.view is not None and view.roll_call_seconds + 1.0 < previous.view.roll_call_seconds
+            holds_claim = view.claim is not None and view.claim.instance == self._instance
             self._reading = Reading(
                 view=view,
-                since=old.since if old.view is not None else at,
-                steady_since=at if late or emptied or old.steady_since is None else old.steady_since,
-                claim_safe_until=old.claim_safe_until if mine else 0.0,
+                since=previous.since if previous.view is not None else asked_at,
+                steady_since=asked_at
+                if had_gap or was_emptied or previous.steady_since is None
+                else previous.steady_since,
+                claim_safe_until=previous.claim_safe_until if holds_claim else 0.0,
                 last_contact_at=self._clock.monotonic(),
             )
-        if emptied:
-            self._written = None
+        if was_emptied:
+            self._last_written = None
         self.on_reading()
 
     def _pause_seconds(self, view: StoreView) -> float:
+        """Return the pause before the next round.
+
+        At rest, it lasts until the next heartbeat or the next key's expiry.
+        """
         if not self.settled:
             return UNSETTLED_SECONDS
         pause = max(0.0, self._next_heartbeat_at - self._clock.monotonic())

@@ -1,7 +1,8 @@
-"""PID 1: runs the loop, reaps children, handles signals, and exits with a code that says why.
+"""The supervisor's main loop, which is PID 1 in a container.
 
-The loop never waits for Redis, a broker or a hanging disk: those have workers. It only
-waits for a descriptor or for the next tick.
+It alternates between a tick of the `Agent` and a wait for input: signals, the broker's output and sd_notify messages,
+exits of children, and wake-ups from the worker threads. Those threads do whatever has to wait for Redis, a broker or a
+hanging disk. In the end, the loop returns an exit code that says why it stopped.
 """
 
 import selectors
@@ -24,16 +25,17 @@ from rmqcluster.supervisor.agent.ports import SupervisedBroker
 from rmqcluster.supervisor.agent.store_worker import StoreWorker
 from rmqcluster.supervisor.agent.threads import Stepper
 
+# The longest wait between two ticks: at rest, while something is changing, and during a stop.
 STEADY_TURN_SECONDS = 2.0
 UNSETTLED_TURN_SECONDS = 0.25
 STOPPING_TURN_SECONDS = 0.1
 UNREGISTER_SECONDS = 1.0  # how long the last writes to Redis may take
-RESERVED_DESCRIPTORS = 16  # starting the broker needs half of them at once
+RESERVED_DESCRIPTORS = 16  # file descriptors kept for a tick in a shortage; starting the broker needs half at once
 KILLED_SECONDS = 2.0  # how long a process may take to exit after SIGKILL
 
 
 class Supervisor:
-    """One member's process. `run` returns its exit code."""
+    """The main loop of one member. It also starts and stops the `steppers`, which are the worker threads."""
 
     def __init__(
         self,
@@ -47,9 +49,15 @@ class Supervisor:
         journal: Journal,
         budget: StopBudget,
     ) -> None:
-        self._agent, self._broker, self._children = agent, broker, children
-        self._wakeup, self._notify, self._worker = wakeup, notify, worker
-        self._steppers, self._journal, self._budget = steppers, journal, budget
+        self._agent = agent
+        self._broker = broker
+        self._children = children
+        self._wakeup = wakeup
+        self._notify = notify
+        self._worker = worker
+        self._steppers = steppers
+        self._journal = journal
+        self._budget = budget
         self._fallback = Fallback(agent, worker, broker, budget)
         self._reserve = Reserve(RESERVED_DESCRIPTORS, VITAL_PORTIONS)
         self._has_ticked = False
@@ -60,15 +68,15 @@ class Supervisor:
         self._selector.register(broker.output_fileno(), selectors.EVENT_READ)
 
     def run(self) -> int:
-        """Run until a rule requests the exit; no broker of ours runs when this returns or raises."""
-        leaving: ExitProcess | None = None
+        """Tick until the agent asks to exit, and return the exit code. A broker that still runs then is killed."""
+        exit_request: ExitProcess | None = None
         try:
             self._agent.event("start", "supervisor started")
-            while leaving is None:
-                leaving = self._attempt(self._tick)
-                if leaving is None:
-                    leaving = self._attempt(self._turn)
-            return self._leave(leaving)
+            while exit_request is None:
+                exit_request = self._attempt(self._tick)
+                if exit_request is None:
+                    exit_request = self._attempt(self._wait_and_dispatch)
+            return self._leave(exit_request)
         finally:
             self._end_broker()
             self._broker.close()
@@ -78,78 +86,96 @@ class Supervisor:
                 stepper.stop(0.0)
 
     def _attempt(self, step: Callable[[], ExitProcess | None]) -> ExitProcess | None:
-        """Trouble (a full disk, a failed command) and bugs never cost a running broker; the tick is retried."""
+        """Run one half of the loop, and let the fallback stand in if it raises.
+
+        Neither a bug nor trouble such as a full disk may take down a running broker. So an error is raised again only
+        if no broker runs and retrying cannot help.
+        """
         try:
             return step()
         except RmqclusterError as error:
             if self._broker.pid is None and self._is_final(error):
                 raise
-            text = str(error)
+            trouble = str(error)
         except Exception as error:
-            text = self._journal.bug("the supervisor's loop", error)
-        return self._fallback.tick(text)
+            trouble = self._journal.bug("the supervisor's loop", error)
+        return self._fallback.tick(trouble)
 
     def _tick(self) -> ExitProcess | None:
+        """Start any worker thread that is not running, and run one tick of the agent."""
         for stepper in self._steppers:
             stepper.start()
-        with self._reserve.lent() as is_short:
-            if is_short:
+        with self._reserve.lent() as lacks_descriptors:
+            if lacks_descriptors:
                 self._agent.report_trouble(shortage_in_words())
-            leaving = self._agent.tick()
+            exit_request = self._agent.tick()
         self._fallback.rest()
         self._has_ticked = True
         self._report_new_exit()
-        return leaving
+        return exit_request
 
     def _is_final(self, error: RmqclusterError) -> bool:
-        """A configuration that worked before is not wrong: space or a connection is missing, and may return."""
+        """Tell whether retrying cannot help with this error.
+
+        A ConfigurationError is final only before the first successful tick. After that the configuration is known to
+        work, so the cause is a lack of space or of a connection, which may pass.
+        """
         return isinstance(error, IdentityRefused) or (isinstance(error, ConfigurationError) and not self._has_ticked)
 
-    def _turn(self) -> None:
+    def _wait_and_dispatch(self) -> None:
         """Wait for input, at most until the next tick is due, and dispatch it."""
         snapshot = self._agent.snapshot
-        steady = snapshot is not None and snapshot.registered and snapshot.decision.rule >= 630
-        seconds = STEADY_TURN_SECONDS if steady else UNSETTLED_TURN_SECONDS
-        self._await_news(STOPPING_TURN_SECONDS if self._budget.has_begun else seconds)
+        # Rules are numbered in the order of a member's life. From 630 on, its broker has finished booting.
+        is_steady = snapshot is not None and snapshot.registered and snapshot.decision.rule >= 630
+        seconds = STEADY_TURN_SECONDS if is_steady else UNSETTLED_TURN_SECONDS
+        self._await_input(STOPPING_TURN_SECONDS if self._budget.has_begun else seconds)
         if {SIGTERM, SIGINT} & self._wakeup.drain():
             self._budget.begin()
             self._agent.request_stop()
         self._broker.on_readable()
         for fields in self._notify.read():
             self._broker.on_notify(fields)
-        self._collect()
+        self._reap_children()
 
-    def _await_news(self, seconds: float) -> None:
-        """Pass on the broker's output until anything else arrives. A rush of clients must not cost a tick a line."""
+    def _await_input(self, seconds: float) -> None:
+        """Wait up to `seconds` for input other than the broker's output, and pass that output on meanwhile.
+
+        A rush of clients makes the broker log many lines, and they must not cost a tick each.
+        """
         deadline = time.monotonic() + seconds
-        while (left := deadline - time.monotonic()) > 0:
-            if [key.fd for key, _ in self._selector.select(left)] != [self._broker.output_fileno()]:
+        while (seconds_left := deadline - time.monotonic()) > 0:
+            if [key.fd for key, _ in self._selector.select(seconds_left)] != [self._broker.output_fileno()]:
                 return
             self._broker.on_readable()
 
-    def _collect(self) -> None:
-        for ended in self._children.reap():
-            if ended.pid == self._broker.pid:
-                self._broker.on_exit(ended.exit_status)
+    def _reap_children(self) -> None:
+        """Reap all children that have exited, and handle the broker's exit if it is among them."""
+        for child in self._children.reap():
+            if child.pid == self._broker.pid:
+                self._broker.on_exit(child.exit_status)
         self._report_new_exit()
 
     def _report_new_exit(self) -> None:
-        """Report each unexpected exit once; a failed start counts as one."""
+        """Report each unexpected exit of the broker once. A failed start counts as an exit."""
         exits = self._agent.broker_exits()
         if exits and exits[-1] != self._logged_exit:
             self._logged_exit = exits[-1]
             self._agent.event("crash", f"the broker exited: {exits[-1].reason}")
 
-    def _leave(self, leaving: ExitProcess) -> int:
-        level = "stopped" if leaving.code == ExitCode.OK else "exit"
-        self._agent.event(level, leaving.reason)
+    def _leave(self, exit_request: ExitProcess) -> int:
+        """Record the exit, end the broker, give the last writes time to reach Redis, and return the exit code."""
+        kind = "stopped" if exit_request.code == ExitCode.OK else "exit"
+        self._agent.event(kind, exit_request.reason)
         self._end_broker()
         self._worker.drain(self._budget.share(UNREGISTER_SECONDS))
-        self._journal.say(f"exit {int(leaving.code)}: {leaving.reason}", kind=level)
-        return int(leaving.code)
+        self._journal.say(f"exit {int(exit_request.code)}: {exit_request.reason}", kind=kind)
+        return int(exit_request.code)
 
     def _end_broker(self) -> None:
-        """On exit, a broker that still runs was signalled already, or this process has lost control: kill it."""
+        """Kill the broker if it still runs, and wait briefly for its exit.
+
+        By now it has either had its chance to stop cleanly, or this process has lost control of it.
+        """
         if self._broker.pid is None:
             return
         self._broker.kill()
@@ -158,4 +184,4 @@ class Supervisor:
             self._selector.select(STOPPING_TURN_SECONDS)
             self._wakeup.drain()
             self._broker.on_readable()
-            self._collect()
+            self._reap_children()

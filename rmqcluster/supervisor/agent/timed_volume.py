@@ -1,4 +1,7 @@
-"""Gives each call to the data volume a deadline. A wait for a disk cannot be interrupted, so another thread waits."""
+"""Puts a timeout on each call to the data volume, so that a hanging disk cannot hang the loop.
+
+A wait for a disk cannot be interrupted. So another thread makes the call, and the caller waits for that thread.
+"""
 
 import threading
 from collections.abc import Callable
@@ -11,23 +14,26 @@ from rmqcluster.cluster.core.disk import Disk, Marker
 from rmqcluster.errors import DiskUnavailable
 from rmqcluster.supervisor.agent.ports import Volume
 
-CALL_SECONDS = 7.0  # with the wait for the next tick, less than a silent loop's heartbeats last
+# Together with the wait for the next tick, this stays below the time after which the store worker takes the loop
+# for dead (`store_worker.LOOP_DEAD_SECONDS`).
+CALL_SECONDS = 7.0
 T = TypeVar("T")
 
 
 class TimedVolume:
-    """Port `Volume`. A call that is overdue raises DiskUnavailable, and may still take effect.
+    """A `Volume` whose calls raise DiskUnavailable after `seconds`. `name` is the path that the message shows.
 
-    Until it has ended, all others are refused at once: none overtakes it, and none is carried out late.
+    A call that has timed out may still take effect. Until it has ended, all further calls are refused at once, so that
+    none of them overtakes it or is carried out late.
     """
 
     def __init__(self, volume: Volume, name: Path, seconds: float = CALL_SECONDS) -> None:
         self._volume = volume
         self._seconds = seconds
-        self._complaint = f"the disk of {name} has not answered within {seconds:g} s"
+        self._timeout_message = f"the disk of {name} has not answered within {seconds:g} s"
         self._calls: SimpleQueue[tuple[Callable[[], Any], Future[Any]]] = SimpleQueue()
         self._overdue: Future[Any] | None = None
-        # Not a ThreadPoolExecutor: the process would wait for its thread at the exit.
+        # A ThreadPoolExecutor would not do, because the process would wait for its hanging thread at exit.
         threading.Thread(target=self._work, name="volume", daemon=True).start()
 
     def read(self) -> Disk:
@@ -52,16 +58,17 @@ class TimedVolume:
         self._call(self._volume.forget_progress)
 
     def _call(self, call: Callable[[], T]) -> T:
+        """Have the thread make `call`, and return its result or raise its error."""
         if self._overdue is not None and not self._overdue.done():
-            raise DiskUnavailable(self._complaint)
+            raise DiskUnavailable(self._timeout_message)
         result: Future[T] = Future()
         self._calls.put((call, result))
         try:
             return result.result(self._seconds)
         except TimeoutError:
-            if not result.cancel():
+            if not result.cancel():  # the call has already begun
                 self._overdue = result
-            raise DiskUnavailable(self._complaint) from None
+            raise DiskUnavailable(self._timeout_message) from None
 
     def _work(self) -> None:
         while True:

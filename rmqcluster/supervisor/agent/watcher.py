@@ -1,4 +1,8 @@
-"""Wakes the store worker when an event was written or a key expired: a hint to read again, never a fact."""
+"""Wakes the store worker as soon as an event is written to Redis, or a key expires there.
+
+Both are only hints to read Redis again, and no decision rests on them. Each watcher has a thread of its own that calls
+its `step`.
+"""
 
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
@@ -13,28 +17,35 @@ LISTEN_SECONDS = 5.0  # an event or expiry ends the wait at once, so a long one 
 
 
 class ExpiryWatcher:
-    """Wakes the worker when Redis reports an expired key. Without such notifications it only waits."""
+    """Calls `wake` when Redis reports an expired key. If Redis sends no such notifications, it only waits."""
 
     def __init__(self, store: Store, wake: Callable[[], None]) -> None:
-        self._store, self._wake = store, wake
+        self._store = store
+        self._wake = wake
 
     def step(self) -> float:
+        """Wait once for an expiry. Return the seconds until the next step."""
         try:
             if self._store.wait_for_expiry(LISTEN_SECONDS):
                 self._wake()
         except StoreUnavailable:
-            return RETRY_SECONDS  # the store worker reports the trouble; this only listens
+            return RETRY_SECONDS  # the store worker reports the trouble
         return 0.0
 
 
 class Watcher:
-    """Follows the event stream, and keeps its newest events. Without it everything still works, at heartbeat pace."""
+    """Follows the history in Redis, calls `wake` for new events, and keeps the newest ones for the status.
+
+    Without these wake-ups, a supervisor would still notice every change at its next heartbeat.
+    """
 
     def __init__(self, store: Store, wake: Callable[[], None]) -> None:
-        self._store, self._wake = store, wake
-        self._events: Sequence[Event] | None = None  # None: not read yet
+        self._store = store
+        self._wake = wake
+        self._events: Sequence[Event] | None = None  # None until the history was first read
 
     def past(self) -> Past:
+        """Summarise the kept events, for example since when each member has been lost."""
         return read_past(self._events or (), datetime.now(UTC).timestamp())
 
     @property
@@ -42,13 +53,14 @@ class Watcher:
         return tuple(self._events or ())
 
     def step(self) -> float:
+        """Load the recent history the first time, then wait for new events. Return the seconds until the next step."""
         try:
             if self._events is None:
                 self._events = self._store.recent_events(EVENTS_READ)
             last_id = self._events[-1].id if self._events else "0"
             events = self._store.wait_for_event(last_id, LISTEN_SECONDS)
         except StoreUnavailable:
-            return RETRY_SECONDS  # the store worker reports the trouble; this only follows
+            return RETRY_SECONDS  # the store worker reports the trouble
         if events:
             self._events = [*self._events, *events][-EVENTS_READ:]
             self._wake()
