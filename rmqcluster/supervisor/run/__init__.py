@@ -1,1 +1,1 @@
-"""Where the parts of a member's supervisor meet."""
+"""The entry points that assemble and start a member's supervisor, its notifications, and `rmqcluster monitor`."""

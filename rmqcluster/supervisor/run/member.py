@@ -1,10 +1,20 @@
-"""The only place that assembles the parts of a supervisor.
+"""`rmqcluster entrypoint`: starts a member's supervisor. This is the only place that connects its parts.
 
-Order matters: signals, configuration, root given up, the health check's port, data directory locked, files
-written; only then Redis and the broker.
+The order of the start matters:
+
+1. Install the signal handlers.
+2. Read the configuration, whose secret files may be readable only by root.
+3. Give up root.
+4. Open the HTTP port, so that the health check is answered during any wait.
+5. Lock the data directory.
+6. Write files to it.
+7. Only then start the loop, which registers in Redis and boots the broker.
+
+A `Stepper` is a worker thread that calls one `step` function again and again.
 """
 
-# Python imports these on first use. By then root is given up, and the interpreter's directories may be unreadable.
+# Python would import these codecs on first use. By then we have given up root, and may be unable to read the
+# interpreter's directories.
 import encodings.ascii
 import encodings.idna
 import encodings.unicode_escape  # noqa: F401
@@ -47,7 +57,7 @@ from rmqcluster.broker.node.file_check import FileChecker
 from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.broker.node.shortage import find_shortage
 from rmqcluster.broker.node.view_socket import ViewSocket
-from rmqcluster.broker.version import find_scripts
+from rmqcluster.broker.version import Scripts, find_scripts
 from rmqcluster.broker.workload.sampler import Sampler
 from rmqcluster.cluster.core.differences import MemberFiles, member_files
 from rmqcluster.cluster.core.records import Identity, Snapshot
@@ -82,25 +92,33 @@ from rmqcluster.supervisor.notify.delivery import Courier
 from rmqcluster.supervisor.run.notifier import Notifier
 from rmqcluster.supervisor.run.start import failure_recorded, settle_cookie
 
-JOURNAL_SECONDS = 0.4  # a part of `supervisor.RESERVE_SECONDS`
+JOURNAL_SECONDS = 0.4  # how long the log may take to flush at exit; a part of `budget.RESERVE_SECONDS`
 
 
 class LockingSpawner:
-    """Starts the broker with the directory lock inherited: it stays locked while either process lives."""
+    """Starts child processes, and lets the broker inherit the lock on the data directory.
+
+    The directory then stays locked for as long as either the supervisor or its broker lives.
+    """
 
     def __init__(self, children: Children, lock: DirectoryLock, journal: Journal) -> None:
-        self._children, self._lock, self._journal = children, lock, journal
+        self._children = children
+        self._lock = lock
+        self._journal = journal
 
     def spawn(self, argv: Sequence[str], **options: Any) -> Child:
         is_broker = Path(argv[0]).name == "rabbitmq-server"
-        held = (self._lock.fileno(),) if is_broker else ()
-        child = self._children.spawn(argv, pass_fds=held, **options)
+        inherited_fds = (self._lock.fileno(),) if is_broker else ()
+        child = self._children.spawn(argv, pass_fds=inherited_fds, **options)
         if is_broker:
             self._record(child.pid)
         return child
 
     def _record(self, pid: int) -> None:
-        """Record the broker for the next supervisor, in case this one is killed; the lock holds without it."""
+        """Write the broker's pid into the lock file, for the next supervisor in case this one is killed.
+
+        A failure is only logged, because the lock works without the pid.
+        """
         try:
             self._lock.record_broker(pid)
         except OSError as error:
@@ -108,11 +126,12 @@ class LockingSpawner:
 
 
 def run_entrypoint(environ: Mapping[str, str] | None = None) -> int:
-    """Run one member until it is stopped. Returns the exit code; an expected error is one message."""
-    Here.shell = PLAIN  # what a member writes is read elsewhere
+    """Run one member until it stops, and return the exit code. An expected error is logged without a traceback."""
+    # Commands in a member's messages are typed elsewhere, so they must not be tailored to this shell.
+    Here.shell = PLAIN
     environment = dict(os.environ if environ is None else environ)
     journal = Journal(environment.get("RABBITMQ_NODENAME", socket.gethostname()), environment.get("RMQCLUSTER_LOG", ""))
-    # Before anything else: the kernel drops a SIGTERM to a PID 1 that has no handler for it.
+    # Install the signal handlers first, because the kernel drops a SIGTERM to a PID 1 that has no handler for it.
     with Wakeup() as wakeup, closing(Interpreter()) as python:
         share_heap()
         journal.start()
@@ -132,24 +151,24 @@ def run_entrypoint(environ: Mapping[str, str] | None = None) -> int:
 
 
 def raise_if_stopped(wakeup: Wakeup, when: str) -> None:
-    """Raises Stopped when a stop was requested and there is nothing to stop yet."""
+    """Raise Stopped if SIGTERM or SIGINT has arrived. This is for the time before the loop handles signals."""
     if {SIGTERM, SIGINT} & wakeup.drain():
         raise Stopped(f"stopped on request {when}")
 
 
 @dataclass(frozen=True, slots=True)
 class Site:
-    """What exists before the parts are assembled."""
+    """The settings and resources that exist before the supervisor's parts are assembled."""
 
     settings: Settings
     environment: Mapping[str, str]
     journal: Journal
-    instance: str
+    instance: str  # a random id of this run of the supervisor
     volume: DataVolume
     children: Children
-    wakeup: Wakeup
+    wakeup: Wakeup  # wakes the loop, for a signal or from another thread
     lock: DirectoryLock
-    notify: NotifySocket
+    notify: NotifySocket  # receives the broker's sd_notify messages
     http: ApiServer
     systemd: ServiceManager
 
@@ -161,21 +180,26 @@ class Site:
 def _supervise(
     settings: Settings, environment: Mapping[str, str], journal: Journal, wakeup: Wakeup, python: Interpreter
 ) -> int:
+    """Check the configuration, take over the volume, and run the supervisor. Return its exit code."""
     for warning in (*settings.warnings, *raise_limit()):
         journal.say(warning, kind="warning")
-    sift(settings.paths)  # what would move the data is refused before the volume is touched
+    sift(settings.paths)  # Refuse settings that would move the broker's data, before the volume is touched.
     review.check_tls(settings, settings.host)
-    instance, volume = uuid.uuid4().hex, DataVolume(settings)
+    instance = uuid.uuid4().hex
+    volume = DataVolume(settings)
     volume.prepare()
     volume.read()  # an invalid marker is reported before anything starts
     children = Children(adopt_orphans=True)
-    lock, http = DirectoryLock(volume.state_dir, instance), ApiServer(settings)
+    lock = DirectoryLock(volume.state_dir, instance)
+    http = ApiServer(settings)
     with ExitStack() as stack:
-        stack.callback(lock.close)  # last: a process that waits for the directory needs the HTTP port, too
+        # The lock is released last, because a process that is waiting for it needs the HTTP port too.
+        stack.callback(lock.close)
         stack.callback(http.stop)
         lock_directory(settings, journal, wakeup, lock, http)
         disk = volume.read()
-        # A broker that no supervisor started does not hold the lock.
+        # When a cluster is adopted, its old broker may still be running. No supervisor started it, so it holds no
+        # lock.
         if disk.adopting and (signs := signs_of_life({settings.node: ()}, settings.epmd_port)):
             raise IdentityRefused(f"{signs[0]}. Stop it before rmqcluster takes over its data")
         settle_cookie(settings, disk.marker, journal)
@@ -186,31 +210,37 @@ def _supervise(
 
 
 def lock_directory(settings: Settings, journal: Journal, wakeup: Wakeup, lock: DirectoryLock, http: ApiServer) -> None:
-    """Lock the data directory, while still answering the health check and obeying a stop request."""
-    words = "takes its data directory"
+    """Start the HTTP server and lock the data directory.
 
-    def tell(text: str) -> None:
-        nonlocal words
-        words = text
+    While it waits for the lock, it still answers the health check and obeys a request to stop.
+    """
+    activity = "takes its data directory"
+
+    def report_wait(text: str) -> None:
+        nonlocal activity
+        activity = text
         journal.say(text, kind="waiting")
 
     def pause(seconds: float) -> None:
-        http.starting(words)
+        http.starting(activity)
         wakeup.wait(seconds)
         raise_if_stopped(wakeup, "while waiting for the data directory")
 
     try:
         http.start()
     except ConfigurationError:
-        words = "the HTTP port may be the old instance's"  # then it becomes free together with the directory
-    lock.acquire(2 * settings.policy.ttl_seconds, tell, pause)
+        # If the previous supervisor has the port, it becomes free together with the directory.
+        activity = "the HTTP port may be the old instance's"
+    lock.acquire(2 * settings.policy.ttl_seconds, report_wait, pause)
     http.starting("reads its configuration")
     if not http.is_running:
         http.start()
 
 
 def _run(site: Site, python: Interpreter) -> int:
-    settings, policy = site.settings, site.settings.policy
+    """Create and connect the supervisor's parts, run its loop, and return the exit code."""
+    settings = site.settings
+    policy = site.settings.policy
     scripts = find_scripts(site.environment, settings.rabbitmq_dir)
     site = replace(site, environment=scripts.first_on_path(site.environment))
     ctl = Ctl(settings, site.children, scripts, site.environment)
@@ -228,18 +258,7 @@ def _run(site: Site, python: Interpreter) -> int:
     worker = StoreWorker(store, policy, time, site.instance)
     prober = Prober(api, policy, time)
     long_acts = LongActRunner(site.wakeup.wake, site.journal)
-    broker = RabbitProcess(
-        settings,
-        LockingSpawner(site.children, site.lock, site.journal).spawn,
-        scripts,
-        inherited=site.environment,
-        monotonic=time.monotonic,
-        conf_directory=site.conf_directory,
-        forward=site.journal.broker_line,
-        notify_socket=str(site.notify.path),
-        on_membership_hint=lambda: prober.wake(),
-        close_sockets=ctl.close_sockets,
-    )
+    broker = _broker_process(site, scripts, ctl, prober)
     volume = TimedVolume(site.volume, settings.paths.mnesia_base)
     parts = Parts(store, worker, prober, volume, broker, commands, long_acts, site.journal, time)
     agent = Agent(_identity(site, commands), policy, parts)
@@ -259,8 +278,11 @@ def _run(site: Site, python: Interpreter) -> int:
     steppers.append(Stepper("tasks", task_watch.step, site.journal))
 
     def snapshot(tasks: TaskHealth) -> Snapshot | None:
-        seen = agent.snapshot
-        return seen and replace(seen, past=watcher.past(), events=watcher.events, workload=workload.report, tasks=tasks)
+        """Return the last tick's snapshot, completed with what the other threads have found."""
+        latest = agent.snapshot
+        return latest and replace(
+            latest, past=watcher.past(), events=watcher.events, workload=workload.report, tasks=tasks
+        )
 
     courier = Courier(site.children, python, site.environment, ca=settings.notify_ca)
     notifier = Notifier(settings, lambda: snapshot(task_watch.lasting_health), courier, worker.submit, site.journal)
@@ -270,7 +292,7 @@ def _run(site: Site, python: Interpreter) -> int:
     site.http.attach(lambda: snapshot(task_watch.health), store, routes, witness.answer)
     jobs = (forwarder(), heir(settings), finisher())
     keepers = [Keeper(job, settings, site.environment, python, site.children, site.journal) for job in jobs]
-    _report_turns(agent, site, [*keepers, janitor_watch, khepri_watch, login_watch])
+    _follow_ticks(agent, site, [*keepers, janitor_watch, khepri_watch, login_watch])
     raise_if_stopped(site.wakeup, "before its broker was started")
     budget = StopBudget(policy.stop_seconds, time.monotonic)
     supervisor = Supervisor(
@@ -279,7 +301,23 @@ def _run(site: Site, python: Interpreter) -> int:
     return supervisor.run()
 
 
+def _broker_process(site: Site, scripts: Scripts, ctl: Ctl, prober: Prober) -> RabbitProcess:
+    return RabbitProcess(
+        site.settings,
+        LockingSpawner(site.children, site.lock, site.journal).spawn,
+        scripts,
+        inherited=site.environment,
+        monotonic=time.monotonic,
+        conf_directory=site.conf_directory,
+        forward=site.journal.broker_line,
+        notify_socket=str(site.notify.path),
+        on_membership_hint=lambda: prober.wake(),  # a lambda, because `_steppers` sets `wake` only later
+        close_sockets=ctl.close_sockets,
+    )
+
+
 def _name_and_certificate_steppers(site: Site, agent: Agent) -> list[Stepper]:
+    """Create the threads that check the peers' host names and, with TLS, the certificates' expiry."""
     names = NameCheck(lambda: agent.snapshot)
     agent.name_trouble = names.trouble
     steppers = [Stepper("names", names.step, site.journal)]
@@ -291,18 +329,22 @@ def _name_and_certificate_steppers(site: Site, agent: Agent) -> list[Stepper]:
 
 
 def _disk_steppers(site: Site, agent: Agent) -> list[Stepper]:
-    """Two threads, since a long check of the files must not pass for a disk that hangs."""
+    """Create the threads that probe the disk and check the broker's files.
+
+    They are separate, so that a long check of the files is not mistaken for a disk that hangs.
+    """
     probe = DiskProbe(site.settings.paths.mnesia_base, site.volume.state_dir, site.lock, time, find_shortage)
     files = FileWatch(FileChecker(site.volume), site.journal)
-    checking = Stepper("files", files.step, site.journal)
-    files.wake = checking.wake
+    files_stepper = Stepper("files", files.step, site.journal)
+    files.wake = files_stepper.wake
     files.on_answer = site.wakeup.wake
     agent.disk_health = probe.health
     agent.file_watch = files
-    return [Stepper("disk", probe.step, site.journal), checking]
+    return [Stepper("disk", probe.step, site.journal), files_stepper]
 
 
 def _read_tasks(settings: Settings, agent: Agent) -> TaskHealth:
+    """Ask the task schedulers for their health, and take into account how many of them `up` has deployed."""
     health = read_task_health(settings.scheduler, os.environ)
     return as_deployed(health, settings.scheduler, agent.snapshot.observation.store if agent.snapshot else None)
 
@@ -327,7 +369,7 @@ def _login_watch(site: Site, agent: Agent, ctl: Ctl, worker: StoreWorker) -> Log
 
 
 def _woken_by(watch: JanitorWatch | KhepriWatch | LoginWatch, name: str, site: Site) -> Stepper:
-    """Make the thread that runs the steps of `watch`, and let `watch` wake it."""
+    """Create the thread that runs the steps of `watch`, and let `watch` wake it."""
     stepper = Stepper(name, watch.step, site.journal)
     watch.wake = stepper.wake
     return stepper
@@ -345,23 +387,25 @@ def _workload_watch(site: Site, agent: Agent, ctl: Ctl, store: RedisStore) -> Wo
     )
 
 
-def _report_turns(agent: Agent, site: Site, keepers: list[Keeper | JanitorWatch | KhepriWatch | LoginWatch]) -> None:
-    """The health check, systemd's watchdog and the lease holder's processes follow the same signs."""
+def _follow_ticks(agent: Agent, site: Site, followers: list[Keeper | JanitorWatch | KhepriWatch | LoginWatch]) -> None:
+    """Pass the result of each tick on to the HTTP server, to systemd's watchdog and to the `followers`."""
 
-    def starting(words: str) -> None:
-        site.http.starting(words)
-        site.systemd.alive(words)
+    def on_starting(activity: str) -> None:
+        site.http.starting(activity)
+        site.systemd.alive(activity)
 
-    def decided(snapshot: Snapshot) -> None:
+    def on_snapshot(snapshot: Snapshot) -> None:
         site.http.wake()
         site.systemd.alive(": ".join(filter(None, (snapshot.decision.state, snapshot.decision.reason))))
-        for keeper in keepers:
-            keeper.follow(snapshot.observation)
+        for follower in followers:
+            follower.follow(snapshot.observation)
 
-    agent.sign_of_life, agent.on_snapshot = starting, decided
+    agent.sign_of_life = on_starting
+    agent.on_snapshot = on_snapshot
 
 
 def _scheduler(address: tuple[str, int] | None) -> Ask | None:
+    """Return a function that GETs a path from the task scheduler, or None if no scheduler is configured."""
     if address is None:
         return None
     host, port = address
@@ -369,31 +413,33 @@ def _scheduler(address: tuple[str, int] | None) -> Ask | None:
 
 
 def _identity(site: Site, provisioner: Provisioner) -> Identity:
-    settings, before = site.settings, site.lock.predecessor
+    settings = site.settings
+    predecessor = site.lock.predecessor
     return Identity(
         me=settings.node,
         instance=site.instance,
         host=settings.host_id,
         management=f"{settings.host}:{management_endpoint(settings).port}",
         http=f"{settings.host}:{settings.http_port}",
-        predecessor=before.instance if before else None,
+        predecessor=predecessor.instance if predecessor else None,
         wanted_stamp=provisioner.stamp,
         origin=provisioner.origin,
     )
 
 
 def _steppers(site: Site, store: RedisStore, worker: StoreWorker, prober: Prober, watcher: Watcher) -> list[Stepper]:
-    """The worker threads, connected so that each wakes those that need its results."""
-    speaking = Stepper("store", worker.step, site.journal)
-    asking = Stepper("prober", prober.step, site.journal)
-    asking_peers = Stepper("prober of peers", prober.step_peers, site.journal)
-    watching = Stepper("watcher", watcher.step, site.journal)
-    expiring = Stepper("expiry", ExpiryWatcher(store, speaking.wake).step, site.journal)
+    """Create the threads that talk to Redis and the brokers. Each wakes whoever needs its results."""
+    store_stepper = Stepper("store", worker.step, site.journal)
+    broker_stepper = Stepper("prober", prober.step, site.journal)
+    peers_stepper = Stepper("prober of peers", prober.step_peers, site.journal)
+    events_stepper = Stepper("watcher", watcher.step, site.journal)
+    expiry_stepper = Stepper("expiry", ExpiryWatcher(store, store_stepper.wake).step, site.journal)
 
-    def ask_now() -> None:
-        asking.wake()
-        asking_peers.wake()
+    def wake_probers() -> None:
+        broker_stepper.wake()
+        peers_stepper.wake()
 
-    worker.wake, prober.wake = speaking.wake, ask_now
+    worker.wake = store_stepper.wake
+    prober.wake = wake_probers
     worker.on_reading = prober.on_answer = site.wakeup.wake
-    return [speaking, asking, asking_peers, watching, expiring]
+    return [store_stepper, broker_stepper, peers_stepper, events_stepper, expiry_stepper]

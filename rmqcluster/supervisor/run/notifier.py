@@ -1,4 +1,12 @@
-"""The threads for notifications. One looks, one sends and one calls the heartbeat URL: none waits for another."""
+"""The threads that send a supervisor's notifications. There are three, so that none waits for another:
+
+- `look` compares the cluster's status with what was already notified, and queues any news in the outbox.
+- `send` delivers the queued notifications to the notification URL.
+- `beat` calls the heartbeat URL of an outside monitoring service while the cluster serves.
+
+Every member runs them. To avoid duplicates, the members form a line, with the lease holder first. The sender writes a
+*receipt* into the history, and the next member in line sends only if no receipt appears.
+"""
 
 import math
 import socket
@@ -24,21 +32,29 @@ from rmqcluster.supervisor.notify.delivery import Courier, requested_wait_second
 from rmqcluster.supervisor.notify.messages import Origin
 from rmqcluster.supervisor.notify.outbox import DELIVERED, UNDELIVERED, Outbox, place_of
 
-HEARTBEAT_SECONDS, HEARTBEAT_RETRY_SECONDS = 60.0, 20.0
-PACE_SECONDS = 1.0  # Slack takes one message a second
-REMINDER_SECONDS = 3600.0  # a lasting failure must neither flood the history nor drop out of it
-TOLD_FILE = "notified-verdict"  # so that the all-clear follows an outage of all members and Redis
+HEARTBEAT_SECONDS = 60.0
+HEARTBEAT_RETRY_SECONDS = 20.0
+PACE_SECONDS = 1.0  # between two notifications, because Slack accepts one message a second
+# A lasting failure to deliver is recorded this often, so that it neither floods the history nor drops out of it.
+REMINDER_SECONDS = 3600.0
+# These files beside the marker keep what was last notified. An all-clear is then sent even after an outage of all
+# members and Redis, and warnings about certificates or backups are not repeated after a restart.
+TOLD_FILE = "notified-verdict"
 RISKS_FILE = "notified-risks"
 
 
 def origin_of(settings: Settings) -> Origin:
+    """Return what a notification says about its sender, and about where the operator should type commands."""
     is_demo = cluster_kind_of((settings.node, settings.host_id)) is ClusterKind.DEMO
     host = host_name(settings.host_id) if settings.host_id and not is_demo else socket.gethostname()
     return Origin(settings.prefix, settings.node, host, shell_of(settings), where_to_type(settings))
 
 
 class Notifier:
-    """`record` queues an event for the history. Each step returns the seconds until it is due again."""
+    """The state that the three threads share. `record` queues an event for the history.
+
+    `look`, `send` and `beat` each do one step, and return the seconds until they are due again.
+    """
 
     def __init__(
         self,
@@ -50,26 +66,32 @@ class Notifier:
         monotonic: Callable[[], float] = time.monotonic,
         unix_seconds: Callable[[], float] = time.time,
     ) -> None:
-        self._settings, self._snapshot, self._courier = settings, snapshot, courier
-        self._record, self._journal, self._monotonic = record, journal, monotonic
-        self._origin, self._told_file = origin_of(settings), DataVolume(settings).state_dir / TOLD_FILE
-        self._saved = Condition.HEALTHY
+        self._settings = settings
+        self._snapshot = snapshot
+        self._courier = courier
+        self._record = record
+        self._journal = journal
+        self._monotonic = monotonic
+        self._origin = origin_of(settings)
+        self._verdict_file = DataVolume(settings).state_dir / TOLD_FILE
+        self._saved_verdict = Condition.HEALTHY
         with suppress(OSError, KeyError, ValueError):
-            self._saved = Condition[self._told_file.read_text()]
+            self._saved_verdict = Condition[self._verdict_file.read_text()]
         self._unix_seconds = unix_seconds
-        self._risks_file = self._told_file.with_name(RISKS_FILE)
+        self._risks_file = self._verdict_file.with_name(RISKS_FILE)
         self._saved_risks = "{}"
         with suppress(OSError, ValueError):
             self._saved_risks = self._risks_file.read_text()
-        self._outbox = Outbox(monotonic(), self._saved, self._saved_risks)
+        self._outbox = Outbox(monotonic(), self._saved_verdict, self._saved_risks)
         self._lock = threading.Lock()
         self._last_holder: str | None = None
-        self._vouches_until = -math.inf  # for a serving cluster, as the first in line
-        self._complained_at: dict[str, float] = {}  # by the setting that fails
+        # Until then, this member may call the heartbeat URL: it saw the cluster serving, and was first in line.
+        self._vouches_until = -math.inf
+        self._complained_at: dict[str, float] = {}  # when a failure was last recorded, by the name of its URL's setting
         self._wake_sender: Callable[[], None] = lambda: None
 
     def steppers(self) -> list[Stepper]:
-        """None at all unless a URL is set."""
+        """Create the threads that the configured URLs need. Without any URL there are none."""
         steppers = []
         if url := self._settings.notify_url:
             steppers.append(Stepper("notifications", partial(self.send, url), self._journal))
@@ -79,7 +101,9 @@ class Notifier:
         return [*steppers, Stepper("news", self.look, self._journal)] if steppers else []
 
     def look(self) -> float:
-        snapshot, now = self._snapshot(), self._monotonic()
+        """Work out this member's place in line, and queue a notification for whatever is new in the status."""
+        snapshot = self._snapshot()
+        now = self._monotonic()
         if snapshot is None or snapshot.observation.stop_asked_at is not None:
             return LOOK_SECONDS
         store = snapshot.observation.store
@@ -106,6 +130,7 @@ class Notifier:
         return LOOK_SECONDS
 
     def send(self, url: Secret) -> float:
+        """Send the next notification that is due, and record its receipt or schedule its retry."""
         with self._lock:
             notice = self._outbox.due(self._monotonic())
             if notice is not None and (snapshot := self._snapshot()):  # a receipt may have come since the last look
@@ -123,6 +148,7 @@ class Notifier:
         return PACE_SECONDS
 
     def beat(self, url: Secret) -> float:
+        """Call the heartbeat URL, if the cluster serves and this member is first in line."""
         began_at = self._monotonic()
         if began_at >= self._vouches_until:
             return LOOK_SECONDS
@@ -132,18 +158,20 @@ class Notifier:
         return max(due_at - self._monotonic(), requested_wait_seconds(failure))
 
     def _save(self) -> None:
-        if (told := self._outbox.told) is not self._saved:
+        """Write what was last notified to the volume, if it has changed."""
+        if (verdict := self._outbox.told) is not self._saved_verdict:
             with suppress(OSError):  # a full disk is reported elsewhere
-                write_file(self._told_file, told.name.encode())
-                self._saved = told
+                write_file(self._verdict_file, verdict.name.encode())
+                self._saved_verdict = verdict
         with self._lock:
-            told_risks = self._outbox.reminders.as_text()
-        if told_risks != self._saved_risks:
+            risks = self._outbox.reminders.as_text()
+        if risks != self._saved_risks:
             with suppress(OSError):
-                write_file(self._risks_file, told_risks.encode())
-                self._saved_risks = told_risks
+                write_file(self._risks_file, risks.encode())
+                self._saved_risks = risks
 
     def _note_outcome(self, setting: str, failure: str) -> None:
+        """Record that the URL in `setting` fails, at most once an hour, or that it works again."""
         now = self._monotonic()
         if failure and now - self._complained_at.get(setting, -math.inf) >= REMINDER_SECONDS:
             self._complained_at[setting] = now
@@ -155,5 +183,6 @@ class Notifier:
         self._publish(Event(self._settings.node, kind, text))
 
     def _publish(self, event: Event) -> None:
+        """Write an event to the log and the history."""
         self._journal.say(event.text, kind=event.kind)
         self._record(event)
