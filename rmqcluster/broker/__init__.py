@@ -1,1 +1,4 @@
-"""One RabbitMQ broker: its files, its boot, its ports, its tools. Knows nothing about Redis."""
+"""Everything that deals with a RabbitMQ broker: its configuration, process, files, management API and tools.
+
+Nothing in this package uses Redis.
+"""

@@ -1,7 +1,8 @@
-"""The AMQP types of arguments, which JSON loses: how rows keep them, and the Erlang that reads and writes them. Pure.
+"""Preserves the AMQP types of arguments, such as a binding's, which RabbitMQ's JSON definitions lose.
 
-RabbitMQ exports a void as the text "undefined", a decimal as a float, and bytes as text; it imports every integer as
-64 bits. A headers exchange then routes differently, and `unbind`, which compares the types, misses the binding.
+RabbitMQ exports a void as the text "undefined", a decimal as a float, and bytes as text. It imports every integer as 64
+bits. A headers exchange then routes differently, and `unbind`, which compares the types, misses the binding. So a
+backup's row can also carry its arguments in their exact form, in the field `EXACT`.
 """
 
 from collections.abc import Mapping
@@ -10,15 +11,18 @@ from typing import Any
 from rmqcluster.broker.erlang import as_json, called, function
 
 EXACT = "amqp_arguments"  # a field of a backup's row: its arguments as an AMQP table, in base64
-_VOID, _BYTES = "undefined", "Not UTF-8, base64 is: "
+_VOID = "undefined"  # how RabbitMQ exports a void
+_BYTES = "Not UTF-8, base64 is: "  # how its export of bytes that are not text begins
 
+# These are Erlang funs. SHOWN converts an AMQP table to the arguments of a row, and BINDINGS lists all bindings as
+# rows. TYPED restores the types in a definitions document before it is imported.
 SHOWN = function("definitions/shown_arguments")
 BINDINGS = called(function("definitions/bindings"), SHOWN)
 TYPED = called(function("definitions/typed"), as_json(EXACT))
 
 
 def is_ambiguous(row: Mapping[str, Any]) -> bool:
-    """Might an import of its JSON alone give an argument another value, and not only another width?"""
+    """Tell whether importing the row's JSON alone might change an argument's value, and not just an integer's width."""
     return any(
         isinstance(value, float) or (isinstance(value, str) and (value == _VOID or value.startswith(_BYTES)))
         for value in (row.get("arguments") or {}).values()

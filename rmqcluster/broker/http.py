@@ -1,4 +1,4 @@
-"""The client of RabbitMQ's management API: a deadline for each whole answer, and a limit to its size."""
+"""A client for RabbitMQ's management API, which limits both the total time and the size of each response."""
 
 import http.client
 import json
@@ -22,28 +22,29 @@ from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed
 
 LOOPBACK = "127.0.0.1"
 CONNECT_SECONDS_MAX = 15.0
-STATISTICS_SECONDS = 6.0  # the management API's are up to 5 s old
+STATISTICS_SECONDS = 6.0  # how long to wait for fresh statistics: the management API's are up to 5 s old
 DENIED = (401, 403)
 BASIC_AUTH_SETTING = "management.disable_basic_auth"
 PREFIX_SETTING = "management.path_prefix"
-_BASIC_AUTH_REASON = "basic auth disabled"  # only this text tells it from a wrong password
-_LISTING = re.compile(r"/api/[a-z-]+(\?.*)?")  # it names nothing that could be absent
+_BASIC_AUTH_REASON = "basic auth disabled"  # only this text distinguishes that setting from a wrong password
+_LISTING = re.compile(r"/api/[a-z-]+(\?.*)?")  # a path like /api/queues, which names no object and so always exists
 _IF_NOBODY_LISTENS = "If that broker runs, check that its enabled_plugins has rabbitmq_management"
 _REOPEN = "remove {} from its rabbitmq.conf or advanced.config, and restart the brokers in turn"
 _REASON_CHARACTERS = 400
-_CUT = (ssl.SSLEOFError, ssl.SSLZeroReturnError)  # by a broker that stops
+_TLS_CUT_OFF = (ssl.SSLEOFError, ssl.SSLZeroReturnError)  # what a stopping broker causes; no fault of TLS
 
 
 class ReplyLost(BrokerUnavailable):
-    """The connection was open, so the request may have taken effect."""
+    """No reply came, but the connection was open, so the request may have taken effect."""
 
 
 class StatusError(BrokerUnavailable):
-    """The broker answered with this HTTP `status`. `reason` is RabbitMQ's own, made printable; "" if it gave none."""
+    """The broker answered with an unexpected HTTP `status`. `reason` is RabbitMQ's own explanation, or ""."""
 
     def __init__(self, message: str, status: int, reason: str) -> None:
         super().__init__(message)
-        self.status, self.reason = status, reason
+        self.status = status
+        self.reason = reason
 
 
 class _RefusedStatusError(StatusError, BrokerRefused):
@@ -51,29 +52,34 @@ class _RefusedStatusError(StatusError, BrokerRefused):
 
 
 class ApiClosed(_RefusedStatusError):
-    """This `setting` of the broker closes its management API to us, whatever the account."""
+    """The broker's `setting` makes its management API unusable for us, whatever the account."""
 
     def __init__(self, message: str, status: int = 0, reason: str = "", setting: str = "") -> None:
-        super().__init__(message, status, reason)  # callers raise its type again with only a longer message
+        # The other arguments have defaults, because callers raise this type again with only a longer message.
+        super().__init__(message, status, reason)
         self.setting = setting
         self.fix = _REOPEN.format(setting)
 
 
 class Https:
-    """How management APIs are reached over TLS. On the loopback interface the broker is `own_name`, verified by `own`.
+    """Opens TLS connections to management APIs.
 
-    The connection to it is kept between requests: a handshake costs the broker more than a probe does.
+    Other brokers are verified by the context `peers`. On the loopback address, the broker is verified by the context
+    `own`, under the name `own_name`. That connection is kept between requests, because a handshake costs the broker
+    more than a probe does.
     """
 
     def __init__(self, peers: ReloadingContext, own: ReloadingContext, own_name: str) -> None:
-        self._peers, self._own, self._own_name = peers, own, own_name
-        self.idle: dict[tuple[str, int], Timed] = {}  # a thread takes it out while it asks
+        self._peers = peers
+        self._own = own
+        self._own_name = own_name
+        self.idle: dict[tuple[str, int], Timed] = {}  # by host and port; a thread removes the one that it uses
 
     def open(self, host: str, port: int, seconds: float) -> Timed:
-        """Raises OSError."""
+        """Connect and complete the TLS handshake, allowing `seconds` for each. Raises OSError."""
         context, name = (self._own.current(), self._own_name) if host == LOOPBACK else (self._peers.current(), host)
-        with connect(host, port, seconds) as connected:
-            return secured(connected, context, name, seconds)
+        with connect(host, port, seconds) as tcp_socket:
+            return secured(tcp_socket, context, name, seconds)
 
     def __del__(self) -> None:
         for idle in self.idle.values():
@@ -81,7 +87,10 @@ class Https:
 
 
 def api_path(*parts: str) -> str:
-    """`/api/…` with each part quoted. Raises CommandFailed for a name that would address another resource."""
+    """Return the path `/api/…` of these parts, each of them quoted.
+
+    Raises CommandFailed for the names "." and "..", which would address another resource.
+    """
     if dots := {".", ".."}.intersection(parts):  # RabbitMQ resolves them even if they are quoted
         raise CommandFailed(f'the management API cannot address the name "{min(dots)}"; use rabbitmqctl')
     return "/".join(["/api", *(quote(part, "") for part in parts)])
@@ -89,10 +98,12 @@ def api_path(*parts: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class ManagementClient:
-    """For the API at `address` ("host:port"); anonymous without a `password`. The limits apply to each request.
+    """A client of the management API at `address` ("host:port"). Without a `password`, it does not log in.
 
-    Every error is a BrokerUnavailable: a StatusError, a ReplyLost, or a plain one. After HTTP 401, 403 or 404 and
-    after a failed TLS handshake it is a BrokerRefused.
+    Each request is limited to `seconds`, and its response to `bytes_max` bytes and `values_max` JSON values.
+
+    Every error is a BrokerUnavailable, or its subclass StatusError or ReplyLost. After HTTP 401, 403 or 404, and after
+    a failed TLS handshake, the error is also a BrokerRefused.
     """
 
     address: str
@@ -104,6 +115,7 @@ class ManagementClient:
     values_max: int | None = None
 
     def get(self, path: str, also_accept: int = 200) -> Any:
+        """GET a path and return its JSON. Any status other than 200 and `also_accept` raises StatusError."""
         status, body = self._request("GET", path, None)
         if status == http.client.NOT_FOUND and _LISTING.fullmatch(path):
             raise self._closed_by(PREFIX_SETTING, status, "")
@@ -112,69 +124,98 @@ class ManagementClient:
         try:
             return parse_json(body)
         except ValueError as error:
-            words = f"the broker at {self.address} answered {path} with something that is not JSON"
-            raise BrokerUnavailable(words) from error
+            message = f"the broker at {self.address} answered {path} with something that is not JSON"
+            raise BrokerUnavailable(message) from error
 
     def rows(self, path: str) -> list[dict[str, Any]]:
-        """GET a listing."""
+        """GET a path that returns a list of objects."""
         return as_rows(self.get(path), self.address, path)
 
     def send(self, method: str, path: str, document: object = None) -> Any:
-        """PUT, POST or DELETE, never repeated here. The status decides; the answer is None unless it is JSON."""
+        """Send a PUT, POST or DELETE once, without retries. Return the response's JSON, or None if it has none.
+
+        A status of 300 or above raises StatusError.
+        """
         status, body = self._request(method, path, None if document is None else json.dumps(document).encode())
         if status >= http.client.MULTIPLE_CHOICES:
             raise self._status_error(path, status, body)
         return _json_or_none(body)
 
     def _request(self, method: str, path: str, body: bytes | None) -> tuple[int, bytes]:
+        """Make one request, and return the response's status and body.
+
+        Only a GET reuses an idle connection, because it can safely be repeated if the broker has closed that.
+        """
         try:
             host, port = parse.address(self.address)
-        except ValueError as allowed:
-            raise BrokerUnavailable(f"{self.address!r} is not a management address; it must be {allowed}") from None
-        exchange, opened = partial(self._exchange, (host, port), method, path, body), None
+        except ValueError as expected_form:
+            raise BrokerUnavailable(
+                f"{self.address!r} is not a management address; it must be {expected_form}"
+            ) from None
+        exchange = partial(self._exchange, (host, port), method, path, body)
+        connection = None
         try:
             if self.tls and method == "GET" and (idle := self.tls.idle.pop((host, port), None)):
                 with suppress(ConnectionError, ssl.SSLError):  # the broker closes idle connections
                     return exchange(idle)
-            soon = min(self.seconds, CONNECT_SECONDS_MAX)
-            opened = self.tls.open(host, port, soon) if self.tls else TimedSocket(connect(host, port, soon), soon)
-            return exchange(opened)
+            connect_seconds = min(self.seconds, CONNECT_SECONDS_MAX)
+            connection = (
+                self.tls.open(host, port, connect_seconds)
+                if self.tls
+                else TimedSocket(connect(host, port, connect_seconds), connect_seconds)
+            )
+            return exchange(connection)
         except (OSError, http.client.HTTPException) as error:
             is_tls_fault = isinstance(error, FileNotFoundError | PermissionError | ssl.SSLError)
-            if self.tls and is_tls_fault and not isinstance(error, _CUT) and (method == "GET" or opened is None):
+            if (
+                self.tls
+                and is_tls_fault
+                and not isinstance(error, _TLS_CUT_OFF)
+                and (method == "GET" or connection is None)
+            ):
                 raise BrokerRefused(
                     f"TLS with the management API at {host}:{port} failed: {error}; check its certificate, and "
                     "RMQCLUSTER_TLS and RMQCLUSTER_TLS_CA here"
                 ) from error
-            words = f"the management API at {host}:{port} did not answer in time: {str(error) or type(error).__name__}"
+            message = (
+                f"the management API at {host}:{port} did not answer in time: {str(error) or type(error).__name__}"
+            )
             if isinstance(error, ConnectionRefusedError):
-                words += f". {_IF_NOBODY_LISTENS}"
-            raise (BrokerUnavailable if opened is None else ReplyLost)(words) from error
+                message += f". {_IF_NOBODY_LISTENS}"
+            raise (BrokerUnavailable if connection is None else ReplyLost)(message) from error
 
     def _exchange(
-        self, peer: tuple[str, int], method: str, path: str, body: bytes | None, opened: Timed
+        self, peer: tuple[str, int], method: str, path: str, body: bytes | None, open_socket: Timed
     ) -> tuple[int, bytes]:
+        """Send the request on an open socket, and read the response.
+
+        Keep a TLS socket to the loopback address for reuse.
+        """
         headers = {} if method == "GET" else {"Content-Type": "application/json"}
         headers |= {} if self.password is None else login(self.user, self.password.value)
         with closing(http.client.HTTPConnection(*peer)) as connection:
-            connection.sock = opened
-            opened.allow(self.seconds)
+            connection.sock = open_socket
+            open_socket.allow(self.seconds)
             connection.request(method, path, body, headers)
             with connection.getresponse() as answer:
                 content = self._read(answer, path)
             is_reusable = peer[0] == LOOPBACK and not answer.will_close
-            if self.tls and is_reusable and self.tls.idle.setdefault(peer, opened) is opened:
-                connection.sock = None
+            if self.tls and is_reusable and self.tls.idle.setdefault(peer, open_socket) is open_socket:
+                connection.sock = None  # so that closing the connection leaves the socket open
             return answer.status, content
 
     def _read(self, answer: http.client.HTTPResponse, path: str) -> bytes:
-        parts, size, values = [], 0, 0
-        for part in iter(partial(answer.read, MIB), b""):  # one large read would reserve its whole limit
-            size, values = size + len(part), values + count_values(part)
+        """Read the response's body. Raises BrokerUnavailable as soon as it exceeds a limit."""
+        parts = []
+        size = 0
+        values = 0
+        for part in iter(partial(answer.read, MIB), b""):  # one large read would allocate the whole limit at once
+            size = size + len(part)
+            values = values + count_values(part)
             if size > self.bytes_max or (self.values_max and values > self.values_max):
                 limit = f"{self.bytes_max // MIB} MiB" + (f" or {self.values_max:,} values" if self.values_max else "")
-                words = f"the answer of the broker at {self.address} to {path} is past the limit of {limit}"
-                raise BrokerUnavailable(words)
+                message = f"the answer of the broker at {self.address} to {path} is past the limit of {limit}"
+                raise BrokerUnavailable(message)
             parts.append(part)
         return b"".join(parts)
 
@@ -183,20 +224,24 @@ class ManagementClient:
         return ApiClosed(f"{closed}; {_REOPEN.format(setting)}", status, reason, setting)
 
     def _status_error(self, path: str, status: int, body: bytes) -> StatusError:
+        """Return the error to raise for a response with an unexpected status."""
         answer = _json_or_none(body)
         reason = printable(str(answer.get("reason") or ""), _REASON_CHARACTERS) if isinstance(answer, Mapping) else ""
         if status in DENIED and _BASIC_AUTH_REASON in reason:
             return self._closed_by(BASIC_AUTH_SETTING, status, reason)
-        kind, words = StatusError, f"answered {path} with HTTP {status}"
+        error_class = StatusError
+        problem = f"answered {path} with HTTP {status}"
         if status in DENIED:
-            kind, words = _RefusedStatusError, f"does not accept the account {self.user} (HTTP {status})"
+            error_class = _RefusedStatusError
+            problem = f"does not accept the account {self.user} (HTTP {status})"
         elif status == http.client.NOT_FOUND:
-            kind, words = _RefusedStatusError, f"has no {path} (HTTP 404)"
-        return kind(f"the broker at {self.address} {words}", status, reason)
+            error_class = _RefusedStatusError
+            problem = f"has no {path} (HTTP 404)"
+        return error_class(f"the broker at {self.address} {problem}", status, reason)
 
 
 def as_rows(answer: Any, address: str, path: str) -> list[dict[str, Any]]:
-    """Check that the answer is a listing. Raises BrokerUnavailable."""
+    """Return `answer` if it is a list of objects, and raise BrokerUnavailable otherwise."""
     if not isinstance(answer, list) or not all(isinstance(row, dict) for row in answer):
         raise BrokerUnavailable(f"the broker at {address} answered {path} with something else than a list")
     return answer

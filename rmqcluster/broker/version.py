@@ -1,8 +1,8 @@
-"""Where RabbitMQ's scripts are and which version they belong to, found without starting a process.
+"""Finds RabbitMQ's scripts and their version, without starting a process.
 
-Debian's wrappers in `/usr/sbin` go through `su` and redirect output, and conda's may change HOME; the real scripts are
-beside the plugins, in a tree that carries the version in a name: `rabbitmq_server-3.10.8/sbin` (Debian) or
-`/opt/rabbitmq/plugins/rabbit-4.1.8` (official image).
+Wrappers are bypassed: Debian's in `/usr/sbin` go through `su` and redirect the output, and conda's may change HOME. The
+real scripts are beside the plugins, in a tree that has the version in some name, such as `rabbitmq_server-3.10.8/sbin`
+on Debian, or `/opt/rabbitmq/plugins/rabbit-4.1.8` in the official image.
 """
 
 import os
@@ -26,7 +26,7 @@ as_numbers = versions.series
 
 @dataclass(frozen=True, slots=True)
 class Scripts:
-    """The directory of `rabbitmq-server`, `rabbitmqctl` and `rabbitmq-queues`, and their version if readable."""
+    """The directory that has `rabbitmq-server`, `rabbitmqctl` and `rabbitmq-queues`, and their version if known."""
 
     directory: Path
     version: str | None
@@ -39,35 +39,41 @@ class Scripts:
 
     @property
     def series(self) -> str | None:
-        """Like `4.2`."""
+        """The major and minor version, such as `4.2`, or None if the version is unknown."""
         numbers = as_numbers(self.version)
         return f"{numbers[0]}.{numbers[1]}" if numbers else None
 
     def first_on_path(self, environment: Mapping[str, str]) -> dict[str, str]:
-        """`environment` with these scripts, and the Erlang installed with them, at the front of PATH.
+        """Return `environment` with these scripts, and the Erlang installed with them, at the front of PATH.
 
         The scripts run the first `erl` on PATH, and each series works with only a few Erlang releases. Debian, conda
         and the official image all have `erlang` beside `rabbitmq`.
         """
-        beside = [one.parent / "erlang/bin" for one in self.directory.parents if one.name == "rabbitmq"]
-        erlang = [str(one) for one in beside if os.access(one / "erl", os.X_OK)][:1]
-        entries = [str(self.directory), *erlang, *environment.get("PATH", _SYSTEM_PATH).split(os.pathsep)]
+        candidates = [
+            ancestor.parent / "erlang/bin" for ancestor in self.directory.parents if ancestor.name == "rabbitmq"
+        ]
+        erlang_dirs = [str(candidate) for candidate in candidates if os.access(candidate / "erl", os.X_OK)][:1]
+        entries = [str(self.directory), *erlang_dirs, *environment.get("PATH", _SYSTEM_PATH).split(os.pathsep)]
         return {**environment, "PATH": os.pathsep.join(dict.fromkeys(entries))}
 
 
 def find_scripts(environment: Mapping[str, str], named: Path | None = None) -> Scripts:
-    """The RabbitMQ that is named, else the one on PATH, else Debian's. Raises ConfigurationError."""
-    if given := named or environment.get(DIRECTORY_VARIABLE):
-        for below in ("", "sbin", "bin"):
-            if found := scripts_in(Path(given, below)):
-                return found
+    """Find the RabbitMQ to use. Raises ConfigurationError if there is none.
+
+    If `named` or RMQCLUSTER_RABBITMQ_DIR gives a directory, only that is searched. Otherwise it is the RabbitMQ on
+    PATH, or else Debian's.
+    """
+    if chosen_directory := named or environment.get(DIRECTORY_VARIABLE):
+        for subdirectory in ("", "sbin", "bin"):
+            if scripts := scripts_in(Path(chosen_directory, subdirectory)):
+                return scripts
         raise ConfigurationError(
-            f"{DIRECTORY_VARIABLE}: there is no readable RabbitMQ in {given}. Name the directory that has "
+            f"{DIRECTORY_VARIABLE}: there is no readable RabbitMQ in {chosen_directory}. Name the directory that has "
             "sbin/rabbitmq-server or bin/rabbitmq-server, and let the broker's user enter it."
         )
     on_path = shutil.which("rabbitmq-server", path=environment.get("PATH", _SYSTEM_PATH))
-    if found := (on_path and scripts_in(Path(on_path).parent)) or scripts_in(DEBIAN_SCRIPTS):
-        return found
+    if scripts := (on_path and scripts_in(Path(on_path).parent)) or scripts_in(DEBIAN_SCRIPTS):
+        return scripts
     if on_path:  # a wrapper that does not show where its scripts are
         directory = Path(on_path).resolve().parent
         return Scripts(directory, read_version(directory))
@@ -78,22 +84,26 @@ def find_scripts(environment: Mapping[str, str], named: Path | None = None) -> S
 
 
 def scripts_in(directory: Path) -> Scripts | None:
-    """The real scripts behind the `rabbitmq-server` of this directory, if it leads to any."""
-    for _ in range(2):  # a link to the wrapper, and beside the wrapper a link to the script
+    """Return the real scripts that this directory's `rabbitmq-server` leads to, or None if it leads to none."""
+    # Resolve twice: the first link may lead to a wrapper, beside which a second link leads to the real script.
+    for _ in range(2):
         directory = Path(os.path.realpath(directory / "rabbitmq-server")).parent
     is_real = all(os.access(directory / name, os.R_OK) for name in ("rabbitmq-server", "rabbitmq-env"))
     return Scripts(directory, read_version(directory)) if is_real else None
 
 
 def read_version(directory: Path) -> str | None:
-    """Version of the RabbitMQ whose scripts are in `directory`, from the names around it; None if unknown."""
+    """Return the version of the scripts in `directory`, from the name of a parent or of the `rabbit` plugin.
+
+    Returns None if those names do not show one version.
+    """
     for parent in (directory, *directory.parents):
         match = _SERVER_TREE.match(parent.name)
         if match:
             return match.group(1)
     plugins = directory.parent / "plugins"
-    found = [match.group(1) for entry in _names(plugins) if (match := _RABBIT_PLUGIN.match(entry))]
-    return found[0] if len(found) == 1 else None
+    plugin_versions = [match.group(1) for entry in _names(plugins) if (match := _RABBIT_PLUGIN.match(entry))]
+    return plugin_versions[0] if len(plugin_versions) == 1 else None
 
 
 def _names(directory: Path) -> list[str]:

@@ -1,1 +1,1 @@
-"""One member's broker: its process, its volume and its local tools."""
+"""One member's broker: its process, the files on its volume, and the tools and Erlang calls that act on it."""

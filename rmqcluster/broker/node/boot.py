@@ -1,7 +1,8 @@
-"""This member's own broker process: start it, signal it, read its output; nothing here blocks.
+"""Starts and signals this member's RabbitMQ process, and tracks its phase: down, starting, ready or stopping.
 
-The loop feeds it: `on_notify` with the broker's sd_notify messages, `on_readable` when its output has
-data, `on_exit` with its exit status. Phases change only on these events, so reading them costs nothing.
+Nothing here waits for the broker. The supervisor's loop calls `on_notify` with the broker's sd_notify messages,
+`on_readable` when it has written output, and `on_exit` with its exit status. The phase changes only through these
+events and our own signals, so reading it costs nothing.
 """
 
 import re
@@ -27,18 +28,21 @@ from rmqcluster.cluster.core.model import BrokerPhase, BrokerState, Exit, Purpos
 from rmqcluster.cluster.core.records import Boot
 from rmqcluster.errors import CommandFailed, ConfigurationError, RmqclusterError
 
-STABLE_SECONDS = 60.0  # after so long a ready broker's earlier failures are forgotten
-SHORTAGE_SECONDS = 120.0  # for so long, a file that was refused can explain a missing write-ahead log
+STABLE_SECONDS = 60.0  # once a broker has been ready for this long, its earlier exits are forgotten
+SHORTAGE_SECONDS = 120.0  # for this long, the broker's failure to create a file can explain a missing write-ahead log
 _EXITS_KEPT = 20
 _EPMD_ANSWER_SECONDS = 0.2
 _MAINTENANCE = re.compile(r"> Marked this node as (?:undergoing|back from) maintenance")
 
 
 class RabbitProcess:
-    """Port `BrokerProcess`. `notify_socket` is the path of the datagram socket that the loop reads.
+    """The broker process across all its boots. It implements the supervisor's `BrokerProcess` protocol.
 
-    `on_membership_hint` is called on the loop when the broker's output reports that another node came or went, or that
-    its maintenance began or ended. It must not block. It is only a hint: brokers are asked then.
+    `inherited` is the environment from which the broker's is derived, and `forward` gets each line of its output.
+    `notify_socket` is the path of the datagram socket on which the loop receives its sd_notify messages.
+
+    `on_membership_hint` is called when the output reports that another node came or went, or that maintenance began or
+    ended. It runs on the loop, and must not block. It is only a hint to ask the brokers again.
     """
 
     def __init__(
@@ -65,49 +69,51 @@ class RabbitProcess:
         self._notify_socket = notify_socket
         self._forward = forward
         self._on_membership_hint = on_membership_hint
-        self.output = OutputPipe(self._heard)
+        self.output = OutputPipe(self._on_line)
         self._child: Child | None = None
         self._epmd: Child | None = None
         self._epmd_trouble = ""
-        self._boot: Boot | None = None
-        self._operators: tuple[ConfSetting, ...] = ()
+        self._boot: Boot | None = None  # how the broker was last started
+        self._operator_settings: tuple[ConfSetting, ...] = ()
         self._phase = BrokerPhase.DOWN
-        self._since = monotonic()
-        self._asked_to_end = False
+        self._since = monotonic()  # when the current phase began
+        self._asked_to_end = False  # we have signalled this boot, so its exit is expected
         self._was_ready = False
         self._was_killed = False
-        self._starved_at: float | None = None
+        self._starved_at: float | None = None  # when it last logged a lack of space, inodes, quota or descriptors
         self._progress = BootProgress()
         self._exits: tuple[Exit, ...] = ()
 
     @property
     def pid(self) -> int | None:
-        """Process id while it runs: `on_exit` takes the exit of this process."""
+        """The broker's process id, or None once `on_exit` has been told of its exit."""
         return self._child.pid if self._child is not None else None
 
     def start(self, boot: Boot) -> None:
-        """Write the generated configuration and start.
+        """Write the broker's configuration, and start it.
 
-        A full disk or a failed fork counts as an unexpected exit: the rules back off and restart it.
+        If that fails, as on a full disk, the failure is recorded as an unexpected exit. The rules then back off and try
+        again.
         """
         assert self._child is None, "the broker is already running"
-        secret = monitor_password(self._settings.cookie)
-        content = conf.render(boot, self._scripts.version, self._settings, secret)
+        password = monitor_password(self._settings.cookie)
+        configuration = conf.render(boot, self._scripts.version, self._settings, password)
         self.output.tail.clear()
         if self._boot is not None and self._boot.purpose is Purpose.DATA and boot.purpose is Purpose.JOIN:
-            self._exits = ()  # they say nothing about a boot without that data
+            self._exits = ()  # the member starts over without its old data, so the earlier exits no longer matter
         self._boot = boot
         self._progress = BootProgress()
         self._asked_to_end = self._was_ready = False
         self._was_killed = False
         self._starved_at = None
         try:
-            self._operators = conf.write(self._conf_directory, self._settings, content)
+            self._operator_settings = conf.write(self._conf_directory, self._settings, configuration)
             environment = broker_environment(self._settings, self._inherited, self._conf_directory, self._notify_socket)
             environment |= sni.write(self._conf_directory, self._settings, self._scripts)
             self._start_epmd(environment)
             self._child = self._spawn(
-                # Not in ERL_AFLAGS: the node that the broker starts for peer discovery would get them twice.
+                # The flags for distribution go on the command line. In ERL_AFLAGS, the helper node that the
+                # broker starts for peer discovery would get them twice.
                 [
                     self._scripts.path("rabbitmq-server"),
                     *distribution.for_broker(self._settings.tls, self._conf_directory),
@@ -118,13 +124,13 @@ class RabbitProcess:
                 stderr=self.output.write_end,
             )
         except (RmqclusterError, OSError) as error:
-            is_mistake = isinstance(error, ConfigurationError)
-            self._record_exit(None, f"the broker could not be started: {error}", configuration=is_mistake)
+            is_misconfigured = isinstance(error, ConfigurationError)
+            self._record_exit(None, f"the broker could not be started: {error}", configuration=is_misconfigured)
             return
         self._enter(BrokerPhase.STARTING)
 
     def terminate(self) -> None:
-        """SIGTERM: a clean shutdown, in any phase."""
+        """Send SIGTERM, which shuts the broker down cleanly in any phase."""
         self._end(signal.SIGTERM)
 
     def kill(self) -> None:
@@ -132,7 +138,11 @@ class RabbitProcess:
         self._was_killed = True
 
     def abort(self) -> None:
-        """Close its sockets, then SIGKILL: while one of its threads waits for a disk, the kernel keeps them open."""
+        """Make the broker close its sockets, and then kill it. Both happen on another thread.
+
+        SIGKILL alone is not enough: while one of the broker's threads waits for a disk, the kernel keeps its sockets
+        open.
+        """
         child = self._child
         if child is None:
             return
@@ -149,12 +159,15 @@ class RabbitProcess:
         self._enter(BrokerPhase.STOPPING)
 
     def on_notify(self, fields: Mapping[str, str]) -> None:
-        """One sd_notify message. After `stop_app` the broker says "Standing by": running, but not serving."""
+        """Update the phase from one sd_notify message.
+
+        After `stop_app` the broker reports "Standing by". It then runs without serving, which counts as starting.
+        """
         if self._child is None or self._phase is BrokerPhase.DOWN or self._asked_to_end:
             return
         if fields.get("READY") == "1":
             self._was_ready = True
-            self.output.tail.clear()  # later output is about serving, not about starting
+            self.output.tail.clear()  # the output of a successful boot cannot explain a later exit
             self._enter(BrokerPhase.READY)
             self._leave_founding_vhost()
         elif fields.get("STOPPING") == "1":
@@ -163,13 +176,14 @@ class RabbitProcess:
             self._enter(BrokerPhase.STARTING)
 
     def output_fileno(self) -> int:
-        """Readable when the broker has written output; constant for the life of this object."""
+        """Return the descriptor that becomes readable when the broker writes output. It is the same for all boots."""
         return self.output.fileno()
 
     def on_readable(self) -> None:
         self.output.on_readable()
 
-    def _heard(self, line: str) -> None:
+    def _on_line(self, line: str) -> None:
+        """Forward a line of the broker's output, and note what it says about the boot, the disk or the peers."""
         self._forward(line)
         if self._phase is BrokerPhase.STARTING:
             self._progress.hear(line, self._monotonic())
@@ -179,15 +193,16 @@ class RabbitProcess:
             self._on_membership_hint()
 
     def on_exit(self, status: int | None) -> None:
-        """The process has exited; an unexpected exit is recorded with its reason."""
+        """Handle the broker's exit. If we did not ask for it, record it with the reason that its output gives."""
         self.output.on_readable()
         self._forget_old_exits()
         if not self._asked_to_end:
-            lines, ports = self.output.tail.lines(), self._port_names()
-            reason, configuration = explain(lines, status, ports, was_ready=self._was_ready)
-            place = place_in_words(self._operators, reason) if configuration else ""
+            lines = self.output.tail.lines()
+            ports = self._port_names()
+            reason, is_misconfigured = explain(lines, status, ports, was_ready=self._was_ready)
+            where_configured = place_in_words(self._operator_settings, reason) if is_misconfigured else ""
             damage = "" if self._was_ready else damaged_file(lines, status)
-            self._record_exit(status, reason + place, configuration, damage)
+            self._record_exit(status, reason + where_configured, is_misconfigured, damage)
         self._child = None
         self._enter(BrokerPhase.DOWN)
 
@@ -210,32 +225,38 @@ class RabbitProcess:
         )
 
     def _was_starved(self) -> bool:
-        """Tell whether the broker was refused a file lately, or shortly before it exited."""
+        """Tell whether the broker lacked the resources for a file lately, or shortly before it exited."""
         until = self._since if self._phase is BrokerPhase.DOWN else self._monotonic()
         return self._starved_at is not None and until - self._starved_at < SHORTAGE_SECONDS
 
     def waits_for(self) -> str:
-        """What a starting broker waits for, "" if unknown; with an unresponsive epmd it waits silently."""
+        """Describe what a starting broker is waiting for, or return "" if that is unknown.
+
+        A broker logs nothing while it waits for epmd, so our own finding about epmd is the fallback.
+        """
         if self._phase is not BrokerPhase.STARTING:
             return ""
         return progress(self.output.tail.lines()) or self._epmd_trouble
 
     def close(self) -> None:
-        """Stop the epmd that we started. Call this when the broker is down."""
+        """Stop the epmd that we started, and close the output pipe. Call this once the broker is down."""
         if self._epmd is not None and self._epmd.exit_status is None:
             self._epmd.signal(signal.SIGTERM)
         self.output.close()
 
-    def _end(self, number: signal.Signals) -> None:
+    def _end(self, signal_number: signal.Signals) -> None:
+        """Send the broker a signal that ends it, if it runs."""
         if self._child is None:
             return
         self._asked_to_end = True
-        self._phase, self._since = BrokerPhase.STOPPING, self._monotonic()  # since the last signal
-        self._child.signal(number)
+        # Unlike `_enter`, this restarts the phase's clock for every signal.
+        self._phase = BrokerPhase.STOPPING
+        self._since = self._monotonic()
+        self._child.signal(signal_number)
 
     def _record_exit(self, status: int | None, reason: str, configuration: bool, damage: str = "") -> None:
-        ended = Exit(status=status, reason=reason, configuration=configuration, at=self._monotonic(), damage=damage)
-        self._exits = (*self._exits, ended)[-_EXITS_KEPT:]
+        new_exit = Exit(status=status, reason=reason, configuration=configuration, at=self._monotonic(), damage=damage)
+        self._exits = (*self._exits, new_exit)[-_EXITS_KEPT:]
 
     def _enter(self, phase: BrokerPhase) -> None:
         if phase is not self._phase:
@@ -247,20 +268,26 @@ class RabbitProcess:
             self._exits = ()
 
     def _leave_founding_vhost(self) -> None:
+        """Remove the founder's placeholder default vhost from the configuration file, once the broker has booted.
+
+        RabbitMQ reads that file again if its application restarts, and must then get the final default.
+        """
         try:
             conf.leave_founding_vhost(self._conf_directory)
         except OSError as error:
             self.output.tell(f"its configuration could not be written; restart it after the founding: {error}")
 
     def _port_names(self) -> dict[int, str]:
-        mine = self._settings
-        encrypted = {mine.tls.amqp_port: "AMQPS", mine.tls.management_port: "management over TLS"}
-        return encrypted | {mine.amqp_port: "AMQP", mine.management_port: "management"}
+        """Return the name of each of the broker's ports, for the explanation of an exit."""
+        settings = self._settings
+        tls_ports = {settings.tls.amqp_port: "AMQPS", settings.tls.management_port: "management over TLS"}
+        return tls_ports | {settings.amqp_port: "AMQP", settings.management_port: "management"}
 
     def _start_epmd(self, environment: Mapping[str, str]) -> None:
-        """Run epmd as our own child in the foreground: RabbitMQ's would be a daemon that outlives everything.
+        """Start epmd as our own child, unless its port is taken.
 
-        A failure to start it is only reported: RabbitMQ tries to start its own.
+        The epmd that RabbitMQ starts would be a daemon that outlives the supervisor. If ours cannot be started, that is
+        only reported, because RabbitMQ then tries to start its own.
         """
         self._epmd_trouble = ""
         if self._epmd is not None and self._epmd.exit_status is None:
@@ -274,11 +301,11 @@ class RabbitProcess:
         program = shutil.which("epmd", path=environment["PATH"])
         if program is None:
             return  # RabbitMQ finds the one of its own Erlang and starts it
-        names = ("PATH", "LANG", "ERL_EPMD_PORT", "ERL_EPMD_ADDRESS", "ERL_EPMD_RELAXED_COMMAND_CHECK")
+        variables = ("PATH", "LANG", "ERL_EPMD_PORT", "ERL_EPMD_ADDRESS", "ERL_EPMD_RELAXED_COMMAND_CHECK")
         try:
             self._epmd = self._spawn(
                 [program],
-                env={name: environment[name] for name in names if name in environment},
+                env={name: environment[name] for name in variables if name in environment},
                 stdout=self.output.write_end,
                 stderr=self.output.write_end,
             )
@@ -288,7 +315,7 @@ class RabbitProcess:
 
 
 def _epmd_answers(port: int) -> bool | None:
-    """Does epmd answer its NAMES request? False: another process has the port; None: the port is free."""
+    """Tell whether the process on this local port answers epmd's NAMES request. Returns None if the port is free."""
     try:
         connection = socket.create_connection(("127.0.0.1", port), timeout=_EPMD_ANSWER_SECONDS)
     except OSError:

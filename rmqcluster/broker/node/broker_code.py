@@ -1,4 +1,7 @@
-"""Calls the Erlang modules in `erlang/conversion/` inside a broker."""
+"""Builds the Erlang expression that loads our modules from `erlang/conversion/` into a broker, and calls one.
+
+Those modules convert queues and move messages. `conversion_steps.py` and `mover.py` are their Python side.
+"""
 
 from collections.abc import Callable
 from functools import cache
@@ -7,11 +10,12 @@ from typing import Any
 from rmqcluster.broker.erlang import COMPILE, as_json, function, json_call, modules_in, quoted
 from rmqcluster.cluster.core.queues import room
 
-Evaluate = Callable[[str, str, float], Any]  # node, expression, seconds
+Evaluate = Callable[[str, str, float], Any]  # takes a node, an expression and a timeout; returns the JSON result
 
 _CALL = function("conversion/run")
 
-# The mover judges room by the values that a conversion's plan uses.
+# A generated module that gives the Erlang code our limits for free disk space, so that the mover judges room by
+# the same values as a conversion's plan.
 _ROOM = f"""
 -module(rmqcluster_room).
 -export([margin_bytes/0, reserve/0, allow_unknown_disk/0, unknown_disk_remedy/0]).
@@ -23,11 +27,15 @@ unknown_disk_remedy() -> {quoted(room.UNKNOWN_DISK_REMEDY)}.
 
 
 def call(module: str, *arguments: object) -> str:
-    """The expression for the `run` function of that module. Arguments and result are JSON."""
+    """Return the expression that calls the function `run` of this Erlang module. Arguments and result are JSON."""
     return json_call(_CALL, COMPILE, as_json(_sources()), as_json(module), as_json(arguments))
 
 
 @cache
 def _sources() -> list[str]:
-    """Always all of them: loading another set would replace the code of a fence that is up."""
+    """Return the sources of all the modules.
+
+    Every call sends all of them. Loading a different set would replace the code of a running conversion's *fence*,
+    which keeps clients out of its vhost.
+    """
     return [_ROOM, *modules_in("conversion")]

@@ -1,4 +1,9 @@
-"""Gives running brokers another Erlang cookie. Their connections stay; only new ones need the new cookie."""
+"""The steps that give running brokers a new Erlang cookie, without a restart.
+
+Erlang checks the cookie only when a link opens, so existing links stay. Before the switch, each member gets a
+*keyring*: a file that lists the old and new cookies, all of which its supervisor then accepts. Afterwards, whatever was
+derived from the old cookie is renewed.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -22,35 +27,47 @@ _RENEW = function("cookie/renew_signatures")
 
 
 class CookieSwitch:
-    """Each method logs in with `cookie`, and raises CommandFailed, which shows no cookie."""
+    """Runs those steps from a command. Each method connects to a broker with `cookie`.
+
+    The methods raise CommandFailed, in whose message the values in `secret` are masked.
+    """
 
     def __init__(self, settings: Settings, environment: Mapping[str, str], secret: Sequence[Secret]) -> None:
         self._remote = Remote(settings, environment, secret)
 
     def has_keyring(self, node: str, cookie: Secret) -> bool:
-        """Does its supervisor follow a rotation? That of an earlier release does not."""
+        """Tell whether the node's supervisor reads a keyring, and so can follow a switch. Earlier releases do not."""
         return self._evaluate(node, cookie, json_answer(f"{_KEYRING} =/= false")) is True
 
     def write_keyring(self, node: str, cookie: Secret, listed: Sequence[Secret]) -> None:
-        content = as_json("".join(f"{one.value}\n" for one in listed))
+        """Write the node's keyring, with the `listed` cookies one to a line."""
+        content = as_json("".join(f"{entry.value}\n" for entry in listed))
         self._evaluate(node, cookie, f"ok = {called(_WRITE, _KEYRING, content)}, {json_answer('null')}")
 
     def switch(self, nodes: Sequence[str], cookie: Secret, new: Secret) -> None:
+        """Give all `nodes` the `new` cookie, in memory and in their cookie files.
+
+        The first node's broker does this for all of them, so killing the command cannot interrupt it.
+        """
         on_each = quoted(f"fun(NewCookie) -> {_SWITCH} end")
         program = json_call(_ON_ALL, ON_NODES, on_each, as_json(list(nodes)), as_json(new.value))
-        if failed := self._evaluate(nodes[0], cookie, program):
-            raise CommandFailed(f"{', '.join(failed)} did not take the new cookie; is its disk full? Run this again")
+        if failed_nodes := self._evaluate(nodes[0], cookie, program):
+            raise CommandFailed(
+                f"{', '.join(failed_nodes)} did not take the new cookie; is its disk full? Run this again"
+            )
 
     def set_monitor_password(self, node: str, cookie: Secret) -> None:
+        """Give the supervisors' own account the password that is derived from `cookie`."""
         password = as_json(monitor_password(cookie).value)
         self._evaluate(node, cookie, json_call(_MONITOR_LOGIN, as_json(MONITOR_USER), password))
 
     def sign_parameters_again(self, node: str, cookie: Secret, accepted: Sequence[Secret]) -> None:
-        """The global parameters that one of the `accepted` cookies has signed."""
+        """Sign with `cookie` each global parameter that one of the `accepted` cookies has signed."""
         renewals = []
-        for name, old in self._evaluate(node, cookie, json_call(_SIGNED, as_json(SIGNATURE))):
-            if (new := signer_with((cookie, *accepted), name).renewed(old)) not in (None, old):
-                renewals.append([name, old, new])
+        for name, old_signature in self._evaluate(node, cookie, json_call(_SIGNED, as_json(SIGNATURE))):
+            new_signature = signer_with((cookie, *accepted), name).renewed(old_signature)
+            if new_signature not in (None, old_signature):
+                renewals.append([name, old_signature, new_signature])
         if renewals:
             self._evaluate(node, cookie, json_call(_RENEW, as_json(SIGNATURE), as_json(renewals)))
 

@@ -1,11 +1,13 @@
-"""RabbitMQ's own tools: bounded in time, answers as terms or JSON, secrets on stdin only.
+"""Runs RabbitMQ's command-line tools, and evaluates Erlang expressions in a broker. Every call has a timeout.
 
-- Expressions go in on stdin: an argument is at most 128 KiB long, takes no NUL byte and can be read by every user of
-  the machine, and clients choose the names of queues.
-- The node is chosen by RABBITMQ_NODENAME: from 4.0 on, `rabbitmqctl` has no stdin if it gets any switch, and 4.0.5 has
-  none for `import_definitions`: it hangs then.
-- 4.x prints log lines of the server on the callers' stdout: an answer is the last thing that parses. Every expression
-  used here answers with base64 of JSON.
+These need only the Erlang cookie, and no account. Three things shape how they are called:
+
+- Expressions and secrets go in on stdin. An argument is limited to 128 KiB, cannot hold a NUL byte, and is visible to
+  every user of the machine, whereas an expression may contain any queue name that a client has chosen.
+- The node is chosen by RABBITMQ_NODENAME. From 4.0 on, `rabbitmqctl` has no stdin if it gets any switch. On 4.0.5 it
+  has none for `import_definitions` either, and hangs.
+- RabbitMQ 4 prints the server's log lines on the caller's stdout. So every expression returns its result as JSON in
+  base64, and the last line of that form is the answer.
 """
 
 import base64
@@ -43,8 +45,8 @@ from rmqcluster.cluster.core.model import View
 from rmqcluster.cluster.core.records import BrokerFacts
 from rmqcluster.errors import BrokerUnavailable, CommandFailed
 
-# The worst cases of the broker's own timeouts: `join_cluster` waits 50 s for a name that does not resolve
-# (3.10), a write in a Khepri minority 30 s whatever --timeout says.
+# These timeouts cover the worst cases of the broker's own. `join_cluster` waits 50 s for a name that does not
+# resolve (on 3.10), and a write in a Khepri minority waits 30 s whatever --timeout says.
 JOIN_SECONDS = 90.0
 APP_SECONDS = 60.0
 IMPORT_SECONDS = 90.0
@@ -61,20 +63,25 @@ _UNLINKED = function("node/unlinked")
 _IGNORE_PARTITIONS = json_call(function("khepri/ignore_partitions"))
 _REASON_LIMIT = 300
 
-_ENDS_AT = ContextVar("ends_at", default=math.inf)  # monotonic seconds; each thread has its own
+_ENDS_AT = ContextVar("ends_at", default=math.inf)  # the calling thread's deadline from `within`, in monotonic seconds
 
-# In a directory that the broker's user cannot enter Erlang adds an error for each module that it loads.
-_ANYBODYS = Path("/")
+# The tools run in a directory that every user can enter. In any other, Erlang prints an error for each module
+# that it loads.
+_WORKING_DIRECTORY = Path("/")
 
 
 class Ctl:
-    """Runs commands on this member's own broker. Every call raises CommandFailed with the tool's own message."""
+    """Runs commands on this member's broker, or on another `node` where a method takes one.
+
+    A call that fails raises CommandFailed, with the tool's own message.
+    """
 
     def __init__(self, settings: Settings, runner: Children, scripts: Scripts, inherited: Mapping[str, str]) -> None:
         self._runner = runner
         self._scripts = scripts
         self._environment = tool_environment(settings, inherited)
         self._evaluator = evaluator(settings.host, self._environment.get("RABBITMQ_CTL_ERL_ARGS", ""))
+        # False if the links between Erlang nodes use TLS, which `erl_call` cannot speak.
         self.speaks_plain_tcp = not any("-proto_dist" in flags for flags in self._environment.values())
         self._node = settings.node
         self.replicas = Replicas(self, settings.node, settings.policy.replicas)
@@ -85,82 +92,97 @@ class Ctl:
 
     @contextmanager
     def within(self, seconds: float) -> Iterator[None]:
-        """For this thread, inside the context: no command starts that may still run after so many seconds."""
-        before = _ENDS_AT.set(time.monotonic() + seconds)
+        """Refuse, inside the block, to start any command that could still be running `seconds` from now.
+
+        This applies only to the calling thread.
+        """
+        token = _ENDS_AT.set(time.monotonic() + seconds)
         try:
             yield
         finally:
-            _ENDS_AT.reset(before)
+            _ENDS_AT.reset(token)
 
     def run(self, tool: str, *arguments: str, deadline_seconds: float, input_bytes: bytes = b"", node: str = "") -> str:
-        """stdout of the tool. `arguments` are visible to every user of the machine: never a secret.
+        """Run one of RabbitMQ's tools, and return its standard output.
 
-        `node`: another member's broker instead of this one.
+        Never pass a secret in `arguments`, which every user of the machine can see.
         """
-        what = f"{tool} {arguments[0] if arguments else ''}".strip()
-        return self._run(what, [self._scripts.path(tool), *arguments], deadline_seconds, input_bytes, node)
+        description = f"{tool} {arguments[0] if arguments else ''}".strip()
+        return self._run(description, [self._scripts.path(tool), *arguments], deadline_seconds, input_bytes, node)
 
-    def _run(self, what: str, argv: list[str], deadline_seconds: float, input_bytes: bytes, node: str) -> str:
-        left = _ENDS_AT.get() - time.monotonic()
-        if left < deadline_seconds:
+    def _run(self, description: str, argv: list[str], deadline_seconds: float, input_bytes: bytes, node: str) -> str:
+        """Run a program against `node` or our own broker, and return its output. `description` names it in errors."""
+        seconds_left = _ENDS_AT.get() - time.monotonic()
+        if seconds_left < deadline_seconds:
             raise CommandFailed(
-                f"{what} on {self._node} was not started: it may take {deadline_seconds:.0f} s, and its operation ends "
-                f"in {max(0.0, left):.0f} s"
+                f"{description} on {self._node} was not started: it may take {deadline_seconds:.0f} s, "
+                f"and its operation ends in {max(0.0, seconds_left):.0f} s"
             )
-        done = self._runner.run(
+        result = self._runner.run(
             argv,
             env=self._environment | {"RABBITMQ_NODENAME": node or self._node},
-            cwd=_ANYBODYS,
+            cwd=_WORKING_DIRECTORY,
             deadline_seconds=deadline_seconds,
             input_bytes=input_bytes,
         )
-        if done.timed_out:
-            raise CommandFailed(f"{what} on {self._node} did not end within {deadline_seconds:.0f} s", timed_out=True)
-        if done.code != 0:
-            raise CommandFailed(f"{what} on {self._node} failed (exit {done.code}): {_own_words(done)}")
-        return done.out
+        if result.timed_out:
+            raise CommandFailed(
+                f"{description} on {self._node} did not end within {deadline_seconds:.0f} s", timed_out=True
+            )
+        if result.code != 0:
+            raise CommandFailed(f"{description} on {self._node} failed (exit {result.code}): {_error_text(result)}")
+        return result.out
 
     def eval_json(self, expression: str, *, deadline_seconds: float = EVAL_SECONDS, node: str = "") -> Any:
-        """The JSON result of an Erlang expression, encoded in base64 so that no other output is mistaken for it."""
-        return self._answer_of(self._evaluator, _flat(expression).encode(), deadline_seconds, node)
+        """Evaluate an Erlang expression in the broker, and return its result, which must be JSON in base64."""
+        return self._answer_of(self._evaluator, _on_one_line(expression).encode(), deadline_seconds, node)
 
     def _answer_of(self, argv: list[str], input_bytes: bytes, deadline_seconds: float, node: str) -> Any:
+        """Run a program that evaluates an expression, and decode the last answer in its output."""
         output = self._run("an expression", argv, deadline_seconds, input_bytes, node)
-        found = _ANSWER.findall(output)
+        answers = _ANSWER.findall(output)
         try:
-            return parse_json(base64.b64decode(found[-1], validate=True))
+            return parse_json(base64.b64decode(answers[-1], validate=True))
         except (IndexError, ValueError, binascii.Error) as error:
             raise CommandFailed(
                 f"an expression on {self._node} gave no usable answer: {output.strip()[-200:]}"
             ) from error
 
     def read_json(self, expression: str, *, deadline_seconds: float = EVAL_SECONDS, node: str = "") -> Any:
-        """`eval_json` of what changes nothing: when it times out, no effect is unknown."""
+        """Evaluate an expression that changes nothing, like `eval_json` but more cheaply where that is possible.
+
+        Its error never has `timed_out` set, because that flag tells callers that a change may have taken effect.
+        """
         try:
             return self._read(expression, deadline_seconds, node)
         except CommandFailed as error:
             raise CommandFailed(str(error)) from error
 
     def _read(self, expression: str, deadline_seconds: float, node: str) -> Any:
-        """Directly if it can. After a failure the evaluator tries: it needs less of the machine's set-up, and says why.
+        """Evaluate with `erl_call`, which starts no Erlang VM, and fall back to `eval_json` if that fails.
 
-        Another member is left to the evaluator, which gives up on a silent host long before the deadline.
+        `eval_json` depends less on how the machine is set up, and explains its failures. It is always used for another
+        member, because it gives up on a silent host long before the deadline.
         """
         ends_at = time.monotonic() + deadline_seconds
         if self.speaks_plain_tcp and node in ("", self._node):
             try:
-                return self._answer_of(*direct_call(self._node, _flat(expression)), deadline_seconds, node)
+                return self._answer_of(*direct_call(self._node, _on_one_line(expression)), deadline_seconds, node)
             except CommandFailed as error:
                 if error.timed_out or (deadline_seconds := ends_at - time.monotonic()) <= 0:
                     raise
         return self.eval_json(expression, deadline_seconds=deadline_seconds, node=node)
 
     def facts(self, node: str = "") -> dict[str, Any]:
-        """members, running, alarms, ours ({cluster_id, stamp} or None), broker_cluster_id, users, vhosts, queues."""
+        """Return what a broker knows about its cluster.
+
+        The keys are `members`, `running`, `alarms`, `broker_cluster_id`, `users`, `vhosts`, `queues` (a count) and
+        `ours`. That is the record that provisioning leaves, with `cluster_id` and `stamp`, or None.
+        """
         return dict(self.read_json(_FACTS, node=node))
 
     def view(self) -> View:
-        """Whom this member's broker lists; needs no account."""
+        """Return the members that this broker lists, and which of them it sees running."""
         return _view(self.facts())
 
     def unlinked_from(self, node: str) -> frozenset[str]:
@@ -168,34 +190,37 @@ class Ctl:
         return _names(self.read_json(json_call(_UNLINKED, as_json(node)), deadline_seconds=LINKS_SECONDS))
 
     def broker_facts(self, node: str) -> BrokerFacts:
-        """What the management API would report on the broker of `node`, and more. Raises BrokerUnavailable."""
+        """Return the view, the stamp and the cluster id of the broker of `node`. Raises BrokerUnavailable."""
         try:
             answer = self.facts(node)
-            view, ours = _view(answer), answer["ours"]
+            view = _view(answer)
+            provisioning_record = answer["ours"]
         except CommandFailed as error:
             raise BrokerUnavailable(str(error)) from error
-        stamp, covers = stamp_in(ours)
+        stamp, covers = stamp_in(provisioning_record)
         return BrokerFacts(view, stamp, answer["broker_cluster_id"], covers)
 
     def strange_contents(self) -> tuple[str, ...]:
-        """What no founding creates in a broker: accounts and virtual hosts other than our own, and queues."""
+        """Describe what this broker holds that no founding creates: queues, and others' accounts and virtual hosts."""
         answer = self.facts()
-        found = [f"account {name}" for name in sorted({*answer["users"]} - {MONITOR_USER})]
-        found += [f"virtual host {name}" for name in sorted({*answer["vhosts"]} - {FOUNDING_VHOST})]
-        queues: int = answer["queues"]
-        return (*found, *([f"{queues} queue{'s' * (queues > 1)}"] if queues else []))
+        descriptions = [f"account {name}" for name in sorted({*answer["users"]} - {MONITOR_USER})]
+        descriptions += [f"virtual host {name}" for name in sorted({*answer["vhosts"]} - {FOUNDING_VHOST})]
+        queue_count: int = answer["queues"]
+        if queue_count:
+            descriptions.append(f"{queue_count} queue{'s' * (queue_count > 1)}")
+        return tuple(descriptions)
 
     def join(self, target: str) -> None:
-        """Make this broker a member of `target`'s cluster; its own data is gone afterwards.
+        """Make this broker a member of the cluster of `target`, which discards its own data.
 
-        Only while it lists no other member: `join_cluster` on a member resets and restarts it (Khepri). The
-        application is started again in any case, or the broker would stay stopped after a refusal.
+        This is refused if the broker already lists another member, because on Khepri `join_cluster` would reset and
+        restart it. The application is started again even if the join fails, or the broker would stay stopped.
         """
         if not is_node_name(target) or target == self._node:
             raise CommandFailed(f"{target!r} is not another member to join")
-        listed = self.view().members
-        if listed != {self._node}:
-            others = ", ".join(sorted(listed - {self._node}))
+        members = self.view().members
+        if members != {self._node}:
+            others = ", ".join(sorted(members - {self._node}))
             raise CommandFailed(f"{self._node} already lists {others}: not joined again")
         self.run("rabbitmqctl", "stop_app", deadline_seconds=APP_SECONDS)
         try:
@@ -204,17 +229,21 @@ class Ctl:
             self.run("rabbitmqctl", "start_app", deadline_seconds=APP_SECONDS)
 
     def import_definitions(self, definitions: bytes) -> None:
-        """Upsert users, virtual hosts, permissions and parameters; declare missing queues and exchanges. JSON on stdin.
+        """Import a JSON document of definitions.
 
-        Takes 13 s for 1.2 MiB, usually 1 s (measured on 4.0.5).
+        Users, virtual hosts, permissions and parameters are created or updated, and missing queues and exchanges are
+        declared. This usually takes 1 s, and 13 s for 1.2 MiB (measured on 4.0.5).
         """
         expression = _importing(definitions)
-        said = self.eval_json(expression, deadline_seconds=IMPORT_SECONDS)
-        if said != "":
-            raise CommandFailed(f"{self._node} refused the definitions: {str(said)[:_REASON_LIMIT]}")
+        refusal = self.eval_json(expression, deadline_seconds=IMPORT_SECONDS)
+        if refusal != "":
+            raise CommandFailed(f"{self._node} refused the definitions: {str(refusal)[:_REASON_LIMIT]}")
 
     def close_sockets(self) -> None:
-        """Cut a broker off from its clients and peers for good. Never raises: it has to be killed in any case."""
+        """Cut the broker off from its clients and peers for good.
+
+        A failure is ignored, as the broker is killed next.
+        """
         with suppress(CommandFailed):
             self.eval_json(_CLOSE_SOCKETS, deadline_seconds=CLOSE_SECONDS)
 
@@ -227,27 +256,31 @@ class Ctl:
         self.run("rabbitmqctl", "delete_user", name, deadline_seconds=APP_SECONDS)
 
     def set_default_vhost(self, name: str) -> None:
-        """For all members that run, until they are restarted."""
+        """Set the default virtual host on all running members, until they restart."""
         self.eval_json(json_call(_DEFAULT_VHOST, as_json(name)))
 
     def delete_vhost(self, name: str) -> None:
         self.run("rabbitmqctl", "delete_vhost", name, deadline_seconds=APP_SECONDS)
 
     def set_global_parameter(self, name: str, value: Mapping[str, object]) -> None:
-        """By an import, as an argument of the tool is too short for many names."""
+        """Set a global parameter. This uses an import, because the value may be too long for a tool's argument."""
         self.import_definitions(json.dumps({"global_parameters": [{"name": name, "value": value}]}).encode())
 
     def remove(self, things: Sequence[Thing]) -> frozenset[Thing]:
-        """Delete accounts, permissions, and queues that are empty and unused. Returns those that stay."""
+        """Delete these accounts, permissions and queues, the queues only if empty and unused.
+
+        Return those that stay.
+        """
         expression = json_call(leftovers.REMOVE, as_json(list(things)))
         return leftovers.read(self.eval_json(expression, deadline_seconds=leftovers.REMOVE_SECONDS))
 
 
 def _importing(definitions: bytes) -> str:
+    """Return the Erlang expression that imports this JSON document, with its arguments' AMQP types restored."""
     return json_call(_IMPORT, TYPED, f'<<"{base64.b64encode(definitions).decode()}">>')
 
 
-def _flat(expression: str) -> str:
+def _on_one_line(expression: str) -> str:
     return " ".join(expression.split())
 
 
@@ -256,13 +289,14 @@ def _view(answer: Mapping[str, Any]) -> View:
 
 
 def _names(value: object) -> frozenset[str]:
+    """Return a broker's list of node names as a set. Raises CommandFailed if it is anything else."""
     if not isinstance(value, list) or not all(is_node_name(name) for name in value):
         raise CommandFailed("the broker did not answer with a list of nodes")
     return frozenset(value)
 
 
-def _own_words(done: Completed) -> str:
-    """The tool's error without its advice; it never contains the input from stdin."""
-    text = done.err.strip() or done.out.strip()
+def _error_text(result: Completed) -> str:
+    """Return the first lines of the tool's error, without the advice that follows. It never contains the stdin."""
+    text = result.err.strip() or result.out.strip()
     lines = [line.strip() for line in text.splitlines() if line.strip() and line.strip() != "Error:"]
     return " ".join(lines[:6])[:500] or "it gave no reason"

@@ -1,4 +1,7 @@
-"""What a running cluster holds and how it is configured, read through one broker by its cookie: no account is used."""
+"""Reads the definitions, queues and settings of a running cluster, so that rmqcluster can adopt it.
+
+Everything is read through one broker with the Erlang cookie, so no account is needed.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -16,9 +19,11 @@ _EXPRESSION = json_call(function("node/existing_cluster"), BINDINGS, function("k
 
 @dataclass(frozen=True, slots=True)
 class ExistingNode:
+    """The installation and configuration of one member."""
+
     version: str
-    directory: str  # of its data
-    plugins: frozenset[str]  # those that were enabled by name
+    directory: str  # its data directory
+    plugins: frozenset[str]  # those that were enabled explicitly, without their dependencies
     settings: Mapping[str, str]
 
 
@@ -28,16 +33,17 @@ class ExistingCluster:
     queues: QueueReport
     nodes: Mapping[str, ExistingNode]  # the members that answered
     mirrored: frozenset[str]  # labels of the classic queues that have a mirror
-    has_khepri: bool | None = None
+    has_khepri: bool | None = None  # None if unknown
 
 
 def read_existing(ctl: Ctl) -> ExistingCluster:
-    """Changes nothing. Raises CommandFailed."""
-    answer, queues = ctl.read_json(_EXPRESSION, deadline_seconds=READ_SECONDS), ctl.replicas.queues()
+    """Read the cluster that the broker of `ctl` belongs to, without changing anything. Raises CommandFailed."""
+    answer = ctl.read_json(_EXPRESSION, deadline_seconds=READ_SECONDS)
+    queues = ctl.replicas.queues()
     try:
         nodes = {
-            name: ExistingNode(one["version"], one["directory"], frozenset(one["plugins"]), dict(one["settings"]))
-            for name, one in answer["nodes"].items()
+            name: ExistingNode(node["version"], node["directory"], frozenset(node["plugins"]), dict(node["settings"]))
+            for name, node in answer["nodes"].items()
             if name in queues.members
         }
         mirrored = frozenset(f"{vhost} {name}" for vhost, name in answer["mirrored"])

@@ -1,4 +1,4 @@
-"""Loads the janitor into this member's broker. Its Erlang modules remove a lost member's temporary queues."""
+"""Loads the *janitor* into this member's broker: our Erlang modules that remove a lost member's temporary queues."""
 
 from collections.abc import Callable
 from typing import Any
@@ -7,7 +7,7 @@ from rmqcluster.broker.erlang import COMPILE, as_json, function, json_call, modu
 from rmqcluster.cluster.core.queues.temporary import JanitorNote
 
 DEADLINE_SECONDS = 90.0
-STALL_SECONDS = 1.0  # how much longer a broker may be silent than its host
+STALL_SECONDS = 1.0  # how long after the grace period the janitor drops the link to a frozen broker
 _SOURCES = modules_in("janitor")
 _ENSURE = function("janitor/ensure")
 
@@ -15,7 +15,13 @@ _ENSURE = function("janitor/ensure")
 def ensure(
     read_json: Callable[..., Any], removes_unreachable: bool, peer_timeout_seconds: float = 0.0
 ) -> list[JanitorNote]:
-    """Start the janitor, or tell a running one its setting. Returns its notes. Safe to repeat. Raises CommandFailed."""
+    """Start the janitor, or update the settings of a running one. Return its notes on what it has done.
+
+    With `removes_unreachable`, it also removes the queues of a member that is merely unreachable. It then drops the
+    link to a broker that stays silent beyond `peer_timeout_seconds`, unless that is 0.
+
+    `read_json` evaluates an expression in the broker. The call is safe to repeat, and raises CommandFailed.
+    """
     drops_links = removes_unreachable and peer_timeout_seconds > 0
     silence_ms = round(1000 * (peer_timeout_seconds + STALL_SECONDS)) if drops_links else 0
     sources = f"fun() -> {as_json(_SOURCES)} end"

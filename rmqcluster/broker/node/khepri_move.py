@@ -1,13 +1,14 @@
-"""Enables Khepri on a cluster whose plugins keep data of their own: the expressions, and the parsers of their answers.
+"""The Erlang expressions that enable Khepri without losing plugins' data, and the parsers of their answers.
 
-RabbitMQ ends the move by stopping Mnesia and deleting every file that it does not know from its data directory. So a
-process on each member guards it:
+`READ` finds out what the plugins keep, and `MOVE` enables Khepri. RabbitMQ ends that move by stopping Mnesia, and
+deleting every file that it does not know from its data directory. So `MOVE` starts a guard process on each member:
 
-- It blocks the writers of the tables that are not migrated. Only then are they counted, and a row cancels the move.
-- It keeps a second link to each open `dets` file, such as MQTT's retained messages, and puts the file back.
-- It restarts the plugins that use Mnesia, so that they start it again. A write that waited fails, unconfirmed.
+- It blocks the writers of the Mnesia tables that are not migrated, and then counts their rows. Any row cancels the
+  move.
+- It keeps a hard link to each open `dets` file, such as MQTT's retained messages, and puts the file back afterwards.
+- It restarts the plugins that use Mnesia, so that they start Mnesia again. A write that was blocked fails unconfirmed.
 
-These processes do not depend on the command. If the member that leads them dies, the writers go on.
+The guards go on if the command dies. If the member that coordinates them dies, they unblock the writers.
 """
 
 from collections.abc import Mapping
@@ -20,7 +21,7 @@ from rmqcluster.broker.replicas import plugin_tables
 from rmqcluster.cluster.core.queues.plugin_data import PluginData
 from rmqcluster.errors import CommandFailed
 
-SECONDS = 45.0  # for either expression
+SECONDS = 45.0  # the timeout of either expression
 
 _MEMBERS = called(function("khepri/members"))
 _GUARD = called(function("khepri/guard"), "Leader", plugin_tables.ON_NODE)
@@ -30,43 +31,45 @@ MOVE = json_call(function("khepri/move"), _MEMBERS, plugin_tables.DEFINITION, qu
 
 @dataclass(frozen=True, slots=True)
 class PluginUse:
-    """What would stop working without a plugin."""
+    """A plugin that is in use, and what would stop working without it."""
 
     name: str
-    brought_by: tuple[str, ...]  # it runs if one of these is enabled
-    exchanges: Mapping[str, int]  # by type
+    brought_by: tuple[str, ...]  # itself and the plugins that depend on it; it runs if any of them is enabled
+    exchanges: Mapping[str, int]  # the number of its exchanges, by exchange type
     holds_data: bool
 
 
 @dataclass(frozen=True, slots=True)
 class PluginSurvey:
+    """The tables that plugins keep outside RabbitMQ's metadata, and the plugins that are in use."""
+
     data: PluginData
     in_use: tuple[PluginUse, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class MoveOutcome:
-    """All is empty once Khepri is enabled and the plugins run."""
+    """The result of `MOVE`. All fields have their defaults once Khepri is enabled and the plugins run."""
 
-    is_running: bool = False  # asking again waits for the same move
-    cancelled_by: PluginData | None = None
+    is_running: bool = False  # the move has not ended yet, and evaluating `MOVE` again waits for it
+    cancelled_by: PluginData | None = None  # the plugins' data that the move would have lost
     failure: str = ""
-    troubles: tuple[str, ...] = ()  # with restarting the plugins
+    troubles: tuple[str, ...] = ()  # what went wrong when the plugins were restarted
 
 
 def survey(answer: Any) -> PluginSurvey:
-    """From the answer to `READ`. Raises CommandFailed."""
+    """Parse the answer to `READ`. Raises CommandFailed if it has an unknown form."""
     try:
         data = plugin_tables.parse(answer["answers"], frozenset(answer["members"]))
-        holders = {plugin.name for plugin in data.plugins if data.unmigrated}
+        plugins_with_data = {plugin.name for plugin in data.plugins if data.unmigrated}
         uses = (
             PluginUse(
                 printable(name),
-                tuple(sorted(map(printable, {name, *others}))),
+                tuple(sorted(map(printable, {name, *dependants}))),
                 {printable(kind): count for plugin, kind, count in answer["exchanges"] if plugin == name},
-                name in holders,
+                name in plugins_with_data,
             )
-            for name, others in sorted(answer["brought_by"].items())
+            for name, dependants in sorted(answer["brought_by"].items())
         )
         return PluginSurvey(data, tuple(use for use in uses if use.exchanges or use.holds_data))
     except (AttributeError, KeyError, TypeError, ValueError) as error:
@@ -74,12 +77,14 @@ def survey(answer: Any) -> PluginSurvey:
 
 
 def outcome(answer: Mapping[str, Any]) -> MoveOutcome:
-    """From the answer to `MOVE`."""
+    """Parse the answer to `MOVE`."""
+    is_running = answer.get("running", False)
+    cancelled_by = None
+    if "answers" in answer:
+        cancelled_by = plugin_tables.parse(answer["answers"], frozenset(answer["members"]))
     return MoveOutcome(
-        is_running=answer.get("running", False),
-        cancelled_by=plugin_tables.parse(answer["answers"], frozenset(answer["members"]))
-        if "answers" in answer
-        else None,
+        is_running=is_running,
+        cancelled_by=cancelled_by,
         failure=printable(answer.get("failed", "")),
         troubles=tuple(map(printable, answer.get("troubles", ()))),
     )

@@ -1,6 +1,12 @@
-"""How far the Raft logs of one Ra system have got, and whether their files still reach that far.
+"""Measures how far the Raft logs of one Ra system reach, and later checks that their files still reach that far.
 
-Progress is recorded only for what is synced, so a tail that a power cut tears off is never missed.
+Ra is RabbitMQ's Raft library, and a *system* is one of its data directories. All replicas in a system append to one
+numbered write-ahead log (WAL). When that is full, Ra starts the next one, *flushes* the entries into the segment files
+in each replica's own directory, and deletes the old log. A snapshot replaces a replica's entries up to its index.
+
+`advance` updates a `Progress` while the broker runs, and `first_loss` compares the files with it before a boot. The
+parameter `known` is the progress recorded so far. Only synced data is recorded, so an unsynced tail that a power cut
+tears off is never taken for a loss.
 """
 
 import os
@@ -15,25 +21,28 @@ from rmqcluster.broker.node.wal_entries import WalEntries
 
 NAMES = "names.dets"  # Ra ignores the files of a replica that this table does not name
 TABLES = (NAMES, "meta.dets")
-_UNWRITTEN = bytes(16)  # the end of a log whose space is allocated in advance, and so is still going to change
+_UNWRITTEN = bytes(16)  # a log that ends like this was preallocated, so its contents are still going to change
 
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """The synced part of the newest write-ahead log, and what earlier ones were flushed to."""
+    """What is known to be on the disk: the synced part of the newest write-ahead log, and each replica's extent."""
 
-    wal: int = 0
-    wal_bytes: int = 0
-    wal_checksum: int = 0
-    tables: tuple[str, ...] = ()
-    replicas: Mapping[str, tuple[int, int]] = field(default_factory=dict)  # directory: snapshot index, last index
-    flushed_before: int = 0  # the write-ahead log that was the only one when the replicas were read
-    last_segments: Mapping[str, int] = field(default_factory=dict)  # directory: the segment with its last index
-    entries: WalEntries | None = None  # of the synced part; None if they are not known
+    wal: int = 0  # the number of the newest write-ahead log; 0 if none is expected
+    wal_bytes: int = 0  # how much of it is synced
+    wal_checksum: int = 0  # the CRC-32 of those bytes
+    tables: tuple[str, ...] = ()  # those of TABLES that have been seen
+    replicas: Mapping[str, tuple[int, int]] = field(default_factory=dict)  # by directory: snapshot and last index
+    flushed_before: int = 0  # all logs before this number had been flushed when the replicas were read
+    last_segments: Mapping[str, int] = field(default_factory=dict)  # by directory: the segment with the last index
+    entries: WalEntries | None = None  # what the synced part holds; None if that is unknown
 
 
 def advance(system: Path, known: Progress) -> Progress:
-    """Syncs and adds what was written since `known`. Raises OSError, also if Ra removes a file meanwhile."""
+    """Sync what was written since `known`, and return the progress that includes it.
+
+    Raises OSError, also if Ra removes a file meanwhile.
+    """
     logs = raft_files.numbered(system, ".wal")
     if _is_numbered_anew(logs, known) and _is_flushed(system, known):
         known = without_wal(known)
@@ -44,49 +53,51 @@ def advance(system: Path, known: Progress) -> Progress:
         known = replace(known, wal=newest, wal_bytes=0, wal_checksum=0, entries=WalEntries())
         sync_directory(system)
     progress = _with_wal(logs[newest], known)
-    if len(logs) > 1:  # Ra deletes a log once its entries are synced in the segments
+    if len(logs) > 1:  # an older log is still being flushed, so the segments are not final
         return progress
     with_replicas = _with_replicas(system, progress)
     return with_replicas if raft_files.numbered(system, ".wal") == logs else progress
 
 
 def without_flushed_wal(system: Path, known: Progress) -> Progress:
-    """Stops expecting a write-ahead log if there is none, and the recorded one was flushed."""
+    """Return `known` without its write-ahead log if no log exists and the recorded one was flushed, else unchanged."""
     if not known.wal or raft_files.numbered(system, ".wal") or not _is_flushed(system, known):
         return known
     return without_wal(known)
 
 
 def without_wal(known: Progress) -> Progress:
+    """Return `known` changed so that it expects no write-ahead log."""
     return replace(known, wal=0, wal_bytes=0, wal_checksum=0, flushed_before=0, entries=None)
 
 
-def _with_wal(wal: Path, known: Progress) -> Progress:
+def _with_wal(wal: Path, recorded: Progress) -> Progress:
+    """Sync the write-ahead log, and extend the progress by what was appended to it."""
     with wal.open("rb") as file:
         size = os.fstat(file.fileno()).st_size
         ending = os.pread(file.fileno(), len(_UNWRITTEN), max(0, size - len(_UNWRITTEN)))
-        if size <= known.wal_bytes or ending == _UNWRITTEN:
-            return known
+        if size <= recorded.wal_bytes or ending == _UNWRITTEN:
+            return recorded
         os.fdatasync(file.fileno())
-        file.seek(known.wal_bytes)
-        checksum = raft_files.checksum(file, size - known.wal_bytes, known.wal_checksum)
-        entries = known.entries and wal_entries.read(file.fileno(), size, known.entries)
-    return replace(known, wal_bytes=size, wal_checksum=checksum, entries=entries)
+        file.seek(recorded.wal_bytes)
+        checksum = raft_files.checksum(file, size - recorded.wal_bytes, recorded.wal_checksum)
+        entries = recorded.entries and wal_entries.read(file.fileno(), size, recorded.entries)
+    return replace(recorded, wal_bytes=size, wal_checksum=checksum, entries=entries)
 
 
-def _is_numbered_anew(logs: Mapping[int, Path], known: Progress) -> bool:
-    """Has Ra begun at log number 1 again, as it does when it finds none?"""
-    if known.wal in logs:
-        return known.entries is not None and wal_entries.is_another_log(logs[known.wal], known.entries)
-    return bool(logs) and max(logs) < known.wal
+def _is_numbered_anew(logs: Mapping[int, Path], recorded: Progress) -> bool:
+    """Tell whether Ra has started again at log number 1, as it does when it finds no log."""
+    if recorded.wal in logs:
+        return recorded.entries is not None and wal_entries.is_another_log(logs[recorded.wal], recorded.entries)
+    return bool(logs) and max(logs) < recorded.wal
 
 
-def _is_flushed(system: Path, known: Progress) -> bool:
-    """Are all recorded entries of the write-ahead log known to be in segments or snapshots?"""
-    if known.entries is None:
+def _is_flushed(system: Path, recorded: Progress) -> bool:
+    """Tell whether all recorded entries of the write-ahead log are known to be in segments or snapshots."""
+    if recorded.entries is None:
         return False
     registered = _registered(system)
-    for name, last in zip(known.entries.replicas, known.entries.last_indexes, strict=True):
+    for name, last in zip(recorded.entries.replicas, recorded.entries.last_indexes, strict=True):
         replica = system / name
         if name in registered and replica.is_dir():
             snapshot = max(_complete_snapshots(replica), default=0)
@@ -95,24 +106,29 @@ def _is_flushed(system: Path, known: Progress) -> bool:
     return True
 
 
-def _with_replicas(system: Path, known: Progress) -> Progress:
-    """Segments grow only when a log is flushed. Until the next flush, only new replicas are read."""
+def _with_replicas(system: Path, recorded: Progress) -> Progress:
+    """Return the progress with each replica's current snapshot and last index, and with the tables that exist.
+
+    Segments grow only when a log is flushed. So until the next flush, only new replicas are read.
+    """
     present = {name for name in raft_files.names_in(system) if "." not in name} & _registered(system)
-    is_current = known.flushed_before == known.wal
-    replicas = {name: indexes for name, indexes in known.replicas.items() if is_current and name in present}
-    last_segments = {name: number for name, number in known.last_segments.items() if name in present}
+    is_current = recorded.flushed_before == recorded.wal
+    replicas = {name: indexes for name, indexes in recorded.replicas.items() if is_current and name in present}
+    last_segments = {name: number for name, number in recorded.last_segments.items() if name in present}
     for name in sorted(present - replicas.keys()):
-        with suppress(FileNotFoundError):  # its queue is being deleted, or its segments are
-            if name in known.replicas and any(_replica_losses(system / name, known)):
-                replicas[name] = known.replicas[name]  # the evidence has to last until the next boot
+        with suppress(FileNotFoundError):  # Ra is just deleting this replica, or some of its segments
+            if name in recorded.replicas and any(_replica_losses(system / name, recorded)):
+                replicas[name] = recorded.replicas[name]  # keep the old record, so that the next boot notices the loss
             elif raft_files.has_config(system / name):
                 snapshot = _synced_snapshot(system / name)
                 extent = raft_files.reach(system / name, snapshot)
                 replicas[name] = (snapshot, extent.last)
                 last_segments[name] = extent.segment
-    tables = tuple(name for name in TABLES if name in known.tables or raft_files.is_table(system / name))
-    progress = replace(known, tables=tables, replicas=replicas, flushed_before=known.wal, last_segments=last_segments)
-    if progress != known:
+    tables = tuple(name for name in TABLES if name in recorded.tables or raft_files.is_table(system / name))
+    progress = replace(
+        recorded, tables=tables, replicas=replicas, flushed_before=recorded.wal, last_segments=last_segments
+    )
+    if progress != recorded:
         for name in tables:
             sync_file(system / name)
     return progress
@@ -123,6 +139,7 @@ def _complete_snapshots(replica: Path) -> dict[int, Path]:
 
 
 def _synced_snapshot(replica: Path) -> int:
+    """Sync the replica's newest complete snapshot, and return its index, or 0 if it has none."""
     complete = _complete_snapshots(replica)
     snapshot = max(complete, default=0)
     if complete:
@@ -132,65 +149,71 @@ def _synced_snapshot(replica: Path) -> int:
 
 
 def first_loss(known: Mapping[Path, Progress], *, is_starved: bool = False) -> tuple[Path, str] | None:
-    """Finds a file of these systems that no longer has what was recorded, and says what is wrong with it.
+    """Return the first file that no longer holds what was recorded, and what is wrong with it. None if all is well.
 
-    The broker must be down. `is_starved`: it may have been unable to create a file.
-    An unreadable file raises OSError, but only if no other file shows a loss.
+    `known` has the progress of each system, by its directory. The broker must be down. `is_starved` says that it may
+    have been unable to create a file. An unreadable file raises OSError, but only if no other file shows a loss.
     """
-    unreadable = None
+    read_error = None
     for losses in (check for system, progress in known.items() for check in _checks(system, progress, is_starved)):
         try:
             if loss := next(losses, None):
                 return loss
         except OSError as error:
-            unreadable = error
-    if unreadable is not None:
-        raise unreadable
+            read_error = error
+    if read_error is not None:
+        raise read_error
     return None
 
 
-def _checks(system: Path, known: Progress, is_starved: bool) -> Iterator[Iterator[tuple[Path, str]]]:
-    yield _wal_losses(system, known, is_starved)
-    yield from (_table_losses(system / name) for name in known.tables)
-    yield _name_losses(system, known)
-    yield from (_replica_losses(system / name, known) for name in sorted(known.replicas))
+def _checks(system: Path, recorded: Progress, is_starved: bool) -> Iterator[Iterator[tuple[Path, str]]]:
+    """Yield the checks of one system. Each is a lazy iterator of losses, so that it can fail on its own."""
+    yield _wal_losses(system, recorded, is_starved)
+    yield from (_table_losses(system / name) for name in recorded.tables)
+    yield _name_losses(system, recorded)
+    yield from (_replica_losses(system / name, recorded) for name in sorted(recorded.replicas))
 
 
 def _table_losses(table: Path) -> Iterator[tuple[Path, str]]:
-    if not raft_files.is_table(table) and not table.with_name(f"{table.name}.TMP").exists():  # unless in repair
+    # A .TMP file beside the table means that dets is repairing it.
+    if not raft_files.is_table(table) and not table.with_name(f"{table.name}.TMP").exists():
         yield table, "is missing or no table"
 
 
-def _name_losses(system: Path, known: Progress) -> Iterator[tuple[Path, str]]:
-    remaining = {name for name in known.replicas if (system / name / "config").exists()}
-    # Ra leaves the directory of a replaced replica behind, so a single unnamed one proves nothing.
+def _name_losses(system: Path, recorded: Progress) -> Iterator[tuple[Path, str]]:
+    """Yield a loss if Ra's table of names lacks most of the recorded replicas that still exist."""
+    remaining = {name for name in recorded.replicas if (system / name / "config").exists()}
+    # Ra leaves the directory of a replaced replica behind, so a single one that the table lacks proves nothing.
     if len(remaining - _registered(system)) > max(1, len(remaining) // 2):
         yield system / NAMES, "has lost most of its entries"
 
 
-def _wal_losses(system: Path, known: Progress, is_starved: bool) -> Iterator[tuple[Path, str]]:
-    """Ra deletes a flushed log whether or not it could create the next one.
+def _wal_losses(system: Path, recorded: Progress, is_starved: bool) -> Iterator[tuple[Path, str]]:
+    """Yield a loss if the recorded write-ahead log is shorter, has changed, or is gone without a successor.
 
-    That the recorded entries were flushed is not enough: a deleted log may have had later ones.
+    Ra deletes a flushed log even if it could not create the next one. So a missing log is excused if there is a sign of
+    that failure, and its recorded entries were flushed. The flush alone is not enough, because a log that somebody
+    deleted may have had later entries.
     """
     logs = raft_files.numbered(system, ".wal")
     is_next_begun = any(name.endswith(".tmp") for name in raft_files.names_in(system))
-    has_failed_to_roll_over = _is_numbered_anew(logs, known) if logs else is_starved or is_next_begun
-    if has_failed_to_roll_over and _is_flushed(system, known):
+    has_failed_to_roll_over = _is_numbered_anew(logs, recorded) if logs else is_starved or is_next_begun
+    if has_failed_to_roll_over and _is_flushed(system, recorded):
         return
-    if wal := logs.get(known.wal):
+    if wal := logs.get(recorded.wal):
         with wal.open("rb") as file:
             size = os.fstat(file.fileno()).st_size
-            if size < known.wal_bytes:
-                yield wal, f"has {size} bytes, but {known.wal_bytes} were synced"
-            elif raft_files.checksum(file, known.wal_bytes) != known.wal_checksum:
+            if size < recorded.wal_bytes:
+                yield wal, f"has {size} bytes, but {recorded.wal_bytes} were synced"
+            elif raft_files.checksum(file, recorded.wal_bytes) != recorded.wal_checksum:
                 yield wal, "differs from what was written"
-    elif max(logs, default=0) < known.wal and not (is_next_begun and known.entries is None):
+    elif max(logs, default=0) < recorded.wal and not (is_next_begun and recorded.entries is None):
         yield system, "has lost its write-ahead log"
 
 
-def _replica_losses(replica: Path, known: Progress) -> Iterator[tuple[Path, str]]:
-    snapshot, last = known.replicas[replica.name]
+def _replica_losses(replica: Path, recorded: Progress) -> Iterator[tuple[Path, str]]:
+    """Yield a loss if the replica lacks its configuration, its recorded snapshot, or recorded entries after that."""
+    snapshot, last = recorded.replicas[replica.name]
     if not replica.is_dir():
         return  # its queue was deleted
     if not raft_files.has_config(replica):
@@ -207,15 +230,19 @@ def _replica_losses(replica: Path, known: Progress) -> Iterator[tuple[Path, str]
     extent = raft_files.reach(replica, snapshot)
     # Ra 3 deletes segments whose uncommitted entries a new leader has overwritten, so a sound log can get shorter.
     # It then goes on in a later segment without a gap, whereas a loss leaves one.
-    is_continued = extent.segment > known.last_segments.get(replica.name, extent.segment)
+    is_continued = extent.segment > recorded.last_segments.get(replica.name, extent.segment)
     if extent.highest < last and not is_continued:
         yield replica, f"has segments up to entry {extent.highest}, but {last} were synced"
 
 
 def _is_leftover(replica: Path) -> bool:
-    """Was its queue deleted? A flush at that moment writes a new segment, so that Ra cannot remove the directory."""
+    """Tell whether the directory belongs to a deleted queue.
+
+    If a flush writes a new segment while the queue is being deleted, Ra cannot remove the directory.
+    """
     return not (replica / "snapshots").exists() and replica.name not in _registered(replica.parent)
 
 
 def _registered(system: Path) -> set[str]:
+    """Return the directory names of the replicas that Ra's table of names lists."""
     return raft_files.names_in_table(system / NAMES)

@@ -1,6 +1,9 @@
-"""Reads how far a replica's files reach, in the formats of Ra 2 and 3.
+"""Reads the files of Ra, RabbitMQ's Raft library, in the formats of Ra 2 and 3.
 
-A file that is not recognised counts as empty. So in an unknown format no progress is recorded, and none is missed.
+Each replica has a directory with a `config` file, numbered segment files that hold its log entries, and snapshots.
+`log_progress.py` uses this module to find out how far those files reach.
+
+A file that is not recognised counts as empty. So in an unknown format no progress is recorded, and no loss is reported.
 """
 
 import os
@@ -18,27 +21,28 @@ _INDEX_RECORDS = {1: struct.Struct(">QQIII"), 2: struct.Struct(">QQQII")}  # ind
 _SNAPSHOT_MAGIC = b"RASN\x01"
 _SNAPSHOT_NAME = re.compile(r"[0-9A-Fa-f]{16}_([0-9A-Fa-f]{16})")  # term and index
 _DETS_MAGIC = b"\x00\xab\xcd\xef"
-_DETS_BUCKET = re.compile(rb"(.{4})\x12\x34\x56\x78", re.DOTALL)  # its size, and the mark of one that is in use
-_BINARY = re.compile(rb"m\0\0\0(?=(.)([\w=-]{1,255}))", re.DOTALL)  # in Erlang's term format: its length and text
+_DETS_BUCKET = re.compile(rb"(.{4})\x12\x34\x56\x78", re.DOTALL)  # a bucket's size, and the mark of one that is in use
+# A binary in Erlang's external term format. The groups are its length and its text.
+_BINARY = re.compile(rb"m\0\0\0(?=(.)([\w=-]{1,255}))", re.DOTALL)
 
 
 @dataclass(frozen=True, slots=True)
 class Extent:
-    """The indexes that a replica's segments hold without a gap after its snapshot."""
+    """How far a replica's segments reach after its snapshot, without a gap."""
 
-    last: int
+    last: int  # the index of the entry that was written last
     highest: int  # above `last` if a new leader has overwritten uncommitted entries
-    segment: int  # the number of the one that holds `last`; 0 if there is none
+    segment: int  # the number of the segment that holds `last`; 0 if there is none
 
 
 def numbered(directory: Path, suffix: str) -> dict[int, Path]:
-    """Lists logs or segments by their numbers, whose padding differs between versions."""
+    """Return the files with this suffix by the number in their name, whose padding differs between Ra's versions."""
     stems = (name.removesuffix(suffix) for name in names_in(directory) if name.endswith(suffix))
     return {int(stem): directory / f"{stem}{suffix}" for stem in stems if stem.isascii() and stem.isdecimal()}
 
 
 def names_in(directory: Path) -> list[str]:
-    """Lists a directory; a missing one is empty."""
+    """List the names in a directory. A missing directory counts as empty."""
     try:
         return os.listdir(directory)  # noqa: PTH208  (a Path for each of thousands of replicas is too costly)
     except (FileNotFoundError, NotADirectoryError):
@@ -46,7 +50,7 @@ def names_in(directory: Path) -> list[str]:
 
 
 def content_of(path: Path, limit: int = -1) -> bytes:
-    """Reads a file; a missing one is empty."""
+    """Read a file, or its first `limit` bytes. A missing file counts as empty."""
     try:
         with path.open("rb") as file:
             return file.read(limit)
@@ -55,7 +59,7 @@ def content_of(path: Path, limit: int = -1) -> bytes:
 
 
 def checksum(file: BinaryIO, count: int, start: int = 0) -> int:
-    """Continues the CRC-32 `start` over the next `count` bytes, or to the end of the file."""
+    """Continue the CRC-32 `start` over the next `count` bytes, or up to the end of the file."""
     while count > 0 and (chunk := file.read(min(count, _CHUNK_BYTES))):
         start = zlib.crc32(chunk, start)
         count -= len(chunk)
@@ -63,11 +67,15 @@ def checksum(file: BinaryIO, count: int, start: int = 0) -> int:
 
 
 def is_table(path: Path) -> bool:
+    """Tell whether the file begins like a table of `dets`, Erlang's disk storage."""
     return content_of(path, 8)[4:] == _DETS_MAGIC
 
 
 def names_in_table(path: Path) -> set[str]:
-    """Lists the names that a table holds now. The bytes of deleted ones stay in its file, outside its buckets."""
+    """Return the names that a `dets` table currently holds.
+
+    The bytes of deleted names stay in the file, so only the buckets that are in use are searched.
+    """
     content = content_of(path)
     names: set[str] = set()
     for bucket in _DETS_BUCKET.finditer(content):
@@ -77,20 +85,23 @@ def names_in_table(path: Path) -> set[str]:
 
 
 def has_config(replica: Path) -> bool:
-    """Is its configuration whole? Without one, Ra starts the replica empty under its old name."""
+    """Tell whether the replica's `config` file is complete.
+
+    Without it, Ra starts the replica empty under its old name.
+    """
     term = content_of(replica / "config").strip()
     return term.startswith(b"#{") and term.endswith(b"}.") and b"\0" not in term
 
 
 def snapshots(replica: Path) -> dict[int, Path]:
-    """Lists a replica's snapshots by their index, including one that is still being written."""
+    """Return the files of a replica's snapshots by their index, including one that is still being written."""
     directory = replica / "snapshots"
     matches = filter(None, map(_SNAPSHOT_NAME.fullmatch, names_in(directory)))
     return {int(match[1], 16): directory / match[0] / "snapshot.dat" for match in matches}
 
 
 def is_snapshot(path: Path) -> bool:
-    """Is it complete, with the right checksum?"""
+    """Tell whether the file is a complete snapshot with the right checksum."""
     try:
         with path.open("rb") as file:
             if file.read(len(_SNAPSHOT_MAGIC)) != _SNAPSHOT_MAGIC:
@@ -102,7 +113,7 @@ def is_snapshot(path: Path) -> bool:
 
 
 def reach(replica: Path, snapshot_index: int) -> Extent:
-    """Follows the segments from the snapshot up to the first gap."""
+    """Follow the replica's segments from the snapshot up to the first gap, and return how far they reach."""
     last = snapshot_index
     highest = snapshot_index
     last_segment = 0
@@ -116,7 +127,10 @@ def reach(replica: Path, snapshot_index: int) -> Extent:
 
 
 def _indexes(segment: Path) -> list[int]:
-    """Lists the entries that lie within the file, in the order of writing. Of an unbroken run, only its ends."""
+    """Return the indexes of the entries whose data lies within the segment file, in the order of writing.
+
+    For a full segment of consecutive entries, only the first and the last index are returned.
+    """
     with segment.open("rb") as file:
         magic, version, count = _SEGMENT_HEADER.unpack(file.read(_SEGMENT_HEADER.size).ljust(_SEGMENT_HEADER.size))
         record = _INDEX_RECORDS.get(version)
@@ -133,5 +147,6 @@ def _indexes(segment: Path) -> list[int]:
             return [first, last]
         file.seek(_SEGMENT_HEADER.size)
         entries = record.iter_unpack(file.read(count * record.size))
-        written = takewhile(lambda entry: entry[2], entries)
-        return [index for index, _, offset, length, _ in written if offset + length <= size]
+        # An index record that was never written has the offset 0.
+        used_records = takewhile(lambda entry: entry[2], entries)
+        return [index for index, _, offset, length, _ in used_records if offset + length <= size]

@@ -1,7 +1,7 @@
-"""Why a broker exited or does not start, in one sentence, from its last output. Pure.
+"""Interprets the broker's output: why it exited, which file is damaged, or what its boot is waiting for.
 
-The patterns come from recorded output of 3.10.8 and 4.3.6 (in the tests) and the sources of 4.x; what no
-pattern matches is passed on as the broker wrote it.
+All functions are pure. The patterns come from recorded output of 3.10.8 and 4.3.6, which is in the tests, and from the
+sources of 4.x. An error that no pattern matches is passed on as the broker wrote it.
 """
 
 import re
@@ -23,49 +23,52 @@ _STARVED = re.compile(
 _REFUSED_FILE = re.compile(r"(?:\{error,\s*|File operation error: )(?:enospc|edquot|emfile|enfile)\b")
 _QUOTED = re.compile(r"""['"].*['"]""")
 _MEMBERSHIP = re.compile(r"> (?:rabbit on )?node '?[\w.-]+@[\w.-]+'? (?:up|down)\b")
-_REASON_CHARACTERS_MAX = 900  # an event of the history holds 1000
+_REASON_CHARACTERS_MAX = 900  # a reason has to fit into an event of the history, which holds 1000
 
 
 def is_telling(line: str) -> bool:
-    """Is this line worth keeping, however much is printed after it?"""
+    """Tell whether this line may explain an exit, and so is worth keeping however much is printed after it."""
     return _TELLING.search(line) is not None
 
 
 def explain(
     lines: Iterable[str], status: int | None, ports: Mapping[int, str] | None = None, *, was_ready: bool = False
 ) -> tuple[str, bool]:
-    """(one sentence, will it fail the same way until a file changes?).
+    """Return one sentence on why the broker exited, and whether it will fail the same way until a file is changed.
 
-    `status` is an exit code or minus a signal; `ports` names this member's ports for the reader. A boot that
-    was ready had a valid configuration, and later output may come from clients: no file has to
-    change then. Nor if another process killed it.
+    `status` is its exit code, or the negated number of a signal. `ports` gives this member's ports the names that the
+    sentence uses.
+
+    The second result is always False for a broker that was killed, or that `was_ready`. Its configuration was valid
+    then, and later output may quote its clients.
     """
     messages = [_message(line) for line in lines]
     if _signal(status) in (signal.SIGKILL, signal.SIGTERM):
         return _by_status(status, messages), False
     text = "\n".join(messages)
-    for pattern, configuration, words in _RULES:
+    for pattern, needs_file_change, template in _RULES:
         if match := re.search(pattern, text):
-            return _bounded(_with_port_name(match.expand(words), ports or {})), configuration and not was_ready
-    said = _startup_error(messages)
-    if said:
-        return _bounded(f"the broker did not start: {said}"), False
+            return _bounded(_with_port_name(match.expand(template), ports or {})), needs_file_change and not was_ready
+    startup_error = _startup_error(messages)
+    if startup_error:
+        return _bounded(f"the broker did not start: {startup_error}"), False
     return _bounded(_by_status(status, messages)), False
 
 
 def damaged_file(lines: Iterable[str], status: int | None) -> str:
-    """Names the file whose contents made a boot fail; "" unless that is the only cause that the output shows."""
+    """Describe the file whose contents made a boot fail. Returns "" if the output shows none, or another cause too."""
     text = "\n".join(map(_message, lines))
-    has_other_cause = _OF_THE_SYSTEM.search(text) or any(re.search(pattern, text) for pattern, _, _ in _RULES)
+    has_other_cause = _SYSTEM_ERROR.search(text) or any(re.search(pattern, text) for pattern, _, _ in _RULES)
     if has_other_cause or _STARVED.search(text) or _signal(status):
         return ""
-    return next((words for pattern, words in _DAMAGE if re.search(pattern, text)), "")
+    return next((description for pattern, description in _DAMAGE if re.search(pattern, text)), "")
 
 
 def tells_of_shortage(line: str) -> bool:
-    """Tell whether this line reports a file that was refused for lack of space, inodes, quota or descriptors.
+    """Tell whether this line reports a file operation that failed for lack of space, inodes, quota or descriptors.
 
-    Clients choose the names of their users, queues and connections, so quoted text and lesser levels do not count.
+    Clients choose the names of their users, queues and connections, and could imitate such a report. So quoted text
+    does not count, nor does a line below the level `error`.
     """
     if _REFUSED_FILE.search(line) is None:
         return False
@@ -76,30 +79,34 @@ def tells_of_shortage(line: str) -> bool:
 
 
 def tells_of_membership(line: str) -> bool:
-    """Does this line report that another node, or the broker on it, came or went?"""
+    """Tell whether this line reports that another node, or RabbitMQ on it, came up or went down."""
     return _MEMBERSHIP.search(line) is not None
 
 
 def progress(lines: Sequence[str]) -> str:
-    """What a broker that is still starting waits for, from its newest lines; "" if unknown."""
+    """Describe what a starting broker is waiting for, from its newest lines. Returns "" if they do not say."""
     for line in reversed(lines[-60:]):
         message = _message(line)
-        for pattern, words in _WAITS:
+        for pattern, template in _WAITS:
             if match := re.search(pattern, message):
-                return match.expand(words)
+                return match.expand(template)
     return ""
 
 
 def _message(line: str) -> str:
+    """Return a log line without its time, level and process id."""
     return _LOG_PREFIX.sub("", line).rstrip()
 
 
 def _bounded(sentence: str) -> str:
+    """Put the sentence on one line, and shorten it if it is too long."""
     flat = " ".join(sentence.split())
     return flat if len(flat) <= _REASON_CHARACTERS_MAX else flat[: _REASON_CHARACTERS_MAX - 1] + "…"
 
 
 def _with_port_name(sentence: str, ports: Mapping[int, str]) -> str:
+    """Name the first port that the sentence mentions, so that "port 5672" becomes "AMQP port 5672"."""
+
     def name(match: re.Match[str]) -> str:
         label = ports.get(int(match.group(1)))
         return f"{label} port {match.group(1)}" if label else match.group(0)
@@ -108,14 +115,17 @@ def _with_port_name(sentence: str, ports: Mapping[int, str]) -> str:
 
 
 def _startup_error(messages: Sequence[str]) -> str:
-    """The text after "BOOT FAILED", joined up to the next empty line."""
+    """Return the error that follows "BOOT FAILED" as one line, up to the next empty line.
+
+    Returns "" if there is none.
+    """
     for start, message in enumerate(messages):
         if message.startswith(("Error during startup:", "Exception during startup:", "ERROR: ")):
             block: list[str] = []
             for following in messages[start : start + 12]:
-                if (not following.strip() and block != ["Exception during startup:"]) or following.startswith(
-                    "BOOT FAILED"
-                ):
+                # An empty line ends the error, except for the one right after this heading.
+                is_end = not following.strip() and block != ["Exception during startup:"]
+                if is_end or following.startswith("BOOT FAILED"):
                     break
                 block.append(following.strip())
             return " ".join(block).removeprefix("Error during startup: ").removeprefix("ERROR: ")
@@ -123,7 +133,10 @@ def _startup_error(messages: Sequence[str]) -> str:
 
 
 def _signal(status: int | None) -> int:
-    """The signal that ended it, also as a shell reports it (128 and more); 0 if it exited by itself."""
+    """Return the number of the signal that ended the broker, or 0 if it exited by itself.
+
+    A signal shows as a negative status, or as 128 plus its number if a shell reports it.
+    """
     if status is None:
         return 0
     number = -status if status < 0 else status - 128
@@ -131,6 +144,7 @@ def _signal(status: int | None) -> int:
 
 
 def _by_status(status: int | None, messages: Sequence[str]) -> str:
+    """Explain an exit by its status, and by the last line of output if no signal caused it."""
     if status is None:
         return "the broker exited; its exit status is unknown"
     number = _signal(status)
@@ -138,12 +152,13 @@ def _by_status(status: int | None, messages: Sequence[str]) -> str:
         return "the broker was killed (SIGKILL): by hand, or by the kernel because memory ran out"
     if number:
         return f"the broker was ended by {signal.Signals(number).name}"
-    last = next((message for message in reversed(messages) if message.strip()), "")
-    return f"the broker exited with status {status}" + (f": {last.strip()}" if last else " without output")
+    last_line = next((message for message in reversed(messages) if message.strip()), "")
+    return f"the broker exited with status {status}" + (f": {last_line.strip()}" if last_line else " without output")
 
 
-# Of each table the first match wins: the most specific stands first. The words take groups of the pattern.
-_OF_CONFIGURATION = (
+# In each of the following tables the first match wins, so the most specific pattern comes first. The explanation
+# beside a pattern may refer to its groups.
+_CONFIGURATION_ERRORS = (
     (r"attempted to set unknown variable: (\S+)", r"there is no setting named \1"),
     (r"Syntax error in (\S+) after (line \d+)", r"syntax error in \1 after \2"),
     (r"Error transforming datatype for: (\S+)\n\s*-?\s*(.+)", r"\1: \2"),
@@ -155,9 +170,9 @@ _OF_CONFIGURATION = (
     (r"Invalid value for \$\w+: .+", r"\g<0>"),
     (r"failed_to_deny_deprecated_features[^\n]*", r"\g<0>"),
 )
-# With what stays the same until an operator changes a file.
+# Each row has a pattern, whether the failure lasts until the operator changes a file, and the explanation.
 _RULES = (
-    *((pattern, True, f"broker configuration: {words}") for pattern, words in _OF_CONFIGURATION),
+    *((pattern, True, f"broker configuration: {template}") for pattern, template in _CONFIGURATION_ERRORS),
     (r"Cookie file \S+ must be accessible by owner only", True, r"\g<0>: set its mode to 0400"),
     (
         r"could not bind to distribution port (\d+)[^\n]*in use by another node: (\S+)",
@@ -205,7 +220,8 @@ _RULES = (
     (r"\{error,\s*eacces", True, "permission denied"),
     (r"eheap_alloc: Cannot allocate|[Cc]annot allocate \d+ bytes", False, r"the broker ran out of memory: \g<0>"),
 )
-_OF_THE_SYSTEM = re.compile(r"\b(?:eio|erofs|eacces|eperm|enomem|estale|system_limit)\b")
+# After one of these errors, a file that could not be read need not be damaged.
+_SYSTEM_ERROR = re.compile(r"\b(?:eio|erofs|eacces|eperm|enomem|estale|system_limit)\b")
 _SYNTAX_ERROR = r'",\s*\{\d+,\s*(?:erl_parse|erl_scan|file_io_server),'
 _DAMAGE = (
     (r"wal_checksum_validation_failure|unknown_wal_file_format", "a write-ahead log is corrupt"),

@@ -1,8 +1,12 @@
-"""Finds the place at which the readers of a stream's replica would stop, from the ends of its segments.
+"""Finds damage in the replicas of streams before a boot, and marks those replicas so that the monitor rebuilds them.
 
-Osiris syncs nothing, and repairs only the newest segment that holds a chunk. So that one may be torn, and later ones
-empty or missing. A replica may begin at any offset, and segments without an index may precede it.
-A file that is not recognised holds no chunk. So in an unknown format nothing is found.
+Osiris, RabbitMQ's stream library, stores a replica as segment files that hold *chunks* of messages, each segment with
+an index file. A *break* is a place where one segment does not end at the offset at which the next begins, so readers
+would stop there. Only the ends of each segment are read.
+
+Some irregularities are normal. Osiris syncs nothing, and repairs the newest segment that holds a chunk. So that segment
+may be torn, and later ones may be empty or missing. A replica may begin at any offset, and segments without an index
+may precede it. A file that is not recognised counts as holding no chunk, so no damage is found in an unknown format.
 """
 
 import base64
@@ -15,7 +19,7 @@ from pathlib import Path
 from rmqcluster.base.atomic import write_file
 from rmqcluster.broker.node import raft_files
 
-MARK = "rmqcluster-damage.json"  # osiris ignores it, and deletes it with the replica
+MARK = "rmqcluster-damage.json"  # the file that marks a replica; Osiris ignores it, and deletes it with the replica
 _INDEX_HEADER = b"OSII\0\0\0\1"
 _SEGMENT_HEADER = b"OSIL\0\0\0\1"
 _INDEX_RECORD = struct.Struct(">Q16xIx")  # a chunk's first offset, and its position
@@ -25,14 +29,16 @@ _CHUNK_MAGIC = 0x50
 
 @dataclass(frozen=True, slots=True)
 class Break:
-    """A replica's newest damage. `parts/down_parts.erl` reads it, and decides whether it still counts."""
+    """A replica's newest break, as stored in its mark. `parts/down_parts.erl` decides whether it still counts."""
 
-    evidence: str
-    index_before: str  # retention ends the damage when it deletes this file
-    index_after: str
-    index_after_begins: str  # in base64; a truncation that was interrupted goes on, and replaces that file
-    # Retention by size deletes from the newer end of what is too old, so a crash may leave a gap.
-    # It can have left this one only under a limit below so many bytes.
+    evidence: str  # a description for the operator
+    index_before: str  # the index file before the break; once retention deletes it, the damage is gone
+    index_after: str  # the index file after the break
+    # That file's first bytes, in base64. If they change, the break was only an interrupted truncation, which has
+    # since gone on and replaced the file.
+    index_after_begins: str
+    # Retention by size deletes the expired segments newest first, so a crash may leave a harmless gap. That can
+    # explain this gap only if the stream's size limit is below this many bytes.
     retained_bytes: int
 
 
@@ -41,13 +47,13 @@ class _Segment:
     index: Path
     first_offset: int
     size: int
-    next_offset: int | None  # None if its last chunk is not where its index says, or incomplete
+    next_offset: int | None  # where the next segment should begin; None if the last chunk is misplaced or incomplete
 
 
 def mark_damaged(streams: Path) -> None:
-    """Leave a `MARK` in each damaged replica below `streams`, and in no other. The broker must be down.
+    """Write a `MARK` into each damaged replica below `streams`, and remove it from all others.
 
-    Raises OSError, but only after all replicas were tried.
+    The broker must be down. Raises OSError, but only after all replicas were tried.
     """
     failure = None
     for name in raft_files.names_in(streams):
@@ -66,9 +72,12 @@ def mark_damaged(streams: Path) -> None:
 
 
 def find_break(replica: Path) -> Break | None:
-    """Reads about 150 bytes of each segment and its index, from the newest back. Raises OSError."""
-    following: _Segment | None = None
-    unreadable: Path | None = None  # the newest index between the current one and `following`
+    """Return the replica's newest break, or None if it has none. Raises OSError.
+
+    It goes from the newest segment back, and reads about 150 bytes of each segment and its index.
+    """
+    following: _Segment | None = None  # the readable segment that comes after the current one
+    unreadable: Path | None = None  # the newest unreadable index between the current segment and `following`
     later_bytes = 0
     largest_bytes = 0
     for first_offset, index in sorted(raft_files.numbered(replica, ".index").items(), reverse=True):
@@ -101,13 +110,14 @@ def _break(evidence: str, index_before: Path, following: _Segment, retained_byte
 
 
 def _read_segment(index: Path, first_offset: int) -> _Segment | None:
-    """Returns None unless it begins with a chunk that its index lists."""
+    """Read where the segment of this index file ends.
+
+    Returns None unless it begins with a chunk that the index lists.
+    """
     try:
         with index.open("rb", buffering=0) as records, index.with_suffix(".segment").open("rb", buffering=0) as chunks:
-            if (records.read(len(_INDEX_HEADER)), chunks.read(len(_SEGMENT_HEADER))) != (
-                _INDEX_HEADER,
-                _SEGMENT_HEADER,
-            ):
+            headers = (records.read(len(_INDEX_HEADER)), chunks.read(len(_SEGMENT_HEADER)))
+            if headers != (_INDEX_HEADER, _SEGMENT_HEADER):
                 return None
             count = (os.fstat(records.fileno()).st_size - len(_INDEX_HEADER)) // _INDEX_RECORD.size
             if not count or _offset_after(0, records.fileno(), chunks.fileno()) is None:
@@ -118,11 +128,11 @@ def _read_segment(index: Path, first_offset: int) -> _Segment | None:
         return None
 
 
-def _offset_after(number: int, index: int, segment: int) -> int | None:
-    """Returns the offset that follows a chunk, if that chunk is whole and where its index record says."""
-    record = os.pread(index, _INDEX_RECORD.size, len(_INDEX_HEADER) + number * _INDEX_RECORD.size)
+def _offset_after(chunk_number: int, index_fd: int, segment_fd: int) -> int | None:
+    """Return the stream offset that follows a chunk, or None if the chunk is incomplete or not where the index says."""
+    record = os.pread(index_fd, _INDEX_RECORD.size, len(_INDEX_HEADER) + chunk_number * _INDEX_RECORD.size)
     listed_offset, position = _INDEX_RECORD.unpack(record)
-    header = os.pread(segment, _CHUNK_HEADER.size, position).ljust(_CHUNK_HEADER.size, b"\0")
+    header = os.pread(segment_fd, _CHUNK_HEADER.size, position).ljust(_CHUNK_HEADER.size, b"\0")
     magic, messages, offset, *sizes = _CHUNK_HEADER.unpack(header)
-    is_whole = position + _CHUNK_HEADER.size + sum(sizes) <= os.fstat(segment).st_size
+    is_whole = position + _CHUNK_HEADER.size + sum(sizes) <= os.fstat(segment_fd).st_size
     return offset + messages if magic == _CHUNK_MAGIC and offset == listed_offset and is_whole else None

@@ -1,6 +1,10 @@
-"""Asks this member's broker what it sees, through a Unix socket that the broker opens for its supervisor.
+"""Asks this member's broker which nodes it sees, through a Unix socket that we make the broker open.
 
-Unlike the management API this needs no login, so a directory that hangs does not hide the broker, and gets no requests.
+Unlike the management API, the socket needs no login. So an authentication backend such as LDAP gets no requests from
+us, and cannot make the broker look dead when it hangs.
+
+The broker answers each connection with two lines of JSON. The first has its alarms, and comes at once. The second lists
+the nodes, for which it may have to wait for a peer.
 """
 
 import socket
@@ -16,29 +20,31 @@ from rmqcluster.errors import BrokerUnavailable, CommandFailed
 
 FIRST_LINE_SECONDS = 2.0
 LAST_LINE_SECONDS = 20.0  # the broker waits 10 s for a silent peer
-OPEN_AGAIN_SECONDS = 5.0  # after a command that failed: it may have to start a virtual machine
+OPEN_AGAIN_SECONDS = 5.0  # the pause after a failure to open the socket, since each try may start an Erlang VM
 LINE_BYTES_MAX = 1024 * 1024
 _SERVE = function("node/serve_view")
 
 
 class NotOpen(BrokerUnavailable):
-    """The broker has no such socket, and could not be made to open it."""
+    """Nothing listens on the socket: the broker has not opened it, or could not be made to."""
 
 
 class ViewSocket:
+    """The supervisor's end of the socket."""
+
     def __init__(
         self, path: Path, evaluate: Callable[[str], object], monotonic: Callable[[], float] = time.monotonic
     ) -> None:
-        """`path` has to be in a directory that only the broker's user can enter."""
+        """`evaluate` runs Erlang in the broker. `path` must be in a directory that only the broker's user can enter."""
         self._path = path
         self._evaluate = evaluate
         self._monotonic = monotonic
         self._may_open_at = float("-inf")
 
     def read(self) -> dict[str, Any]:
-        """Return the broker's `alarms` and `nodes`, and whether it is `drained` or `full`.
+        """Return the broker's `alarms` and `nodes`, and whether it is `drained` or `full` (at its connection limit).
 
-        Raises BrokerUnavailable.
+        If nothing listens, as after each boot, the broker is first made to open the socket. Raises BrokerUnavailable.
         """
         try:
             return self._ask()
@@ -53,6 +59,7 @@ class ViewSocket:
             raise NotOpen(f"the broker did not open {self._path}: {error}") from error
 
     def _ask(self) -> dict[str, Any]:
+        """Connect once, and merge the two lines of the answer."""
         try:
             with socket.socket(socket.AF_UNIX) as connection, connection.makefile("rb") as lines:
                 connection.settimeout(FIRST_LINE_SECONDS)

@@ -1,4 +1,9 @@
-"""Reads how far each replica has got in a write-ahead log of Ra 2 or 3, as that log grows."""
+"""Parses a write-ahead log of Ra 2 or 3 as it grows, to find the index of each replica's last entry in it.
+
+Ra is RabbitMQ's Raft library, and all replicas of one Ra system share a log. A replica's first entry in a log carries
+its name and gives it a number, and its later entries carry only that number. `log_progress.py` uses the indexes to tell
+whether a log that is gone had been flushed to the replicas' segments.
+"""
 
 import os
 import struct
@@ -8,27 +13,30 @@ from pathlib import Path
 from rmqcluster.broker.node import raft_files
 
 _MAGIC = b"RAWA\x01"
-_HEAD_BYTES = 128  # the name, checksum and index of the first entry
+_HEAD_BYTES = 128  # enough to include the name, checksum and index of the first entry
 _CHUNK_BYTES = 64 * 1024
 _RECORD = struct.Struct(">I3xIQ")  # two flags and the replica's number in 3 bytes, checksum, length, index
-_RECORD_BYTES = 27  # with the term
+_RECORD_BYTES = 27  # the size of an entry's header, including the Raft term that `_RECORD` leaves out
 _NAME_LENGTH = struct.Struct(">3xH")
-_IS_KNOWN = 1 << 22  # otherwise the replica's name follows its number
-_NUMBER = _IS_KNOWN - 1
+_IS_KNOWN = 1 << 22  # the flag for a replica that the log has named before; without it, the name follows the number
+_NUMBER = _IS_KNOWN - 1  # the mask for the replica's number
 
 
 @dataclass(frozen=True, slots=True)
 class WalEntries:
-    """What a log holds up to `end`."""
+    """A summary of the entries in a log, up to the byte position `end`."""
 
     head: str = ""  # its first bytes in hex, which tell it from another log with the same number
     end: int = len(_MAGIC)
     replicas: tuple[str, ...] = ()  # their directories, in the order in which the log numbers them
-    last_indexes: tuple[int, ...] = ()
+    last_indexes: tuple[int, ...] = ()  # the index of each replica's last entry, in the same order
 
 
 def read(descriptor: int, size: int, known: WalEntries) -> WalEntries | None:
-    """Adds the whole entries within the first `size` bytes to `known`. Returns None for an unknown format."""
+    """Continue from `known`, and add the complete entries within the first `size` bytes of the open log.
+
+    Returns None if the log has an unknown format.
+    """
     head = bytes.fromhex(known.head)
     if len(head) < _HEAD_BYTES:
         head = os.pread(descriptor, min(size, _HEAD_BYTES), 0)
@@ -46,7 +54,10 @@ def read(descriptor: int, size: int, known: WalEntries) -> WalEntries | None:
 
 
 def _read_chunk(chunk: bytes, available: int, replicas: list[str], last_indexes: list[int]) -> int:
-    """Notes the entries that begin in `chunk` and end within `available` bytes. Returns their length."""
+    """Parse the entries that begin in `chunk` and end within `available` bytes, and return their total length.
+
+    It updates `replicas` and `last_indexes` in place. Raises ValueError or IndexError for anything that is no entry.
+    """
     position = 0
     last_start = len(chunk) - _RECORD_BYTES
     while position <= last_start:
@@ -75,7 +86,7 @@ def _read_chunk(chunk: bytes, available: int, replicas: list[str], last_indexes:
 
 
 def is_another_log(wal: Path, known: WalEntries) -> bool:
-    """Is this file a log, but not the one whose entries were read?"""
+    """Tell whether this file is a write-ahead log, but not the one from which `known` was read."""
     if not known.replicas:
         return False
     head = raft_files.content_of(wal, _HEAD_BYTES)
