@@ -229,7 +229,7 @@ class DataVolume:
 
     def _read_epoch(self) -> int:
         try:
-            text = self._epoch_path.read_text("ascii").strip()
+            text = self._epoch_path.read_text("ascii", errors="replace").strip()
         except FileNotFoundError:
             return 0
         except OSError as error:

@@ -151,7 +151,8 @@ def _by_status(status: int | None, messages: Sequence[str]) -> str:
     if number == signal.SIGKILL:
         return "the broker was killed (SIGKILL): by hand, or by the kernel because memory ran out"
     if number:
-        return f"the broker was ended by {signal.Signals(number).name}"
+        names = {named.value: named.name for named in signal.Signals}  # most real-time signals have no name
+        return f"the broker was ended by {names.get(number, f'signal {number}')}"
     last_line = next((message for message in reversed(messages) if message.strip()), "")
     return f"the broker exited with status {status}" + (f": {last_line.strip()}" if last_line else " without output")
 

@@ -141,6 +141,15 @@ def test_epoch_only_rises(volume: DataVolume) -> None:
     assert volume.read().epoch_high == 7
 
 
+@pytest.mark.parametrize("content", [b"", b"seven", b"\xff7"])
+def test_a_damaged_epoch_is_refused_with_advice(volume: DataVolume, content: bytes) -> None:
+    volume.raise_epoch(7)
+    (volume.state_dir / "epoch").write_bytes(content)
+
+    with pytest.raises(IdentityRefused, match="Remove the file"):
+        volume.read()
+
+
 def test_generation_only_rises(volume: DataVolume) -> None:
     """Without a counter nothing is known; then the highest one counts, whatever becomes of the data beside it."""
     assert volume.read().generation is None

@@ -202,3 +202,8 @@ def test_a_wait_that_has_ended_is_not_reported():
 
     assert progress(lines) == ""
     assert progress([*lines, warning]).startswith("joins through n1@localhost;")
+
+
+def test_every_exit_status_has_an_explanation():
+    assert all(explain([], status)[0] for status in range(-64, 256))
+    assert explain([], 170) == ("the broker was ended by signal 42", False)
