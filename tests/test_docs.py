@@ -88,6 +88,51 @@ def _pages(*left_out: str) -> dict[str, str]:
     return {path.name: generated.sub("", path.read_text()) for path in paths if path.name not in left_out}
 
 
+_CONTRIBUTORS_PAGES = ("CONTRIBUTING.md", "testing.md", "architecture.md", "adding-an-operation.md")
+_PATH_IN_REPOSITORY = re.compile(r"(?:tests|scripts|docs|bench)/[\w./*-]*|(?:[\w-]+/)+[\w*]+\.(?:py|erl)")
+_SHORT_PATH = re.compile(r"\w+\.(?:py|erl)|(?:[\w-]+/)+")  # elsewhere, these are the reader's own files
+_NOT_IN_A_CHECKOUT = {"dist/", "site/"}
+
+
+def _missing_paths(section: str, *, for_contributors: bool) -> list[str]:
+    """Return the paths between backticks that do not exist.
+
+    A path may start at the top, in `rmqcluster/`, `tests/` or an example project, or at or beside an earlier path of
+    the same section.
+    """
+    prose = re.sub(r"(?ms)^```.*?^```$", "", section)
+    words = [word for span in re.findall(r"`([^`\n]+)`", prose) for word in re.split(r"[\s=\"]|::", span)]
+    starts = {TOP, TOP / "rmqcluster", TOP / "tests", *(TOP / "tests/examples").iterdir()}
+    missing = []
+    for word in words:
+        is_path = _PATH_IN_REPOSITORY.fullmatch(word) or (for_contributors and _SHORT_PATH.fullmatch(word))
+        if not is_path or word in _NOT_IN_A_CHECKOUT:
+            continue
+        matches = [match for start in starts for match in start.glob(word)]
+        starts |= {place for match in matches for place in (match, match.parent) if place.is_dir()}
+        if not matches:
+            missing.append(word)
+    return missing
+
+
+def test_paths_in_the_documents_exist() -> None:
+    """The site's build checks the links; this checks the files and directories that the text names."""
+    pages = _pages("CHANGELOG.md") | {"CONTRIBUTING.md": (TOP / "CONTRIBUTING.md").read_text()}
+    missing = [
+        (page, path)
+        for page, text in pages.items()
+        for section in text.split("\n## ")
+        for path in _missing_paths(section, for_contributors=page in _CONTRIBUTORS_PAGES)
+    ]
+
+    assert missing == []
+
+
+@pytest.mark.parametrize("path", ["tests/stack", "migration/test_migration_update.py", "driver.py", "stack/"])
+def test_a_moved_path_is_noticed(path: str) -> None:
+    assert _missing_paths(f"`tests/robustness/` has `kinds.py` and `{path}`.", for_contributors=True) == [path]
+
+
 def _command_lines(text: str) -> list[str]:
     """The arguments of each `rmqcluster …` in a block of shell commands, or between backticks."""
     fenced = re.findall(r"^```(\w*)\n(.*?)^```$", text, re.S | re.M)
