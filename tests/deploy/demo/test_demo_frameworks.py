@@ -2,6 +2,8 @@
 
 # ruff: noqa: F811 - fixtures
 import re
+import subprocess
+import sys
 from contextlib import closing
 from uuid import uuid4
 
@@ -11,8 +13,9 @@ from rmqcluster.deploy.demo import tasks
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.storage.database import connect
 from tests.support.clusters.typed_demo import typed_demo
-from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.common import PATIENCE_SECONDS, child_process, wait_until
 from tests.support.frameworks_rig import (
+    INSTALL_SECONDS,
     PAGES,
     ROOT,
     ROUNDS,
@@ -57,6 +60,36 @@ def failed_tries(demo, pattern):
     query = "select definition from attempt join task on id = task where attempt.error <> '' and definition ~ %s"
     with Tasks(tasks.url(demo.state)) as client:
         return sorted(row["definition"] for row in client.rows(query, (pattern,)))
+
+
+@pytest.mark.broker
+@pytest.mark.release
+@pytest.mark.timeout(900)
+def test_the_first_django_task_runs(demo, tmp_path):
+    """The commands of "A first task", with the tests' own packages in place of its `pip install`."""
+    section = PAGES["billing"].read_text().split("\n## ")[1]
+    _install, start, enqueue = re.findall(r"^```\n(.*?)^```$", section, re.M | re.S)
+    commands = f"""
+        python() {{ {sys.executable} "$@"; }}
+        django-admin() {{ python -m django "$@"; }}
+        rmqcluster() {{ exec {sys.executable} -m rmqcluster "$@"; }}
+    """
+    environment = demo.environment | {"PYTHONPATH": str(ROOT)}
+    log = tmp_path / "worker.log"
+
+    def has_printed(text):
+        assert worker.poll() is None, log.read_text()
+        return text in log.read_text()
+
+    with log.open("w") as output:
+        options = {"cwd": tmp_path, "env": environment, "stdout": output, "stderr": output}
+        with child_process(["bash", "-ec", commands + start], **options) as worker:
+            wait_until(lambda: has_printed("\nready:"), INSTALL_SECONDS, "the development worker is ready")
+            argv = ["bash", "-ec", commands + enqueue]
+            subprocess.run(argv, cwd=tmp_path / "hello", env=environment, check=True, timeout=PATIENCE_SECONDS)
+            wait_until(lambda: has_printed("Hello, Ada!"), PATIENCE_SECONDS, "the task has run")
+            worker.terminate()
+            worker.wait(PATIENCE_SECONDS)
 
 
 @pytest.mark.broker
