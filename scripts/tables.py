@@ -154,7 +154,7 @@ def status() -> str:
         verdict=Verdict.DEGRADED,
         headline="",
         reasons=("rabbit@rabbitmq2 LOST 2m41s: no heartbeat, 2 of 2 peers do not see it",),
-        next=("nothing is forgotten: rabbit@rabbitmq2 keeps its place until it returns with its disk",),
+        next=("rabbit@rabbitmq2 is not removed automatically: it keeps its place until it returns with its disk",),
         do=("start the host or container of rabbit@rabbitmq2",),
         cluster_id="b93b8c7d248e4518bea5b2e60d65156a",
         size=3,

@@ -138,7 +138,7 @@ PROVISION = Command("provision")
 REMOVE_LEFTOVERS = Command("provision --remove-leftovers")
 # How to restart one broker: its supervisor boots it again after the stop. `rmqcluster restart` would not do,
 # because it waits until the cluster is fully replicated.
-HOW_TO_RESTART = "(run there: rabbitmqctl stop)"
+HOW_TO_RESTART = "Run there: rabbitmqctl stop"
 
 
 def with_names(words: str, *names: str, **options: str) -> str:

@@ -4,6 +4,7 @@ Elsewhere, and with NO_COLOR, all output is plain text that scripts can read. ri
 """
 
 import os
+import shutil
 import signal
 import sys
 from collections.abc import Callable, Iterator, Sequence
@@ -14,6 +15,7 @@ from typing import TYPE_CHECKING, TextIO
 import click
 
 from rmqcluster.base.text import Say
+from rmqcluster.base.wrapping import wrapped
 from rmqcluster.cluster.status.format import aligned
 
 if TYPE_CHECKING:
@@ -35,6 +37,11 @@ def say(text: str, *, err: bool = False) -> None:
         click.echo(text, err=True)
     else:
         echo(text)
+
+
+def fitted(screen: str) -> str:
+    """Wrap prose at the terminal's width. In a pipe each sentence stays on one line, so that grep finds it."""
+    return wrapped(screen, shutil.get_terminal_size().columns) if _has_colours(sys.stdout) else screen
 
 
 def _echo_plain(parts: Sequence["Part"]) -> None:

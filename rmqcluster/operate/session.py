@@ -5,7 +5,7 @@ import uuid
 from dataclasses import dataclass
 from functools import cached_property
 
-from rmqcluster.base.commands import DEMO, DemoCommand
+from rmqcluster.base.commands import DEMO, Command, DemoCommand
 from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.broker.conf.endpoints import management_endpoint
@@ -56,14 +56,14 @@ class Session:
         return {node: address for node, address in peers.items() if address} | own
 
     @property
-    def start_commands(self) -> dict[str, str]:
+    def start_commands(self) -> dict[str, Command]:
         """The command that starts each stopped member of the demo, by node name. Other platforms restart their own."""
         if not self.demo:
             return {}
         demo = state.load(default_directory())
         is_ready = demo.redis.is_up and demo.epmd.is_up
         stopped = (node for node in demo.nodes if not node.is_up and node.number <= demo.size)
-        return {node.name: str(DemoCommand(f"start {node.number}")) if is_ready else str(DEMO) for node in stopped}
+        return {node.name: DemoCommand(f"start {node.number}") if is_ready else DEMO for node in stopped}
 
     @property
     def supervisors(self) -> dict[str, str]:

@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any, TypeVar
 
-from rmqcluster.base.commands import DEMO
+from rmqcluster.base.commands import DEMO, Advice
 from rmqcluster.base.config import parse
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.strict_json import parse_json
@@ -71,7 +71,7 @@ def read_status(
         health = as_deployed(tasks or read_tasks(session), session.settings.scheduler, sources.store)
         sources = replace(sources, tasks=health)
     if session.demo and not state.load(default_directory()).redis.is_up:
-        sources = replace(sources, store_fix=f"start it: {DEMO}")
+        sources = replace(sources, store_fix=Advice("start it: ", DEMO, written_for=sources.operator_shell))
     sources = replace(sources, stopped_services=stopped_services, has_unloaded_project=has_unloaded_project)
     return summarise(replace(sources, swarm_error=swarm_error, proxies=proxies, start_commands=session.start_commands))
 

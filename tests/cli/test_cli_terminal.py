@@ -35,6 +35,18 @@ def test_without_colours_a_terminal_gets_the_plain_text(bench: Bench, run: Run, 
     assert TIMES.sub("", screen.text.replace("\r\n", "\n")) == TIMES.sub("", run("status")[1])
 
 
+def test_a_narrow_terminal_wraps_the_prose_and_no_command(bench: Bench, run: Run) -> None:
+    lost(bench)
+    with Terminal(*COMMAND, "status", columns=40) as screen:
+        screen.end()
+    lines = screen.plain.replace("\r\n", "\n").partition("\n\n")[0].splitlines()
+    piped = run("status")[1].partition("\n\n")[0]
+
+    assert [line for line in lines if len(line) > 40 and "rmqcluster " not in line] == []
+    assert any(re.fullmatch(r" {10}.*rmqcluster logs \S+", line) for line in lines)
+    assert max(map(len, piped.splitlines())) > 80
+
+
 def test_colours_change_no_word(bench: Bench, run: Run) -> None:
     """On a wide terminal there are colours and the same words in the same places."""
     lost(bench)

@@ -115,7 +115,7 @@ def test_finalize_waits_for_a_plugins_data_and_leaves_the_plugin_working(make_cl
     assert (value(cluster, 3, "keeper:count()"), uses_khepri(cluster)) == (51, False)
 
     value(cluster, 3, "keeper:deliver(), null")
-    status_with(cluster, "to end the upgrade: rmqcluster finalize")
+    status_with(cluster, "to end the upgrade:\n          rmqcluster finalize")
     brokers = cluster.broker_pids()
     assert "keeper uses Mnesia, and is restarted" in cluster.asked(1, "finalize", "--yes").stderr
     assert (uses_khepri(cluster), cluster.broker_pids()) == (True, brokers)

@@ -41,9 +41,9 @@ def await_verdict(page: Page, word: str) -> None:
     page.locator("h1", has_text=word).wait_for(timeout=PATIENCE_MS)
 
 
-def replacing(cluster: Cluster, number: int) -> str:
+def advised(cluster: Cluster, verb: str, number: int) -> str:
     """The command as it can be pasted on this machine."""
-    return f"DEMO_DIR={cluster.demo.directory} rmqcluster --demo replace {cluster.name(number)}"
+    return f"DEMO_DIR={cluster.demo.directory} rmqcluster --demo {verb} {cluster.name(number)}"
 
 
 def test_the_first_view_is_small_and_whole(browser: Browser, address: str, formed: Cluster) -> None:
@@ -115,7 +115,7 @@ def test_a_lost_member_is_shown_until_it_returns(page: Page, formed: Cluster) ->
     page.keyboard.press("Enter")
     page.wait_for_timeout(1500)  # the page has read itself again, and the focus is where it was
     assert page.evaluate("document.activeElement.nodeName") == "BUTTON"
-    assert page.evaluate("navigator.clipboard.readText()") == replacing(formed, 2)
+    assert page.evaluate("navigator.clipboard.readText()") == advised(formed, "logs", 2)
 
     formed.start(2)
     await_verdict(page, "HEALTHY")
@@ -131,7 +131,7 @@ def test_a_held_disk_names_its_command(page: Page, formed: Cluster) -> None:
 
     assert "HELD" in card(page, formed, 2)
     assert "its disk was last on demo-host2" in page.locator("header").inner_text()
-    expect(page.locator(".do code").first).to_have_text(replacing(formed, 2))
+    expect(page.locator(".do code").first).to_have_text(advised(formed, "replace", 2))
     picture(page, "held-disk")
 
 

@@ -262,7 +262,7 @@ def test_a_blank_disk_under_a_name_that_only_a_queue_lists(heal):
     lose_disk(world, node)
     del cluster.members[node]
 
-    assert verbs(heal(world, {"remove that blocker": lambda: cluster.queues.pop("solo")})) == ["remove"]
+    assert verbs(heal(world, {"remove the obstacle": lambda: cluster.queues.pop("solo")})) == ["remove"]
 
 
 @ends(HoldKind.ALL_BLANK)
@@ -448,7 +448,7 @@ def test_a_founding_that_holds_strange_things(heal, monkeypatch):
         monkeypatch.undo()
         restart(world, *(member.node for member in status(world).members if member.held))
 
-    assert verbs(heal(world, {"remove it, then restart": remove_the_cause})) == ["remove"]
+    assert verbs(heal(world, {"find what creates that": remove_the_cause})) == ["find"]
 
 
 @ends(HoldKind.UNPROVEN_JOIN)

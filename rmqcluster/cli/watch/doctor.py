@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from rmqcluster.base.commands import STATUS, from_member
+from rmqcluster.base.commands import STATUS, Advice, Here, from_member
+from rmqcluster.base.steps import split_steps, step_lines
 from rmqcluster.cli.forwarding import command_line, forward
 from rmqcluster.cli.session import Session, command_options, echo_json
-from rmqcluster.cli.terminal import say
+from rmqcluster.cli.terminal import fitted, say
 from rmqcluster.cli.watch.reading import ManagerFacts, manager_options, read_everything
 from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError, ExitCode, StoreUnavailable
@@ -42,7 +43,8 @@ def _doctor_of_stack(
             options = []
         return forward(target, [*command_line(click.get_current_context()), *options])
     except EngineUnavailable as error:
-        _print([Finding("stack", Level.WRONG, str(error), f"see where its services run: {STATUS}")], as_json)
+        fix = Advice("see where its services run: ", STATUS, written_for=Here.shell)
+        _print([Finding("stack", Level.WRONG, str(error), fix)], as_json)
         return int(ExitCode.DEGRADED)
 
 
@@ -66,8 +68,14 @@ def doctor(
         fix = "correct the variable in the environment or .env"
         found = [Finding("configuration", Level.WRONG, line, fix) for line in str(error).splitlines()]
         code = ExitCode.CONFIGURATION
-    _print([replace(one, fix=from_member(one.fix), found=from_member(one.found)) for one in found], as_json)
+    _print(list(map(_for_this_shell, found)), as_json)
     return int(code)
+
+
+def _for_this_shell(finding: Finding) -> Finding:
+    fix = from_member(finding.fix)
+    # An `Advice` that needs no rewriting is kept, because it knows where its commands are.
+    return replace(finding, fix=finding.fix if fix == finding.fix else fix, found=from_member(finding.found))
 
 
 def _check_usage(connect: bool, account: str | None, at: str | None) -> None:
@@ -79,7 +87,7 @@ def _print(found: list[Finding], as_json: bool) -> None:
     if as_json:
         echo_json([{"about": f.about, "level": f.level, "found": f.found, "mend": f.fix} for f in found])
     else:
-        say("\n".join(map(_line, found)))
+        say(fitted("\n".join(map(_line, found))))
 
 
 def _run_checks(session: Session, manager: ManagerFacts) -> list[Finding]:
@@ -128,6 +136,6 @@ def _view(session: Session) -> StoreView | None:
         return None
 
 
-def _line(one: Finding) -> str:
-    fix = f"\n         fix: {one.fix}" if one.fix else ""
-    return f"{one.level.upper():8} {one.about}: {one.found}{fix}"
+def _line(finding: Finding) -> str:
+    fix = step_lines("         fix: ", split_steps([finding.fix])) if finding.fix else []
+    return "\n".join([f"{finding.level.upper():8} {finding.about}: {finding.found}", *fix])

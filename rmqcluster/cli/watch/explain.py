@@ -1,12 +1,13 @@
 """`explain`: the rules, which one each supervisor follows now, what is under way, what comes next, and why not yet."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import click
 
 from rmqcluster.base.commands import from_member
+from rmqcluster.base.steps import list_lines, split_steps, step_lines
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cluster.core.hosts import own_address
 from rmqcluster.cluster.core.model import Announcement, StoreView
@@ -38,7 +39,7 @@ def explain(session: Session, as_json: bool) -> int:
         echo_json(found)
     else:
         click.echo(render_tables())
-        click.echo(from_member("\n".join(_lines(found))))
+        click.echo(from_member("\n".join(_lines(found, status.do))))
     return 0
 
 
@@ -104,7 +105,7 @@ def _member(said: Announcement) -> dict[str, object]:
     }
 
 
-def _lines(found: Mapping[str, Any]) -> list[str]:
+def _lines(found: Mapping[str, Any], advice: Sequence[str]) -> list[str]:
     lines = ["", "Now"]
     for node, said in found["now"].items():
         lines += [node, *(f"     {line}" for line in said)]
@@ -112,7 +113,7 @@ def _lines(found: Mapping[str, Any]) -> list[str]:
     if found["redis"]:
         lines.append(f"unknown: {found['redis']}")
     lines += ["", "Under way", *_under_way(found), "", "Next"]
-    coming = [f"NEXT {text}" for text in found["next"]] + [f"DO   {text}" for text in found["do"]]
+    coming = list_lines("NEXT ", found["next"]) + step_lines("DO   ", split_steps(advice))
     return lines + (coming or ["nothing is due"])
 
 

@@ -8,10 +8,10 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import TypeVar
 
-from rmqcluster.base.commands import BUILD_UP, PLAIN, UP, from_member
+from rmqcluster.base.commands import BUILD_UP, PLAIN, UP, Advice, Here, from_member
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import printable
-from rmqcluster.cli.terminal import say
+from rmqcluster.cli.terminal import fitted, say
 from rmqcluster.cluster.core.workload.report import Unchecked, WarningKind
 from rmqcluster.cluster.status.checks import CHECK_SWARM
 from rmqcluster.cluster.status.model import Status, Verdict
@@ -42,15 +42,15 @@ def status(target: StackTarget, fail_on_warning: bool = False) -> Reading:
         unknown = _unknown(target, error)
         code, text = int(unknown.exit_code), status_text(unknown, datetime.now(UTC).timestamp())
         if isinstance(error, Missing):
-            return code, [text]
-    return code, [_for_this_shell(target, text), "", services(target)]
+            return code, [fitted(text)]
+    return code, [fitted(_for_this_shell(target, text)), "", services(target)]
 
 
 def say_released_status(target: StackTarget, fail_on_warning: bool = False) -> int:
     """For `swarm status`. Raises EngineUnavailable where `status` has the verdict UNKNOWN."""
     say(f"{services(target)}\n")
     code, text = _status_text(target, fail_on_warning)
-    say(_for_this_shell(target, text))
+    say(fitted(_for_this_shell(target, text)))
     return code
 
 
@@ -200,7 +200,7 @@ def _unknown(target: StackTarget, error: EngineUnavailable) -> Status:
         headline=f"UNKNOWN  no member of {target.name} could be read.",
         reasons=(str(error),),
         next=(),
-        do=(str(UP) if is_missing else CHECK_SWARM,),
+        do=(Advice(UP, written_for=Here.shell) if is_missing else CHECK_SWARM,),
         cluster_id=None,
         size=target.project.size,
         epoch=None,

@@ -107,9 +107,9 @@ def status(session: Session, watch: bool, fail_on_warning: bool, manager: Manage
         table = ["", member_table(found)] if found.members else []
         warnings = warnings_text(found.workload, found.operator_shell)
         return exit_code(found), [
-            status_text(found, datetime.now(UTC).timestamp()),
+            terminal.fitted(status_text(found, datetime.now(UTC).timestamp())),
             *table,
-            *(["", warnings] if warnings else []),
+            *(["", terminal.fitted(warnings)] if warnings else []),
             *_peers(session, found),
         ]
 

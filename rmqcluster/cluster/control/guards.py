@@ -80,7 +80,7 @@ def restart_broker(view: StoreView, node: str) -> str | None:
     """Its supervisor has to start it again, and the other members have to serve meanwhile."""
     said = view.announcements.get(node)
     if said is None:
-        return f"the supervisor of {node} is not heard: nothing might start its broker again"
+        return f"the supervisor of {node} does not report to Redis: nothing might start its broker again"
     if said.broker is not BrokerPhase.READY:
         return f"the broker of {node} is {said.broker}: only one that has booted can be restarted"
     if absent := m.listed(view) - m.serving(view) - {node}:
@@ -100,7 +100,7 @@ def revive(view: StoreView, node: str) -> str | None:
     """Its own supervisor does it, on a running broker."""
     said = view.announcements.get(node)
     if said is None:
-        return f"the supervisor of {node} is not heard: it could not carry this out"
+        return f"the supervisor of {node} does not report to Redis, so it could not carry this out"
     if said.broker is not BrokerPhase.READY:
         return f"the broker of {node} is {said.broker}: maintenance ends with the broker's run"
     return None
@@ -134,7 +134,7 @@ def replace(view: StoreView, node: str) -> str | None:
     if witnesses and not cannot_boot:  # its peers see each of its attempts for a moment
         return f"{node} runs: {', '.join(witnesses)} sees its broker"
     if said is None:
-        return f"{node} is not heard: start it with an empty volume first, then replace it"
+        return f"{node} does not report to Redis: start it with an empty volume first, then replace it"
     if said.disk not in m.BLANKS and not cannot_boot:
         return (
             f"{node} announces a disk that is not blank ({said.disk}), and does not report that its broker keeps "
@@ -152,7 +152,7 @@ def rejoin(view: StoreView, node: str) -> str | None:
     the data is moved aside, never deleted."""
     said = view.announcements.get(node)
     if said is None:
-        return f"the supervisor of {node} is not heard: it could not carry this out"
+        return f"the supervisor of {node} does not report to Redis, so it could not carry this out"
     if refusal := join_refusal(node, view.announcements.values()):
         return refusal
     if said.disk is DiskKind.RENAMED:
@@ -167,7 +167,7 @@ def accept(view: StoreView, node: str) -> str | None:
     """Only a member that is held for an old disk or damaged files: one that is replaced by itself never votes."""
     said = view.announcements.get(node)
     if said is None:
-        return f"the supervisor of {node} is not heard: it could not carry this out"
+        return f"the supervisor of {node} does not report to Redis, so it could not carry this out"
     if said.damage and said.held is None:
         return f"the monitor is checking whether {node} can be rebuilt: try again if it is held. See: {STATUS}"
     if said.held is None or said.held.kind not in (HoldKind.OLD_COPY, HoldKind.ROLLBACK, HoldKind.DAMAGED):
@@ -192,7 +192,7 @@ def recover(view: StoreView, verdict: Verdict, node: str) -> str | None:
         return f"the cluster is {verdict}: recover is for a majority that is lost for good"
     said = view.announcements.get(node)
     if said is None:
-        return f"the supervisor of {node} is not heard: it could not carry this out"
+        return f"the supervisor of {node} does not report to Redis, so it could not carry this out"
     if said.damage:
         return f"the files of {node} are damaged: name another member, or accept them first. See: {STATUS}"
     if said.disk not in m.DATA:

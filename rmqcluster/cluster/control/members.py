@@ -36,7 +36,7 @@ def not_serving(view: StoreView, node: str) -> str:
     """Why `node` does not count as a serving member, as text after its name; "" if it does."""
     said = view.announcements.get(node)
     if said is None:
-        return "is not heard"
+        return "does not report to Redis"
     if said.held is not None:
         return "is held"
     if is_stopping(view, node):

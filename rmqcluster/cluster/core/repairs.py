@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from rmqcluster.base.commands import HOW_TO_RESTART, Advice, Command, with_names
+from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core import upkeep as u
 from rmqcluster.cluster.core.model import Observation
@@ -59,7 +60,7 @@ REPAIRS = (
         OperationKind.RESTART_LISTENERS,
         partial(part_faults.to_restart, PartKind.LISTENER),
         "a listener has died",
-        lambda node, _, port: f"make sure that no other process uses port {port}, and restart {node} {HOW_TO_RESTART}",
+        lambda node, _, port: f"make sure that no other process uses port {port}, and restart {node}. {HOW_TO_RESTART}",
     ),
     Repair(
         OperationKind.RESTART_REPLICAS,
@@ -90,7 +91,7 @@ REPAIRS = (
         OperationKind.RESTART_FEDERATION,
         partial(part_faults.to_restart, PartKind.FEDERATION),
         "the federation plugin has stopped",
-        lambda node, *_: f"restart {node} {HOW_TO_RESTART}",
+        lambda node, *_: f"restart {node}. {HOW_TO_RESTART}",
         counted_seconds=PLUGIN_COUNTED_SECONDS,
     ),
     Repair(
@@ -193,7 +194,7 @@ def notes(o: Observation, diagnoses: tuple[Diagnosis, ...]) -> Iterator[QueueNot
         fault = f"STUCK, {diagnosis}"
         if diagnosis.tries >= TRIES_MAX:
             source = Command("logs" if diagnosis.parts else "history")
-            do = Advice("look for the cause with ", source, f" and then {repair.caution}{diagnosis.by_hand}")
+            do = steps(Advice("look for the cause: ", source), f"{repair.caution}{diagnosis.by_hand}")
             yield QueueNote(f"{fault}; the monitor gave up after {TRIES_MAX} repairs", do, NoteKind.STUCK)
             if repair.last_resort is not None:
                 yield repair.last_resort

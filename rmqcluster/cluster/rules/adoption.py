@@ -1,6 +1,7 @@
 """While the adoption of a cluster is pending: its queues are inspected, and nothing else is done to it."""
 
 from rmqcluster.base.commands import ADOPT, Advice
+from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core.actions import EndOperation, WriteMarker
 from rmqcluster.cluster.core.adoption import BEFORE_CONSENT, NOT_ADOPTED, is_pending, unconverted
@@ -54,10 +55,10 @@ def all_converted(o: Observation) -> bool:
 def hold_until_adopted(o: Observation) -> Outcome:
     return holding(
         f"NO DATA of {o.me} on this volume, and no node joins a cluster that is not adopted yet. Nothing was done.",
-        Advice(
-            "mount its volume (RABBITMQ_MNESIA_BASE). For a new node: ",
-            ADOPT,
-            f" and before that, if it replaces a lost disk, rabbitmqctl forget_cluster_node {o.me}",
+        steps(
+            "mount its volume (RABBITMQ_MNESIA_BASE)",
+            f"if its disk is lost, run on another member: rabbitmqctl forget_cluster_node {o.me}",
+            Advice("after that, or if it is a new node, adopt the cluster: ", ADOPT),
         ),
         HoldKind.NOT_ADOPTED,
     )

@@ -1,6 +1,7 @@
 """A blank disk: it joins the existing cluster, or founds one when a majority is blank. Without Redis it waits."""
 
 from rmqcluster.base.commands import STATUS, Advice, Command
+from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core.actions import AbandonClaim, ClaimFounding, ExitProcess, StartBroker
 from rmqcluster.cluster.core.evidence import claim_is_mine
@@ -117,8 +118,10 @@ def hold_different_cookie(o: Observation) -> Outcome:
     return holding(
         f"Erlang cookie differs from that of {found or 'the cluster whose record is in Redis'}, or it runs an older "
         "rmqcluster.",
-        "set the same RABBITMQ_ERLANG_COOKIE (or _FILE) on all members, and update them all. If this one had the "
-        "wrong cookie, also delete .erlang.cookie in its home directory",
+        steps(
+            "set the same RABBITMQ_ERLANG_COOKIE (or _FILE) on all members, and update them all",
+            "if this one had the wrong cookie, also delete .erlang.cookie in its home directory",
+        ),
         HoldKind.COOKIE,
     )
 
@@ -128,7 +131,10 @@ def hold_all_blank(o: Observation) -> Outcome:
     return holding(
         f"Redis remembers cluster {cluster_name(record.cluster_id if record else None)}, "
         "but every disk that announced itself is blank.",
-        Advice("start a member that has its disk; if all disks are gone for good: ", Command("clear --identity")),
+        steps(
+            "start a member that has its disk",
+            Advice("if all disks are gone for good, allow a new, empty cluster: ", Command("clear --identity")),
+        ),
         HoldKind.ALL_BLANK,
     )
 

@@ -1,6 +1,7 @@
 """What the operator can do about a member that is held for damaged files."""
 
 from rmqcluster.base.commands import Advice, Command
+from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core.disk import Damage
 from rmqcluster.cluster.core.mnesia import missed_by
@@ -18,8 +19,12 @@ def accept_for_its_queues(node: str) -> Advice:
 
 
 def beside_a_majority(node: str, damage: Damage) -> Advice:
-    rebuild = Advice(f"To save what only it has, see {MANUAL}; to rebuild it: ", Command(f"replace {node}"))
-    return Advice("delete no file. ", damage.remedy or rebuild)
+    if damage.remedy:
+        return Advice("delete no file. ", damage.remedy)
+    return steps(
+        f"delete no file. To save what only it has, see {MANUAL}",
+        Advice("to rebuild it: ", Command(f"replace {node}")),
+    )
 
 
 def without_a_majority(o: Observation) -> str:
@@ -37,7 +42,7 @@ def without_a_majority(o: Observation) -> str:
     first = min([o.me, *(node for node, said in disks.items() if said.damage)])
     last_resort = _recover(o, sound) if sound else Advice(f"{first}: ", accept_what_is_left(first))
     if absent := sorted(members - heard.keys() - {o.me}):
-        return Advice(f"start {', '.join(absent)}. Only if too few have good disks, ", last_resort)
+        return steps(f"start {', '.join(absent)}", Advice("only if too few have good disks, ", last_resort))
     return last_resort
 
 

@@ -4,6 +4,7 @@ It may hold its own account and the members that announced themselves to it. An 
 confirmed, and lose them when the founding is given up.
 """
 
+from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core.actions import (
     AbandonClaim,
@@ -147,10 +148,13 @@ def end_spoiled(o: Observation) -> Outcome:
 
 def hold_spoiled(o: Observation) -> Outcome:
     return holding(
-        f"FOUNDING ENDED {len(o.founding.spoiled)} times, nothing was committed: "
-        f"its broker held {o.founding.spoiled[-1][1]}.",
-        "find what creates that (the broker's own files and variables, a manual rabbitmqctl, another cluster with "
-        "the same node names), remove it, then restart this node",
+        f"FOUNDING ENDED {len(o.founding.spoiled)} times without creating a cluster: "
+        f"its new broker already held {o.founding.spoiled[-1][1]}.",
+        steps(
+            "find what creates that, and remove it. Look at the broker's own files and variables, at scripts that run "
+            "rabbitmqctl, and for another cluster with the same node names",
+            "then restart this node",
+        ),
         HoldKind.SPOILED_FOUNDING,
     )
 

@@ -1,6 +1,7 @@
 """Before any boot: who may use this node name, and whether this volume belongs to this cluster."""
 
 from rmqcluster.base.commands import Advice, Command
+from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core.actions import ExitProcess, SetAside
 from rmqcluster.cluster.core.model import DiskKind, Observation
@@ -57,10 +58,9 @@ def announcements_may_be_old(o: Observation) -> bool:
 def hold_retired(o: Observation) -> Outcome:
     return holding(
         f"FORGOTTEN: {o.me} has retired from its cluster. Its disk is kept, client ports stay closed.",
-        Advice(
-            "stop it, or ",
-            Command(f"rejoin {o.me}"),
-            " (it joins as a new member; the old directory is kept beside it)",
+        steps(
+            "stop it",
+            Advice("or let it join as a new member (the old directory is kept): ", Command(f"rejoin {o.me}")),
         ),
         HoldKind.FORGOTTEN,
     )
@@ -90,13 +90,15 @@ def hold_renamed(o: Observation) -> Outcome:
     """A name that is listed has a volume of its own elsewhere; a new one may join once the old one is given up."""
     owner = o.disk.others[0]
     if e.listed_by(o):
-        other_way = f"mount the volume of {o.me}"
+        other_way = [f"or mount the volume of {o.me}"]
     else:
-        forget, rejoin = Command(f"forget {owner}"), Command(f"rejoin {o.me}")
-        other_way = Advice(f"give {owner} up for good: ", forget, " and then ", rejoin, " (keeps a copy)")
+        other_way = [
+            Advice(f"or give {owner} up for good: ", Command(f"forget {owner}")),
+            Advice("after that, let it join under its new name (a copy is kept): ", Command(f"rejoin {o.me}")),
+        ]
     return holding(
         f"ANOTHER NAME: this volume belongs to {', '.join(o.disk.others)}, not to {o.me}. Nothing was done.",
-        Advice(f"start it as {owner} (RABBITMQ_NODENAME, or that host name), or ", other_way),
+        steps(f"start it as {owner} (set RABBITMQ_NODENAME, or use that host name)", *other_way),
         HoldKind.RENAMED,
     )
 

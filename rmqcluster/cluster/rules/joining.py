@@ -1,6 +1,7 @@
 """A joiner whose broker boots or runs, until it and the members list each other."""
 
 from rmqcluster.base.commands import HOW_TO_RESTART
+from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core.actions import ExitProcess, JoinByCommand, KillBroker
 from rmqcluster.cluster.core.evidence import stands_alone, strayed
@@ -101,7 +102,7 @@ def hold_unproven(o: Observation) -> Outcome:
     return holding(
         f"JOINED WITHOUT PROOF: the broker of {o.me} has run for {o.policy.master_wait_seconds:g} s, and it and a "
         "majority of the members did not confirm that they list each other. It is left running, as it may be a member.",
-        f"start the members that are missing; if all run, restart {o.me} {HOW_TO_RESTART}",
+        steps("start the members that are missing", f"if all run, restart {o.me}. {HOW_TO_RESTART}"),
         HoldKind.UNPROVEN_JOIN,
     )
 

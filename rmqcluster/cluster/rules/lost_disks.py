@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from rmqcluster.base.commands import Advice, Command
+from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core import generations as g
 from rmqcluster.cluster.core.actions import AcceptFiles, EndOperation, StopBroker
@@ -79,8 +80,8 @@ def was_never_committed(o: Observation) -> bool:
 def hold_lost_disk(o: Observation) -> Outcome:
     listing = e.listed_by(o)
     what = (
-        f"BLANK DISK under a known name: {o.me} is listed by {', '.join(listing) or 'no member heard now'}, "
-        "its data is not on this volume; client ports CLOSED. "
+        f"BLANK DISK under a known name: {o.me} is listed by {', '.join(listing) or 'no member that reports now'}, "
+        "but its data is not on this volume; client ports CLOSED. "
     )
     serves = any(a.mutual for a in e.others(o).values())
     if o.disk.went_back:
@@ -92,7 +93,7 @@ def hold_lost_disk(o: Observation) -> Outcome:
         if not serves:
             return hold_old_disk(o)
     if not serves:
-        do = "mount the right volume, or start the members that have theirs; none of them serves now"
+        do: str = steps("mount the right volume", "or start the members that have theirs; none of them serves now")
         return holding(what + "Nothing was done.", do, HoldKind.BLANK_DISK)
     found = e.blocker(o)
     if found is None or found.kind is BlockerKind.WAITS:
@@ -101,11 +102,12 @@ def hold_lost_disk(o: Observation) -> Outcome:
         return Outcome(text=what + awaited, state=state)
     if not listing:
         what = "BLANK DISK under a name that queues still list; client ports CLOSED. "
-        do = "remove that blocker; then it joins by itself"
+        do = "remove the obstacle that its HELD line names; then it joins by itself"
     elif found.kind is BlockerKind.NEEDED:
-        do = "mount its good disk again; only if that is gone for good, repair or delete those queues"
+        do = steps("mount its good disk again", "only if that is gone for good, repair or delete those queues")
     else:
-        do = Advice("mount its good disk again; only if that is gone for good: ", Command(f"replace {o.me}"))
+        rebuild = Advice("only if that is gone for good, rebuild it from the others: ", Command(f"replace {o.me}"))
+        do = steps("mount its good disk again", rebuild)
     return holding(f"{what}Nothing was done: {found.what}", do, HoldKind.BLANK_DISK)
 
 
@@ -127,15 +129,17 @@ def _old_disk(o: Observation) -> str:
 def hold_old_disk(o: Observation) -> Outcome:
     back = rollback(o.store, o.me) if o.store is not None else None
     if back is None:
-        do = "mount the newest volume, or start the other members; only if what is newer is gone for good: "
-        return holding(f"{_old_disk(o)}Nothing was done.", Advice(do, Command(f"accept {o.me}")), HoldKind.OLD_COPY)
+        go_on = Advice("only if what is newer is gone for good, continue with this copy: ", Command(f"accept {o.me}"))
+        do = steps("mount the newest volume, or start the other members", go_on)
+        return holding(f"{_old_disk(o)}Nothing was done.", do, HoldKind.OLD_COPY)
     lost = sorted(back.given_up)
     keep = f"start {', '.join(lost)} with the newest volume"
     if back.newer:
         keep = Advice(Command(f"recover --from {min(back.newer)} --accept-data-loss"))
     accept = Command(f"accept {min(back.old)} --lost {' --lost '.join(lost)}")
-    do = Advice(
-        "to keep the newer data: ", keep, " or, to go back to the copy and lose all that came after it: ", accept
+    do = steps(
+        Advice("to keep the newer data: ", keep),
+        Advice("or, to go back to the copy and lose all that came after it: ", accept),
     )
     return holding(f"{_old_disk(o)}Nothing was done.", do, HoldKind.ROLLBACK)
 

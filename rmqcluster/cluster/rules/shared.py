@@ -1,6 +1,7 @@
 """Conditions, outcomes and texts that several sections of the rule tables share."""
 
 from rmqcluster.base.commands import Advice, Command
+from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core import upkeep as u
 from rmqcluster.cluster.core.actions import Inspect, Leave, Perform, StartBroker, StartOperation, TakeOwnership
@@ -178,10 +179,10 @@ def take_name(o: Observation) -> Outcome:
 def hold_foreign(o: Observation) -> Outcome:
     do: str = f"mount the volume of {o.me} that belongs to this cluster, or give this one to the stack it came from"
     if no_place_left(o):
-        do = _stop_or_grow(o)
+        do = steps(*_stop_or_grow(o))
     elif broker_down(o):
-        given_up = ". If `recover` gave this one up, or the right one is gone for good: "
-        do = Advice(do, given_up, Command(f"replace {o.me}"), " (its data is kept aside)")
+        given_up = "if `recover` gave this volume up, or the right one is gone for good, rebuild the member"
+        do = steps(do, Advice(f"{given_up} (its data is kept aside): ", Command(f"replace {o.me}")))
     return holding(
         f"FOREIGN VOLUME: it belongs to cluster {cluster_name(o.disk.cluster_id)}, "
         f"the members here are cluster {cluster_name(e.majority_cluster_id(o))}. Nothing was done.",
@@ -191,11 +192,11 @@ def hold_foreign(o: Observation) -> Outcome:
 
 
 def hold_forgotten(o: Observation) -> Outcome:
-    kept = " (it joins as a new member; the old directory is kept beside the new one)"
+    rejoin = "let it join as a new member (the old directory is kept beside the new one): "
     return holding(
         f"FORGOTTEN: {', '.join(e.unlisted_by(o))} no longer list {o.me}, but its disk has data. "
         "Nothing was reset, client ports stay closed.",
-        _stop_or_grow(o) if no_place_left(o) else Advice(Command(f"rejoin {o.me}"), kept),
+        steps(*_stop_or_grow(o)) if no_place_left(o) else Advice(rejoin, Command(f"rejoin {o.me}")),
         HoldKind.FORGOTTEN,
     )
 
@@ -203,20 +204,19 @@ def hold_forgotten(o: Observation) -> Outcome:
 def hold_surplus(o: Observation) -> Outcome:
     taken = sorted(e.places(o))
     silent = [n for n in taken if o.store is not None and n not in o.store.heartbeats]
-    replaces = (
-        Advice(f"if it is to replace {silent[0]}: ", Command(f"forget {silent[0]}"), " or else ") if silent else ""
-    )
+    replaces = Advice(f"if it is to replace {silent[0]}: ", Command(f"forget {silent[0]}")) if silent else ""
     return holding(
-        f"NO PLACE: {o.me} is none of the {len(taken)} members ({', '.join(taken)}), and RMQCLUSTER_SIZE is "
+        f"NO PLACE: {o.me} is not one of the {len(taken)} members ({', '.join(taken)}), and RMQCLUSTER_SIZE is "
         f"{o.policy.size}. Nothing was done.",
-        Advice(replaces, _stop_or_grow(o)),
+        steps(replaces, *_stop_or_grow(o)),
         HoldKind.NO_PLACE,
     )
 
 
-def _stop_or_grow(o: Observation) -> str:
+def _stop_or_grow(o: Observation) -> tuple[str, str]:
     taken = len(e.places(o))
-    return f"stop it, or to grow start it with RMQCLUSTER_SIZE={taken + 1 + taken % 2}"
+    grow = f"to grow the cluster, start it with RMQCLUSTER_SIZE={taken + 1 + taken % 2}"
+    return "stop it if it is not needed", grow
 
 
 def boot_with_data(o: Observation) -> Outcome:

@@ -1,5 +1,6 @@
 """Before a broker starts: its version has to suit its disk and the members that run."""
 
+from rmqcluster.base.commands import Advice, commands_in
 from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core import versions as v
 from rmqcluster.cluster.core.model import Observation
@@ -36,7 +37,8 @@ def boots_its_data(o: Observation) -> bool:
 def hold_version(o: Observation) -> Outcome:
     refusal = _refusal(o)
     assert refusal is not None, "guarded by version_unsupported"
-    return holding(f"UNSUPPORTED VERSION: {refusal.why}. Its broker was not started.", refusal.fix, HoldKind.VERSION)
+    do = Advice.restored(refusal.fix, commands_in(refusal.fix))
+    return holding(f"UNSUPPORTED VERSION: {refusal.why}. Its broker was not started.", do, HoldKind.VERSION)
 
 
 # fmt: off

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from rmqcluster.base.commands import Advice, Command
+from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind
 from rmqcluster.cluster.core.older_releases import seems_silent
 from rmqcluster.cluster.core.records import DISK_FAILED, EXITING, FROZEN, NO_MAJORITY, STOPPING
@@ -14,6 +15,16 @@ from rmqcluster.cluster.status.model import MemberStatus
 from rmqcluster.cluster.status.picture import Note, Picture
 
 TWIN = "twin"
+_STATE_WORDS = {  # of members that have announced themselves, and send no heartbeat yet
+    "starting": "the supervisor is starting",
+    "waiting": "waiting to start the broker",
+    "booting": "the broker is booting",
+    "crashed": "the broker has crashed",
+    "joining": "joining the cluster",
+    "founding": "creating a new cluster",
+    "unproven": "the broker runs, but a majority has not confirmed its membership",
+    "member": "the broker runs, but Redis has no heartbeat from its supervisor",
+}
 STRANGER_SECONDS = 600.0  # how long the failed start of a node that is not a member is shown
 
 
@@ -22,12 +33,12 @@ def held(picture: Picture) -> Iterator[Note]:
     holds = _holds(picture)
     for node, hold in holds.items():
         if picture.change is not None and node not in picture.listed and hold.kind is HoldKind.FORGOTTEN:
-            yield Note(f"{node} is no member: expected while a change removes or adds it", harmless=True)
+            yield Note(f"{node} is not a member: expected while a change removes or adds it", harmless=True)
             continue
         alike = [other for other in holds if holds[other].do == hold.do]
         yield Note(
             f"{node} HELD: {hold.what}",
-            f"{node} stays held until an operator decides; its data is not touched",
+            f"{node} stays held (out of service) until an operator decides; its data is not touched",
             Advice(f"{', '.join(alike)}: ", hold.do or "decide as its HELD line says") if node == alike[0] else "",
             essential=True,
         )
@@ -70,18 +81,21 @@ def unresponsive(picture: Picture) -> Iterator[Note]:
             continue
         if said.state == FROZEN:
             due = said.restart_seconds
-            restart = "no restart is due, so restart it yourself" if due is None else "to save the wait, restart it"
+            restart = "restart it yourself, as no restart is due" if due is None else "to save the wait, restart it"
             yield Note(
                 f"{node} FROZEN{picture.place(node)}: {in_full(said.trouble) or 'its broker does not answer'}",
                 "" if due is None else f"the supervisor of {node} restarts its broker within {duration(due)}",
-                f"check the load and the disk of {node}; {restart}",
+                steps(f"check the load and the disk of {node}", restart),
                 essential=True,
             )
         elif said.answers is False or (seems_silent(said) and member.heartbeat_age_seconds is not None):
             yield Note(
                 f"{node} UNRESPONSIVE{picture.place(node)}: its broker runs, but does not answer its supervisor",
-                do=f"check the load and the disk of {node}; restart it if this lasts, unless it is only overloaded. "
-                "Its supervisor cannot tell, so it waits until a serving majority has dropped the broker",
+                do=steps(
+                    f"check the load and the disk of {node}",
+                    "restart it if this lasts, unless it is only overloaded. Its supervisor cannot tell a hang from "
+                    "overload, so it restarts the broker only after a majority of the members has lost contact with it",
+                ),
                 essential=True,
             )
 
@@ -112,7 +126,7 @@ def majority(picture: Picture) -> Iterator[Note]:
     survivor = picture.up[0] if picture.up else None
     asked = Command(f"recover --from {survivor or 'NODE'}")
     lasts = picture.sources.store is not None and all(picture.may_be_gone(node) for node in useful)
-    recover = Advice(". All these disks gone for good: ", asked) if lasts else ""
+    recover = Advice(f"only if the disks of {names(absent)} are all gone for good: ", asked) if lasts else ""
     places = [name(node) + picture.place(node) for node in useful]
     choosing = {node for node, hold in _holds(picture).items() if hold.kind is HoldKind.ROLLBACK}
     damaged = [node for node in absent if (disk := picture.said(node)) is not None and disk.damage]
@@ -124,7 +138,7 @@ def majority(picture: Picture) -> Iterator[Note]:
         yield Note(
             f"{len(gone)} of {len(picture.listed)} disks are gone ({names(gone)}): a majority of the disks is lost",
             "nothing happens by itself; the remaining disks are kept as they are",
-            Advice(f"mount the good disks of {names(gone)}", recover),
+            steps(f"mount the original disks of {names(gone)}", recover),
         )
     else:
         whom = _some(wanted, places)
@@ -134,17 +148,17 @@ def majority(picture: Picture) -> Iterator[Note]:
         power = f"power on {' OR '.join(off) if wanted == 1 else _some(wanted, off)}, or fix the network there"
         for node in picture.up:
             yield Note(f"{node} WAITING for {whom}")
-        returning = "one of them" if wanted == 1 else f"{wanted} of them"
+        returning = "one missing member" if wanted == 1 else f"{wanted} missing members"
         said = [picture.said(node) for node in picture.up]
         boots = any(one is not None and one.broker is BrokerPhase.STARTING for one in said)
         soon = "two minutes" if boots else "seconds"  # after a simultaneous loss the newest disk is determined first
         yield Note(
             "" if picture.up else f"WAITING for {whom}",
-            f"it serves within {soon} of {returning} returning. Running brokers are kept running",
+            f"the cluster serves within {soon} of {returning} returning. Running brokers are kept running",
             # A member that announces itself is powered on: its own line says what it needs.
-            Advice(power, recover) if off else "",
+            steps(power, recover) if off else "",
         )
-    yield Note("", dont="docker volume rm, clean, forget")
+    yield Note("", dont="delete volumes or give up members (docker volume rm, clean, forget)")
 
 
 def _some(wanted: int, places: list[str]) -> str:
@@ -183,17 +197,20 @@ def absent(picture: Picture) -> Iterator[Note]:
             on_the_way.setdefault((member.state or "state unknown", not said.trouble), []).append(member.node)
         elif member.running:
             yield Note(
-                f"{member.node} has no heartbeat, but its broker runs: suspect, not removed",
-                f"{member.node} is registered again with its next heartbeat",
-                f"check the supervisor of {member.node}: can it reach Redis?",
+                f"{member.node} has no heartbeat, but its broker runs: its supervisor hangs or cannot reach Redis",
+                f"{member.node} stays a member, and is registered in Redis again with its next heartbeat",
+                Advice(
+                    f"check the supervisor of {member.node}, and whether it can reach Redis: ",
+                    Command(f"logs {member.node}"),
+                ),
             )
         else:
             yield _lost(picture, member)
     for (state, free), nodes in on_the_way.items():
-        subject = names(nodes) if len(nodes) == 1 else "each of them"
+        subject = names(nodes) if len(nodes) == 1 else f"each of {names(nodes)}"
         yield Note(
-            f"{names(nodes)} {'are' if len(nodes) > 1 else 'is'} not registered yet: {state}",
-            f"{subject} registers as soon as its membership is proven" if free else "",
+            f"{names(nodes)} {'are' if len(nodes) > 1 else 'is'} not ready yet: {_STATE_WORDS.get(state, state)}",
+            f"{subject} is ready as soon as a majority of the brokers confirms its membership" if free else "",
             harmless=free and picture.change is not None and picture.listed.isdisjoint(nodes),
         )
 
@@ -203,18 +220,18 @@ def _leaving(member: MemberStatus, broker: BrokerPhase) -> Note | None:
     if member.state == STOPPING or (broker is BrokerPhase.STOPPING and member.state != EXITING):
         return Note(
             f"{member.node} is STOPPING on request",
-            f"its broker shuts down; started again, {member.node} rejoins by itself with its disk",
+            f"{member.node} shuts down; once started again, it rejoins by itself with its disk",
         )
     if member.state == NO_MAJORITY:
         return Note(
             f"{member.node} has PAUSED: its broker sees no majority",
-            "it resumes by itself when it sees one",
+            f"{member.node} resumes by itself when it sees a majority again",
             f"check the network between {member.node} and the others (ports 4369 and 25672)",
         )
     if member.state == TWIN:
         return Note(
             f"{member.node} is not registered: another instance sends heartbeats under its name",
-            "the second one sends none",
+            "only the first instance is counted as the member",
             f"stop one of the two instances of {member.node}, or give it its own host name",
         )
     return None
@@ -227,7 +244,8 @@ def _lost(picture: Picture, member: MemberStatus) -> Note:
         reason = f"{node} STOPPED {duration(stopped)} ago{picture.place(node)} on request"
         if picture.majority_lost:
             return Note(reason)
-        return Note(reason, f"started again, {node} rejoins by itself with its disk", f"start {node} when it is needed")
+        then = f"once started again, {node} rejoins by itself with its disk"
+        return Note(reason, then, f"start {node} when it is needed")
     peers = {other: view for other, view in known_views(picture.sources).items() if other != node}
     blind = sum(1 for view in peers.values() if node not in view.running)
     since = picture.lost_seconds(node)
@@ -236,14 +254,21 @@ def _lost(picture: Picture, member: MemberStatus) -> Note:
     reason = f"{node} {lost}{picture.place(node)}: no heartbeat{seen}"
     if picture.majority_lost:
         return Note(reason)  # what to do is reported once for all of them
-    do = f"start the host or container of {node}; if it runs or keeps exiting, check its log and its network"
-    do = "" if node in picture.sources.start_commands else do  # `startable` has the command
+    then = f"{node} is not removed automatically: it keeps its place until it returns with its disk"
+    return Note(reason, then, _advice_for_lost(picture, node))
+
+
+def _advice_for_lost(picture: Picture, node: str) -> Advice:
+    actions: list[str] = []
+    if node not in picture.sources.start_commands:  # otherwise `startable` has the command
+        actions += [
+            f"start the host or container of {node}",
+            Advice("if it runs or keeps exiting, check its network and read its log: ", Command(f"logs {node}")),
+        ]
     if picture.serving >= picture.needed and picture.may_be_gone(node) and not picture.is_adopting:
-        given_up = Advice(
-            f"Its disk gone for good: start {node} with a blank one and, if it is then held, ",
-            Command(f"replace {node}"),
-            " or, if it is never to return: ",
-            Command(f"forget {node}"),
-        )
-        do = Advice(f"{do}. ", given_up) if do else given_up
-    return Note(reason, f"nothing is forgotten: {node} keeps its place until it returns with its disk", do)
+        blank = f"if its disk is gone for good, start {node} with an empty one. If status then shows it as HELD: "
+        actions += [
+            Advice(blank, Command(f"replace {node}")),
+            Advice("if it is never to return, remove it from the cluster: ", Command(f"forget {node}")),
+        ]
+    return steps(*actions)

@@ -12,7 +12,7 @@ FIXES = {  # the first match wins
     "quota exceeded|edquot": "raise the disk quota of its volume",
     "input/output error|the disk of .* has not answered": "check its disk: see docs/disks.md",
     "read-only": "make its volume writable",
-    "permission denied": "give its volume to the user that runs it",
+    "permission denied": "make the user that runs it the owner of its volume",
     "file descriptors|too many open files": "raise the nofile limit of its container",
     "port .*in use": "stop the process that uses that port",
     "memory": "give it more memory",

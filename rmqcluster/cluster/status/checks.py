@@ -6,6 +6,7 @@ Each check covers one kind of trouble and yields notes: fact, what happens by it
 from collections.abc import Iterator
 
 from rmqcluster.base.commands import UP, Advice, Command
+from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.differences import differences
 from rmqcluster.cluster.core.hosts import ClusterKind
 from rmqcluster.cluster.core.model import Announcement, DiskKind
@@ -22,18 +23,19 @@ SHOW_POSTGRES = Advice("Swarm restarts PostgreSQL if it exits; if this lasts, se
 def redis(picture: Picture) -> Iterator[Note]:
     if picture.sources.store is not None:
         return
-    address, fix = shown(picture.sources.store_address, 120), shown(picture.sources.store_fix)
+    address = shown(picture.sources.store_address, 120)
+    fix = picture.sources.store_fix
     yield Note(
         store_trouble(picture),
-        "when Redis answers, all members register again; none is removed before it was steady for a TTL",
-        f"Redis: {fix}"
+        "when Redis answers, all members register again; none counts as lost before it has had time to do so",
+        Advice("Redis: ", fix)
         if fix
         else f"bring Redis back at {address} (an empty Redis is fine, keys are rebuilt from the brokers)",
     )
     if picture.serving >= picture.needed:
         yield Note(
-            "frozen: joining of blank nodes, the master label, operations. "
-            "Working: publish, consume, restart with own disk, stop"
+            "until Redis is back, no new node joins, the master does not move, and operations such as drain wait. "
+            "Clients can publish and consume, and members can stop and restart with their own disks"
         )
 
 
@@ -48,11 +50,9 @@ def postgres(picture: Picture) -> Iterator[Note]:
         yield Note(
             f"postgres: started EMPTY at {shown(lost_at)}; earlier tasks and definitions are gone",
             "new tasks run; a restore replaces them",
-            Advice(
-                "restore a backup (docs/backup.md): ",
-                Command("restore FILE --only tasks"),
-                " or keep it empty: ",
-                Command("task accept-empty"),
+            steps(
+                Advice("restore a backup (docs/backup.md): ", Command("restore FILE --only tasks")),
+                Advice("or keep it empty: ", Command("task accept-empty")),
             ),
             restarts_fix=True,
             essential=True,
@@ -103,7 +103,7 @@ def went_back(picture: Picture) -> Iterator[Note]:
     settled = store.epoch > store.went_back_epoch
     yield Note(
         "Redis WENT BACK to an older copy: operations recorded in it are not carried out again",
-        "" if settled else "all members register again; no operation begins before a majority has",
+        "" if settled else "all members register again; no operation begins until a majority has done so",
         harmless=settled,
     )
 
@@ -117,11 +117,11 @@ def store_trouble(picture: Picture) -> str:
 def alarm(picture: Picture) -> Iterator[Note]:
     for one in picture.alarms:
         kind, _, node = one.partition(" ")
-        more = "free space on" if kind == "disk" else "give memory to"
+        more = "free space on" if kind == "disk" else "give more memory to"
         yield Note(
             f"{kind} alarm on {node}{picture.place(node)}",
             "nothing happens by itself: no restart, failover or rebalance while the alarm lasts",
-            f"start the consumers of the longest queues, or {more} {node}. Restarting brokers frees nothing",
+            steps("start the consumers of the longest queues", f"or {more} {node}. Restarting brokers frees nothing"),
         )
 
 
@@ -144,9 +144,11 @@ def troubled(picture: Picture) -> Iterator[Note]:
 def _for_unknown_cause(picture: Picture, said: Announcement) -> str:
     """Offers a replacement only while the others can rebuild the member, and no change may be the cause."""
     can_be_rebuilt = picture.serving >= picture.needed and not picture.is_adopting and picture.change is None
+    see_log = Advice(f"{SEE_LOG}: ", Command(f"logs {said.node}"))
     if not (said.cannot_boot and can_be_rebuilt) or said.held or picture.is_replaced(said.node):
-        return SEE_LOG
-    return Advice(f"{SEE_LOG}. If its files are damaged, delete none, but type: ", Command(f"replace {said.node}"))
+        return see_log
+    rebuild = "if its files are damaged, delete none, but rebuild it from the other members: "
+    return steps(see_log, Advice(rebuild, Command(f"replace {said.node}")))
 
 
 def founding_again(picture: Picture) -> Iterator[Note]:
@@ -166,25 +168,27 @@ def forming(picture: Picture) -> Iterator[Note]:
     if store is None or store.record is not None or picture.is_adopting:
         return
     if picture.listed and store.members:
-        then = "it is restored from a majority of the disks"
+        then = "the record is restored from a majority of the disks"
         yield Note("the cluster record is missing in Redis", then, by_monitor=True)
         return
     there = len(store.announcements)
-    reason = f"no committed cluster: {there} of {policy.size} nodes have announced themselves"
+    reason = f"the cluster is not formed yet: {there} of {policy.size} nodes have announced themselves"
     if store.claim is not None:
-        yield Note(reason, f"{name(store.claim.node)} is founding; it commits when {policy.majority} list each other")
+        yield Note(reason, f"{name(store.claim.node)} is founding the cluster, which needs {policy.majority} members")
     elif there < policy.majority:
         missing = policy.majority - there
         yield Note(
             reason,
-            f"a founding begins when {policy.majority} nodes have announced themselves",
-            f"start at least {missing} more node{'s' * (missing > 1)} "
-            f"(if they run: do they use the same Redis and prefix?)",
+            f"the cluster is founded when {policy.majority} nodes have announced themselves",
+            steps(
+                f"start at least {missing} more node{'s' * (missing > 1)}",
+                "if they run already, check that they use the same Redis and prefix",
+            ),
         )
     else:  # no node founds beside data, or while it waits for an older cluster
         free = [one for one in store.announcements.values() if not (one.held or one.trouble or one.has_identity)]
         data = any(one.has_identity for one in store.announcements.values())
-        founding = "one of them claims the founding" if len(free) >= policy.majority else ""
+        founding = "one of the nodes founds the cluster" if len(free) >= policy.majority else ""
         yield Note(reason, "the record is restored from a majority of the disks" if data else founding)
 
 
@@ -200,7 +204,8 @@ def strays(picture: Picture) -> Iterator[Note]:
             )
         elif has_heartbeat and member.registered is False:
             yield Note(
-                f"{member.node} has a heartbeat, but is not in the members set", "it registers with the next one"
+                f"{member.node} has a heartbeat, but is not in the members set in Redis",
+                f"{member.node} registers with its next heartbeat",
             )
 
 
@@ -267,10 +272,10 @@ def labels(picture: Picture) -> Iterator[Note]:
         return
     by_name = {member.node: member for member in picture.members}
     if store.master is None:
-        yield Note("no master is named", "the monitor names a live member within the TTL + 2 s", by_monitor=True)
+        yield Note("no master is named", "the monitor names a live member as master within seconds", by_monitor=True)
     elif store.master not in by_name or not by_name[store.master].proven:
         reason = f"the master {name(store.master)} is not a live member"
-        yield Note(reason, "the monitor moves the label", by_monitor=True)
+        yield Note(reason, "the monitor names another member as master", by_monitor=True)
 
 
 def count(picture: Picture) -> Iterator[Note]:
@@ -285,22 +290,22 @@ def count(picture: Picture) -> Iterator[Note]:
     if picture.change is not None:  # the size may be ahead of the members, or behind them
         expected = [member for member in picture.members if member.node in picture.listed]
         if any(not (member.proven or picture.is_restarted(member.node)) for member in expected):
-            yield Note(f"{proven} of {picture.total} members are confirmed and registered")
+            yield Note(f"{proven} of {picture.total} members are ready (confirmed by peers, registered in Redis)")
     elif store.record is not None and known < size:
         missing = size - known
         yield Note(
-            f"{proven} of {size} members are confirmed and registered, {known} are known",
+            f"{proven} of {size} members are ready, and only {known} are known",
             f"a node with a blank disk joins by itself when it is started with RMQCLUSTER_SIZE={size}",
-            f"start {missing} more node{'s' * (missing > 1)}, or set RMQCLUSTER_SIZE={known} on every node",
+            steps(f"start {missing} more node{'s' * (missing > 1)}", f"or set RMQCLUSTER_SIZE={known} on every node"),
         )
     elif proven < size:
-        yield Note(f"{proven} of {size} members are confirmed and registered")
+        yield Note(f"{proven} of {size} members are ready (confirmed by peers, registered in Redis)")
     elif placed > size:
         shrink = Command("retire NODE" if picture.cluster_kind is ClusterKind.HOSTS else f"scale {size}")
         yield Note(
             f"{placed} members are known, RMQCLUSTER_SIZE is {size}",
             "",
-            Advice(f"to grow: set RMQCLUSTER_SIZE={placed} on every node; to shrink: ", shrink),
+            steps(f"to keep them all, set RMQCLUSTER_SIZE={placed} on every node", Advice("to shrink: ", shrink)),
         )
     if size % 2 == 0:
         yield Note(f"RMQCLUSTER_SIZE is {size}: an even size tolerates no more losses than {size - 1}", harmless=True)

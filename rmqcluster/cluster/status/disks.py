@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.disk import DiskState, Shortage
 from rmqcluster.cluster.core.model import BrokerPhase
 from rmqcluster.cluster.status.format import in_full
@@ -23,7 +24,7 @@ def notes(picture: Picture) -> Iterator[Note]:
             continue
         place = f"{node}{picture.place(node)}"
         if remedy := _REMEDIES.get(health.shortage or ""):
-            do = f"{remedy.format(place)}. Restart it if it does not recover then"
+            do: str = steps(remedy.format(place), "restart that member if it does not recover then")
             yield Note(in_full(f"{place}: {health}"), do=do, essential=True)
             continue
         if health.state == DiskState.UNKNOWN:

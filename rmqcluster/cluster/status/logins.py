@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from rmqcluster.base.commands import UP, Advice, Command
+from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.hosts import ClusterKind
 from rmqcluster.cluster.core.logins import SETTING, UNANSWERED, LoginCheck, LoginOutcome, keeps_clients_out
 from rmqcluster.cluster.core.remarks import NoteKind
@@ -75,7 +76,7 @@ def _advice(picture: Picture, check: LoginCheck) -> str:
     if check.outcome == LoginOutcome.CLOSED and any(note.kind is NoteKind.REFUSING for note in of_inspection):
         return ""  # a listener has died or was suspended, which has its own repair and advice
     suspects = f"check {_SUSPECTS[check.outcome]} in rabbitmq.conf"
-    intended = f". If your clients can log in, set {SETTING}=0"
+    intended = f"if your clients can log in, turn this check off: set {SETTING}=0"
     if picture.cluster_kind is ClusterKind.HOSTS:
-        return suspects + intended
-    return Advice(f"{suspects}{intended}. Then type: ", UP)
+        return steps(suspects, intended)
+    return steps(suspects, intended, Advice("then apply your edit: ", UP))

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from rmqcluster.base.commands import ADOPT, FINALIZE, Advice, Command
+from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import certificates
 from rmqcluster.cluster.core.differences import VERSIONS_DIFFER, by_node, differences
 from rmqcluster.cluster.core.queues.plugin_data import DRAIN, MANUAL, PluginData, why_not_migrate
@@ -57,7 +58,7 @@ def pending(picture: Picture) -> Iterator[Note]:
         return
     do = Advice("see what would change, and confirm it: ", ADOPT)
     if left := sorted(picture.unconverted):
-        do = Advice(f"convert {names(left, ', then ')}, each after ", Command("wait --whole"), " and then ", do)
+        do = steps(Advice(f"convert {names(left, ', then ')}. Before each of them, run: ", Command("wait --whole")), do)
         yield Note(f"not converted yet: {names(left)}", harmless=True, essential=True)
     reason = "ADOPTION PENDING: rmqcluster did not found this cluster, and changes no account, queue or replica"
     yield Note(reason, do=do, harmless=True, essential=True)

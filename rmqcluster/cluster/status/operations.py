@@ -40,7 +40,7 @@ def operation(picture: Picture) -> Iterator[Note]:
     left = "" if is_renewed else f"; at most {duration(picture.operation_left_seconds)} left"
     yield Note(
         f"OPERATION {shown(in_words(found), 200)} since {clock(found.since)}: {KINDS[found.kind].words}{left}",
-        f"the {found.kind} ends by itself, other operations wait for it",
+        f"the {found.kind} operation ends by itself; other operations wait for it",
         harmless=found.kind is not OperationKind.CONVERT,
     )
 
@@ -87,19 +87,19 @@ def _progress(picture: Picture, member: MemberStatus, said: Announcement | None)
     listing = any(node in view.members for other, view in views.items() if other != node)
     phase = said.broker if said is not None else BrokerPhase.DOWN
     if phase is BrokerPhase.DOWN and listing:
-        step, now = 1, "its old membership is being forgotten; client ports CLOSED"
+        step, now = 1, "its old membership is being removed; client ports CLOSED"
     elif phase is BrokerPhase.DOWN:
-        step, now = 2, "old membership forgotten, it boots next; client ports CLOSED"
+        step, now = 2, "old membership removed, it boots next; client ports CLOSED"
     elif phase is BrokerPhase.STARTING or not member.proven:
-        step, now = 3, "old membership forgotten, it boots and joins; client ports CLOSED"
+        step, now = 3, "old membership removed, it boots and joins; client ports CLOSED"
     elif not picture.is_fully_replicated:
-        step, now = 4, "old membership forgotten, joined, its replicas grow"
+        step, now = 4, "old membership removed, joined, its replicas are being added"
     else:
-        step, now = 5, "old membership forgotten, joined, replicas are there"
+        step, now = 5, "old membership removed, joined, replicas are there"
     others = [one.node for one in picture.members if one.node != node and one.serves]
     return Note(
-        f"{node} REPLACING {step}/{REPLACING_STEPS}: majority ok, {now}",
-        "its replicas grow to each queue's target, then the operation ends",
+        f"{node} REPLACING {step}/{REPLACING_STEPS}: the others have a majority, {now}",
+        f"{node} gets its queue replicas back, then the operation ends",
         dont=f"restart {names(others, ' or ')}: queues may have their only replicas there" if others else "",
     )
 
@@ -119,7 +119,7 @@ def maintenance(picture: Picture) -> Iterator[Note]:
             yield Note(
                 f"{member.node} DRAINED: in maintenance, no clients and no queue leaders on it",
                 f"{member.node} stays drained until it is revived or restarted",
-                Advice(Command(f"revive {member.node}")),
+                Advice("to end the maintenance: ", Command(f"revive {member.node}")),
             )
 
 

@@ -3,13 +3,17 @@
 from collections.abc import Iterator
 
 from rmqcluster.base.commands import Advice, Command
+from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.queues import plugin_data
 from rmqcluster.cluster.core.queues.single_copies import SingleCopies
 from rmqcluster.cluster.status.format import in_full, shown
 from rmqcluster.cluster.status.picture import Note, Picture
 
 CONVERT = Advice("make classic queues survive the loss of a disk: ", Command("convert --all --plan"))
-ADD_REPLICAS = "add replicas to single-replica queues with rabbitmq-queues add_member or rabbitmq-streams add_replica"
+ADD_REPLICAS = steps(
+    "add replicas to a single-replica quorum queue: rabbitmq-queues add_member --vhost VHOST QUEUE NODE",
+    "add replicas to a single-replica stream: rabbitmq-streams add_replica --vhost VHOST STREAM NODE",
+)
 
 
 def notes(picture: Picture, is_healthy: bool) -> Iterator[Note]:

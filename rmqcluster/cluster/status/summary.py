@@ -101,7 +101,7 @@ def _not_serving(picture: Picture, member: MemberStatus) -> str:
     if member.node in picture.unconverted:
         return ""
     if said is None or not member.proven:
-        return "is not confirmed and registered"
+        return "is not ready (confirmed by peers, registered in Redis)"
     return "" if said.broker is BrokerPhase.READY and said.view is not None else "has a broker that does not answer"
 
 
@@ -241,7 +241,7 @@ def _unavailable(picture: Picture) -> str:
         policy = picture.sources.policy
         return (
             f"no cluster yet: {len(store.announcements)} of {policy.size} nodes have announced themselves, "
-            f"a founding needs {policy.majority}."
+            f"and {policy.majority} are needed."
         )
     up = len(picture.up)
     if diskless := [member.node for member in picture.members if member.has_failed_disk]:

@@ -1,7 +1,8 @@
-"""A status as text: under ten lines and the table for `status`, and the fixed lines of `health`."""
+"""A status as text: the screen and the table for `status`, and the fixed lines of `health`."""
 
 from collections.abc import Sequence
 
+from rmqcluster.base.steps import list_lines, split_steps, step_lines
 from rmqcluster.cluster.core.logins import keeps_clients_out
 from rmqcluster.cluster.status.format import clock, duration, short_name, shown, utc
 from rmqcluster.cluster.status.model import DONT, MemberStatus, Status
@@ -9,27 +10,28 @@ from rmqcluster.cluster.status.tasks import tasks_word
 from rmqcluster.cluster.status.warnings import summary_line
 
 UP_STATES = ("running", "member", "drained")  # states that contradict a broker that is down
-LINES_MAX = 9  # before the table
+LINES_MAX = 9  # before the table; NEXT, DO and DON'T count as one each
 SENTENCES_SHOWN = 3
 MOVED_SHOWN_SECONDS = 86400.0  # an older move of the master is history
 COLUMNS = ("MEMBER", "ROLE", "STATE", "RUNNING", "MUTUAL", "REGISTERED", "HEARTBEAT", "VERSION", "MANAGEMENT")
 
 
 def status_text(status: Status, unix_seconds: float | None = None) -> str:
-    """Headline, facts, master, NEXT, DO, DON'T: under ten lines, unless the essential facts need more.
+    """Return the headline, the facts, the master, NEXT, DO and DON'T. Only essential facts may make it long.
 
-    `unix_seconds` is when it was read; shown in UTC.
+    `unix_seconds` is when it was read; shown in UTC. No line is wrapped.
     """
-    rest = [_identity_line(status, unix_seconds)]
+    blocks = [[_identity_line(status, unix_seconds)]]
     if status.redis_warnings:
-        rest.append("WARN " + "; ".join(status.redis_warnings))
-    rest.append("NEXT " + _joined(status.next))
+        blocks.append(list_lines("WARN ", status.redis_warnings))
+    blocks.append(list_lines("NEXT ", _leading(status.next)))
     to_do, donts = status.to_do
-    rest.append("DO   " + _joined(to_do, status.essential))
+    blocks.append(step_lines("DO   ", split_steps(_leading(to_do, status.essential))))
     if donts:
-        rest.append(DONT + _joined(donts))
-    facts = _first((*status.reasons, *status.notes), LINES_MAX - 1 - len(rest), "facts, see --json", status.essential)
-    return "\n".join([status.headline, *facts, *rest])
+        blocks.append(list_lines(DONT, _leading(donts)))
+    room = LINES_MAX - 1 - len(blocks)
+    facts = _first((*status.reasons, *status.notes), room, "facts, see --json", status.essential)
+    return "\n".join([status.headline, *facts, *(line for block in blocks for line in block)])
 
 
 def member_table(status: Status) -> list[tuple[str, ...]]:
@@ -127,11 +129,11 @@ def _move(status: Status, unix_seconds: float | None) -> str:
     moved = status.moved
     if moved is None or unix_seconds is None or unix_seconds - moved.at > MOVED_SHOWN_SECONDS:
         return ""
-    return f" (was {moved.was}, moved {clock(moved.at)}, epoch {moved.epoch})"
+    return f" (was {moved.was}, moved {clock(moved.at)})"
 
 
-def _joined(sentences: Sequence[str], essential: frozenset[str] = frozenset()) -> str:
-    return "; ".join(_first(sentences, SENTENCES_SHOWN, "", essential)) or "nothing"
+def _leading(sentences: Sequence[str], essential: frozenset[str] = frozenset()) -> list[str]:
+    return _first(sentences, SENTENCES_SHOWN, "items, see --json", essential) or ["nothing"]
 
 
 def _first(texts: Sequence[str], count: int, rest: str, essential: frozenset[str]) -> list[str]:
@@ -141,7 +143,7 @@ def _first(texts: Sequence[str], count: int, rest: str, essential: frozenset[str
     dropped = set(others[room:])
     if len(dropped) <= 1:
         return list(texts)
-    return [*(text for text in texts if text not in dropped), f"and {len(dropped)} more {rest}".rstrip()]
+    return [*(text for text in texts if text not in dropped), f"and {len(dropped)} more {rest}"]
 
 
 def _members_word(status: Status, registered: Sequence[str]) -> str:

@@ -9,7 +9,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import accumulate
 
-from rmqcluster.base.commands import STATUS, Advice, Shell
+from rmqcluster.base.commands import STATUS, Shell
+from rmqcluster.base.steps import LineKind, StepLine, list_lines, split_steps, step_lines
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.risks import Risk, RiskKind
@@ -122,9 +123,9 @@ def verdict(status: Status, unix_seconds: float, origin: Origin, returned: Seque
         f"{_prose(status.headline)} Seen at {utc(unix_seconds)}.",
         *(f"  {_prose(reason)}" for reason in status.reasons),
         *(f"  {_prose(node)} was not seen to serve during part of the last minute, and is back" for node in returned),
-        *(f"DON'T {_prose(advice)}" for advice in dont),
-        *(f"DO    {_advice(advice)}" for advice in do),
-        *(f"NEXT  {_prose(step)}" for step in status.next),
+        *list_lines("DON'T ", [_prose(advice) for advice in dont]),
+        *_do_lines(do),
+        *list_lines("NEXT  ", [_prose(step) for step in status.next]),
     )
     fields = {"event": "verdict", "verdict": status.verdict.value, "condition": condition.name.lower()}
     return Notification(condition.name.replace("_", " "), origin, details, fields)
@@ -154,7 +155,7 @@ def risk_news(kind: RiskKind, risk: Risk | None, origin: Origin) -> Notification
     fields = {"event": "risk" if risk else "risk_ended", "risk": {"kind": kind.value}}
     if risk is None:
         return Notification(f"warning ended: {title}", origin, ("Nothing more needs to be done about it.",), fields)
-    details = (f"WARN  {_prose(risk.text)}", f"DO    {_advice(advice_for(origin.shell, risk.do))}")
+    details = (f"WARN  {_prose(risk.text)}", *_do_lines([advice_for(origin.shell, risk.do)]))
     return Notification(f"WARNING {title}", origin, details, fields)
 
 
@@ -163,13 +164,14 @@ def trial(origin: Origin) -> Notification:
     return Notification("test notification", origin, details, {"event": "test"})
 
 
-def _advice(advice: str) -> str:
-    if not isinstance(advice, Advice):
-        return _prose(advice)
-    parts = (
-        _prose(part) if isinstance(part, str) else _command(part.written_for(advice.shell)) for part in advice.parts
-    )
-    return "".join(parts)
+def _do_lines(advice: Sequence[str]) -> list[str]:
+    return step_lines("DO    ", [[_inert(line) for line in step] for step in split_steps(advice)])
+
+
+def _inert(line: StepLine) -> StepLine:
+    if line.kind is LineKind.COMMAND:
+        return replace(line, text=_command(line.text))
+    return replace(line, text=_prose(line.text))
 
 
 def _prose(text: str) -> str:

@@ -7,6 +7,7 @@ from signal import SIGINT, SIGTERM
 
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.process.signals import Wakeup
+from rmqcluster.base.steps import split_steps, step_lines
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.workload.report import WarningKind
 from rmqcluster.cluster.status.format import shown
@@ -40,7 +41,7 @@ class HealthLog:
             status.headline + (f" The master is {status.master}." if status.master else ""),
             *status.reasons,
             *(f"NEXT {text}" for text in status.next),
-            *(f"DO {text}" for text in to_do),
+            *step_lines("DO ", split_steps(to_do)),
             *(DONT + text for text in donts),
         ]
         without_durations = PASSING.sub("", "\n".join(lines))

@@ -106,7 +106,7 @@ ACCEPTED: list[tuple[str, Callable[[], str | None]]] = [
 REFUSED: list[tuple[str, Callable[[], str | None]]] = [
     ("rabbit@a is already the master", lambda: guards.failover(cluster(), A)),
     ("rabbit@c is in maintenance", lambda: guards.failover(cluster(c={"drained": True}), C)),
-    ("rabbit@c is not heard", lambda: guards.failover(without(cluster(), C), C)),
+    ("rabbit@c does not report to Redis", lambda: guards.failover(without(cluster(), C), C)),
     ("rabbit@c is not a confirmed member", lambda: guards.failover(cluster(c={"mutual": None}), C)),
     ("no member to fail over to: no other member", lambda: guards.failover(cluster(1), None)),
     (
@@ -129,11 +129,11 @@ REFUSED: list[tuple[str, Callable[[], str | None]]] = [
         lambda: guards.drain(cluster(c={"held": "foreign volume"}), B),
     ),
     ("and 2 are needed: rabbit@c is not a confirmed member", lambda: guards.drain(cluster(c={"mutual": None}), B)),
-    ("and 2 are needed: rabbit@c is not heard", lambda: guards.drain(without(cluster(), C), B)),
+    ("and 2 are needed: rabbit@c does not report to Redis", lambda: guards.drain(without(cluster(), C), B)),
     ("only 0 of 1 members would serve", lambda: guards.drain(cluster(1), A)),
     ("only 1 of 2 members would serve", lambda: guards.drain(cluster(2), B)),
     ("only a serving member", lambda: guards.drain(without(cluster(), C), C)),
-    ("the supervisor of rabbit@c is not heard", lambda: guards.revive(without(cluster(), C), C)),
+    ("the supervisor of rabbit@c does not report to Redis", lambda: guards.revive(without(cluster(), C), C)),
     ("the broker of rabbit@c is down", lambda: guards.revive(cluster(c={"broker": BrokerPhase.DOWN}), C)),
     ("rabbit@c is alive: it has a heartbeat", lambda: guards.forget(cluster(), C)),
     (
@@ -156,7 +156,7 @@ REFUSED: list[tuple[str, Callable[[], str | None]]] = [
     ("no broker lists rabbit@d", lambda: guards.forget(cluster(), D)),
     ("no running broker reports whom it lists", lambda: guards.forget(StoreView(members=frozenset((C,))), C)),
     ("only 1 of 3 members would serve", lambda: guards.forget(without(cluster(b={"drained": True}), C), C)),
-    ("rabbit@c is not heard: start it with an empty", lambda: guards.replace(without(cluster(), C), C)),
+    ("rabbit@c does not report to Redis: start it with an empty", lambda: guards.replace(without(cluster(), C), C)),
     ("a disk that is not blank (data)", lambda: guards.replace(blank(DiskKind.DATA), C)),
     ("a disk that is not blank (unmarked)", lambda: guards.replace(blank(DiskKind.UNMARKED), C)),
     ("a disk that is not blank (uncommitted)", lambda: guards.replace(blank(DiskKind.UNCOMMITTED), C)),
@@ -167,7 +167,7 @@ REFUSED: list[tuple[str, Callable[[], str | None]]] = [
             replace(cluster(), announcements=cluster().announcements | {D: said(D, (), disk=DiskKind.BLANK)}), D
         ),
     ),
-    ("the supervisor of rabbit@c is not heard", lambda: guards.rejoin(without(cluster(), C), C)),
+    ("the supervisor of rabbit@c does not report to Redis", lambda: guards.rejoin(without(cluster(), C), C)),
     ("was not forgotten by its peers (it is not held)", lambda: guards.rejoin(cluster(), C)),
     ("it is held for another reason: FOREIGN", lambda: guards.rejoin(cluster(c={"held": "FOREIGN volume"}), C)),
     (
@@ -180,7 +180,7 @@ REFUSED: list[tuple[str, Callable[[], str | None]]] = [
     ),
     ("the cluster is healthy", lambda: guards.recover(cluster(), Verdict.HEALTHY, A)),
     ("the cluster is degraded", lambda: guards.recover(without(cluster(), C), Verdict.DEGRADED, A)),
-    ("the supervisor of rabbit@b is not heard", lambda: guards.recover(alone(), Verdict.UNAVAILABLE, B)),
+    ("the supervisor of rabbit@b does not report to Redis", lambda: guards.recover(alone(), Verdict.UNAVAILABLE, B)),
     (
         "rabbit@a has no data (amnesic)",
         lambda: guards.recover(without(cluster(a={"disk": DiskKind.AMNESIC}), B, C), Verdict.UNAVAILABLE, A),

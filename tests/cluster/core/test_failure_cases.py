@@ -5,6 +5,7 @@ import re
 import click
 import pytest
 
+from rmqcluster.base.commands import commands_in
 from rmqcluster.cli.main import cli
 from tests.support.builders.failure_cases import CASES, DOCUMENT, quoted, screen
 
@@ -28,13 +29,22 @@ def test_quoted_screen_is_what_the_code_shows(case: str, text: str) -> None:
 
 @pytest.mark.parametrize("case", CASES)
 def test_screen_can_be_taken_in_at_a_glance(case: str) -> None:
-    """Under ten lines, with what happens by itself and what to do, and every time in UTC."""
+    """Under ten entries in 25 lines, with what happens by itself and what to do, and every time in UTC."""
     lines = screen(case).splitlines()
 
-    assert len(lines) < 10
+    assert len([line for line in lines if not line.startswith(" ")]) < 10
+    assert len(lines) <= 25
     assert [line[:5] for line in lines if line.startswith(("NEXT ", "DO   "))] == ["NEXT ", "DO   "]
     assert all(line.isprintable() for line in lines)
     assert not re.search(r"\b\d\d:\d\d:\d\d(?!Z)", screen(case))
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_each_command_of_a_screen_is_alone_on_its_line(case: str) -> None:
+    named = [line for line in screen(case).splitlines() if commands_in(line) or "rabbitmq-queues " in line]
+
+    assert [line for line in named if not re.match(r" {10}(rmqcluster|rabbitmq-queues) ", line)] == []
+    assert "(1)" not in screen(case)
 
 
 @pytest.mark.parametrize("section", SECTIONS, ids=lambda text: text.splitlines()[0])

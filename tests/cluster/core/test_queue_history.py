@@ -70,7 +70,7 @@ def test_long_names_do_not_cut_off_the_command():
     queues = tuple(replace(WELL, name=str(n) * 150, stuck=frozenset({C})) for n in range(5))
     [note] = notes_as_sent(QueueReport(queues, ALL, ALL))
     assert note[:REMARK_LIMIT].endswith(
-        f"and 4 more DO: rule out overload, then restart {C} (run there: rabbitmqctl stop)"
+        f"and 4 more DO: rule out overload, then restart {C}. Run there: rabbitmqctl stop"
     )
 
 

@@ -41,5 +41,5 @@ def test_758_inspects_after_a_conversion_even_in_a_pause():
 def test_the_note_names_the_queues_the_reason_and_the_command():
     note = notes.in_words(LEFT)[0]
 
-    assert (note.kind, note.do) == (NoteKind.CONVERTING, "rmqcluster convert")
+    assert (note.kind, note.do) == (NoteKind.CONVERTING, "to finish it: rmqcluster convert")
     assert note.what.startswith("conversion UNFINISHED: /fog idle, mail.out; helper queues hold 7 messages")

@@ -41,11 +41,13 @@ SITUATIONS: dict[str, tuple[Status, Verdict, str, str, str]] = {
         status(without_c(), past=Past(lost_seconds={C: 161.0})),
         Verdict.DEGRADED,
         "rabbit@c LOST 2m41s: no heartbeat, 2 of 2 peers do not see it",
-        "nothing is forgotten: rabbit@c keeps its place until it returns with its disk",
+        "rabbit@c is not removed automatically: it keeps its place until it returns with its disk",
         (
-            "start the host or container of rabbit@c; if it runs or keeps exiting, check its log and its network. "
-            "Its disk gone for good: start rabbit@c with a blank one and, if it is then held, "
-            "rmqcluster replace rabbit@c or, if it is never to return: rmqcluster forget rabbit@c"
+            "(1) start the host or container of rabbit@c "
+            "(2) if it runs or keeps exiting, check its network and read its log: rmqcluster logs rabbit@c "
+            "(3) if its disk is gone for good, start rabbit@c with an empty one. If status then shows it as HELD: "
+            "rmqcluster replace rabbit@c "
+            "(4) if it is never to return, remove it from the cluster: rmqcluster forget rabbit@c"
         ),
     ),
     "heartbeat gone, label not moved yet": (
@@ -58,8 +60,8 @@ SITUATIONS: dict[str, tuple[Status, Verdict, str, str, str]] = {
     "broker runs without its supervisor": (
         status(store({node: said(node) for node in (A, B)})),
         Verdict.DEGRADED,
-        "rabbit@c has no heartbeat, but its broker runs: suspect",
-        "registered again",
+        "rabbit@c has no heartbeat, but its broker runs: its supervisor hangs or cannot reach Redis",
+        "stays a member, and is registered in Redis again",
         "check the supervisor of rabbit@c",
     ),
     "disk alarm": (
@@ -87,9 +89,10 @@ SITUATIONS: dict[str, tuple[Status, Verdict, str, str, str]] = {
         status(ONLY_A),
         Verdict.UNAVAILABLE,
         "rabbit@a WAITING for any 1 of: rabbit@b, rabbit@c",
-        "it serves within seconds of one of them returning",
+        "the cluster serves within seconds of one missing member returning",
         (
-            "power on rabbit@b OR rabbit@c, or fix the network there. All these disks gone for good: "
+            "(1) power on rabbit@b OR rabbit@c, or fix the network there "
+            "(2) only if the disks of rabbit@b, rabbit@c are all gone for good: "
             "rmqcluster recover --from rabbit@a"
         ),
     ),
@@ -106,20 +109,20 @@ SITUATIONS: dict[str, tuple[Status, Verdict, str, str, str]] = {
         ),
         Verdict.DEGRADED,
         "rabbit@c HELD: rabbit@c is forgotten by the cluster",
-        "stays held until an operator decides",
+        "stays held (out of service) until an operator decides",
         "rabbit@c: rmqcluster rejoin c",
     ),
     "empty Redis, nobody there": (
         status(StoreView()),
         Verdict.UNAVAILABLE,
-        "no committed cluster: 0 of 3 nodes",
-        "a founding begins when 2 nodes",
+        "the cluster is not formed yet: 0 of 3 nodes",
+        "the cluster is founded when 2 nodes",
         "start at least 2 more nodes",
     ),
     "two blank nodes, one founds": (
         status(StoreView(announcements={A: BLANKS[A], B: BLANKS[B]}, claim=Claim("id-1", A, "i", 1))),
         Verdict.UNAVAILABLE,
-        "no committed cluster: 2 of 3 nodes",
+        "the cluster is not formed yet: 2 of 3 nodes",
         "rabbit@a is founding",
         "",
     ),
@@ -132,8 +135,8 @@ SITUATIONS: dict[str, tuple[Status, Verdict, str, str, str]] = {
             )
         ),
         Verdict.DEGRADED,
-        "rabbit@c is not registered yet: joining",
-        "registers as soon as its membership is proven",
+        "rabbit@c is not ready yet: joining the cluster",
+        "is ready as soon as a majority of the brokers confirms its membership",
         "",
     ),
     "beats, but stands alone": (
@@ -169,7 +172,7 @@ SITUATIONS: dict[str, tuple[Status, Verdict, str, str, str]] = {
         status(without_c(master=C)),
         Verdict.DEGRADED,
         "the master rabbit@c is not a live member",
-        "the monitor moves the label",
+        "the monitor names another member as master",
         "start the host",
     ),
     "paused": (
@@ -219,14 +222,14 @@ SITUATIONS: dict[str, tuple[Status, Verdict, str, str, str]] = {
         ),
         Verdict.DEGRADED,
         "rabbit@c is not registered: another instance sends heartbeats under its name",
-        "the second one sends none",
+        "only the first instance is counted as the member",
         "stop one of the two instances of rabbit@c",
     ),
     "rebalance under way": (
         status(store(operation=REBALANCE, operation_left_seconds=118.0)),
         Verdict.HEALTHY,
         "",
-        "the rebalance ends by itself",
+        "the rebalance operation ends by itself",
         "",
     ),
     "deliberate single replicas": (status(coordinator(SINGLE)), Verdict.HEALTHY, "", "", ""),
@@ -255,27 +258,30 @@ SITUATIONS: dict[str, tuple[Status, Verdict, str, str, str]] = {
         Verdict.UNAVAILABLE,
         "2 of 3 disks are gone (rabbit@b, rabbit@c): a majority of the disks is lost",
         "the remaining disks are kept as they are",
-        "mount the good disks of rabbit@b, rabbit@c. All these disks gone for good: rmqcluster recover --from rabbit@a",
+        (
+            "(1) mount the original disks of rabbit@b, rabbit@c "
+            "(2) only if the disks of rabbit@b, rabbit@c are all gone for good: rmqcluster recover --from rabbit@a"
+        ),
     ),
     "all boot after a power cut": (
         status(store({node: said(node, **BOOTING) for node in ALL}, heartbeats={}, members=frozenset())),
         Verdict.UNAVAILABLE,
-        "rabbit@a, rabbit@b, rabbit@c are not registered yet: booting",
-        "each of them registers as soon as its membership is proven",
+        "rabbit@a, rabbit@b, rabbit@c are not ready yet: the broker is booting",
+        "each of rabbit@a, rabbit@b, rabbit@c is ready as soon as a majority of the brokers confirms its membership",
         "",
     ),
     "fewer than expected": (
         summarise(Sources(policy=Policy(size=5), store=store())),
         Verdict.DEGRADED,
-        "3 of 5 members are confirmed and registered, 3 are known",
+        "3 of 5 members are ready, and only 3 are known",
         "a node with a blank disk joins by itself",
-        "start 2 more nodes, or set RMQCLUSTER_SIZE=3",
+        "(1) start 2 more nodes (2) or set RMQCLUSTER_SIZE=3",
     ),
     "more than expected": (
         summarise(Sources(policy=Policy(size=1), store=store())),
         Verdict.DEGRADED,
         "3 members are known, RMQCLUSTER_SIZE is 1",
         "",
-        "to grow: set RMQCLUSTER_SIZE=3 on every node; to shrink: rmqcluster retire NODE",
+        "(1) to keep them all, set RMQCLUSTER_SIZE=3 on every node (2) to shrink: rmqcluster retire NODE",
     ),
 }

@@ -42,7 +42,7 @@ def with_c(registered=False, **changes):
 
 def needs_operator(found):
     text = status_text(found)
-    assert not [words for words in ("DO   nothing", "by itself", "registers as soon") if words in text], text
+    assert not [words for words in ("DO   nothing", "by itself", "is ready as soon") if words in text], text
     return text
 
 

@@ -139,7 +139,10 @@ def test_an_outage_during_a_change_is_one_and_only_the_lost_member_is_to_be_star
         (cluster(everybody={"inspected_seconds": 70}), "last inspected"),
         (cluster(view=view(A, C)), f"{C} does not see {B}"),
         (cluster(view=None), "does not answer"),
-        (replace(cluster(), heartbeats={A: 12.0, B: 12.0}), f"{C} is not confirmed and registered"),
+        (
+            replace(cluster(), heartbeats={A: 12.0, B: 12.0}),
+            f"{C} is not ready (confirmed by peers, registered in Redis)",
+        ),
         (replace(cluster(), operation=REPLACE), "an operation is under way"),
         (store({}), "no broker lists"),
     ],

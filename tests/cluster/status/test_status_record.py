@@ -238,8 +238,9 @@ def test_shown_limits_length() -> None:
 
 @pytest.mark.parametrize("name", SITUATIONS)
 def test_text_is_short(name: str) -> None:
-    """Under ten lines before the member table, with NEXT, DO and what not to do at their end."""
-    lines = status_text(SITUATIONS[name][0], 1_700_000_000.0).split("\n\n")[0].split("\n")
+    """Under ten entries before the member table, with NEXT, DO and what not to do at their end."""
+    screen = status_text(SITUATIONS[name][0], 1_700_000_000.0)
+    lines = [line for line in screen.split("\n") if not line.startswith(" ")]
     ends = [line[:5] for line in lines if line.startswith(("NEXT ", "DO   ", "DON'T"))]
 
     assert len(lines) < 10
@@ -255,13 +256,17 @@ def test_status_text_of_a_lost_host() -> None:
     assert text.split("\n\n")[0] == (
         "DEGRADED  2 of 3 members serve, clients OK via a b. One more loss stops all quorum queues.\n"
         "rabbit@c LOST 2m41s: no heartbeat, 2 of 2 peers do not see it\n"
-        "2 of 3 members are confirmed and registered\n"
-        "master rabbit@a (was rabbit@c, moved 22:11:20Z, epoch 14), cluster id-1, epoch 14, queues inspected 10s ago, "
+        "2 of 3 members are ready (confirmed by peers, registered in Redis)\n"
+        "master rabbit@a (was rabbit@c, moved 22:11:20Z), cluster id-1, epoch 14, queues inspected 10s ago, "
         "2023-11-14 22:13:20Z\n"
-        "NEXT nothing is forgotten: rabbit@c keeps its place until it returns with its disk\n"
-        "DO   start the host or container of rabbit@c; if it runs or keeps exiting, check its log and its network. "
-        "Its disk gone for good: start rabbit@c with a blank one and, if it is then held, "
-        "rmqcluster replace rabbit@c or, if it is never to return: rmqcluster forget rabbit@c"
+        "NEXT rabbit@c is not removed automatically: it keeps its place until it returns with its disk\n"
+        "DO   1. start the host or container of rabbit@c\n"
+        "     2. if it runs or keeps exiting, check its network and read its log:\n"
+        "          rmqcluster logs rabbit@c\n"
+        "     3. if its disk is gone for good, start rabbit@c with an empty one. If status then shows it as HELD:\n"
+        "          rmqcluster replace rabbit@c\n"
+        "     4. if it is never to return, remove it from the cluster:\n"
+        "          rmqcluster forget rabbit@c"
     )
 
 

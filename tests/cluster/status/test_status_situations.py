@@ -45,7 +45,7 @@ HEADLINES = {
     "Redis gone, brokers asked directly": "COORDINATION LOST. Brokers 3 of 3 serve, clients unaffected.",
     "majority lost": "UNAVAILABLE  1 of 3 up; metadata and quorum queues have no majority. Data on the disks is kept.",
     "empty Redis, nobody there": (
-        "UNAVAILABLE  no cluster yet: 0 of 3 nodes have announced themselves, a founding needs 2."
+        "UNAVAILABLE  no cluster yet: 0 of 3 nodes have announced themselves, and 2 are needed."
     ),
 }
 

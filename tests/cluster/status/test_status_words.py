@@ -40,7 +40,7 @@ def test_a_blank_disk_is_told_apart_from_a_join(changes: dict[str, Any], told: b
     found = status(wiped(**changes))
 
     assert any("BLANK DISK" in reason for reason in found.reasons) is told
-    assert any("not registered yet" in reason for reason in found.reasons) is not told
+    assert any("not ready yet" in reason for reason in found.reasons) is not told
 
 
 @pytest.mark.parametrize(
@@ -58,11 +58,11 @@ def test_what_keeps_a_wiped_member_from_being_replaced(finding: str, words: str)
 
 PAIR = frozenset({A, B})
 STEPS = [
-    (wiped(), 1, "its old membership is being forgotten; client ports CLOSED"),
-    (wiped(seen=view(A, B, members=PAIR)), 2, "old membership forgotten, it boots next"),
+    (wiped(), 1, "its old membership is being removed; client ports CLOSED"),
+    (wiped(seen=view(A, B, members=PAIR)), 2, "old membership removed, it boots next"),
     (wiped(seen=view(A, B, members=PAIR), broker=BrokerPhase.STARTING), 3, "it boots and joins"),
-    (coordinator("292 queues at 2/3 replicas"), 4, "old membership forgotten, joined, its replicas grow"),
-    (coordinator(SINGLE), 4, "its replicas grow"),
+    (coordinator("292 queues at 2/3 replicas"), 4, "old membership removed, joined, its replicas are being added"),
+    (coordinator(SINGLE), 4, "its replicas are being added"),
     (coordinator(SINGLE, whole=frozenset(f"i-{node}" for node in ALL)), 5, "replicas are there"),
 ]
 
@@ -73,7 +73,7 @@ def test_replacing_shows_its_step(reading: StoreView, step: int, words: str) -> 
     found = status(replace(reading, operation=REPLACE, operation_left_seconds=60.0))
     shown = next(reason for reason in found.reasons if "REPLACING" in reason)
 
-    assert shown.startswith(f"rabbit@c REPLACING {step}/5: majority ok, ")
+    assert shown.startswith(f"rabbit@c REPLACING {step}/5: the others have a majority, ")
     assert words in shown
     assert found.verdict is Verdict.DEGRADED
     assert any(item.startswith("DON'T restart rabbit@a or rabbit@b") for item in found.do)
@@ -127,8 +127,8 @@ def test_survivors_that_boot_need_longer() -> None:
         for changes in (BOOTING, {"view": view(A)})
     )
 
-    assert any("within two minutes of one of them" in item for item in boots.next)
-    assert any("within seconds of one of them" in item for item in serves.next)
+    assert any("within two minutes of one missing member" in item for item in boots.next)
+    assert any("within seconds of one missing member" in item for item in serves.next)
 
 
 def test_even_size_is_told_and_harmless() -> None:

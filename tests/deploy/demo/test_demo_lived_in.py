@@ -104,7 +104,7 @@ def test_a_follower_that_cannot_write_is_stuck(demo):
             channel.confirm_delivery()
             channel.basic_publish("", "idle.0", b"not on the follower")
         status = await_status(demo, lambda status: "STUCK replicas" in str(status["reasons"]), "it is found")
-        assert f"rule out overload, then restart {follower.name} (run there: rabbitmqctl stop)" in status["do"]
+        assert f"rule out overload, then restart {follower.name}. Run there: rabbitmqctl stop" in status["do"]
     await_healthy(demo)
 
 
@@ -129,7 +129,7 @@ def test_frozen_brokers_are_unavailable(demo):
 def test_printed_commands_work(demo):
     demo.run("--demo", "drain", "rmq2@localhost", "--yes")
     [revive] = await_status(demo, lambda status: "revive" in str(status["do"]), "it is advised")["do"]
-    as_printed(revive)
+    as_printed(revive.removeprefix("to end the maintenance: "))
     demo.run("demo", "kill", "3")
     as_printed(demo.json("demo", "status")["do"][0].removeprefix("start rmq3@localhost: "))
     await_healthy(demo)

@@ -143,7 +143,7 @@ def x5_a_members_label_moves_to_another_host(scene: Scene) -> None:
     held = wait_until(lambda: scene.seen.row(MOVED, by=scene.nodes[0]).get("held"), BACK_SECONDS, f"{name} is held")
     assert all(host.name in str(held) for host in (home, other)), held
     status = stack.fails("status", host=other)
-    assert re.search(rf"^DO .*rmqcluster .*replace {MOVED}", status, re.M), status
+    assert re.search(rf"^DO .*(\n +.*)*\n +.*rmqcluster .*replace {MOVED}$", status, re.M), status
     assert re.search(rf"^{MOVED} .*HELD", status, re.M), status
     assert [row["node"] for row in stack.status()["members"]] == scene.nodes
     stack.move(name, ITS_LABEL, other, home)

@@ -30,7 +30,8 @@ def test_it_keeps_apart_what_must_not_be_typed() -> None:
     body = page(shown).body
 
     assert "<b>UNAVAILABLE</b>  1 of 3 up" in body
-    assert "<dt>DON&#x27;T</dt><dd><p>docker volume rm, clean, forget</p></dd>" in body
+    forbidden = "delete volumes or give up members (docker volume rm, clean, forget)"
+    assert f"<dt>DON&#x27;T</dt><dd><p>{forbidden}</p></dd>" in body
 
 
 def test_it_escapes_what_comes_from_outside() -> None:

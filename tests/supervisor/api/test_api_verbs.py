@@ -57,7 +57,7 @@ def test_a_request_writes_the_record_of_the_command(
     [
         ("/failover?to=a", "rabbit@a is already the master"),
         ("/drain?node=c", "without rabbit@c only 1 of 3 members would serve"),
-        ("/revive?node=b", "the supervisor of rabbit@b is not heard"),
+        ("/revive?node=b", "the supervisor of rabbit@b does not report to Redis"),
     ],
 )
 def test_a_guard_refuses_in_its_own_words(path: str, words: str) -> None:

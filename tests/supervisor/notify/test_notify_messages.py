@@ -49,4 +49,5 @@ def test_a_long_text_loses_whole_lines_and_keeps_the_culprit_and_the_way_to_the_
 
 def test_the_remedy_of_a_risk_means_the_cluster_that_sends_it():
     risk = Risk("old", Advice("try: ", Command("backup FILE")), 1)
-    assert "DO    try: rmqcluster --demo backup FILE" in messages.risk_news(RiskKind.BACKUP, risk, ORIGIN).lines
+    lines = messages.risk_news(RiskKind.BACKUP, risk, ORIGIN).lines
+    assert lines[1:3] == ("DO    try:", "           rmqcluster --demo backup FILE")

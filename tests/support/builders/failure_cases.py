@@ -9,6 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from rmqcluster.base.wrapping import wrapped
 from rmqcluster.cluster.core.founding_facts import Founding
 from rmqcluster.cluster.core.model import (
     Announcement,
@@ -41,6 +42,7 @@ from rmqcluster.cluster.status.text import status_text
 from tests.support.builders.remark_builder import as_read
 
 DOCUMENT = Path(__file__).parents[3] / "docs" / "failure-cases.md"
+MANUAL_COLUMNS = 100
 FENCE = re.compile(r"(?<=<!-- screen: )([a-z0-9 ,-]+)( -->\n```text\n)(.*?)(?=```)", re.DOTALL)
 NOW = 1_769_829_241.0  # 2026-01-31 03:14:01Z
 ID = "4f1c9a2e" * 4
@@ -419,7 +421,7 @@ CASES: dict[str, Callable[[], Status]] = {
 
 def screen(case: str) -> str:
     """What `rmqcluster status` prints above its table."""
-    return status_text(CASES[case](), NOW).split("\n\n")[0] + "\n"
+    return wrapped(status_text(CASES[case](), NOW), MANUAL_COLUMNS) + "\n"
 
 
 def quoted(document: str) -> list[tuple[str, str]]:

@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 
 from rmqcluster.base.commands import CONVERT, HOW_TO_RESTART, PROVISION, REMOVE_LEFTOVERS, Advice, Command
+from rmqcluster.base.steps import steps
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.queues import facts as q
 from rmqcluster.cluster.core.queues import growth, migration, part_faults, plugin_data, temporary
@@ -19,7 +20,7 @@ STUCK_LABELS_MAX = 50  # they are in every announcement
 LABEL_CHARACTERS = 150
 BIGGEST_SHOWN, ROWS_SHOWN = 2, 3
 UNLESS_SLOW = "rule out overload, then "  # it looks the same, so the monitor restarts no member
-PRUNE = Advice(Command("provision --prune"))
+PRUNE = Advice("to remove them: ", Command("provision --prune"))
 
 
 def full(report: QueueReport, before: frozenset[str]) -> frozenset[str]:
@@ -58,7 +59,7 @@ def _conversion(report: QueueReport) -> Iterator[QueueNote]:
         if waiting := [helper for helper in begun if helper.messages]:
             count, vhost = _many(sum(helper.messages for helper in waiting), "message"), waiting[0].vhost
             words += f"; helper queues hold {count}, and clients of {vhost} may be kept out so that none is overtaken"
-        yield QueueNote(words, Advice(CONVERT), NoteKind.CONVERTING)
+        yield QueueNote(words, Advice("to finish it: ", CONVERT), NoteKind.CONVERTING)
 
 
 def _stranded(report: QueueReport) -> Iterator[QueueNote]:
@@ -92,7 +93,7 @@ def _stuck(report: QueueReport) -> Iterator[QueueNote]:
             fix = f"restart {', then '.join(nodes)}" + (", one at a time, until it clears" if len(nodes) > 1 else "")
             yield QueueNote(
                 f"{words}: {_listed(one.label for one in queues)}",
-                f"{UNLESS_SLOW}{fix} {HOW_TO_RESTART}",
+                f"{UNLESS_SLOW}{fix}. {HOW_TO_RESTART}",
                 NoteKind.STUCK,
             )
 
@@ -132,8 +133,10 @@ def _replicas(report: QueueReport, default: int) -> Iterator[QueueNote]:
     if lasting := [queue.label for queue in lost if queue.stays_leaderless and not queue.untracked]:
         yield QueueNote(
             f"no leader for over a minute though a majority of their members runs: {_listed(lasting)}",
-            f"{UNLESS_SLOW}restart the members in turn {HOW_TO_RESTART}. "
-            "Last resort, which loses their messages: delete and declare these queues again",
+            steps(
+                f"{UNLESS_SLOW}restart the members in turn. {HOW_TO_RESTART}",
+                "last resort, which loses their messages: delete and declare these queues again",
+            ),
             NoteKind.LEADERLESS,
         )
     classic = [one for one in _sorted(report) if not one.is_replicated and one.durable]
@@ -183,10 +186,12 @@ def _messages(report: QueueReport, refusing: frozenset[str]) -> Iterator[QueueNo
 def _definitions(report: QueueReport) -> Iterator[QueueNote]:
     if report.drift:
         count, words = _many(len(report.drift), "difference"), _rows(report.drift)
-        yield QueueNote(f"{count} from the definitions: {words}", Advice(PROVISION), NoteKind.DRIFT)
+        do = Advice("to apply the definitions: ", PROVISION)
+        yield QueueNote(f"{count} from the definitions: {words}", do, NoteKind.DRIFT)
     if report.other_leftovers:
         count, words = _many(len(report.other_leftovers), "leftover"), _rows(report.other_leftovers)
-        yield QueueNote(f"{count} of earlier definitions: {words}", Advice(REMOVE_LEFTOVERS), NoteKind.OTHER_LEFTOVERS)
+        do = Advice("to remove them: ", REMOVE_LEFTOVERS)
+        yield QueueNote(f"{count} of earlier definitions: {words}", do, NoteKind.OTHER_LEFTOVERS)
 
 
 def _rows(rows: tuple[str, ...]) -> str:

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from rmqcluster.base.commands import Advice, Command
+from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.queues import damaged_streams
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueReport, cache_last
 from rmqcluster.cluster.core.queues.parts import HUNG_SECONDS, DownPart, PartKind, PartState
@@ -68,19 +69,21 @@ def notes(report: QueueReport) -> Iterator[QueueNote]:
         yield QueueNote(f"clients are REFUSED: {_first(stopped)}", advice, NoteKind.REFUSING)
     yield from _recoveries([part for part in parts_in(PartState.STARTING) if part.lasting])
     if closed := parts_in(PartState.CLOSED):
-        advice = "unless that is intended, run there: rabbitmqctl resume_listeners. If that fails, restart the member"
+        advice = steps(
+            "unless that is intended, run there: rabbitmqctl resume_listeners", "if that fails, restart the member"
+        )
         yield QueueNote(f"a listener was suspended or CLOSED: {_first(closed)}", advice, NoteKind.REFUSING)
     if unread := [part for part in parts_in(PartState.UNKNOWN) if part.lasting]:
-        do = Advice("check its load, and read ", _logs(unread))
+        do = Advice("check its load, and read its log: ", _logs(unread))
         yield QueueNote(f"the vhosts and listeners of {unread[0].node} could not be checked", do, NoteKind.REFUSING)
     if silent := [part for part in report.down_parts if part.state is PartState.SILENT and part.lasting]:
-        do = Advice("check its load, and read ", _logs(silent))
+        do = Advice("check its load, and read its log: ", _logs(silent))
         yield QueueNote(f"STUCK, a plugin does not answer: {_first(silent)}", do, NoteKind.STUCK)
     yield from damaged_streams.notes(report)
     crashing = _crashing(report)
     for obstacle in sorted(set(crashing.values()) - {""}):
         held = [replica for replica in crashing if crashing[replica] == obstacle]
-        do = Advice("delete none of its files; look for the cause with ", _logs(held))
+        do = Advice("delete none of its files; look for the cause: ", _logs(held))
         yield QueueNote(f"a replica keeps crashing and is NOT REBUILT, as {obstacle}: {_first(held)}", do)
 
 
@@ -91,7 +94,7 @@ def _recoveries(starting: list[DownPart]) -> Iterator[QueueNote]:
         wait = (
             f"wait: a restart would repeat the recovery. It counts as hung after {HUNG_SECONDS:.0f} s without progress"
         )
-        do = Advice(f"{wait}. Follow it with ", _logs(loading))
+        do = Advice(f"{wait}. To follow it: ", _logs(loading))
         yield QueueNote(f"clients are REFUSED while it loads its data: {_first(loading)}", do, NoteKind.REFUSING)
     busy = {part.node for part in loading}
     if hung := [part for part in starting if part.node not in busy]:

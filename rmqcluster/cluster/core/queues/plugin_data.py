@@ -131,6 +131,6 @@ def notes(data: PluginData) -> Iterator[QueueNote]:
         names, nodes = sorted({plugin.name for plugin in stalled}), sorted({plugin.node for plugin in stalled})
         yield QueueNote(
             f"plugin NOT WORKING, as the move to Khepri has stopped Mnesia: {', '.join(names)}",
-            f"when clients may be disconnected, and while all members serve, restart {', then '.join(nodes)} "
+            f"when clients may be disconnected, and while all members serve, restart {', then '.join(nodes)}. "
             f"{HOW_TO_RESTART}",
         )

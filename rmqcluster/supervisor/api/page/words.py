@@ -4,7 +4,7 @@ import re
 from collections.abc import Sequence
 from html import escape
 
-from rmqcluster.base.commands import Advice
+from rmqcluster.base.steps import LineKind, StepLine, split_steps
 
 SIGNS = {"healthy": "✓", "degraded": "!", "unavailable": "✕", "unknown": "?"}  # for who sees no colours
 LOUD = re.compile(r"\b[A-Z]{4,}(?: [A-Z]{4,})*\b")
@@ -16,16 +16,20 @@ def loud(text: str) -> str:
 
 
 def sentences(texts: Sequence[str], *, can_be_copied: bool = False) -> str:
-    """One below the other, or "nothing"; with a button that copies beside each command."""
-    return "".join(f"<p>{_sentence(text, can_be_copied)}</p>" for text in texts) or "<p>nothing</p>"
+    """Return the steps in these texts one below the other, or "nothing".
+
+    With `can_be_copied`, several are numbered, and each of our commands has a button that copies it.
+    """
+    items = [" ".join(_line(line, can_be_copied) for line in step) for step in split_steps(texts)]
+    if can_be_copied and len(items) > 1:
+        return f"<ol>{''.join(f'<li>{item}</li>' for item in items)}</ol>"
+    return "".join(f"<p>{item}</p>" for item in items) or "<p>nothing</p>"
 
 
-def _sentence(text: str, can_be_copied: bool) -> str:
-    advice = text if isinstance(text, Advice) else Advice(text)
-    return "".join(
-        escape(part) if isinstance(part, str) else _command(part.written_for(advice.shell), can_be_copied)
-        for part in advice.parts
-    )
+def _line(line: StepLine, can_be_copied: bool) -> str:
+    if line.kind is LineKind.PROSE:
+        return escape(line.text)
+    return _command(line.text, can_be_copied and line.kind is LineKind.COMMAND)
 
 
 def _command(line: str, can_be_copied: bool) -> str:

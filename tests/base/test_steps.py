@@ -1,0 +1,98 @@
+"""Advice is shown one action to a line, with each command alone, whichever release has written it."""
+
+import pytest
+
+from rmqcluster.base.commands import Advice, Command, Shell
+from rmqcluster.base.steps import LineKind, list_lines, split_steps, step_lines, steps
+from rmqcluster.base.wrapping import wrapped
+from rmqcluster.cluster.core import older_releases
+from rmqcluster.cluster.core.remarks import Hold
+
+TWO_WAYS = steps("mount its disk", "", Advice("if that is gone: ", Command("replace rabbit@b")))
+
+
+def shown(*advice: str) -> list[str]:
+    return step_lines("DO   ", split_steps(advice))
+
+
+def test_steps_travel_as_one_line_that_earlier_releases_can_print():
+    assert TWO_WAYS == "(1) mount its disk (2) if that is gone: rmqcluster replace rabbit@b"
+    assert steps("", "wait") == "wait"
+    assert steps() == ""
+
+
+def test_the_advice_for_several_members_is_one_list():
+    hold = Hold("OLD DISK", TWO_WAYS)
+    received = older_releases.hold(str(hold), "old_copy", hold.commands).do
+
+    assert shown(Advice("rabbit@b: ", received, written_for=Shell(option="--demo")), "start rabbit@c") == [
+        "DO   1. rabbit@b: mount its disk",
+        "     2. if that is gone:",
+        "          rmqcluster --demo replace rabbit@b",
+        "     3. start rabbit@c",
+    ]
+
+
+def test_the_commands_of_an_earlier_release_get_their_own_lines():
+    text = "HELD DO: give it up: rmqcluster forget rabbit@b and then rmqcluster rejoin rabbit@c (keeps a copy)"
+
+    assert shown(older_releases.hold(text).do) == [
+        "DO   give it up:",
+        "          rmqcluster forget rabbit@b",
+        "     and then",
+        "          rmqcluster rejoin rabbit@c",
+        "     (keeps a copy)",
+    ]
+
+
+def test_a_bare_command_is_not_on_the_line_of_its_label():
+    assert shown(Advice(Command("resume"))) == ["DO   run:", "          rmqcluster resume"]
+
+
+@pytest.mark.parametrize(
+    ("advice", "tool"),
+    [
+        ("restart it. Run there: rabbitmqctl stop", "rabbitmqctl stop"),
+        ("run there: rabbitmqctl eval 'a:b(c), d.'", "rabbitmqctl eval 'a:b(c), d.'"),
+        ("restart it (run there: rabbitmqctl stop)", None),
+        ("run there: rabbitmqctl resume_listeners. If that fails, restart it", None),
+    ],
+)
+def test_another_programs_command_is_set_apart_only_if_it_ends_the_step(advice, tool):
+    [step] = split_steps([advice])
+
+    assert [line.text for line in step if line.kind is LineKind.TOOL] == ([tool] if tool else [])
+    assert " ".join(line.text for line in step) == advice
+
+
+@pytest.mark.parametrize("advice", ["start the consumers of / mail (1) , copy (2) ", "(1) alone", "a (2) b"])
+def test_numbers_in_names_begin_no_step(advice):
+    assert shown(advice) == [f"DO   {advice.strip()}"]
+
+
+def test_several_sentences_are_a_list():
+    assert list_lines("NEXT ", ["it boots"]) == ["NEXT it boots"]
+    assert list_lines("NEXT ", ["it boots", "it joins"]) == ["NEXT - it boots", "     - it joins"]
+
+
+def test_prose_is_wrapped_below_its_own_beginning():
+    screen = "a fact that is a little too long for this terminal\nDO   1. start the host or container of rabbit@b"
+
+    assert wrapped(screen, 40).splitlines() == [
+        "a fact that is a little too long for",
+        "  this terminal",
+        "DO   1. start the host or container of",
+        "        rabbit@b",
+    ]
+
+
+@pytest.mark.parametrize(
+    "screen",
+    [
+        "DO   run:\n          docker node update --availability active a-host-with-a-long-name",
+        "DO   an earlier release has it in the line: rmqcluster --stack fog replace rabbit@b",
+        "rabbit@rabbitmq1  master  member  yes  yes  yes  1s ago  4.2.0",
+    ],
+)
+def test_commands_and_tables_are_never_wrapped(screen):
+    assert wrapped(screen, 40) == screen
