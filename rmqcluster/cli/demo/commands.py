@@ -12,6 +12,7 @@ from rmqcluster.base.commands import DEMO, DemoCommand
 from rmqcluster.base.config import parse
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.config.table import QUORUM_VHOSTS
+from rmqcluster.base.steps import to_paste
 from rmqcluster.cli.demo import app as demo_app
 from rmqcluster.cli.demo import changes as demo_rollout
 from rmqcluster.cli.demo.dev import dev
@@ -196,9 +197,8 @@ def bring_up(request: DemoRequest, options: PlanOptions) -> int:
                 )
         found = state.load(link)
     code = _settled_status(found)
-    say("")
-    for line in (*_addresses(found), *tls.remaining(request.tls, found.tls)):
-        say(line)
+    for paragraph in (*_addresses(found), *tls.remaining(request.tls, found.tls)):
+        say(f"\n{paragraph}")
     return code
 
 
@@ -221,7 +221,8 @@ def kill_member(node: str) -> None:
     link = layout.default_directory()
     with acts.exclusive(link), waiting_for("the other members", say) as tell:
         acts.kill(link, acts.node_number(node), tell)
-    say(f"See it: {DemoCommand('status')}\nBring it back: {DemoCommand(f'start {acts.node_number(node)}')}")
+    say(to_paste("See it", str(DemoCommand("status"))))
+    say(to_paste("Bring it back", str(DemoCommand(f"start {acts.node_number(node)}"))))
 
 
 @demo.command()
@@ -269,43 +270,72 @@ def _member_line(one: NodeState, mode: TlsMode) -> str:
 
 
 def _addresses(found: DemoState) -> list[str]:
+    """Return the paragraphs that end the output of `up`: the members, how to connect, and what to try next."""
     secrets = found.directory / "secrets"
-    page, token = f"http://{HOST}:{found.nodes[0].http_port}", secrets / "http"
-    mode, ca = found.tls_in_use, found.tls_file("ca")
-    addresses = [one.amqp_address(mode) for one in found.nodes]
-    proxied = {name: f"{name}://{address}" for name, address in proxy.addresses(found).items()}
-    scheme = "amqp" if mode is TlsMode.OFF else "amqps"
-    entrances = [proxied[scheme]] if scheme in proxied else addresses
-    urls = [one.replace("://", f"://app1:$(cat {secrets / 'application'})@") for one in entrances]
-    own = [found.settings[name] for name in state.OWN_VHOST if name in found.settings]
-    vhost = own[0] if own else "%2Ffog"
-    account = f"RMQCLUSTER_USER=app1 RMQCLUSTER_PASSWORD_FILE={secrets / 'application'}"
-    servers, members, trust = ",".join(addresses), [_member_line(one, mode) for one in found.nodes], ""
-    members += plugin_ports.address_lines(found)
-    if proxied:
-        ports = (f"{name.upper()} port {found.proxy_ports[name]}" for name in proxied)
-        members.append(f"proxy, to any member:  {'  '.join(ports)}")
-    elif not proxy.is_installed():
-        members.append(
-            f"the URL below reaches only the first member. For one that fails over, install haproxy, then {DEMO}"
-        )
-    if mode is not TlsMode.OFF:
-        members.append(f"browsers and clients have to trust {ca}")
-        account, trust = f"{account} RMQCLUSTER_TLS_CA={ca}", f" SSL_CERT_FILE={ca}"
     if upgrade.lacks_accounts(found):
-        return [*members, f"accounts {ADMIN_USER} and worker1 to worker3; their passwords are in {secrets}"]
-    celery = [";".join(f"{url}/{vhost}" for url in urls) for vhost in own]
-    some = min(2, found.size)
-    kill, start = DemoCommand(f"kill {some}"), DemoCommand(f"start {some}")
+        return [_members(found), f"Accounts: {ADMIN_USER} and worker1 to worker3. Their passwords are in {secrets}"]
     return [
-        *members,
-        f"accounts {ADMIN_USER}, scheduler, worker1 to worker3 and app1; their passwords are in {secrets}",
-        f'connect:  export AMQP_URL="{urls[0]}/{vhost}"{trust}',
-        *(f'own virtual host, for Celery:  export CELERY_BROKER_URL="{brokers}"' for brokers in celery),
-        f"client library:  export RMQCLUSTER_SERVERS={servers} {account}",
-        *([f"run your functions:  {DemoCommand('app')} MODULE"] if tasks.are_wanted(found) else []),
-        f"live page:  {page}/",
-        f'request:  curl -X POST -H "Authorization: Bearer $(cat {token})" {page}/rebalance',
-        f"change it:  edit rabbitmq.conf, definitions.json or enabled_plugins in {found.directory}, then {DEMO}",
-        f"next:  {DemoCommand('status')}  or  {kill}  or  {start}  or  {DemoCommand('clean')}",
+        _members(found),
+        f"Accounts: {ADMIN_USER}, scheduler, worker1 to worker3 and app1. Their passwords are in {secrets}",
+        _how_to_connect(found),
+        _what_to_try(found),
     ]
+
+
+def _members(found: DemoState) -> str:
+    lines = [_member_line(member, found.tls_in_use) for member in found.nodes]
+    lines += plugin_ports.address_lines(found)
+    notes = []
+    if proxied := proxy.addresses(found):
+        ports = (f"{name.upper()} port {found.proxy_ports[name]}" for name in proxied)
+        lines.append(f"proxy, to any member:  {'  '.join(ports)}")
+    elif not proxy.is_installed():
+        why = "The URL below reaches only the first member. For one that fails over, install haproxy, then run"
+        notes.append(to_paste(why, str(DEMO)))
+    if found.tls_in_use is not TlsMode.OFF:
+        notes.append(f"Browsers and clients have to trust {found.tls_file('ca')}")
+    return "\n".join([to_paste("Members, with their management consoles", *lines), *notes])
+
+
+def _how_to_connect(found: DemoState) -> str:
+    password_file = found.directory / "secrets" / "application"
+    mode = found.tls_in_use
+    addresses = [member.amqp_address(mode) for member in found.nodes]
+    scheme = "amqp" if mode is TlsMode.OFF else "amqps"
+    proxied = proxy.addresses(found)
+    entrances = [f"{scheme}://{proxied[scheme]}"] if scheme in proxied else addresses
+    urls = [entrance.replace("://", f"://app1:$(cat {password_file})@") for entrance in entrances]
+    own_vhosts = [found.settings[name] for name in state.OWN_VHOST if name in found.settings]
+    any_client = f'export AMQP_URL="{urls[0]}/{own_vhosts[0] if own_vhosts else "%2Ffog"}"'
+    library = f"export RMQCLUSTER_SERVERS={','.join(addresses)} RMQCLUSTER_USER=app1"
+    library += f" RMQCLUSTER_PASSWORD_FILE={password_file}"
+    if mode is not TlsMode.OFF:
+        any_client += f" SSL_CERT_FILE={found.tls_file('ca')}"
+        library += f" RMQCLUSTER_TLS_CA={found.tls_file('ca')}"
+    ways = [to_paste("Connect any AMQP client", any_client)]
+    for vhost in own_vhosts:
+        brokers = ";".join(f"{url}/{vhost}" for url in urls)
+        ways.append(to_paste("Connect Celery", f'export CELERY_BROKER_URL="{brokers}"'))
+    ways.append(to_paste("Connect rmqcluster's client library", library))
+    return "\n".join(ways)
+
+
+def _what_to_try(found: DemoState) -> str:
+    page = f"http://{HOST}:{found.nodes[0].http_port}"
+    token = found.directory / "secrets" / "http"
+    victim = min(2, found.size)
+    failure = (str(DemoCommand(words)) for words in (f"kill {victim}", "status", f"start {victim}"))
+    request = f'curl -X POST -H "Authorization: Bearer $(cat {token})" {page}/rebalance'
+    edit = f"Edit rabbitmq.conf, definitions.json or enabled_plugins in {found.directory}, then apply that"
+    ideas = [
+        to_paste("Open the live status page", f"{page}/"),
+        to_paste("Kill a member, look at the cluster, and bring the member back", *failure),
+    ]
+    if tasks.are_wanted(found):
+        ideas.append(to_paste("Run your functions", str(DemoCommand("app MODULE"))))
+    ideas += [
+        to_paste(edit, str(DEMO)),
+        to_paste("Request an operation over HTTP", request),
+        to_paste("Stop the demo and remove its data", str(DemoCommand("clean"))),
+    ]
+    return "\n".join(ideas)

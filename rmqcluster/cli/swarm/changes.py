@@ -10,6 +10,7 @@ import click
 
 from rmqcluster.base.commands import ADOPT, STATUS, UP, Command
 from rmqcluster.base.config.table import SIZE
+from rmqcluster.base.steps import to_paste
 from rmqcluster.broker.conf.haproxy import AMQP, listener_name
 from rmqcluster.cli import rollout
 from rmqcluster.cli.forwarding import forward
@@ -233,7 +234,8 @@ def _say_outcome(here: Inside, settle_seconds: float) -> int:
     """The health report has no line for queues or alarms, so alone it may not explain its exit code."""
     code = say_health(here, settle_seconds)
     if code == ExitCode.DEGRADED and (reasons := (here.status() or {}).get("reasons")):
-        say(f"the cluster is degraded: {'; '.join(reasons)}. See: {STATUS}")
+        say("\n".join(["", "The cluster is degraded:", *(f"  {reason}" for reason in reasons)]))
+        say(to_paste("See what to do", str(STATUS)))
     return code
 
 
@@ -302,8 +304,8 @@ def _where(here: Inside) -> str:
 
 
 def _say_addresses(here: Inside, found: project.Project, is_adopting: bool) -> None:
-    for line in report.consoles(here.engine, here.stack):
-        say(line)
+    if consoles := report.consoles(here.engine, here.stack):
+        say("\n" + to_paste("Management consoles", *consoles))
     if is_adopting:
         say(ADOPTION_PENDING.format(ADOPT))
     else:
@@ -320,10 +322,11 @@ def _say_proxies(here: Inside, wanted: project.Project, port: int) -> None:
     if direct := dict(report.published(here.engine, here.stack, port)):
         say(f"the members without a proxy:  {'  '.join(direct.values())}")
     options = f'--network {wanted.network} --env AMQP_URL="{url(f"{OWN_HOST}:{port}")}"'
-    say(f"connect a service to the proxy of its own host:  {options}")
-    say(f'connect to any proxy inside {wanted.network}:  export AMQP_URL="{url(f"{PROXY}:{port}")}"')
+    say("")
+    say(to_paste("Connect a service to the proxy of its own host, with these options", options))
+    say(to_paste(f"Connect to any proxy inside {wanted.network}", f'export AMQP_URL="{url(f"{PROXY}:{port}")}"'))
     for address in published.get(listener_name(AMQP, is_tls=wanted.uses_tls), [])[:1]:
-        say(f'connect to one proxy from outside:  export AMQP_URL="{url(address)}"')
+        say(to_paste("Connect to one proxy from outside", f'export AMQP_URL="{url(address)}"'))
 
 
 def _say_logins(here: Inside, found: project.Project) -> None:
@@ -333,6 +336,7 @@ def _say_logins(here: Inside, found: project.Project) -> None:
         _say_proxies(here, found, port)
         return
     places = [(f"any broker inside {found.network}", f"rabbitmq:{port}")]
+    say("")
     for name, where in [*places, *report.published(here.engine, here.stack, port)]:
         url = project.amqp_url(found, project.dotenv(found.directory, os.environ), where)
-        say(f'connect to {name}:  export AMQP_URL="{url}"')
+        say(to_paste(f"Connect to {name}", f'export AMQP_URL="{url}"'))

@@ -27,6 +27,7 @@ POLL_SECONDS = 0.15
 LOGIN_POLL_SECONDS = 0.5  # each refusal is a line in the brokers' logs
 LOG_LINES = 15
 EXITED = "its supervisor exited"
+PROGRESS = {"running": "broker running", "mutual": "confirmed by its peers", "registered": "registered in Redis"}
 CHATTER = (" [info] ", " [notice] ", " [debug] ")
 
 
@@ -47,7 +48,7 @@ class MemberReport:
         held = self.row.get("held")
         if held:
             return f"HELD: {from_member(str(held))}"
-        facts = [name for name in ("running", "mutual", "registered") if self.row.get(name) is True]
+        facts = [label for field, label in PROGRESS.items() if self.row.get(field) is True]
         role = "master" if self.row.get("role") == "master" else ""
         return ", ".join(word for word in (str(self.row.get("state") or "starting"), *facts, role) if word)
 

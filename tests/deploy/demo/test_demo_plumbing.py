@@ -148,13 +148,14 @@ def test_secrets_are_for_the_owner_alone_and_in_no_record(demo: state.DemoState)
 
 def test_the_url_that_is_printed_is_whole_in_a_shell(demo: state.DemoState) -> None:
     """An application's account, its password out of its file, the port and the virtual host; no secret is printed."""
-    [line] = [line for line in _addresses(demo) if line.startswith("connect:")]
+    lines = "\n".join(_addresses(demo)).splitlines()
+    line = lines[lines.index("Connect any AMQP client:") + 1]
     password = demo.secret_file("application").read_text().strip()
-    command = f'{line.partition("  ")[2]}; echo "$AMQP_URL"'
+    command = f'{line}; echo "$AMQP_URL"'
     shown = subprocess.run(["sh", "-c", command], capture_output=True, text=True, check=True).stdout.strip()
 
     assert password not in line
-    assert line == next(printed for printed in _addresses(demo) if "amqp://" in printed)
+    assert line == next(printed for printed in lines if "amqp://" in printed)
     assert shown == f"amqp://app1:{password}@127.0.0.1:{demo.node(1).amqp_port}/app1"
 
 

@@ -28,7 +28,8 @@ def runs_a_task(demo):
 
 
 def works_as_printed(said, label, program):
-    [export] = [line.partition(label)[2] for line in said.splitlines() if line.startswith(label)]
+    lines = said.splitlines()
+    export = lines[lines.index(label) + 1]
     subprocess.run(["sh", "-c", f"{export}; {shlex.join([sys.executable, '-c', program])}"], check=True, timeout=120)
 
 
@@ -49,8 +50,8 @@ def demo():
 def test_everything_works_without_plain_ports(demo):
     found, said = demo.state, demo.run(*UP)
     assert ports(found) == ({False}, {True})
-    works_as_printed(said, "connect:", WITH_PIKA)
-    works_as_printed(said, "client library:", WITH_LIBRARY)
+    works_as_printed(said, "Connect any AMQP client:", WITH_PIKA)
+    works_as_printed(said, "Connect rmqcluster's client library:", WITH_LIBRARY)
     runs_a_task(demo)
     for command in (
         "queues",

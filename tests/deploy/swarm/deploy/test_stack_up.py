@@ -53,7 +53,7 @@ def test_a_change_that_ends_degraded_says_why(running, run, monkeypatch, words):
 
     code, out, _ = run(*words)
     assert code == 1
-    assert "the cluster is degraded: the queues were last inspected 1m01s ago. See: " in out
+    assert "The cluster is degraded:\n  the queues were last inspected 1m01s ago\nSee what to do:\n    " in out
 
 
 @pytest.mark.parametrize(("words", "code"), [(("restart", "--yes"), 0), (("up",), 1)])
