@@ -1,6 +1,8 @@
 """The product's HAProxy in front of a test cluster."""
 
 import csv
+import os
+import signal
 import socket
 import subprocess
 from contextlib import contextmanager
@@ -55,6 +57,10 @@ class RunningProxy:
             control.sendall(f"{command}\n".encode())
             return b"".join(iter(lambda: control.recv(65536), b"")).decode()
 
+    def workers(self):
+        """List the process ids of its master's children."""
+        return [int(pid) for pid in Path(f"/proc/{self.pid}/task/{self.pid}/children").read_text().split()]
+
     def log(self):
         return (self.directory / "log").read_text()
 
@@ -80,9 +86,12 @@ def running_proxy(wanted):
     ports = {listener.name: listener.port for listener in wanted.listeners}
     with TemporaryDirectory() as place:
         directory = Path(place)
+        directory.chmod(0o755)  # as /run is
         setup = replace(wanted, socket=str(directory / "sock"))
         (directory / "cfg").write_text(haproxy.configuration(setup))
         argv = [services.find_program("haproxy", "haproxy"), "-db", "-f", directory / "cfg"]
+        if setup.is_host_service:
+            argv.append("-W")  # with a master process, as under systemd
         with (directory / "log").open("w") as log, subprocess.Popen(argv, stdout=log, stderr=log) as process:
             running = RunningProxy(ports, process.pid, directory)
             try:
@@ -93,4 +102,6 @@ def running_proxy(wanted):
                 print(running.log()[-4000:])
                 raise
             finally:
+                for worker in running.workers():
+                    os.kill(worker, signal.SIGKILL)
                 process.kill()

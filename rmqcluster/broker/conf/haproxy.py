@@ -14,16 +14,27 @@ CONTROL_SOCKET = "/run/haproxy.sock"
 CHECK_MILLISECONDS = 800
 ERLANG_TICK_SECONDS = 60
 IS_TLS = {TlsMode.OFF: (False,), TlsMode.BOTH: (False, True), TlsMode.ONLY: (True,)}
+DOCKER_NAME_SERVER = "127.0.0.11"
 
-_GENERAL = """\
+_HEADING = """\
 # HAProxy in front of the members. `rmqcluster haproxy` prints this for your cluster; docs/proxy.md explains it.
+"""
+# systemd sets the first variable for the check with which a reload begins, and HAProxy's master the second.
+_NO_RELOAD = """\
+# `systemctl reload haproxy` fails on purpose: it would leave the clients with a process that checks no member.
+.if defined(MAINPID) || defined(HAPROXY_MWORKER_REEXEC)
+    .alert "not reloaded, since connected clients would no longer fail over. Type: systemctl restart haproxy"
+.endif
+
+"""
+_GENERAL = """\
 global
     stats socket {socket} mode 600 level admin
     log stdout format rfc3164 daemon
     maxconn 30000
     nbthread 1 # more would spin on each other's locks when the host is busy
     no strict-limits # start also where fewer files may be open
-
+{account}
 defaults
     mode tcp
     log global
@@ -45,11 +56,15 @@ defaults
     srvtcpka-intvl 10s
     default-server on-marked-down shutdown-sessions
 """
-_DOCKER_DNS = """\
+# No `resolvers`: they read neither /etc/hosts nor the search domains, and give up such a name after at most 24 days.
+_HOST_NAMES = """\
+    default-server init-addr libc,none # start without a member whose name does not resolve
+"""
+_DOCKER_DNS = f"""\
     default-server init-addr libc,none resolvers engine resolve-prefer ipv4 resolve-opts allow-dup-ip
 
 resolvers engine # a container that is started again has another address
-    nameserver docker 127.0.0.11:53
+    nameserver docker {DOCKER_NAME_SERVER}:53
     # The last address stays in use while Docker's DNS fails.
     hold nx 24d
     hold other 24d
@@ -80,7 +95,7 @@ _VERDICTS = """\
 # a member that fails its probe, and a witness that says that the brokers have dropped it.
 frontend verdicts
     mode http
-    bind {socket} mode 600
+    bind {socket} mode 600{owner}
     http-request set-log-level silent
     option dontlognull
     http-request set-var(txn.clients) int(0)
@@ -126,6 +141,19 @@ class ProxyListener:
 
 
 @dataclass(frozen=True, slots=True)
+class ProxyAccount:
+    """Who HAProxy becomes once root has opened its sockets, in the keywords of its configuration."""
+
+    user: str
+    group: str
+
+
+PACKAGE_USER = "haproxy"
+PACKAGE_ACCOUNT = ProxyAccount(f"user {PACKAGE_USER}", f"group {PACKAGE_USER}")
+NOBODY_ACCOUNT = ProxyAccount("uid 65534", "gid 65534")  # numbers need no entry in /etc/passwd
+
+
+@dataclass(frozen=True, slots=True)
 class ProxySetup:
     members: Sequence[ProxyMember]
     listeners: Sequence[ProxyListener]
@@ -134,6 +162,8 @@ class ProxySetup:
     bind: str = ""  # the address; by default all
     socket: str = CONTROL_SOCKET
     peer_timeout_seconds: float = 0.0  # has no effect: the brokers decide when a member is dropped
+    is_host_service: bool = False  # it runs on a plain host, where systemd may reload it
+    account: ProxyAccount | None = None  # by default it keeps the one that starts it
 
 
 def tolerated_seconds(peer_timeout_seconds: float, given: Sequence[ConfSetting]) -> float:
@@ -179,10 +209,21 @@ def same_ports(members: Sequence[ProxyMember], ports: Mapping[str, int]) -> list
 
 
 def configuration(setup: ProxySetup) -> str:
-    general = _GENERAL.format(socket=setup.socket) + (_DOCKER_DNS if setup.uses_docker_dns else "")
     listeners = [_listen(setup, listener) for listener in setup.listeners]
-    sections = [*listeners, _members(setup), _probes(setup), _witnesses(setup), _verdicts(setup)]
-    return "\n".join([general, *map("".join, sections)])
+    sections = [_general(setup), *listeners, _members(setup), _probes(setup), _witnesses(setup), _verdicts(setup)]
+    return "\n".join(map("".join, sections))
+
+
+def _general(setup: ProxySetup) -> Iterator[str]:
+    yield _HEADING
+    if setup.is_host_service:
+        yield _NO_RELOAD
+    account = f"    {setup.account.user}\n    {setup.account.group}\n" if setup.account else ""
+    yield _GENERAL.format(socket=setup.socket, account=account)
+    if setup.uses_docker_dns:
+        yield _DOCKER_DNS
+    elif setup.is_host_service:
+        yield _HOST_NAMES
 
 
 def _listen(setup: ProxySetup, listener: ProxyListener) -> Iterator[str]:
@@ -216,7 +257,8 @@ def _witnesses(setup: ProxySetup) -> Iterator[str]:
 
 
 def _verdicts(setup: ProxySetup) -> Iterator[str]:
-    yield _VERDICTS.format(socket=_verdict_socket(setup))
+    owner = f" {setup.account.user}" if setup.account else ""  # HAProxy itself connects to this socket
+    yield _VERDICTS.format(socket=_verdict_socket(setup), owner=owner)
     for member in setup.members:
         name = member.name
         values = [("answers", f"srv_is_up(probes/{name})"), ("weight", f"srv_uweight(probes/{name})")]

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, cast
 
 from rmqcluster.base.config import table
 from rmqcluster.base.config.settings import Rights
-from rmqcluster.broker.conf import haproxy, operator_conf, plugins
+from rmqcluster.broker.conf import haproxy, operator_conf, plugins, proxy_host
 from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.conf.haproxy import ProxyMember, ProxySetup
 from rmqcluster.cli.app_environment import AppEnvironment, ReadByShell, say_left_out
@@ -51,7 +51,8 @@ def _proxy_of_hosts(target: HostsTarget) -> ProxySetup:
     enabled = plugins.listed(settings.paths.enabled_plugins)
     given = operator_conf.read(settings.paths)
     ports = haproxy.client_ports(settings.tls.mode, enabled, given, settings.amqp_port, settings.tls.amqp_port)
-    return ProxySetup(members, haproxy.same_ports(members, ports), is_management_tls=management.tls is not None)
+    setup = ProxySetup(members, haproxy.same_ports(members, ports), is_management_tls=management.tls is not None)
+    return proxy_host.adapted(setup)
 
 
 def _member_hosts(target: HostsTarget) -> list[str]:
