@@ -1,5 +1,8 @@
 """What does a command's job where Compose or a plain stack file runs the members. Pure."""
 
+import shlex
+from collections.abc import Sequence
+
 from rmqcluster.base.commands import PLAIN, Command
 from rmqcluster.base.config.container_setup import ContainerSetup
 
@@ -36,4 +39,15 @@ def advice(setup: ContainerSetup, verb: str, otherwise: str) -> str:
         lines.append(f"With a stack file, type on the host:  {with_stack}")
     if verb in ("up", "restart"):
         lines.append(f"{_IN_TURN}  {Command('wait --whole').written_for(PLAIN)}")
+    return "\n".join(lines)
+
+
+def use_exec(setup: ContainerSetup, arguments: Sequence[str]) -> str:
+    """Tell somebody who gave a new container a command how to run it in a member."""
+    command = shlex.join(arguments)
+    lines = ["this container only runs a member, and takes no command. Nothing was started."]
+    if setup in (ContainerSetup.COMPOSE, ContainerSetup.COMPOSE_OR_STACK):
+        lines.append(f"With Compose, type `exec` in place of `run`:  docker compose exec SERVICE {command}")
+    if setup is not ContainerSetup.COMPOSE:
+        lines.append(f"To run it in a member's container, type:  docker exec -it CONTAINER {command}")
     return "\n".join(lines)

@@ -11,14 +11,16 @@ from click.shell_completion import get_completion_class
 
 from rmqcluster import __version__
 from rmqcluster.base.commands import Here, Shell
+from rmqcluster.base.config.container_setup import container_setup
 from rmqcluster.cli.forwarding import TYPED_KEY
 from rmqcluster.cli.healthcheck import check
+from rmqcluster.cli.in_containers import use_exec
 from rmqcluster.cli.jobs import HIDDEN, JOBS
 from rmqcluster.cli.jobs import MODULES as MODULES
 from rmqcluster.cli.named_cluster import demo_option, refuse_ignored, stack_option
 from rmqcluster.cli.shell import choose_shell
 from rmqcluster.cli.terminal import say
-from rmqcluster.errors import ConfigurationError, ExitCode, RmqclusterError
+from rmqcluster.errors import ConfigurationError, ExitCode, RmqclusterError, WrongArgument
 
 TASKS_EXTRA = ("alembic", "cronsim", "psycopg", "psycopg_pool")
 SHELLS = ("bash", "zsh", "fish")
@@ -100,9 +102,11 @@ def cli() -> None:
     """
 
 
-@click.command()
+@click.command(context_settings={"allow_extra_args": True, "allow_interspersed_args": False})
 def entrypoint() -> int:
     """PID 1 of a container: broker, bootstrap, heartbeat, monitor, HTTP."""
+    if arguments := click.get_current_context().args:
+        raise WrongArgument(use_exec(container_setup(os.environ), arguments))
     from rmqcluster.supervisor.run.member import run_entrypoint
 
     return run_entrypoint()

@@ -47,3 +47,12 @@ def test_the_directory_of_a_plain_file_counts_unless_a_setting_names_another_clu
 
     monkeypatch.setenv("REDIS_HOST", "127.0.0.1")
     assert "systemctl" in refusal("up")
+
+
+@pytest.mark.parametrize(
+    ("setup", "command"), [("compose", "docker compose exec SERVICE"), ("stack", "docker exec -it CONTAINER")]
+)
+def test_a_command_given_to_a_new_container_is_pointed_to_exec(refusal, monkeypatch, setup, command):
+    monkeypatch.setenv("RMQCLUSTER_SETUP", setup)
+
+    assert refusal("entrypoint rabbitmqctl -q status --help").endswith(f"  {command} rabbitmqctl -q status --help\n")
