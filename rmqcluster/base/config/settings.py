@@ -199,6 +199,8 @@ class Settings:
     # From RABBITMQ_DEFAULT_USER. The account exists only if the cluster was founded with that setting.
     default_account: Account | None = None
     login_check_seconds: float = 60.0  # 0 turns the check off
+    members_per_host: int = 1  # they share its memory
+    console_url: str | None = None  # where a browser reaches the management UI
 
     @property
     def known_accounts(self) -> tuple[Account, ...]:

@@ -179,6 +179,12 @@ HOST_ID = _node.shown(
 """identity of the machine; in a stack file {{.Node.Hostname}}:{{.Node.ID}}"""
 SETUP = _node.shown("RMQCLUSTER_SETUP", None, parse.choice("compose", "stack"), record=None)
 """compose or stack: the kind of file that runs this container without `up`; by default, advice covers both"""
+MEMBERS_PER_HOST = _node.shown("RMQCLUSTER_MEMBERS_PER_HOST", "1", parse.whole_number(1, 100))
+"""how many members share this machine's memory; each applies its watermark to an equal part"""
+CONSOLE_URL = _node.shown(
+    "RMQCLUSTER_CONSOLE_URL", None, parse.pattern(r"https?://[!-?A-~]{1,255}", "an http:// or https:// URL without @")
+)
+"""where browsers reach the management UI; the status page then links to it, and not to each member's own ports"""
 RABBITMQ_DIR = _node.shown("RMQCLUSTER_RABBITMQ_DIR", None, parse.absolute_path)
 """the RabbitMQ to run: its installation directory, or a conda environment; default: the one on PATH, else Debian's"""
 LOG = _general.shown("RMQCLUSTER_LOG", "text", parse.choice("text", "json"), services=MEMBERS)

@@ -150,7 +150,8 @@ def write(directory: Path, settings: Settings, content: str) -> tuple[ConfSettin
         if needs_cleaning(file):
             write_file(directory / name, read_text(file).encode(ENCODING))
     content = overrides.applied(kept, completed(content, settings, kept))
-    content += "".join(f"{line}\n" for line in limits.generated(kept, settings.paths.mnesia_base))
+    limit_lines = limits.generated(kept, settings.paths.mnesia_base, settings.members_per_host)
+    content += "".join(f"{line}\n" for line in limit_lines)
     write_file(directory / GENERATED, content.encode())
     return kept
 

@@ -89,7 +89,8 @@ class MonitorApi:
 
     def _page(self, status: Status) -> Answer:
         ttl, now = self._settings.policy.ttl_seconds, datetime.now(UTC).timestamp()
-        text = page_html(status, self._name, self._reading.events, ttl, now, outside=False)
+        console = self._settings.console_url
+        text = page_html(status, self._name, self._reading.events, ttl, now, outside=False, console_url=console)
         return Answer(200, HTML, text, (("Content-Security-Policy", POLICY),))
 
     def _events(self, request: Request) -> Answer:

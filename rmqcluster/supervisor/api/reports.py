@@ -51,6 +51,7 @@ def _page(context: Context, seen: Snapshot) -> Answer:
         outside=context.request.outside,
         where=where_to_type(context.settings),
         names_clients=context.request.has_token,
+        console_url=context.settings.console_url,
     )
     return Answer(200, HTML, text, (("Content-Security-Policy", POLICY),))
 

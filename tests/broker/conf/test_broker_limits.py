@@ -39,11 +39,45 @@ def test_the_smallest_limit_of_all_groups_counts(
     tmp_path: Path, groups: str, files: dict[str, object], limit: int | None
 ) -> None:
     """Whatever the version of the control groups; one that is unlimited or unknown gives none."""
-    for name, content in {"proc/self/cgroup": groups, **files}.items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(f"{content}\n" if name != "proc/self/cgroup" else groups)
+    write_groups(tmp_path, groups, files)
 
     assert limits.memory_limit(tmp_path) == limit
+
+
+def write_groups(root: Path, groups: str, files: dict[str, object]) -> None:
+    for name, content in {"proc/self/cgroup": groups, **files}.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(f"{content}\n" if name != "proc/self/cgroup" else groups)
+
+
+def container_on_v1(own: int, inherited: object) -> dict[str, object]:
+    return {f"{V1}/memory.limit_in_bytes": own, f"{V1}/memory.stat": f"rss 1\nhierarchical_memory_limit {inherited}"}
+
+
+@pytest.mark.parametrize(
+    ("groups", "files", "share"),
+    [
+        ("", {}, 4 * GIB),
+        ("0::/\n", {f"{V2}/memory.max": "max"}, 4 * GIB),  # as on Docker Desktop
+        ("0::/\n", {f"{V2}/memory.max": 2 * GIB}, 2 * GIB),  # its own limit is not divided
+        ("0::/\n", {f"{V2}/memory.max": 8 * GIB}, 4 * GIB),
+        ("0::/a/b\n", {f"{V2}/a/b/memory.max": "max", f"{V2}/a/memory.max": 4 * GIB}, GIB),
+        ("4:memory:/docker/1\n", container_on_v1(NO_LIMIT_V1, 4 * GIB), GIB),
+        ("4:memory:/docker/1\n", container_on_v1(2 * GIB, 2 * GIB), 2 * GIB),
+        ("4:memory:/docker/1\n", container_on_v1(NO_LIMIT_V1, NO_LIMIT_V1), 4 * GIB),
+        ("4:memory:/docker/1\n", container_on_v1(NO_LIMIT_V1, "unreadable"), 4 * GIB),
+    ],
+)
+def test_four_members_divide_what_they_share(tmp_path: Path, groups: str, files: dict[str, object], share: int) -> None:
+    write_groups(tmp_path, groups, files)
+
+    assert limits.memory_share(4, tmp_path) == share
+
+
+def test_the_broker_is_told_its_share(tmp_path: Path) -> None:
+    [line] = limits.generated((), tmp_path / "absent", members_per_host=3)
+
+    assert line == f"total_memory_available_override_value = {limits.memory_share(3)}"
 
 
 def test_unknown_limits_generate_nothing(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

@@ -122,3 +122,13 @@ def test_it_shows_the_change_that_is_under_way() -> None:
 
     assert "<b>CHANGE</b> up: 4.1.3 -&gt; 4.2.5, step 2 of 4" in header
     assert "CHANGE" not in page(snapshot()).body
+
+
+def test_the_published_console_replaces_the_links_to_the_members() -> None:
+    said = {node: replace(own, http=f"{node}:15680") for node, own in store().announcements.items()}
+    usual = context(snapshot(store=replace(store(), announcements=said)))
+    published = replace(usual, settings=replace(usual.settings, console_url='http://127.0.0.1:8080/"'))
+
+    links = re.findall(r'href="(http[^"]*)"', answer(Request("GET", "/"), published).body)
+
+    assert links == ["http://127.0.0.1:8080/&quot;"]

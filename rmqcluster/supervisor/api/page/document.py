@@ -45,14 +45,18 @@ def page_html(
     outside: bool,
     where: str = ANYWHERE,
     names_clients: bool = False,
+    console_url: str | None = None,
 ) -> str:
     """All external text is escaped here once more, for HTML. Addresses of members lead nowhere `outside`.
 
     Unless it `names_clients`, the caller has removed them from the status, and the page says so.
+    A link to `console_url` replaces those to the members.
     """
     title = ", ".join(filter(None, (status.verdict, counted(status.workload))))
     sign = SIGNS[status.verdict]
-    members = "".join(card(member, status, ttl_seconds, is_linked=not outside) for member in status.members)
+    is_linked = not outside and console_url is None
+    members = "".join(card(member, status, ttl_seconds, is_linked=is_linked) for member in status.members)
+    console = f'<p><a href="{escape(console_url)}">management console</a></p>' if console_url else ""
     recent = last_events(events, status.operator_shell)
     return (
         '<!doctype html><html lang="en"><head><meta charset="utf-8">'
@@ -62,7 +66,7 @@ def page_html(
         '<p id="silent" role="alert"></p><p id="said" role="status"></p><main>'
         f'<header class="{status.verdict}"><i aria-hidden="true">{sign}</i><div><h1>{_headline(status)}</h1>'
         f"<ul>{_facts(status)}</ul></div></header>{_acts(status, where)}"
-        f'<section aria-labelledby="m"><h2 id="m">Members</h2><ul class="members">{members}</ul></section>'
+        f'<section aria-labelledby="m"><h2 id="m">Members</h2><ul class="members">{members}</ul>{console}</section>'
         f"{warnings_section(status, where, names_clients=names_clients)}"
         '<div class="pair" id="work" data-kept></div>'
         f"{room_section(status)}{last_hour(events, status.members, unix_seconds)}"
