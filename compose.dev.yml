@@ -5,7 +5,7 @@
 name: rmqcluster-dev
 
 x-image: &image
-  image: rmqcluster:dev
+  image: rmqcluster-dev:${COMPOSE_PROJECT_NAME} # another project may have other plugins, or another RabbitMQ
   pull_policy: never # the service `secrets` builds it
 
 x-member: &member
@@ -24,9 +24,17 @@ x-member: &member
     RMQCLUSTER_MQTT_QUORUM_SESSIONS: "true"
     RMQCLUSTER_HOST_ID: compose # a wiped member heals by itself only on the host that had its data
     RMQCLUSTER_SETUP: compose
+    RMQCLUSTER_MEMBERS_PER_HOST: "3"
+    RMQCLUSTER_CONSOLE_URL: http://127.0.0.1:${DEV_MANAGEMENT_PORT:-15672}/
   depends_on: [redis]
   restart: unless-stopped
   ulimits: {nofile: 4096} # engines default to anything from 1024 to a billion
+
+x-haproxy: &haproxy
+  image: ${DEV_PROXY_IMAGE:-haproxy:3.2-alpine}
+  user: root # the checkout may be closed to other users
+  restart: unless-stopped
+  stop_signal: SIGTERM
 
 services:
   secrets: # generates those that are missing, and exits
@@ -39,6 +47,8 @@ services:
           [ -s $$name ] || python3 -c 'import secrets; print(secrets.token_hex(24))' >$$name
         done
         echo "amqp://app1:$$(cat app1_pass)@127.0.0.1:${DEV_AMQP_PORT:-5672}/app1" >amqp_url
+        echo "amqp://app1:$$(cat app1_pass)@$$PROXY_HOST:5672/app1" >container_amqp_url
+    environment: {PROXY_HOST: proxy}
     volumes: ["secrets:/var/lib/rabbitmq"]
 
   redis:
@@ -58,7 +68,6 @@ services:
     <<: *member
     hostname: rabbitmq1
     volumes: ["rabbitmq1:/var/lib/rabbitmq", *secrets]
-    ports: ["127.0.0.1:${DEV_MANAGEMENT_PORT:-15672}:15672", "127.0.0.1:${DEV_STATUS_PORT:-15680}:15680"]
   rabbitmq2:
     <<: *member
     hostname: rabbitmq2
@@ -68,6 +77,12 @@ services:
     hostname: rabbitmq3
     volumes: ["rabbitmq3:/var/lib/rabbitmq", *secrets]
 
+  rabbitmq-web: # the status page and the management UI; unlike `proxy`, it also runs while the cluster is not whole
+    <<: *haproxy
+    volumes: ["./image/web-proxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro,z"]
+    ports: ["127.0.0.1:${DEV_MANAGEMENT_PORT:-15672}:15672", "127.0.0.1:${DEV_STATUS_PORT:-15680}:15680"]
+    depends_on: [rabbitmq1, rabbitmq2, rabbitmq3]
+
   ready: # exits when the accounts exist and every queue has its replicas
     <<: *image
     entrypoint: [rmqcluster, wait, --whole, --timeout, "600"]
@@ -76,14 +91,15 @@ services:
     depends_on: [rabbitmq1, rabbitmq2, rabbitmq3]
 
   proxy: # one address for all members
-    image: ${DEV_PROXY_IMAGE:-haproxy:3.2-alpine}
-    user: root # the checkout may be closed to other users
+    <<: *haproxy
     volumes: ["./haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro,z", *secrets]
     tmpfs: [/run]
-    ports: ["127.0.0.1:${DEV_AMQP_PORT:-5672}:5672"]
+    ports:
+      - 127.0.0.1:${DEV_AMQP_PORT:-5672}:5672
+      # Free ports by default: a plugin that is off must not keep the cluster from starting beside another broker.
+      - 127.0.0.1:${DEV_MQTT_PORT:-}:1883
+      - 127.0.0.1:${DEV_STOMP_PORT:-}:61613
     healthcheck: {test: test -S /run/haproxy.sock, interval: 2s, start_period: 1m}
     depends_on: {ready: {condition: service_completed_successfully}}
-    restart: unless-stopped
-    stop_signal: SIGTERM
 
 volumes: {secrets: {}, redis: {}, rabbitmq1: {}, rabbitmq2: {}, rabbitmq3: {}}

@@ -9,6 +9,7 @@ from ruamel.yaml import YAML
 
 from rmqcluster import assets
 from rmqcluster.base.config import table
+from tests.support.swarm.checkouts import clone_as_on_windows
 from tests.support.swarm.images import OFFICIAL_IMAGES
 
 TOP = Path(__file__).parents[2]
@@ -62,4 +63,16 @@ def test_compose_publishes_on_loopback_only() -> None:
 
 
 def test_compose_reads_no_variable_of_a_stack() -> None:
-    assert {name.partition("_")[0] for name in re.findall(r"(?<!\$)\$\{?(\w+)", (TOP / DEV).read_text())} == {"DEV"}
+    names = set(re.findall(r"(?<!\$)\$\{?(\w+)", (TOP / DEV).read_text()))
+
+    assert {name for name in names if not name.startswith("DEV_")} == {"COMPOSE_PROJECT_NAME"}
+
+
+@pytest.mark.ci
+def test_a_checkout_on_windows_has_the_same_bytes(tmp_path: Path) -> None:
+    clone = clone_as_on_windows(tmp_path)
+    files = [file.relative_to(clone) for file in clone.rglob("*") if file.is_file() and ".git" not in file.parts]
+    regular = [file for file in files if not (TOP / file).is_symlink()]
+
+    assert Path("image/install-python.sh") in regular
+    assert [file for file in regular if (clone / file).read_bytes() != (TOP / file).read_bytes()] == []

@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from rmqcluster.deploy.demo import rabbitmq
+from tests.support.swarm import engine_suite
 from tests.support.swarm.engine_suite import SHARED
 from tests.support.swarm.hosts import Host
 from tests.support.swarm.images import DEFAULT_SUITE, OFFLINE_BASE, Images, build
@@ -51,15 +52,26 @@ def client_variables(images: Images, version: str = VERSION) -> dict[str, str]:
 
 def client_directory(version: str) -> Path:
     """Install that Compose, and return a DOCKER_CONFIG that has it and buildx as plugins."""
-    directory = SHARED / f"compose-{version}-buildx-{BUILDX_VERSION}"
+    directory = SHARED / f"compose-{version}-buildx-{engine_suite.SUITE or BUILDX_VERSION}"
     plugins = directory / "cli-plugins"
     plugins.mkdir(parents=True, exist_ok=True)
     with (SHARED / "compose.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        for package, wanted in (("docker-compose", version), ("docker-buildx", BUILDX_VERSION)):
-            if not (plugins / package).exists():
-                (plugins / package).symlink_to(_install(package, wanted))
+        for name, program in (("docker-compose", _install("docker-compose", version)), ("docker-buildx", _buildx())):
+            if not (plugins / name).is_symlink():
+                (plugins / name).symlink_to(program)
     return directory
+
+
+def can_build(version: str) -> bool:
+    """Compose 5 checks the version of buildx, and conda-forge's calls itself v0.0.0. A Debian suite's will do."""
+    return version == VERSION or bool(engine_suite.SUITE)
+
+
+def _buildx() -> Path:
+    if engine_suite.SUITE:
+        return Path(engine_suite.client_environment()["DOCKER_CONFIG"], "cli-plugins/docker-buildx")
+    return _install("docker-buildx", BUILDX_VERSION)
 
 
 def _install(package: str, version: str) -> Path:

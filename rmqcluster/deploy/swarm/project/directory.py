@@ -6,7 +6,7 @@ Both come from the `assets` of the installed package. The module also generates 
 import os
 import shutil
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -15,7 +15,7 @@ from rmqcluster import assets
 from rmqcluster.base.config import table
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.process import programs
-from rmqcluster.broker.conf.haproxy import ProxyMember, ProxySetup, client_ports, configuration, same_ports
+from rmqcluster.broker.conf.haproxy import PLUGINS, ProxyMember, ProxySetup, client_ports, configuration, same_ports
 from rmqcluster.deploy.rollout.tls import TlsStage
 from rmqcluster.deploy.swarm.compose import stack_file
 from rmqcluster.deploy.swarm.facts import MEMBERS
@@ -62,19 +62,22 @@ def copy(names: Iterable[str], directory: Path) -> None:
         shutil.copyfile(assets.ROOT / name, path)
 
 
-def usual_proxy(size: int, tls: TlsStage) -> ProxySetup:
-    """Describe a proxy for AMQP, in front of members with the usual names and ports."""
+def usual_proxy(size: int, tls: TlsStage, plugins: Collection[str] = ()) -> ProxySetup:
+    """Describe a proxy for AMQP and these plugins, in front of members with the usual names and ports."""
     mode = {TlsStage.ONLY: TlsMode.ONLY, TlsStage.BOTH: TlsMode.BOTH}.get(tls, TlsMode.OFF)
     is_tls_only = mode is TlsMode.ONLY
     console_port = CONSOLE_PORTS.tls if is_tls_only else CONSOLE_PORTS.plain
     members = [ProxyMember(name, name, console_port, int(str(table.HTTP_PORT.default))) for name in MEMBERS[:size]]
-    listeners = same_ports(members, client_ports(mode, (), (), *AMQP_PORTS))
+    listeners = same_ports(members, client_ports(mode, plugins, (), *AMQP_PORTS))
     return ProxySetup(members, listeners, is_management_tls=is_tls_only, uses_docker_dns=True)
 
 
 def haproxy(size: int, tls: TlsStage = TlsStage.OFF) -> str:
-    """Return an example haproxy.cfg with a server for each member. It passes TLS through, and so needs no key."""
-    return configuration(usual_proxy(size, tls))
+    """Return an example haproxy.cfg with a server for each member. It passes TLS through, and so needs no key.
+
+    Compose runs it, so it carries MQTT and STOMP before anybody has enabled their plugins.
+    """
+    return configuration(usual_proxy(size, tls, [f"rabbitmq_{plugin.name}" for plugin in PLUGINS]))
 
 
 def haproxy_outside_swarm(servers: Mapping[str, str], tls: TlsStage, bind: str = "") -> str:
