@@ -28,6 +28,7 @@ x-member: &member
     RMQCLUSTER_CONSOLE_URL: http://127.0.0.1:${DEV_MANAGEMENT_PORT:-15672}/
   depends_on: [redis]
   restart: unless-stopped
+  healthcheck: {interval: 20s} # only Swarm needs it more often, and each check starts a process
   ulimits: {nofile: 4096} # engines default to anything from 1024 to a billion
 
 x-haproxy: &haproxy
@@ -99,7 +100,7 @@ services:
       # Free ports by default: a plugin that is off must not keep the cluster from starting beside another broker.
       - 127.0.0.1:${DEV_MQTT_PORT:-}:1883
       - 127.0.0.1:${DEV_STOMP_PORT:-}:61613
-    healthcheck: {test: test -S /run/haproxy.sock, interval: 2s, start_period: 1m}
+    healthcheck: {test: test -S /run/haproxy.sock, interval: 5s, start_period: 1m}
     depends_on: {ready: {condition: service_completed_successfully}}
 
 volumes: {secrets: {}, redis: {}, rabbitmq1: {}, rabbitmq2: {}, rabbitmq3: {}}
