@@ -13,8 +13,8 @@ EXIT_CONFIGURATION = 78
 
 
 def main() -> int:
-    """Run the command line; returns the exit code."""
-    command = next((word for word in sys.argv[1:] if not word.startswith("-")), None)
+    """Run the command line, and return the exit code."""
+    command = next((argument for argument in sys.argv[1:] if not argument.startswith("-")), None)
     is_linux = sys.platform.startswith("linux")
     if not is_linux and command in NEED_LINUX and not {"-h", "--help"} & set(sys.argv):
         sys.stderr.write(f"rmqcluster: `{command}` needs Linux. Run it in a container or a virtual machine\n")
@@ -27,7 +27,7 @@ def main() -> int:
         from rmqcluster.supervisor.run.member import run_entrypoint
 
         return run_entrypoint()
-    gc.disable()  # what is imported lives to the end, so collecting it only takes time
+    gc.disable()  # Imported objects live until the process ends, so collecting garbage now only takes time.
     from rmqcluster.cli.main import run
 
     gc.freeze()

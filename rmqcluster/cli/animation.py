@@ -1,4 +1,7 @@
-"""What moves on a terminal: the line that says what is waited for, and a full screen."""
+"""Terminal output that is redrawn: a spinner that says what is being waited for, and a full-screen display.
+
+`terminal.py` imports this only when the output is a terminal, because importing rich is slow.
+"""
 
 import os
 import select
@@ -19,16 +22,19 @@ from rich.text import Text
 
 from rmqcluster.cli.drawing import Part, drawn
 
-KEY_SECONDS = 0.2
-DRAWN_PER_SECOND = 2  # so soon it follows a changed size, too
+KEY_SECONDS = 0.2  # how often the thread that reads the keyboard checks whether it should stop
+DRAWN_PER_SECOND = 2  # this is also how quickly the screen adapts to a resized terminal
 
 
 def waiting_line(what: str) -> Progress:
-    """To be entered: one line at the bottom that moves, and is gone afterwards."""
-    words = TextColumn("{task.description}", markup=False, table_column=Column(no_wrap=True, overflow="crop"))
+    """Return a context manager that shows a spinner, "waiting for `what`" and the elapsed time on standard error.
+
+    The line is erased when the context ends.
+    """
+    description = TextColumn("{task.description}", markup=False, table_column=Column(no_wrap=True, overflow="crop"))
     line = Progress(
         SpinnerColumn("line"),
-        words,
+        description,
         TimeElapsedColumn(),
         console=Console(stderr=True),
         transient=True,
@@ -41,23 +47,29 @@ def waiting_line(what: str) -> Progress:
 
 @contextmanager
 def full_screen(seconds: float) -> Iterator[Callable[[Sequence[Part]], None]]:
-    """Yields what replaces the content. If nothing does for longer than these seconds, the first line says so."""
-    console, shown, shown_at = Console(highlight=False), list[Part](), time.monotonic()
+    """Take over the whole terminal, and yield a function that replaces what it shows.
+
+    `seconds` is the expected time between two replacements. If the content gets older than twice that, the first line
+    warns that it is stale.
+    """
+    console = Console(highlight=False)
+    shown_parts = list[Part]()
+    shown_at = time.monotonic()
 
     def draw() -> Group:
         age = time.monotonic() - shown_at
-        first = Text("q: end", "dim")
+        header = Text("q: end", "dim")
         if age > 2 * seconds:
-            first.append(f"  NO ANSWER for {age - seconds:.0f} s; this is what was there before", "bold red")
-        below = Group(*(drawn(part, console.width) for part in shown))
-        hidden = 1 + len(console.render_lines(below)) - console.height
-        if hidden > 0:
-            first.append(f"  {hidden} more lines do not fit here", "bold")
-        return Group(first, below)
+            header.append(f"  NO ANSWER for {age - seconds:.0f} s; this is what was there before", "bold red")
+        body = Group(*(drawn(part, console.width) for part in shown_parts))
+        hidden_lines = 1 + len(console.render_lines(body)) - console.height
+        if hidden_lines > 0:
+            header.append(f"  {hidden_lines} more lines do not fit here", "bold")
+        return Group(header, body)
 
     def replace(parts: Sequence[Part]) -> None:
         nonlocal shown_at
-        shown[:], shown_at = parts, time.monotonic()
+        shown_parts[:], shown_at = parts, time.monotonic()
         live.refresh()
 
     live = Live(
@@ -74,29 +86,34 @@ def full_screen(seconds: float) -> Iterator[Callable[[Sequence[Part]], None]]:
 
 @contextmanager
 def _q_ends() -> Iterator[None]:
-    """The key does what Ctrl-C does. Ctrl-Z does nothing: the shell would get a terminal in this state."""
+    """Make the key q act like Ctrl-C while the context lasts.
+
+    Ctrl-Z is disabled meanwhile, because the shell would get the terminal back without echo or line editing.
+    """
     if not sys.stdin.isatty():
         yield
         return
-    keyboard, over = sys.stdin.fileno(), threading.Event()
-    before = termios.tcgetattr(keyboard)
+    keyboard = sys.stdin.fileno()
+    finished = threading.Event()
+    saved_attributes = termios.tcgetattr(keyboard)
 
     def listen() -> None:
-        while not over.is_set():
+        while not finished.is_set():
             if select.select([keyboard], [], [], KEY_SECONDS)[0] and os.read(keyboard, 1) == b"q":
                 signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
                 return
 
     listener = threading.Thread(target=listen, name="keys", daemon=True)
-    handler = signal.signal(signal.SIGINT, signal.default_int_handler)  # a parent may have left it ignored
+    # The parent process may have left SIGINT ignored.
+    saved_handler = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         tty.setcbreak(keyboard)
-        now = termios.tcgetattr(keyboard)
-        now[6][termios.VSUSP] = b"\0"
-        termios.tcsetattr(keyboard, termios.TCSANOW, now)
+        attributes = termios.tcgetattr(keyboard)
+        attributes[6][termios.VSUSP] = b"\0"  # item 6 is the list of control characters
+        termios.tcsetattr(keyboard, termios.TCSANOW, attributes)
         listener.start()
         yield
     finally:
-        over.set()
-        termios.tcsetattr(keyboard, termios.TCSAFLUSH, before)
-        signal.signal(signal.SIGINT, handler)
+        finished.set()
+        termios.tcsetattr(keyboard, termios.TCSAFLUSH, saved_attributes)
+        signal.signal(signal.SIGINT, saved_handler)

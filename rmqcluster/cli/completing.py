@@ -37,39 +37,48 @@ _PLAIN_WORD = re.compile(r"[\w@%+=:,./-]+")
 
 
 def member_names(context: click.Context, _parameter: click.Parameter, typed: str) -> list[str]:
-    """Short names where they fit what is typed, because bash ends a word at the `@` of a full one."""
+    """Return the members' names that begin with `typed`.
+
+    Short names are preferred to full node names, because bash ends a word at the `@` of a full name.
+    """
     nodes = _looked_up(context, _members)
     return _offers((_shortened(node, nodes) for node in nodes), typed) or _offers(nodes, typed)
 
 
 def full_member_names(context: click.Context, _parameter: click.Parameter, typed: str) -> list[str]:
-    """For a parameter that takes no short name."""
+    """Return the full node names that begin with `typed`, for a parameter that accepts no short name."""
     return _offers(_looked_up(context, _members), typed)
 
 
 def queue_names(context: click.Context, _parameter: click.Parameter, typed: str) -> list[str]:
-    """Of the vhost in the command's parameter `vhost`, if that is given."""
+    """Return the queue names that begin with `typed`. If the command was given a `vhost`, only that is searched."""
     vhost = context.params.get("vhost")
-    return _offers((name for its_vhost, name in _looked_up(context, _queues) if vhost in (None, its_vhost)), typed)
+    return _offers((name for queue_vhost, name in _looked_up(context, _queues) if vhost in (None, queue_vhost)), typed)
 
 
 def vhost_names(context: click.Context, _parameter: click.Parameter, typed: str) -> list[str]:
-    """Those that have a queue."""
+    """Return the virtual hosts that begin with `typed`. Only those that have a queue are known."""
     return _offers((vhost for vhost, _ in _looked_up(context, _queues)), typed)
 
 
 def _offers(names: Iterable[str], typed: str) -> list[str]:
+    """Return the names that begin with `typed` and are safe to insert, sorted and without duplicates."""
     return sorted({name for name in names if name.startswith(typed) and _is_safe(name)})
 
 
 def _is_safe(name: str) -> bool:
-    """Any client can name a queue. A leading dash would make it an option, and bash inserts it without quotes."""
+    """Tell whether a name can safely be inserted into the command line.
+
+    Names are not trusted, because any client can name a queue. A leading dash would turn the name into an option, and
+    bash inserts a name without quoting it.
+    """
     if os.environ.get(SHELL_VARIABLE, "").startswith("bash") and not _PLAIN_WORD.fullmatch(name):
         return False
     return name.isprintable() and not name.startswith("-")
 
 
 def _shortened(node: str, nodes: list[str]) -> str:
+    """Return the node's short name if that identifies it among `nodes`, and otherwise its full name."""
     with suppress(WrongArgument):
         if resolve(short_name(node), nodes) == node:
             return short_name(node)
@@ -77,6 +86,10 @@ def _shortened(node: str, nodes: list[str]) -> str:
 
 
 def _looked_up(context: click.Context, read: Callable[[ClusterTarget], list[T]]) -> list[T]:
+    """Call `read` on the cluster that the command line names, with all output suppressed, and return its result.
+
+    The result is empty if that fails, or takes longer than `SECONDS`.
+    """
     names: list[T] = []
 
     def look_up() -> None:
@@ -94,14 +107,24 @@ def _looked_up(context: click.Context, read: Callable[[ClusterTarget], list[T]])
 
 
 def _named(context: click.Context) -> Named:
-    """The groups `demo` and `swarm` name their cluster when they run, and completion runs nothing."""
-    given, top = named(context), context
-    while top.parent is not None and top.parent.parent is not None:
-        top = top.parent
-    return replace(given, demo=given.demo or top.info_name == "demo", swarm=given.swarm or top.info_name == "swarm")
+    """Return the cluster that the unfinished command line names.
+
+    The groups `demo` and `swarm` record their cluster only when they run, and completion runs no command. So this also
+    looks at the name of the top-level command.
+    """
+    by_options = named(context)
+    top_level = context
+    while top_level.parent is not None and top_level.parent.parent is not None:
+        top_level = top_level.parent
+    return replace(
+        by_options,
+        demo=by_options.demo or top_level.info_name == "demo",
+        swarm=by_options.swarm or top_level.info_name == "swarm",
+    )
 
 
 def _members(target: ClusterTarget) -> list[str]:
+    """Return the full node names of the cluster's members."""
     if isinstance(target, DemoTarget):
         return list(target.session.brokers)
     if isinstance(target, LocalTarget):
@@ -113,18 +136,21 @@ def _members(target: ClusterTarget) -> list[str]:
 
 
 def _queues(target: ClusterTarget) -> list[tuple[str, str]]:
-    """Vhost and name."""
+    """Return the virtual host and the name of each queue."""
     if not isinstance(target, LocalTarget):
         return _stack_queues(cast("StackTarget", target))
     try:
         view = target.session.store.snapshot()
     except StoreUnavailable:
-        view = None  # the brokers can tell without it
+        view = None  # the brokers can list their queues without Redis
     return [(queue.vhost, queue.name) for queue in list_queues(target.session, view).queues]
 
 
 def _stack_queues(target: "StackTarget") -> list[tuple[str, str]]:
-    """Only a member on this host is asked: a one-shot container would start too late, and be left."""
+    """Return the virtual host and name of each queue of a stack, or nothing if no member runs on this host.
+
+    A temporary container is no alternative here: it would start too late, and be left behind.
+    """
     from rmqcluster.deploy.swarm.engine import containers
     from rmqcluster.deploy.swarm.facts import MEMBERS
 

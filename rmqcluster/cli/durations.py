@@ -1,4 +1,4 @@
-"""Options that take a length of time, or a point in time."""
+"""Parses the values of options that take a length of time, or a point in time."""
 
 import math
 import re
@@ -13,7 +13,8 @@ from rmqcluster.base.config.parse import duration
 from rmqcluster.base.text import printable
 from rmqcluster.errors import WrongArgument
 
-# Python alone takes a sign as the separator, 18.30 for 18:00:00.3, and 18-15 for a time zone.
+# This is stricter than `datetime.fromisoformat`, which accepts a sign between date and time, reads 18.30 as
+# 18:00:00.3, and reads 18-15 as an hour with a time zone.
 _TIME = re.compile(
     r"""(?P<date>\d{4}-?(?:\d\d-?\d\d|W\d\d(?:-?\d)?))
     (?:(?:\s+|[^\d+-])(?P<time>\d?\d:\d\d(?::\d\d(?:[.,]\d+)?)?|\d{6}(?:[.,]\d+)?|\d{4}|\d\d(?!-))
@@ -23,7 +24,7 @@ _TIME = re.compile(
 
 
 class Seconds(click.FloatRange):
-    """A number of seconds, or a duration like `5m`."""
+    """A click type for a number of seconds, or a duration like `5m`, within a range."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         if isinstance(value, str):
@@ -35,7 +36,10 @@ class Seconds(click.FloatRange):
 
 
 def _seconds(text: str) -> float:
-    """A number in any spelling, such as `1e3` or `-60`, or a duration. Raises ValueError with what is allowed."""
+    """Parse a number in any spelling, such as `1e3` or `-60`, or a duration, and return it in seconds.
+
+    Raises ValueError, whose message describes the allowed values.
+    """
     with suppress(ValueError):
         if not math.isnan(number := float(text)):
             return number
@@ -43,15 +47,18 @@ def _seconds(text: str) -> float:
 
 
 def point_in_time(given: str, now: Callable[[], datetime]) -> datetime:
-    """A time as in ISO 8601, in UTC unless it names a zone; or `+` and a duration. Raises WrongArgument."""
+    """Parse a time in ISO 8601, or `+` followed by a duration that counts from `now()`.
+
+    A time that names no zone is in UTC. Raises WrongArgument for any other text.
+    """
     text = given.strip()
     with suppress(ValueError, OverflowError):
         if text.startswith("+"):
-            ahead = timedelta(seconds=_seconds(text[1:]))
-            return now() + ahead
-        if found := _TIME.fullmatch(text.upper()):
-            time = re.sub(r"^\d:", r"0\g<0>", found["time"] or "00")
-            return datetime.fromisoformat(f"{found['date']}T{time}{found['offset'] or 'Z'}").astimezone(UTC)
+            delay = timedelta(seconds=_seconds(text[1:]))
+            return now() + delay
+        if match := _TIME.fullmatch(text.upper()):
+            time = re.sub(r"^\d:", r"0\g<0>", match["time"] or "00")  # pad an hour of one digit
+            return datetime.fromisoformat(f"{match['date']}T{time}{match['offset'] or 'Z'}").astimezone(UTC)
     raise WrongArgument(
         f'"{printable(given, 80)}" is not a time; give one like 2026-12-24T18:30 (UTC) or 2026-12-24T18:30+01:00, '
         "or one from now like +60, +5m or +1h30m"

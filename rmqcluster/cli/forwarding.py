@@ -1,4 +1,8 @@
-"""Spells the running command again, for the rmqcluster inside a stack."""
+"""Forwards the running command to the rmqcluster in one of a stack's containers.
+
+A stack's Redis and brokers are reachable only inside its network. So `command_line` rebuilds the arguments that the
+operator typed, with the contents of the files that they name, and `forward` runs them in a container.
+"""
 
 import sys
 from collections.abc import Collection, Iterator, Sequence
@@ -15,26 +19,30 @@ if TYPE_CHECKING:  # they need Docker's SDK, which the image does not have
     from rmqcluster.operate.targets.stack import StackTarget
     from rmqcluster.operate.targets.stack_commands import SentFile
 
-TYPED_KEY = "rmqcluster.typed"  # the words after the options of the program itself
-ALIAS_GROUPS = ("swarm", "demo")
-FILE_BYTES_MAX = 64 * 1024 * 1024  # more than any command reads; each has its own limit
+# The key in click's `Context.meta` of the arguments that follow the program's own options. `main.py` sets it.
+TYPED_KEY = "rmqcluster.typed"
+ALIAS_GROUPS = ("swarm", "demo")  # `swarm VERB` and `demo VERB` are older spellings of `VERB`
+FILE_BYTES_MAX = 64 * 1024 * 1024  # more than any command reads; each command applies its own, lower limit
 
 
 class TextOrFile(click.types.StringParamType):
-    """Text, or `@FILE`."""
+    """A click type for a value that is either text or `@FILE`. It tells `command_line` to send that file along."""
 
 
 def command_line(context: click.Context, without: Collection[str] = ()) -> list["str | SentFile"]:
-    """As it was typed, without the choice of the cluster and the parameters named in `without`.
+    """Rebuild the running command's arguments, except `--demo`, `--stack` and the parameters named in `without`.
 
-    Values are taken before click converts them. Raises ConfigurationError for a file that cannot be read.
+    Values are taken as they were typed, before click converts them. An argument that names a file becomes a `SentFile`
+    with the file's content. Raises ConfigurationError if such a file cannot be read.
     """
-    path, typed = _path(context), list(context.meta[TYPED_KEY])
-    for name in path:
-        del typed[: typed.index(name) + 1]
-    values, _, given = context.command.make_parser(context).parse_args(typed)
-    options, arguments = list["str | SentFile"](), list["str | SentFile"]()
-    for parameter in dict.fromkeys(given):
+    command_path = _path(context)
+    typed_arguments = list(context.meta[TYPED_KEY])
+    for name in command_path:
+        del typed_arguments[: typed_arguments.index(name) + 1]
+    values, _, typed_parameters = context.command.make_parser(context).parse_args(typed_arguments)
+    options = list["str | SentFile"]()
+    arguments = list["str | SentFile"]()
+    for parameter in dict.fromkeys(typed_parameters):
         if parameter.name in without or {DEMO_OPTION, STACK_OPTION} & set(parameter.opts):
             continue
         value = values.get(str(parameter.name))
@@ -44,15 +52,17 @@ def command_line(context: click.Context, without: Collection[str] = ()) -> list[
             options.append((parameter.secondary_opts if value is False else parameter.opts)[0])
         else:
             options += _words(parameter, value, f"{max(parameter.opts, key=len)}=")
-    verb = path[1:] if path[0] in ALIAS_GROUPS else path
+    verb = command_path[1:] if command_path[0] in ALIAS_GROUPS else command_path
     return [*verb, *options, *(["--"] if arguments else []), *arguments]
 
 
 def _path(context: click.Context) -> list[str]:
+    """Return the names of the running command and of the groups above it, such as `["task", "submit"]`."""
     return [*_path(context.parent), str(context.info_name)] if context.parent else []
 
 
 def _words(parameter: click.Parameter, value: object, prefix: str) -> Iterator["str | SentFile"]:
+    """Yield one argument for each value of the parameter, beginning with `prefix`, which is `--option=` or empty."""
     for text in value if isinstance(value, list | tuple) else [value]:
         if not isinstance(text, str):  # an optional argument that was left out
             continue
@@ -65,6 +75,7 @@ def _words(parameter: click.Parameter, value: object, prefix: str) -> Iterator["
 
 
 def _sent(name: str, prefix: str) -> "SentFile":
+    """Read the file `name`, so that it can be copied into the container."""
     from rmqcluster.operate.targets.stack_commands import SentFile
 
     path = Path(name)
@@ -72,14 +83,19 @@ def _sent(name: str, prefix: str) -> "SentFile":
 
 
 def has_terminal() -> bool:
+    """Tell whether both standard input and standard output are a terminal."""
     return sys.stdin.isatty() and sys.stdout.isatty()
 
 
 def forward(target: "StackTarget", words: Sequence["str | SentFile"], part: str = "rabbitmq") -> int:
-    """Run `rmqcluster WORDS` in a container of that part of the stack; returns its exit code."""
+    """Run `rmqcluster` with the arguments `words` in a container of the stack, and return its exit code.
+
+    `part` says which kind of container: "rabbitmq" or "scheduler".
+    """
     from rmqcluster.operate.targets import stack_commands
 
-    # On a terminal, Docker merges the error output into the output, and changes the line ends.
+    # With a terminal, Docker merges standard error into standard output and changes the line endings. So one is
+    # requested only if no stream is redirected.
     terminal = has_terminal() and sys.stderr.isatty()
     with ended_in_order():
         return stack_commands.run(target.inside, words, part, terminal=terminal)

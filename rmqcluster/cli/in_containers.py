@@ -1,4 +1,7 @@
-"""What does a command's job where Compose or a plain stack file runs the members. Pure."""
+"""Advice for members that the operator's own Compose or stack file runs, where commands like `up` do not work.
+
+It names the Docker command that does the same job. This module is pure.
+"""
 
 import shlex
 from collections.abc import Sequence
@@ -8,6 +11,7 @@ from rmqcluster.base.config.container_setup import ContainerSetup
 
 _DEPLOY = ("docker compose up --wait", "docker stack deploy -c FILE STACK")
 _EXEC = ("docker compose exec SERVICE sh", "docker exec -it CONTAINER sh")
+# For each command of rmqcluster: what to type instead with Compose, and with a stack file.
 _WITH_COMPOSE_AND_STACK = {
     "up": _DEPLOY,
     "start": ("docker compose start SERVICE", "docker service scale STACK_SERVICE=1"),
@@ -25,7 +29,10 @@ _IN_TURN = "Restart or change one member at a time. Before the next, type in its
 
 
 def advice(setup: ContainerSetup, verb: str, otherwise: str) -> str:
-    """`otherwise` is the advice for plain hosts, which also holds here for a job that Docker has no command for."""
+    """Return the message that refuses the command `verb` in this setup, and says what to type instead.
+
+    `otherwise` is the advice for plain hosts. It is used if Docker has no command for the job.
+    """
     if setup is ContainerSetup.UP:
         return f"`{verb}` does not work inside a stack. Nothing was done. Type it on a manager"
     refusal = f"`{verb}` does not work on containers that Compose or a plain stack file runs. Nothing was done."
@@ -43,7 +50,7 @@ def advice(setup: ContainerSetup, verb: str, otherwise: str) -> str:
 
 
 def use_exec(setup: ContainerSetup, arguments: Sequence[str]) -> str:
-    """Tell somebody who gave a new container a command how to run it in a member."""
+    """Return the message for somebody who passed a command to a new container: run it in a member's instead."""
     command = shlex.join(arguments)
     lines = ["this container only runs a member, and takes no command. Nothing was started."]
     if setup in (ContainerSetup.COMPOSE, ContainerSetup.COMPOSE_OR_STACK):

@@ -1,11 +1,18 @@
-"""Where each command is declared, and where `--help` lists it. The command is the function of its name."""
+"""The list of all commands: which module declares each, and in which section `--help` shows it.
+
+A *job* is a top-level command. `main.py` finds it in its module under the same name, with `_` in place of `-`.
+"""
 
 from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """`module` is below `rmqcluster.cli`. A job without a `summary` is rarely needed, and is listed by name alone."""
+    """Where a command is declared, and how `--help` describes it.
+
+    `module` is relative to `rmqcluster.cli`. A command without a `summary` is rarely needed, and is listed by name
+    only.
+    """
 
     module: str
     summary: str = ""
@@ -94,6 +101,7 @@ JOBS = {
         "worker": Listing("tasks.services"),
     },
 }
-# Released spellings of jobs above, and what a rollout asks of a member.
+# `--help` omits these. `survey` is what a rollout runs in a member, and the others are older spellings of the
+# commands above.
 HIDDEN = {"demo": "demo.commands", "swarm": "swarm.group", "validate": "validate", "survey": "watch.survey"}
 MODULES = {name: job.module for section in JOBS.values() for name, job in section.items()} | HIDDEN

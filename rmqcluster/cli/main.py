@@ -1,4 +1,4 @@
-"""The command group: knows all commands, and turns every expected error into a message and an exit code."""
+"""The top-level click group, which loads the commands, and turns expected errors into messages and exit codes."""
 
 import os
 import sys
@@ -22,12 +22,15 @@ from rmqcluster.cli.shell import choose_shell
 from rmqcluster.cli.terminal import say
 from rmqcluster.errors import ConfigurationError, ExitCode, RmqclusterError, WrongArgument
 
-TASKS_EXTRA = ("alembic", "cronsim", "psycopg", "psycopg_pool")
+TASKS_EXTRA = ("alembic", "cronsim", "psycopg", "psycopg_pool")  # what `rmqcluster[tasks]` installs
 SHELLS = ("bash", "zsh", "fish")
 
 
 class _Commands(click.Group):
-    """Only the command that is typed is imported: all of them take longer than most take to run."""
+    """A group that imports a command only when it is asked for.
+
+    Importing all commands would take longer than most of them take to run.
+    """
 
     def list_commands(self, _context: click.Context) -> list[str]:
         return sorted(MODULES)
@@ -35,7 +38,8 @@ class _Commands(click.Group):
     def get_command(self, _context: click.Context, name: str) -> click.Command | None:
         if name not in MODULES:
             return None
-        module, function = f"rmqcluster.cli.{MODULES[name]}", name.replace("-", "_")
+        module = f"rmqcluster.cli.{MODULES[name]}"
+        function = name.replace("-", "_")
         command = _swarm() if name == "swarm" else getattr(import_module(module), function)
         _summarise_subcommands(command)
         command.hidden = name in HIDDEN
@@ -44,46 +48,53 @@ class _Commands(click.Group):
     def resolve_command(
         self, context: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Refuse a choice of cluster that the command would ignore, and keep the arguments for `forwarding.py`."""
         if not context.resilient_parsing:
             refuse_ignored(context, args)
         context.meta[TYPED_KEY] = tuple(args)
         return super().resolve_command(context, args)
 
     def format_commands(self, _context: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the commands into the help, in the sections of `JOBS`."""
         width = max(len(name) for jobs in JOBS.values() for name, job in jobs.items() if job.summary)
         for section, jobs in JOBS.items():
             summaries = [(name.ljust(width), job.summary) for name, job in jobs.items() if job.summary]
-            others = ", ".join(name for name, job in jobs.items() if not job.summary)
+            other_names = ", ".join(name for name, job in jobs.items() if not job.summary)
             with formatter.section(section):
                 if summaries:
                     formatter.write_dl(summaries)
                 indent = " " * formatter.current_indent
                 lines = textwrap.wrap(
-                    f"Also: {others}" if summaries else others, formatter.width - len(indent), break_on_hyphens=False
+                    f"Also: {other_names}" if summaries else other_names,
+                    formatter.width - len(indent),
+                    break_on_hyphens=False,
                 )
                 formatter.write("".join(f"{indent}{line}\n" for line in lines))
 
 
 def _summarise_subcommands(command: click.Command) -> None:
-    """Give each its whole first sentence, which click would cut off at the end of the line."""
-    for below in command.commands.values() if isinstance(command, click.Group) else ():
-        below.short_help = below.get_short_help_str(limit=sys.maxsize)
-        _summarise_subcommands(below)
+    """Make each subcommand's short help its whole first sentence, which click would cut off at the line's end."""
+    for subcommand in command.commands.values() if isinstance(command, click.Group) else ():
+        subcommand.short_help = subcommand.get_short_help_str(limit=sys.maxsize)
+        _summarise_subcommands(subcommand)
 
 
 def _swarm() -> click.Command:
-    """Each module adds its commands to the group. They need Docker's SDK, which the image does not have."""
+    """Return the `swarm` group, to which each of the modules imported here adds its commands.
+
+    They need Docker's SDK, which the image does not have. Without it, return a command that only explains that.
+    """
     try:
         from rmqcluster.cli.swarm import changes, directory, group, messages, parts, rotate  # noqa: F401
     except ModuleNotFoundError as missing:
-        words = f"the module {missing.name} is not here: the stack is deployed from outside of its containers"
+        message = f"the module {missing.name} is not here: the stack is deployed from outside of its containers"
 
         def refuse() -> None:
-            raise ConfigurationError(words)
+            raise ConfigurationError(message)
 
-        anything = {"ignore_unknown_options": True, "allow_extra_args": True}
+        accept_any_arguments = {"ignore_unknown_options": True, "allow_extra_args": True}
         help_text = "The stack on Docker Swarm; not available inside it."
-        return click.Command("swarm", callback=refuse, help=help_text, context_settings=anything)
+        return click.Command("swarm", callback=refuse, help=help_text, context_settings=accept_any_arguments)
     return group.swarm
 
 
@@ -104,7 +115,10 @@ def cli() -> None:
 
 @click.command(context_settings={"allow_extra_args": True, "allow_interspersed_args": False})
 def entrypoint() -> int:
-    """PID 1 of a container: broker, bootstrap, heartbeat, monitor, HTTP."""
+    """Run a member: start and supervise its broker, form or join the cluster, and serve its status over HTTP.
+
+    This is PID 1 of a member's container.
+    """
     if arguments := click.get_current_context().args:
         raise WrongArgument(use_exec(container_setup(os.environ), arguments))
     from rmqcluster.supervisor.run.member import run_entrypoint
@@ -119,12 +133,15 @@ def healthcheck() -> int:
 
 
 def run(arguments: Sequence[str]) -> int:
-    """Run one command; returns its exit code. An expected error is one message on stderr, never a traceback."""
+    """Run one command, and return its exit code.
+
+    An expected error becomes one message on standard error, never a traceback.
+    """
     choose_shell()
     try:
         return _run(arguments)
     finally:
-        Here.shell = Shell()  # which cluster it speaks to must not outlast it
+        Here.shell = Shell()  # This command's choice of cluster must not appear in the advice of a later command.
 
 
 def _run(arguments: Sequence[str]) -> int:
@@ -153,10 +170,11 @@ def _run(arguments: Sequence[str]) -> int:
         click.echo("stopped: nothing further was done", err=True)
         return int(ExitCode.DEGRADED)
     except BrokenPipeError:
-        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)  # the reader is gone; silence the interpreter's last flush
+        # The reader has closed the pipe. Keep the interpreter's last flush from failing too.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
         return int(ExitCode.OK)
-    except SystemExit as leaving:
-        return leaving.code if isinstance(leaving.code, int) else int(ExitCode.OK)
+    except SystemExit as system_exit:
+        return system_exit.code if isinstance(system_exit.code, int) else int(ExitCode.OK)
     return result if isinstance(result, int) else int(ExitCode.OK)
 
 
@@ -167,7 +185,7 @@ def completion(shell: str) -> None:
 
     It also completes the cluster's members, its queues, and the virtual hosts that have queues.
     """
-    found = get_completion_class(shell)
-    assert found is not None, "click knows these shells"
+    completion_class = get_completion_class(shell)
+    assert completion_class is not None, "click knows these shells"
     root = click.get_current_context().find_root().command
-    click.echo(found(root, {}, "rmqcluster", "_RMQCLUSTER_COMPLETE").source())
+    click.echo(completion_class(root, {}, "rmqcluster", "_RMQCLUSTER_COMPLETE").source())

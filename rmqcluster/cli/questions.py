@@ -1,4 +1,7 @@
-"""Questions before a change. Each names the cluster, so that a yes cannot be meant for another."""
+"""Asks the operator before a change.
+
+Each question names the cluster, so that nobody agrees while thinking of another one.
+"""
 
 from collections.abc import Callable
 
@@ -10,21 +13,28 @@ _CLUSTER_KEY = "rmqcluster.cluster"
 
 
 def confirm(question: str, *, abort: bool = True, err: bool = False) -> bool:
-    """With `abort`, raises click.Abort for anything but yes."""
+    """Ask a yes-or-no question, and tell whether the answer is yes.
+
+    With `abort`, a no raises click.Abort instead. With `err`, the question goes to standard error.
+    """
     return click.confirm(_with_cluster(question), abort=abort, err=err)
 
 
 def prompt(question: str, *, default: str | None = None, err: bool = False) -> str:
+    """Ask for a line of text, and return it."""
     return str(click.prompt(_with_cluster(question), default=default, show_default=False, err=err))
 
 
 def name_cluster(name: Callable[[], str]) -> None:
-    """For the rest of this command. `name` is called only for a question, as it may have to read settings."""
+    """Set the cluster's name for all further questions of this command.
+
+    `name` is called only when a question is asked, because it may have to read the settings.
+    """
     if context := click.get_current_context(silent=True):
         context.meta[_CLUSTER_KEY] = name
 
 
 def _with_cluster(question: str) -> str:
     context = click.get_current_context(silent=True)
-    name = context and context.meta.get(_CLUSTER_KEY)
-    return f"Cluster: {printable(name())}. {question}" if name else question
+    get_name = context and context.meta.get(_CLUSTER_KEY)
+    return f"Cluster: {printable(get_name())}. {question}" if get_name else question

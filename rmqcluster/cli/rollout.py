@@ -1,4 +1,7 @@
-"""What `up`, `restart` and `scale` share on every platform: show the plan, ask for consent, follow the rollout."""
+"""The options and steps that `up`, `scale`, `restart`, `rotate` and `app` share between the demo and Swarm.
+
+The steps are `show` for the plan, `agree` for the operator's consent, and `follow` for the rollout itself.
+"""
 
 import functools
 import sys
@@ -30,18 +33,21 @@ reclaim_volumes_option = click.option(
 
 @dataclass(frozen=True, slots=True)
 class PlanOptions:
+    """How a rollout is shown and confirmed, and which extra changes it may make."""
+
     only_plan: bool = False
     as_json: bool = False
     yes: bool = False
-    agreed: tuple[Consent, ...] = ()  # consent that typing the command gives
-    offers_correction: bool = False  # of drift: only `up` does, so that --yes for another change leaves it alone
+    agreed: tuple[Consent, ...] = ()  # kinds of consent that the command implies, and that are not asked for
+    # Whether to offer correcting drift. Only `up` does, so that --yes for another change leaves drift alone.
+    offers_correction: bool = False
     remove_leftovers: bool = False
-    reuse_secrets: bool = False  # also those that were rotated out
-    reclaim_volumes: bool = False  # that were deployed with another .env
+    reuse_secrets: bool = False  # deploy even secrets that an earlier rotation has replaced
+    reclaim_volumes: bool = False  # take over volumes that were deployed with another .env
 
 
 def plan_options(function: F) -> F:
-    """Adds `--plan`, `--json` and `--yes`; the command gets them as `options`."""
+    """Add `--plan`, `--json` and `--yes` to a command, which gets them as `options`, a `PlanOptions`."""
 
     @functools.wraps(function)
     def with_options(*args: Any, only_plan: bool, as_json: bool, yes: bool, **more: Any) -> Any:
@@ -51,12 +57,12 @@ def plan_options(function: F) -> F:
 
     decorated: Any = consent_option(with_options)
     decorated = click.option("--json", "as_json", is_flag=True, help="The plan as JSON.")(decorated)
-    plan = click.option("--plan", "only_plan", is_flag=True, help="Show what would happen, and change nothing.")
-    return plan(decorated)  # type: ignore[no-any-return]
+    plan_option = click.option("--plan", "only_plan", is_flag=True, help="Show what would happen, and change nothing.")
+    return plan_option(decorated)  # type: ignore[no-any-return]
 
 
 def up_options(function: F) -> F:
-    """`plan_options`, and what `up` may do about definitions that differ."""
+    """Add `--remove-leftovers` and the options of `plan_options` to `up`, and let it offer to correct drift."""
 
     @functools.wraps(function)
     def with_options(*args: Any, options: PlanOptions, remove_leftovers: bool, **more: Any) -> Any:
@@ -64,50 +70,59 @@ def up_options(function: F) -> F:
             *args, options=replace(options, offers_correction=True, remove_leftovers=remove_leftovers), **more
         )
 
-    words = "Also remove what has left the definitions, except vhosts and what is in use."
-    return plan_options(click.option("--remove-leftovers", is_flag=True, help=words)(with_options))  # type: ignore[return-value]
+    help_text = "Also remove what has left the definitions, except vhosts and what is in use."
+    return plan_options(click.option("--remove-leftovers", is_flag=True, help=help_text)(with_options))  # type: ignore[return-value]
 
 
 def rotation_options(function: F) -> F:
-    """Adds `NAME...` and `--all`; the command gets them as `names` and `everything`."""
+    """Add `NAME...` and `--all` to a command, which gets them as `names` and `everything`."""
     decorated = click.option("--all", "everything", is_flag=True, help="Every secret except the CA.")(function)
     return click.argument("names", metavar="[NAME]...", nargs=-1)(decorated)
 
 
 def app_options(function: F) -> F:
-    """Adds `[MODULE]...`, `--from`, `--secrets` and `--env-file`."""
-    directory, file = click.Path(exists=True, file_okay=False), click.Path(exists=True, dir_okay=False)
-    of_source = "Your project's directory. By default here; for a stack, as last time or its own directory."
-    of_env_file = "NAME=value lines for the imports and every task; by default as last time."
-    function = click.option("--env-file", type=file, help=of_env_file)(function)
-    of_secrets = "One file for each secret; by default as last time."
-    function = click.option("--secrets", type=directory, help=of_secrets)(function)
-    function = click.option("--from", "source", type=directory, help=of_source)(function)
+    """Add `[MODULE]...`, `--from`, `--secrets` and `--env-file` to a command."""
+    directory = click.Path(exists=True, file_okay=False)
+    file = click.Path(exists=True, dir_okay=False)
+    source_help = "Your project's directory. By default here; for a stack, as last time or its own directory."
+    env_file_help = "NAME=value lines for the imports and every task; by default as last time."
+    function = click.option("--env-file", type=file, help=env_file_help)(function)
+    secrets_help = "One file for each secret; by default as last time."
+    function = click.option("--secrets", type=directory, help=secrets_help)(function)
+    function = click.option("--from", "source", type=directory, help=source_help)(function)
     return click.argument("modules", metavar="[MODULE]...", nargs=-1)(function)
 
 
 def size_of(text: str) -> int:
-    """Raises WrongArgument."""
+    """Parse a number of members. Raises WrongArgument unless it is 1, 3, 5 or 7."""
     if text.strip() not in map(str, SIZES):
         raise WrongArgument(f'a cluster has 1, 3, 5 or 7 members, not "{text}"')
     return int(text)
 
 
 def show(plan: RolloutPlan, options: PlanOptions, *, unchanged: str, where: str = "") -> int:
-    """Print the plan; returns the exit code of `--plan`. Raises OperationRefused for its refusals, unless as JSON."""
+    """Print the plan, and return the exit code that `--plan` has.
+
+    `where` describes the cluster, and `unchanged` is printed if there is nothing to do. Raises OperationRefused if the
+    plan has refusals, unless it is printed as JSON.
+    """
     if options.as_json:
         echo_json({"target": where, **plan.as_json()})
         return int(ExitCode.DEGRADED if plan.refusals else ExitCode.OK)
     has_drift = plan.definitions is not None and any(row["cause"] == "drift" for row in plan.definitions.rows)
-    nothing = "" if plan.steps or plan.refusals or has_drift else unchanged
-    say("\n".join(filter(None, (where, plan_text(plan), nothing))))
+    no_change_text = "" if plan.steps or plan.refusals or has_drift else unchanged
+    say("\n".join(filter(None, (where, plan_text(plan), no_change_text))))
     if plan.refusals:
         raise OperationRefused(refusal_text(plan))
     return int(ExitCode.OK)
 
 
 def agree(plan: RolloutPlan, options: PlanOptions) -> RolloutPlan:
-    """Ask if a step needs consent, and raise click.Abort for anything but yes. Drift stays without a yes of its own."""
+    """Get the operator's consent to the steps that need it, and return the plan to carry out.
+
+    Raises click.Abort if consent is refused. Correcting drift is offered in a separate question, and is added to the
+    plan only after a yes to that, or with `--yes`.
+    """
     reasons = dict.fromkeys(str(step.consent) for step in plan.steps if step.consent not in (None, *options.agreed))
     if reasons:
         question = Question(f"This needs your consent ({'; '.join(reasons)}; --yes gives it). Continue?")
@@ -119,11 +134,15 @@ def agree(plan: RolloutPlan, options: PlanOptions) -> RolloutPlan:
 
 
 def _wants_correction() -> bool:
-    """An offer: after a no, the rollout goes on."""
+    """Ask whether to correct the drift, if there is a terminal. A no does not stop the rollout."""
     return sys.stdin.isatty() and questions.confirm("Correct the drift?", abort=False, err=True)
 
 
 def follow(platform: Platform, plan: RolloutPlan, command: str, what: str, *, yes: bool = False) -> None:
-    """`command` is what continues the change; `what` is shown as being waited for."""
-    with waiting_for(what, say) as tell:
-        Rollout(platform, plan, command, tell).run(yes=yes)
+    """Carry out the rollout, and print its progress.
+
+    `command` is what the operator can type to continue it after an interruption. The spinner shows "waiting for
+    `what`".
+    """
+    with waiting_for(what, say) as progress:
+        Rollout(platform, plan, command, progress).run(yes=yes)

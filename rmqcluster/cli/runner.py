@@ -1,4 +1,8 @@
-"""The one way in which a command changes something: show the plan, confirm, apply, print the result."""
+"""The steps by which a command changes something: show the plan, confirm it, apply it, and print the result.
+
+A command describes its change as a `Proposal`, and passes that to `carry_out`. So `--plan`, `--yes` and `--json` mean
+the same for all such commands.
+"""
 
 import functools
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -17,6 +21,8 @@ from rmqcluster.errors import ExitCode, OperationRefused, RmqclusterError
 
 @dataclass(frozen=True, slots=True)
 class RunOptions:
+    """The values of `--plan`, `--yes` and `--json`."""
+
     only_plan: bool = False
     yes: bool = False
     as_json: bool = False
@@ -24,7 +30,10 @@ class RunOptions:
 
 @dataclass(frozen=True, slots=True)
 class Question:
-    """`--yes` answers it. With `refusal_for_yes` it does not, as a script says yes to everything."""
+    """A yes-or-no question, which `--yes` normally answers.
+
+    If `refusal_for_yes` is set, `--yes` is refused with that message instead, because a script says yes to everything.
+    """
 
     text: str = "Continue?"
     refusal_for_yes: str = ""
@@ -32,7 +41,11 @@ class Question:
 
 @dataclass(frozen=True, slots=True)
 class TypedName:
-    """A name that has to be typed, or `given` with an option. `--yes` never replaces it."""
+    """A confirmation for which the operator has to type the name `expected`. `--yes` never replaces it.
+
+    A script can pass the name with an option instead. `option` shows how that is spelled, and `given` is its value, or
+    None if it was not used.
+    """
 
     prompt: str
     expected: str
@@ -42,7 +55,11 @@ class TypedName:
 
 @dataclass(frozen=True, slots=True)
 class TypedNames:
-    """Names that all have to be typed, in any order, or `given` with options. `--yes` never replaces them."""
+    """A confirmation for which the operator has to type all `expected` names. `--yes` never replaces it.
+
+    Their order does not matter. `given` has the names if they were passed with options instead. `refusal` is the
+    message if they do not match.
+    """
 
     prompt: str
     expected: frozenset[str]
@@ -55,17 +72,20 @@ Confirmation = Question | TypedName | TypedNames
 
 @dataclass(frozen=True, slots=True)
 class Printout:
-    """A plan or a result, for people and for `--json`."""
+    """A plan or a result in both forms: `text` for people, and `document` for `--json`."""
 
     text: str
     document: object
     exit_code: ExitCode = ExitCode.OK
-    is_error: bool = False  # its text goes to the error output
+    is_error: bool = False  # whether the text goes to standard error
 
 
 @dataclass(frozen=True, slots=True)
 class OptionalChange:
-    """An extra that may be declined. After a yes, or with `--yes`, its `apply` runs in place of the proposal's."""
+    """An addition to a proposal, which the operator may decline without stopping the command.
+
+    After a yes to its `question`, or with `--yes`, its `apply` runs in place of the proposal's.
+    """
 
     question: str
     apply: Callable[[Say], Printout]
@@ -73,7 +93,12 @@ class OptionalChange:
 
 @dataclass(frozen=True, slots=True)
 class Proposal:
-    """What a command is about to do. `apply` gets a function for its progress, while `doing` is waited for."""
+    """A change that a command is about to make.
+
+    `apply` makes the change and returns the result. Its argument is a function that prints progress. Meanwhile the
+    spinner shows "waiting for `doing`". If there is a `refusal`, it is raised after the plan is shown, and nothing is
+    applied.
+    """
 
     plan: Printout
     apply: Callable[[Say], Printout]
@@ -81,13 +106,17 @@ class Proposal:
     confirmations: Sequence[Confirmation] = ()
     refusal: RmqclusterError | None = None
     optional: OptionalChange | None = None
-    only_result_on_stdout: bool = False  # plan and progress go to the error output, also without `--json`
+    only_result_on_stdout: bool = False  # send plan and progress to standard error, even without `--json`
 
 
 def plan_printout(
     consequences: Sequence[str], fields: Mapping[str, object], refusal: RmqclusterError | None, options: RunOptions
 ) -> Printout:
-    """A plan that consists of sentences. With `--plan` it includes the refusal, and has that exit code."""
+    """Return the printout of a plan that is a list of sentences. `fields` are added to its JSON document.
+
+    The refusal, if there is one, determines the exit code. It is part of the text only with `--plan`, because otherwise
+    `carry_out` raises it.
+    """
     refusals = [] if refusal is None else [str(refusal)]
     outcome = "refused" if refusals else "planned"
     document = {**fields, "outcome": outcome, "consequences": list(consequences), "refusals": refusals}
@@ -96,26 +125,31 @@ def plan_printout(
 
 
 def run_options(function: F) -> F:
-    """Adds `--plan` and `--yes`. With `--json`, which the command has already, it gets them as `options`."""
+    """Add `--plan` and `--yes` to a command, which gets them as `options`, a `RunOptions`.
+
+    That also holds `--json`, which another decorator has to add.
+    """
 
     @functools.wraps(function)
     def with_options(*args: Any, only_plan: bool, yes: bool, as_json: bool, **others: Any) -> Any:
         return function(*args, options=RunOptions(only_plan, yes, as_json), **others)
 
-    plan = click.option("--plan", "only_plan", is_flag=True, help="Show what would happen, and change nothing.")
-    return plan(click.option("--yes", is_flag=True, help="Do not ask.")(with_options))  # type: ignore[return-value]
+    plan_option = click.option("--plan", "only_plan", is_flag=True, help="Show what would happen, and change nothing.")
+    return plan_option(click.option("--yes", is_flag=True, help="Do not ask.")(with_options))  # type: ignore[return-value]
 
 
 def carry_out(proposal: Proposal, options: RunOptions) -> int:
-    """Returns the exit code. Raises the refusal, and click.Abort for a no.
+    """Show the plan, confirm it, apply it, print the result, and return the exit code. `--plan` only shows it.
 
-    With `--json`, the standard output has one document and nothing else.
+    Raises the proposal's refusal, or what `confirm` raises.
+
+    With `--json`, standard output gets one document and nothing else.
     """
     if options.only_plan:
         return render(proposal.plan, options)
-    err = options.as_json or proposal.only_result_on_stdout
+    to_stderr = options.as_json or proposal.only_result_on_stdout
     if proposal.plan.text:
-        say(proposal.plan.text, err=err)
+        say(proposal.plan.text, err=to_stderr)
     if proposal.refusal is not None:
         raise proposal.refusal
     for confirmation in proposal.confirmations:
@@ -123,31 +157,38 @@ def carry_out(proposal: Proposal, options: RunOptions) -> int:
     apply = proposal.apply
     if proposal.optional and (options.yes or questions.confirm(proposal.optional.question, abort=False, err=True)):
         apply = proposal.optional.apply
-    with applying(proposal.doing, err=err) as progress:
+    with applying(proposal.doing, err=to_stderr) as progress:
         result = apply(progress)
     return render(result, options)
 
 
 @contextmanager
 def applying(doing: str, *, err: bool) -> Iterator[Say]:
-    """Around a change that was agreed to. Yields the function for its progress."""
+    """Show a spinner while a change is applied, and yield the function that prints its progress.
+
+    SIGTERM and SIGHUP raise SystemExit meanwhile, so that the change can clean up.
+    """
     with ended_in_order(), waiting_for(doing, functools.partial(say, err=err)) as progress:
         yield progress
 
 
 def confirm(confirmation: Confirmation, options: RunOptions) -> None:
-    """Raises click.Abort for a no, and OperationRefused."""
+    """Get the operator's confirmation, from the options or by asking.
+
+    Raises click.Abort for a no, or if no answer can be read. Raises OperationRefused for a wrong name, or for `--yes`
+    where that is not accepted.
+    """
     if isinstance(confirmation, TypedName):
-        typed = confirmation.given
-        if typed is None:
+        answer = confirmation.given
+        if answer is None:
             try:
-                typed = questions.prompt(confirmation.prompt, default="", err=True)
+                answer = questions.prompt(confirmation.prompt, default="", err=True)
             except click.Abort:
                 say(f"\nWithout a terminal, confirm with {confirmation.option}", err=True)
                 raise
-        if typed != confirmation.expected:
+        if answer != confirmation.expected:
             raise OperationRefused(
-                f"refused: {printable(typed, 200)!r} is not {printable(confirmation.expected)}. Nothing was changed"
+                f"refused: {printable(answer, 200)!r} is not {printable(confirmation.expected)}. Nothing was changed"
             )
     elif isinstance(confirmation, TypedNames):
         names = confirmation.given or questions.prompt(confirmation.prompt, err=True).replace(",", " ").split()
@@ -165,7 +206,7 @@ def confirm(confirmation: Confirmation, options: RunOptions) -> None:
 
 
 def render(report: Printout, options: RunOptions) -> int:
-    """Print it in the form that was asked for; returns its exit code."""
+    """Print a plan or result as text or as JSON, and return its exit code."""
     if options.as_json:
         echo_json(report.document)
     elif report.text:

@@ -1,7 +1,11 @@
-"""How a command gets its cluster, and prints its result. There are two kinds of command:
+"""Decorators that give a command its cluster, and helpers that print its result.
 
-- `command_options`: it needs the cluster's network, and gets a `Session`. For a stack it runs inside a container.
-- `target_options`: it needs this host's files or engine, and gets a `ClusterTarget`. It always runs here.
+There are two kinds of command:
+
+- With `command_options`, it needs the cluster's network, and gets a `Session`. For a stack, it runs inside one of the
+  stack's containers.
+- With `target_options`, it needs this host's files or Docker engine, and gets a `ClusterTarget`. It always runs on this
+  host.
 """
 
 import json
@@ -27,7 +31,10 @@ json_option = click.option("--json", "as_json", is_flag=True, help="JSON instead
 
 
 def target_options(endpoint: Endpoint = Endpoint.REDIS) -> Callable[[F], F]:
-    """Adds `--demo` and `--stack`, and passes the `ClusterTarget` as the first argument."""
+    """Return a decorator that adds `--demo` and `--stack`, and passes the `ClusterTarget` as the first argument.
+
+    `endpoint` is the kind of server that the command connects to, whose settings help to choose the cluster.
+    """
 
     def decorate(function: F) -> F:
         def with_target(*args: Any, **options: Any) -> Any:
@@ -42,10 +49,11 @@ def target_options(endpoint: Endpoint = Endpoint.REDIS) -> Callable[[F], F]:
 def command_options(
     endpoint: Endpoint = Endpoint.REDIS, on_stack: Callable[..., int] | None = None
 ) -> Callable[[F], F]:
-    """Adds `--demo`, `--stack` and `--json`, and passes a `Session` as the first argument.
+    """Return a decorator that adds `--demo`, `--stack` and `--json`, and passes a `Session` as the first argument.
 
-    For a stack, the same command line runs in one of its containers, with copies of the files that it names. A command
-    that has to do more gives `on_stack`, which gets the `StackTarget` in place of the session.
+    For a stack, the same command line runs in one of its containers instead, with copies of the files that it names. A
+    command that has to do more than that gives `on_stack`, which is called on this host with the `StackTarget` in place
+    of the session. `endpoint` is as for `target_options`.
     """
 
     def decorate(function: F) -> F:
@@ -55,9 +63,9 @@ def command_options(
                 return _with_start_advice(target, lambda: function(target.session, *args, **options))
             if on_stack is not None:
                 return on_stack(target, *args, **options)
-            words = forwarding.command_line(click.get_current_context())
+            arguments = forwarding.command_line(click.get_current_context())
             part = "scheduler" if endpoint is Endpoint.DATABASE else "rabbitmq"
-            return forwarding.forward(cast("StackTarget", target), words, part)
+            return forwarding.forward(cast("StackTarget", target), arguments, part)
 
         return json_option(_choosing(with_session, function))
 
@@ -65,7 +73,7 @@ def command_options(
 
 
 def _with_start_advice(target: ClusterTarget, command: Callable[[], Any]) -> Any:
-    """Runs the command. If it cannot reach a cluster that is stopped, its last line says how to start that."""
+    """Run the command. If it cannot reach the cluster because that is stopped, end by saying how to start it."""
     try:
         result = command()
     except (BrokerUnavailable, StoreUnavailable) as error:
@@ -78,11 +86,16 @@ def _with_start_advice(target: ClusterTarget, command: Callable[[], Any]) -> Any
 
 
 def _choosing(wrapper: Callable[..., Any], function: F) -> F:
-    wrapper.__name__, wrapper.__doc__ = function.__name__, function.__doc__
+    """Give `wrapper` the name, help and click parameters of `function`, and add `--demo` and `--stack` to it.
+
+    A command that declares its own `--stack`, as `status` does, keeps that.
+    """
+    wrapper.__name__ = function.__name__
+    wrapper.__doc__ = function.__doc__
     parameters = list(getattr(function, "__click_params__", []))
     wrapper.__click_params__ = parameters  # type: ignore[attr-defined]
-    has_own = any(STACK_OPTION in parameter.opts for parameter in parameters)
-    return cast(F, demo_option(wrapper if has_own else stack_option(wrapper)))
+    has_own_stack_option = any(STACK_OPTION in parameter.opts for parameter in parameters)
+    return cast(F, demo_option(wrapper if has_own_stack_option else stack_option(wrapper)))
 
 
 def echo_json(document: object, *, indent: int | None = 2) -> None:
@@ -90,11 +103,11 @@ def echo_json(document: object, *, indent: int | None = 2) -> None:
 
 
 def echo_result(as_json: bool, document: object, text: str) -> int:
-    """Print what a command has done, in either form; returns its exit code."""
+    """Print a command's result, as the JSON `document` or as `text`, and return the exit code for success."""
     echo_json(document) if as_json else click.echo(text)
     return int(ExitCode.OK)
 
 
 def warn(*lines: str) -> None:
-    """What will follow, said before it is agreed to."""
+    """Print these lines on standard error."""
     say("\n".join(lines), err=True)

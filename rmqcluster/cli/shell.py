@@ -1,4 +1,4 @@
-"""Finds out how the operator's shell spells a command for the chosen cluster."""
+"""Finds out how the operator has to type `rmqcluster` to reach the chosen cluster, for the commands in advice."""
 
 import os
 import shlex
@@ -15,8 +15,11 @@ if TYPE_CHECKING:
 
 
 def choose_shell(target: "ClusterTarget | None" = None) -> None:
-    """The commands that a command prints mean the same cluster, from the same shell and directory."""
-    if prefix := os.environ.get(COMMAND_VARIABLE):  # the operator is outside of this container
+    """Set `Here.shell`, so that suggested commands act on `target` when pasted into the same shell and directory.
+
+    Without a target, only the spelling of the program is set.
+    """
+    if prefix := os.environ.get(COMMAND_VARIABLE):  # set when a command is forwarded into a stack's container
         Here.shell = Shell(program=prefix)
     elif target is None:
         Here.shell = Shell(program=_program())
@@ -26,7 +29,7 @@ def choose_shell(target: "ClusterTarget | None" = None) -> None:
 
 
 def _program() -> str:
-    """A virtual environment need not be on PATH."""
+    """Return the shell words that start rmqcluster, whose virtual environment may not be on PATH."""
     if shutil.which("rmqcluster"):
         return "rmqcluster"
     script = Path(sys.executable).with_name("rmqcluster")

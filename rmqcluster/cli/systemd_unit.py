@@ -1,4 +1,4 @@
-"""`systemd-unit`: the unit that runs a member on a plain host."""
+"""The `systemd-unit` command, which prints the unit that runs a member on a plain host."""
 
 import re
 import sys
@@ -11,26 +11,29 @@ from rmqcluster.base.config.files import read_text
 from rmqcluster.base.process.privileges import BROKER_USER
 
 UNIT = "rmqcluster.service"
-HIDDEN = ("/home", "/root", "/run/user")  # by ProtectHome
+HIDDEN = ("/home", "/root", "/run/user")  # the directories that the unit's ProtectHome hides from the service
 
 
 @click.command("systemd-unit")
 def systemd_unit() -> None:
     """Print the systemd unit of a member. Save it as /etc/systemd/system/rmqcluster.service."""
-    python = Path(sys.executable)  # not resolved: the link is what selects a virtual environment
+    python = Path(sys.executable)  # not resolved, because the symbolic link is what selects a virtual environment
     click.echo(unit_text(python), nl=False)
-    if why := out_of_reach(python):
-        click.echo(f"warning: {why}", err=True)
+    if problem := out_of_reach(python):
+        click.echo(f"warning: {problem}", err=True)
 
 
 def unit_text(python: Path) -> str:
-    """Raises ConfigurationError inside the image, which has no assets."""
+    """Return the packaged unit file, with an `ExecStart` that uses this Python interpreter.
+
+    Raises ConfigurationError inside the image, which does not contain that file.
+    """
     command = f"ExecStart={_quoted(str(python))} -P -m rmqcluster entrypoint"
     return re.sub(r"^ExecStart=.*$", lambda _: command, read_text(assets.ROOT / UNIT), flags=re.MULTILINE)
 
 
 def out_of_reach(python: Path) -> str:
-    """Why the service could not run this installation; "" if nothing is known against it."""
+    """Return the reason why the service could not read this installation, or "" if none is known."""
     for path in (python, python.resolve(), assets.ROOT):
         if any(map(path.is_relative_to, HIDDEN)):
             return (
@@ -41,6 +44,6 @@ def out_of_reach(python: Path) -> str:
 
 
 def _quoted(path: str) -> str:
-    """systemd splits a command at spaces, and expands %."""
+    """Quote a path for `ExecStart`, because systemd splits a command at spaces, and expands `%`."""
     path = path.replace("%", "%%")
     return f'"{path}"' if " " in path else path

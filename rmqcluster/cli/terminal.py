@@ -1,6 +1,7 @@
-"""What people see on a terminal and nobody else: colours, tables that fit, what is waited for, a full screen.
+"""Prints output, with colours, fitted tables, a spinner or a full screen if it goes to a terminal.
 
-Elsewhere, and with NO_COLOR, all output is plain text that scripts can read. rich is loaded only when it draws.
+Otherwise, output is plain text that scripts can read. NO_COLOR turns off all of these but the full screen. rich is
+imported only when it is needed. A `Part` is either text, or the rows of a table with its headings first.
 """
 
 import os
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
 
 
 def echo(*parts: "Part") -> None:
-    """Print these below each other."""
+    """Print texts and tables below each other on standard output."""
     if _has_colours(sys.stdout):
         from rmqcluster.cli import drawing
 
@@ -33,6 +34,7 @@ def echo(*parts: "Part") -> None:
 
 
 def say(text: str, *, err: bool = False) -> None:
+    """Print text on standard output, with colours on a terminal. With `err`, print it plain on standard error."""
     if err:
         click.echo(text, err=True)
     else:
@@ -50,39 +52,43 @@ def _echo_plain(parts: Sequence["Part"]) -> None:
 
 @contextmanager
 def waiting_for(what: str, say: Say) -> Iterator[Say]:
-    """On a terminal, show `what` is waited for and how long already, below everything that was said.
+    """Show a spinner with "waiting for `what`" and the elapsed time, if standard error is a terminal with colours.
 
-    Yields `say`, which must be used for whatever is printed in the meantime.
+    Yields a version of `say` that prints above the spinner. Use it for all output while the context lasts.
     """
     if not _has_colours(sys.stderr):
         yield say
         return
     from rmqcluster.cli import animation
 
-    with ended_in_order(), animation.waiting_line(what) as line:
+    with ended_in_order(), animation.waiting_line(what) as spinner:
 
         def say_above(text: str) -> None:
-            line.stop()
+            spinner.stop()
             say(text)
-            line.start()
+            spinner.start()
 
         yield say_above
 
 
 def watch(refresh: Callable[[], tuple[int, Sequence["Part"]]], seconds: float, *, full_screen: bool = True) -> int:
-    """Show the result of `refresh` every `seconds` until Ctrl-C, or q on a full screen; returns its last exit code."""
-    code, found = refresh()
+    """Show the output of `refresh` every `seconds`, until Ctrl-C, or until q on a full screen.
+
+    `refresh` returns an exit code and the parts to show. Its last exit code is returned.
+    """
+    code, parts = refresh()
     pacing = Event()
     with suppress(KeyboardInterrupt), _screen(seconds, full_screen) as show:
         while True:
-            show(found)
+            show(parts)
             pacing.wait(seconds)
-            code, found = refresh()
+            code, parts = refresh()
     return code
 
 
 @contextmanager
 def _screen(seconds: float, wanted: bool) -> Iterator[Callable[[Sequence["Part"]], None]]:
+    """Yield a function that shows parts: on a full screen if that is `wanted` and possible, or else as plain text."""
     if not (wanted and is_terminal(sys.stdout)):
         yield _echo_plain
         return
@@ -94,23 +100,30 @@ def _screen(seconds: float, wanted: bool) -> Iterator[Callable[[Sequence["Part"]
 
 @contextmanager
 def ended_in_order() -> Iterator[None]:
-    """Treat SIGTERM and a closed terminal like Ctrl-C: what was begun is cleaned up, and the terminal restored."""
+    """Make SIGTERM and SIGHUP raise SystemExit while the context lasts.
 
-    def leave(number: int, _: object) -> None:
+    As after Ctrl-C, `finally` blocks then clean up what was begun, and restore the terminal.
+    """
+
+    def raise_exit(number: int, _: object) -> None:
         raise SystemExit(128 + number)
 
-    before = {one: signal.getsignal(one) for one in (signal.SIGTERM, signal.SIGHUP)}
-    changed = [one for one, handler in before.items() if handler is signal.SIG_DFL]  # keep signals that nohup ignores
-    for one in changed:
-        signal.signal(one, leave)
+    saved_handlers = {
+        signal_number: signal.getsignal(signal_number) for signal_number in (signal.SIGTERM, signal.SIGHUP)
+    }
+    # Only default handlers are replaced, so that a signal that nohup ignores stays ignored.
+    changed = [signal_number for signal_number, handler in saved_handlers.items() if handler is signal.SIG_DFL]
+    for signal_number in changed:
+        signal.signal(signal_number, raise_exit)
     try:
         yield
     finally:
-        for one in changed:
-            signal.signal(one, before[one])
+        for signal_number in changed:
+            signal.signal(signal_number, saved_handlers[signal_number])
 
 
 def is_terminal(stream: TextIO) -> bool:
+    """Tell whether the stream is a terminal that can move its cursor."""
     return stream.isatty() and os.environ.get("TERM") != "dumb"
 
 

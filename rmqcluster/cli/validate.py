@@ -1,6 +1,10 @@
-"""`rmqcluster validate`: would a member start, and be provisioned, with these settings and files?"""
+"""Checks whether a member would start, and be provisioned, with this machine's settings and files.
 
-# Python imports these on first use. By then root is given up, and the interpreter's directories may be unreadable.
+The hidden command `validate` does only that. `check` uses this module too, and prints all its results with `report`.
+"""
+
+# Python would import these codecs on first use. By then this process has given up root, and may be unable to read
+# the interpreter's directories.
 import encodings.cp437
 import encodings.unicode_escape  # noqa: F401
 import json
@@ -22,7 +26,11 @@ from rmqcluster.errors import ConfigurationError, ExitCode
 
 @dataclass(frozen=True, slots=True)
 class CheckResult:
-    """`version` is that of the RabbitMQ that judged the files, if one did."""
+    """The problems and warnings that a check has found.
+
+    `version` is that of the RabbitMQ that checked the files, if one did. `of_plugins` lists those problems that
+    enabling another plugin might solve.
+    """
 
     version: str | None = None
     problems: Sequence[str] = ()
@@ -41,19 +49,20 @@ def validate(as_json: bool) -> int:
 
 
 def examine_member() -> CheckResult:
-    """The settings and files of this machine."""
-    version, found = _examine(dict(os.environ))
-    return CheckResult(version, found.problems, found.warnings, found.of_plugins)
+    """Check this machine's settings and files as those of a member. If this process runs as root, it gives that up."""
+    version, findings = _examine(dict(os.environ))
+    return CheckResult(version, findings.problems, findings.warnings, findings.of_plugins)
 
 
 def report(result: CheckResult, as_json: bool) -> int:
-    """Print it; returns the exit code."""
-    problems, warnings = [*map(printable, result.problems)], [*map(printable, dict.fromkeys(result.warnings))]
+    """Print the result of a check, and return the exit code."""
+    problems = [*map(printable, result.problems)]
+    warnings = [*map(printable, dict.fromkeys(result.warnings))]
     if as_json:
-        lines = {"problems": problems, "warnings": warnings, "of_plugins": [*map(printable, result.of_plugins)]}
-        click.echo(json.dumps({"rabbitmq": result.version, **lines}))
+        findings = {"problems": problems, "warnings": warnings, "of_plugins": [*map(printable, result.of_plugins)]}
+        click.echo(json.dumps({"rabbitmq": result.version, **findings}))
     else:
-        for line in (*(f"problem: {one}" for one in problems), *(f"warning: {one}" for one in warnings)):
+        for line in (*(f"problem: {text}" for text in problems), *(f"warning: {text}" for text in warnings)):
             click.echo(line)
         verdict = "not valid" if problems else "valid"
         click.echo(f"The configuration is {verdict}" + (f" for RabbitMQ {result.version}." if result.version else "."))
@@ -61,19 +70,27 @@ def report(result: CheckResult, as_json: bool) -> int:
 
 
 def _examine(environment: Mapping[str, str]) -> tuple[str | None, Findings]:
-    before, settings, scripts = Findings(), None, None
-    with before.collecting():
+    """Check the settings and files, and return the version of the installed RabbitMQ, if any, and the findings."""
+    setup_findings = Findings()
+    settings = None
+    scripts = None
+    with setup_findings.collecting():
         settings = load(environment)
-        before.warnings += settings.warnings
+        setup_findings.warnings += settings.warnings
     if settings is None:
-        with suppress(ConfigurationError):  # the files can still be checked, if their places are known
+        with suppress(ConfigurationError):  # the files can still be checked, if their paths are known
             settings = load(environment, role="client")
-    with suppress(ConfigurationError):  # as a member does, so that what only root can read is found
+    # Give up root as a member does, so that files that only root can read are reported.
+    with suppress(ConfigurationError):
         step_down()
-    with before.collecting():
+    with setup_findings.collecting():
         scripts = find_scripts(environment, settings.rabbitmq_dir if settings else None)
-    found = Findings()
+    file_findings = Findings()
     if settings is not None:
-        found = validation.validate(settings, scripts, environment) if scripts else review.files(settings, None)
-    merged = replace(found, refused=before.refused + found.refused, warnings=before.warnings + found.warnings)
+        file_findings = validation.validate(settings, scripts, environment) if scripts else review.files(settings, None)
+    merged = replace(
+        file_findings,
+        refused=setup_findings.refused + file_findings.refused,
+        warnings=setup_findings.warnings + file_findings.warnings,
+    )
     return scripts.version if scripts else None, merged

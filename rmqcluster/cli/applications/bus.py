@@ -1,4 +1,8 @@
-"""`bus`, `slices` and `federation`: what applications do with `rmqcluster.client`, seen from outside."""
+"""The commands `bus`, `slices` and `federation`, which inspect applications that use `rmqcluster.client`.
+
+The *bus* carries messages between the running instances of applications, which are its *peers*. *Slices* are queues
+among which keys are divided, each consumed by one instance. A *federation* is a set of independent brokers.
+"""
 
 import json
 from collections.abc import Iterator
@@ -23,12 +27,12 @@ if TYPE_CHECKING:
     from rmqcluster.client import Bus, Message
 
 CONNECT_SECONDS = 10.0
-INTRODUCED_SECONDS = 0.5  # peers answer a newcomer within 0.2
+INTRODUCED_SECONDS = 0.5  # how long to wait for the peers to introduce themselves, which takes them up to 0.2 s
 
 
 @contextmanager
 def _answered() -> Iterator[None]:
-    """Raises BrokerUnavailable where the client library raises TimeoutError."""
+    """Turn a TimeoutError of the client library into BrokerUnavailable, with advice."""
     try:
         yield
     except TimeoutError as error:
@@ -37,13 +41,14 @@ def _answered() -> Iterator[None]:
 
 @contextmanager
 def _joined(session: Session) -> Iterator["Bus"]:
+    """Join the bus, wait for the peers to introduce themselves, and yield the `Bus`."""
     from rmqcluster.client import Bus  # few commands need pika
 
-    with Bus(settings=bus_of(session), info={"command": "rmqcluster bus"}) as found:
+    with Bus(settings=bus_of(session), info={"command": "rmqcluster bus"}) as joined_bus:
         with _answered():
-            found.wait(CONNECT_SECONDS)
+            joined_bus.wait(CONNECT_SECONDS)
         Event().wait(INTRODUCED_SECONDS)
-        yield found
+        yield joined_bus
 
 
 @click.group()
@@ -55,16 +60,16 @@ def bus() -> None:
 @command_options(Endpoint.BROKERS)
 def peers(session: Session, as_json: bool) -> int:
     """List the instances on the bus."""
-    with _joined(session) as here:
-        found = [peer for peer in here.peers() if not peer.is_self]
+    with _joined(session) as joined_bus:
+        other_peers = [peer for peer in joined_bus.peers() if not peer.is_self]
     if as_json:
-        echo_json([{"instance": peer.instance, "name": peer.name, **peer.hello()} for peer in found])
+        echo_json([{"instance": peer.instance, "name": peer.name, **peer.hello()} for peer in other_peers])
         return ExitCode.OK
-    for peer in found:
+    for peer in other_peers:
         since = f"{datetime.fromtimestamp(peer.started_at, UTC):%Y-%m-%d %H:%M:%SZ}" if peer.started_at else "?"
-        more = [peer.version, peer.console, " ".join(peer.capabilities)]
-        click.echo("  ".join([peer.name, f"on {peer.host}", f"since {since}", *filter(None, more)]))
-    if not found:
+        details = [peer.version, peer.console, " ".join(peer.capabilities)]
+        click.echo("  ".join([peer.name, f"on {peer.host}", f"since {since}", *filter(None, details)]))
+    if not other_peers:
         click.echo("no instance is on the bus")
     return ExitCode.OK
 
@@ -82,15 +87,15 @@ def tail(session: Session, topics: tuple[str, ...], as_json: bool) -> int:
         else:
             click.echo(f"{datetime.now(UTC):%H:%M:%SZ} {message.sender.name} {message.topic} {printable(value)}")
 
-    with _joined(session) as here:
+    with _joined(session) as joined_bus:
         for topic in topics:
-            here.on(topic, show)
+            joined_bus.on(topic, show)
         Event().wait()
     return ExitCode.OK
 
 
 def _value(text: str | None) -> Any:
-    """JSON, or else the text itself."""
+    """Parse the text as JSON. If it is not JSON, return the text itself."""
     try:
         return None if text is None else parse_json(text)
     except ValueError:
@@ -104,15 +109,15 @@ def _value(text: str | None) -> Any:
 @command_options(Endpoint.BROKERS)
 def send(session: Session, topic: str, value: str | None, to: str | None, as_json: bool) -> int:
     """Publish VALUE, JSON or a word, to all instances. Exits 1 if nobody is there."""
-    with _joined(session) as here:
-        reached = [peer for peer in here.peers() if not peer.is_self and to in (None, peer.name)]
+    with _joined(session) as joined_bus:
+        recipients = [peer for peer in joined_bus.peers() if not peer.is_self and to in (None, peer.name)]
         if to is None:
-            here.publish(topic, _value(value))
-        for peer in reached if to is not None else ():
-            here.send(peer, topic, _value(value))
-    names = [peer.name for peer in reached]
+            joined_bus.publish(topic, _value(value))
+        for peer in recipients if to is not None else ():
+            joined_bus.send(peer, topic, _value(value))
+    names = [peer.name for peer in recipients]
     echo_json(names) if as_json else click.echo(f"sent to {', '.join(names) or 'nobody'}")
-    return ExitCode.OK if reached else ExitCode.DEGRADED
+    return ExitCode.OK if recipients else ExitCode.DEGRADED
 
 
 @bus.command()
@@ -122,24 +127,24 @@ def send(session: Session, topic: str, value: str | None, to: str | None, as_jso
 @command_options(Endpoint.BROKERS)
 def ask(session: Session, topic: str, value: str | None, seconds: float, as_json: bool) -> int:
     """Ask all instances, and show what each answers. Exits 1 if one of them does not."""
-    with _joined(session) as here:
-        answers = here.ask(topic, _value(value), seconds)
-    said = sorted(((peer.name, answer) for peer, answer in answers.values.items()), key=itemgetter(0))
-    silent = sorted((peer.name, words) for peer, words in answers.failures.items())
+    with _joined(session) as joined_bus:
+        answers = joined_bus.ask(topic, _value(value), seconds)
+    replies = sorted(((peer.name, answer) for peer, answer in answers.values.items()), key=itemgetter(0))
+    failures = sorted((peer.name, reason) for peer, reason in answers.failures.items())
     if as_json:
-        values = [{"name": name, "value": answer} for name, answer in said]
-        echo_json(values + [{"name": name, "failure": words} for name, words in silent])
+        values = [{"name": name, "value": answer} for name, answer in replies]
+        echo_json(values + [{"name": name, "failure": reason} for name, reason in failures])
     else:
-        for name, answer in said:
+        for name, answer in replies:
             click.echo(f"{name}: {printable(json.dumps(answer))}")
-        for name, words in silent:
-            click.echo(f"{name}: no answer: {words}")
+        for name, reason in failures:
+            click.echo(f"{name}: no answer: {reason}")
     return ExitCode.OK if answers.values and not answers.failures else ExitCode.DEGRADED
 
 
 @click.group()
 def slices() -> None:
-    """Queues that share keys, of applications that use rmqcluster.client.Slices."""
+    """Inspect the queues among which applications divide their keys with rmqcluster.client.Slices."""
 
 
 @slices.command("show")
@@ -149,8 +154,8 @@ def show_slices(session: Session, name: str, as_json: bool) -> int:
     """Show the owner of each slice of ACCOUNT.NAME, and how many messages wait there."""
     from rmqcluster.client.slices import look_at
 
-    with _joined(session) as here, _answered():
-        rows = look_at(name, servers_of(session), here.peers())
+    with _joined(session) as joined_bus, _answered():
+        rows = look_at(name, servers_of(session), joined_bus.peers())
     if as_json:
         echo_json([{"slice": row.queue, "owner": row.owner, "messages": row.messages} for row in rows])
     else:

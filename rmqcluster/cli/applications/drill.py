@@ -1,4 +1,7 @@
-"""`drill`: counts every message while members are killed, and reports the outcome of each."""
+"""The `drill` command, which publishes messages while the operator causes failures, and accounts for each message.
+
+The client library's `Ledger` does the publishing and counting. This module runs it and prints its summary.
+"""
 
 import time
 from collections.abc import Mapping, Sequence
@@ -22,10 +25,11 @@ if TYPE_CHECKING:
     from rmqcluster.operate.targets.stack import StackTarget
 
 PROGRESS_SECONDS = 5.0
-COUNTS = ("delivered", "lost", "duplicated", "unexpected")  # known only once the queues are read
+COUNTS = ("delivered", "lost", "duplicated", "unexpected")  # known only after the queues have been read
 
 
 def _drill_of_stack(target: "StackTarget", **_: object) -> int:
+    """Run the drill inside the stack, with the options that were typed."""
     from rmqcluster.deploy.swarm.deploy import drill as in_stack
 
     _verb, *options = map(str, command_line(click.get_current_context()))
@@ -62,22 +66,27 @@ def drill(session: Session, seconds: float, queues: int, publishers: int, as_jso
 
 
 def _count(ledger: "Ledger", as_json: bool) -> "Summary":
-    """Prints the account; if the queues cannot be read, the part of it that is known. Raises BrokerUnavailable."""
+    """Consume what the queues hold, print the summary, and return it.
+
+    If the queues cannot be read, print what is known from publishing, and raise BrokerUnavailable.
+    """
     try:
         summary = ledger.drain()
     except (TimeoutError, BrokerUnavailable) as error:
-        outcomes, pause_seconds = ledger.outcomes(), ledger.longest_pause_seconds()
-        unread = dict.fromkeys(COUNTS)
-        document = {"published": outcomes, **unread, "longest_pause_seconds": round(pause_seconds, 3)}
+        outcomes = ledger.outcomes()
+        pause_seconds = ledger.longest_pause_seconds()
+        unknown_counts = dict.fromkeys(COUNTS)
+        document = {"published": outcomes, **unknown_counts, "longest_pause_seconds": round(pause_seconds, 3)}
         echo_result(as_json, document, "\n".join(_lines(outcomes, ["unknown"] * len(COUNTS), pause_seconds)))
         advice = f"See `{STATUS}`; a new password reaches a running drill only through the file that it was read from"
-        words = f"whether a message was lost is unknown, as the queues cannot be read: {error}. {advice}"
-        raise BrokerUnavailable(words) from error
+        message = f"whether a message was lost is unknown, as the queues cannot be read: {error}. {advice}"
+        raise BrokerUnavailable(message) from error
     echo_result(as_json, _document(summary), "\n".join(account_lines(summary)))
     return summary
 
 
 def _remove_queues(ledger: "Ledger") -> bool:
+    """Delete the drill's exchange and queues, and tell whether that worked. If not, ask the operator to do it."""
     try:
         ledger.delete()
     except (TimeoutError, BrokerUnavailable) as error:
@@ -87,11 +96,13 @@ def _remove_queues(ledger: "Ledger") -> bool:
 
 
 def _publish(ledger: "Ledger", seconds: float, quiet: bool) -> None:
-    ends_at, waiting = time.monotonic() + seconds, Event()
+    """Publish for `seconds` or until Ctrl-C, and print the progress unless `quiet`."""
+    ends_at = time.monotonic() + seconds
+    pacing = Event()
     ledger.start()
     try:
-        while (left := ends_at - time.monotonic()) > 0:
-            waiting.wait(min(left, PROGRESS_SECONDS))
+        while (seconds_left := ends_at - time.monotonic()) > 0:
+            pacing.wait(min(seconds_left, PROGRESS_SECONDS))
             if not quiet:
                 pause = ledger.longest_pause_seconds()
                 click.echo(
@@ -104,15 +115,16 @@ def _publish(ledger: "Ledger", seconds: float, quiet: bool) -> None:
 
 
 def account_lines(summary: "Summary") -> list[str]:
-    """The account for people."""
+    """Return the summary of a drill as lines of text."""
     counts = summary.delivered, len(summary.lost), summary.duplicated, len(summary.unexpected)
     return _lines(summary.outcomes, counts, summary.longest_pause_seconds)
 
 
 def _lines(outcomes: Mapping["PublishOutcome", int], counts: Sequence[int | str], pause_seconds: float) -> list[str]:
-    apart = ", ".join(f"{outcome} {count}" for outcome, count in outcomes.items())
+    """Format the figures of a summary. `counts` are in the order of `COUNTS`."""
+    by_outcome = ", ".join(f"{outcome} {count}" for outcome, count in outcomes.items())
     return [
-        f"published            {sum(outcomes.values())} ({apart})",
+        f"published            {sum(outcomes.values())} ({by_outcome})",
         *(f"{name:<21}{count}" for name, count in zip(COUNTS, counts, strict=True)),
         f"longest pause        {pause_seconds:6.2f} s without a confirm",
     ]

@@ -1,4 +1,4 @@
-"""`demo app` and `demo env`: the user's functions in the demo, and an application's settings."""
+"""`app` and `env` for the demo: run the user's task functions on its workers, and print an application's settings."""
 
 from pathlib import Path
 from shlex import quote
@@ -17,14 +17,17 @@ from rmqcluster.errors import OperationRefused
 
 
 def run_app(modules: tuple[str, ...], source: str | None, secrets: str | None, env_file: str | None) -> None:
-    """Give the workers the functions of these modules."""
+    """Deploy the task functions of these modules to the demo's workers. `source` is the project's directory."""
     project = Path(source or ".")
-    link = layout.default_directory()
-    state.load(link)
-    secrets_path, env_path = Path(secrets) if secrets else None, Path(env_file) if env_file else None
-    with acts.exclusive(link), ended_in_order(), waiting_for("the workers", say) as tell:
-        found = deploy(state.load(link), layout.find_owner(), tell, modules, project, secrets_path, env_file=env_path)
-    tasks.await_app_role(found)
+    demo_path = layout.default_directory()
+    state.load(demo_path)  # raises if there is no demo
+    secrets_path = Path(secrets) if secrets else None
+    env_path = Path(env_file) if env_file else None
+    with acts.exclusive(demo_path), ended_in_order(), waiting_for("the workers", say) as progress:
+        demo = deploy(
+            state.load(demo_path), layout.find_owner(), progress, modules, project, secrets_path, env_file=env_path
+        )
+    tasks.await_app_role(demo)
     say(f'to submit tasks, your application needs RMQCLUSTER_DATABASE_URL:  eval "$({DemoCommand("env")})"')
 
 
@@ -47,15 +50,19 @@ def env() -> None:
 
 
 def environment() -> AppEnvironment:
+    """Return the settings with which an application connects to the demo.
+
+    Raises OperationRefused if an earlier release created the demo without an account for applications.
+    """
     demo = state.load(layout.default_directory())
     if upgrade.lacks_accounts(demo):
         raise OperationRefused(change.TOO_OLD)
-    mode = demo.tls_in_use
+    tls_mode = demo.tls_in_use
     settings: AppEnvironment = {
-        "RMQCLUSTER_SERVERS": ",".join(one.amqp_address(mode) for one in demo.nodes),
+        "RMQCLUSTER_SERVERS": ",".join(node.amqp_address(tls_mode) for node in demo.nodes),
         "RMQCLUSTER_USER": "app1",
         "RMQCLUSTER_PASSWORD_FILE": str(demo.secret_file("application")),
-        **({} if mode is TlsMode.OFF else {"RMQCLUSTER_TLS_CA": str(demo.tls_file("ca"))}),
+        **({} if tls_mode is TlsMode.OFF else {"RMQCLUSTER_TLS_CA": str(demo.tls_file("ca"))}),
     }
     if tasks.are_wanted(demo) and demo.secret_file(APP_ROLE).exists():
         settings["RMQCLUSTER_DATABASE_URL"] = ReadByShell(_database(demo))
@@ -65,6 +72,7 @@ def environment() -> AppEnvironment:
 
 
 def _database(demo: DemoState) -> str:
-    """A shell word that reads the password from its file, so that none is printed."""
+    """Return shell code that expands to the database's URL, and reads the password from its file to do so."""
+    # A NUL stands in for the password, so that the URL can be split there.
     before, _, after = tasks.url_as(demo, tasks.APP_USER, "\0").partition("\0")
     return f'{quote(before)}"$(cat {quote(str(demo.secret_file(APP_ROLE)))})"{quote(after)}'

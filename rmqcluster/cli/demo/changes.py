@@ -1,4 +1,7 @@
-"""`demo up`, `scale` and `restart` on an existing demo: check, plan, ask, roll out."""
+"""Rolls out changes to the demo for `up`, `scale`, `rotate` and `restart`: check, plan, ask, and apply.
+
+`link` is the demo's directory as the operator names it, which may be a symbolic link to the real one.
+"""
 
 import json
 from collections.abc import Sequence
@@ -26,41 +29,50 @@ from rmqcluster.operate.definitions.provisioning import provision_demo
 
 
 def new(link: Path, request: DemoRequest, options: PlanOptions) -> int:
-    """Show the plan for a demo that does not exist yet. Downloads nothing."""
+    """Show the plan for a demo that does not exist yet, and return the exit code. Nothing is downloaded."""
     return rollout.show(change.first_plan(request), options, unchanged="", where=f"demo in {link.absolute()}")
 
 
 def up(link: Path, request: DemoRequest, options: PlanOptions) -> int:
-    """Returns the exit code of `--plan`. Raises OperationRefused, or what ended the rollout."""
-    owner, demo = layout.find_owner(), state.load(link)
-    scripts = rabbitmq.wanted(demo, request.rabbitmq or rabbitmq.AUTO, lambda words: say(words, err=options.as_json))
+    """Plan the requested change of an existing demo, and roll it out unless only the plan is wanted.
+
+    Returns the exit code. Raises OperationRefused, or the error that ended the rollout.
+    """
+    owner = layout.find_owner()
+    demo = state.load(link)
+    scripts = rabbitmq.wanted(demo, request.rabbitmq or rabbitmq.AUTO, lambda line: say(line, err=options.as_json))
     rabbitmq.check_readable(scripts, owner)
     if not options.only_plan:
         demo = upgrade.apply(demo, owner)
-    with waiting_for("the plan", say) as tell:
-        platform, plan = change.planned(demo, request, scripts, _platform, None if options.only_plan else tell)
+    with waiting_for("the plan", say) as progress:
+        platform, plan = change.planned(demo, request, scripts, _platform, None if options.only_plan else progress)
     return _carry_out(platform, plan, options, str(DEMO))
 
 
 def rotate(link: Path, names: Sequence[str], options: PlanOptions, *, everything: bool) -> int:
-    """Like `up`, with new secrets; or with those of a rotation that was interrupted."""
+    """Roll out new values for the named secrets, as `up` does, or continue a rotation that was interrupted."""
     demo = state.load(link)
     variables = chosen(names, rotation.variables(demo), everything=everything)
-    found = Observer(_platform(demo)).observe()
+    observed = Observer(_platform(demo)).observe()
     options = replace(options, agreed=(Consent.NEW_SECRET,))
-    if is_continued(variables, found, str(DEMO), {}):
+    if is_continued(variables, observed, str(DEMO), {}):
         say("continuing the rotation that was interrupted", err=options.as_json)
         return up(link, DemoRequest(), options)
     return up(link, DemoRequest(secrets=rotation.fresh(variables), renew=CERTIFICATES in variables), options)
 
 
 def restart(link: Path, options: PlanOptions) -> int:
-    """Like `up`, for members that keep their files, size and RabbitMQ."""
+    """Restart the members in a rollout that keeps their files, their number and their version of RabbitMQ."""
     platform = _platform(state.load(link))
     return _carry_out(platform, change.ordered_restart(platform), options, str(Command("restart")))
 
 
 def _carry_out(platform: DemoPlatform, plan: RolloutPlan, options: PlanOptions, command: str) -> int:
+    """Show the plan and, unless only that is wanted, get consent and roll it out. Return the exit code.
+
+    `command` is what continues an interrupted rollout. If an error leaves a change unfinished, its message also says
+    how to withdraw that.
+    """
     try:
         where = f"demo in {platform.demo.directory}, with {rabbitmq.of_demo(platform.demo, say)}"
         code = rollout.show(plan, options, unchanged="the demo is already running", where=where)
@@ -69,14 +81,14 @@ def _carry_out(platform: DemoPlatform, plan: RolloutPlan, options: PlanOptions, 
         plan = rollout.agree(plan, options)
         platform.commit()
         if plan.steps:
-            with ended_in_order(), waiting_for("the members", say) as tell:
-                platform.say = tell
-                Rollout(platform, plan, command, tell).run(yes=options.yes)
+            with ended_in_order(), waiting_for("the members", say) as progress:
+                platform.say = progress
+                Rollout(platform, plan, command, progress).run(yes=options.yes)
         platform.tidy()
     except RmqclusterError as error:
-        back = change.way_back(platform.demo)
-        more = f"\nThe demo has an unfinished change. To withdraw it, type: {back}" if back else ""
-        raise type(error)(f"{error}{more}") from error
+        undo_command = change.way_back(platform.demo)
+        advice = f"\nThe demo has an unfinished change. To withdraw it, type: {undo_command}" if undo_command else ""
+        raise type(error)(f"{error}{advice}") from error
     return int(ExitCode.OK)
 
 
@@ -85,8 +97,9 @@ def _platform(demo: DemoState, wanted: WantedDemo | None = None) -> DemoPlatform
 
 
 def _survey(arguments: Sequence[str]) -> Completed:
-    """The `survey` command within this process."""
-    given, session = survey.make_context("survey", list(arguments)).params, Session(demo=True)
+    """Do what the `survey` command does with these arguments, but within this process."""
+    params = survey.make_context("survey", list(arguments)).params
+    session = Session(demo=True)
     with closing(session.store):
-        document = surveyed(session, given["note"], given["node"], given["end_note"], given["login"])
+        document = surveyed(session, params["note"], params["node"], params["end_note"], params["login"])
     return Completed(0, json.dumps(document).encode())

@@ -1,4 +1,8 @@
-"""`rmqcluster demo …`: a real cluster and Redis on this machine, without containers."""
+"""The commands for the demo, which is a real cluster with Redis on this machine, without containers.
+
+The click commands here are the older spellings, `rmqcluster demo VERB`. The current ones in `cli/lifecycle` call the
+same functions, such as `bring_up`, when their target is the demo.
+"""
 
 import os
 import sys
@@ -26,7 +30,7 @@ from rmqcluster.deploy.demo.change import DemoRequest
 from rmqcluster.deploy.demo.state import ADMIN_USER, HOST, DemoState, NodeState
 from rmqcluster.errors import WrongArgument
 
-HEALTHY_SECONDS = 30.0
+HEALTHY_SECONDS = 30.0  # how long to wait for a healthy cluster before its status is printed anyway
 
 
 @click.group("demo")
@@ -86,7 +90,10 @@ _SHAPE_OPTIONS = (
 
 
 def shape_options(function: F) -> F:
-    """Adds what a stack has in its `.env`. The command passes them on to `requested`."""
+    """Add the options that say what the demo consists of, such as `--nodes` and `--tls`.
+
+    A stack has these settings in its `.env`. The command passes their values on to `requested`.
+    """
     for option in reversed(_SHAPE_OPTIONS):
         function = option(function)
     return function
@@ -95,15 +102,19 @@ def shape_options(function: F) -> F:
 def requested(
     nodes: str | None, tasks: bool | None, rabbitmq: str | None, with_tls: str | None, quorum_vhosts: str | None
 ) -> DemoRequest:
-    """Raises WrongArgument or ConfigurationError."""
+    """Build a `DemoRequest` from the values of `shape_options`, and from the environment.
+
+    Raises WrongArgument or ConfigurationError for an invalid value.
+    """
     size = None if nodes is None else size_of(nodes)
-    goal = tls.mode_of(with_tls) if with_tls else None
+    tls_mode = tls.mode_of(with_tls) if with_tls else None
     try:
-        safe = None if quorum_vhosts is None else ",".join(parse.vhosts(quorum_vhosts))
+        vhost_list = None if quorum_vhosts is None else ",".join(parse.vhosts(quorum_vhosts))
     except ValueError as allowed:
         raise WrongArgument(f"--quorum-vhosts: give {allowed}") from None
-    with_tasks, settings = _tasks_variable() if tasks is None else tasks, passed_on.requested(os.environ)
-    return DemoRequest(size, rabbitmq, with_tasks, tls=goal, quorum_vhosts=safe, settings=settings)
+    with_tasks = _tasks_variable() if tasks is None else tasks
+    settings = passed_on.requested(os.environ)
+    return DemoRequest(size, rabbitmq, with_tasks, tls=tls_mode, quorum_vhosts=vhost_list, settings=settings)
 
 
 @demo.command()
@@ -127,8 +138,9 @@ def scale(size: str, options: PlanOptions) -> int:
 
 
 def resize(size: str, options: PlanOptions) -> int:
+    """Grow or shrink the existing demo to `size` members, and return the exit code."""
     request = DemoRequest(size_of(size))
-    state.load(layout.default_directory())
+    state.load(layout.default_directory())  # raises if there is no demo
     return bring_up(request, options)
 
 
@@ -140,11 +152,12 @@ def restart(options: PlanOptions) -> int:
 
 
 def restart_members(options: PlanOptions) -> int:
-    link = layout.default_directory()
+    """Restart the demo's members one at a time, print the status, and return the exit code."""
+    demo_path = layout.default_directory()
     if options.only_plan:
-        return demo_rollout.restart(link, options)
-    with acts.exclusive(link):
-        demo_rollout.restart(link, options)
+        return demo_rollout.restart(demo_path, options)
+    with acts.exclusive(demo_path):
+        demo_rollout.restart(demo_path, options)
     return _status(as_json=False)
 
 
@@ -157,15 +170,17 @@ def rotate(names: tuple[str, ...], everything: bool, options: PlanOptions) -> in
 
 
 def rotate_secrets(names: tuple[str, ...], everything: bool, options: PlanOptions) -> int:
-    link = layout.default_directory()
+    """Replace the demo's named secrets, or with `everything` all, print the status, and return the exit code."""
+    demo_path = layout.default_directory()
     if options.only_plan:
-        return demo_rollout.rotate(link, names, options, everything=everything)
-    with acts.exclusive(link):
-        demo_rollout.rotate(link, names, options, everything=everything)
+        return demo_rollout.rotate(demo_path, names, options, everything=everything)
+    with acts.exclusive(demo_path):
+        demo_rollout.rotate(demo_path, names, options, everything=everything)
     return _status(as_json=False)
 
 
 def _tasks_variable() -> bool | None:
+    """Return the environment variable TASKS as a boolean, or None if it is unset or blank."""
     text = os.environ.get("TASKS", "")
     try:
         return parse.boolean(text) if text.strip() else None
@@ -174,30 +189,37 @@ def _tasks_variable() -> bool | None:
 
 
 def bring_up(request: DemoRequest, options: PlanOptions) -> int:
-    link, request = layout.default_directory(), replace(request, remove_leftovers=options.remove_leftovers)
+    """Create the demo, or roll out the request to the existing one. Then print its status and how to use it.
+
+    Returns the exit code of `status`. With `--plan`, only the plan is printed, and the exit code is the plan's.
+    """
+    demo_path = layout.default_directory()
+    request = replace(request, remove_leftovers=options.remove_leftovers)
     if options.only_plan:
         return (
-            demo_rollout.up(link, request, options) if acts.is_there(link) else demo_rollout.new(link, request, options)
+            demo_rollout.up(demo_path, request, options)
+            if acts.is_there(demo_path)
+            else demo_rollout.new(demo_path, request, options)
         )
-    with acts.exclusive(link):
-        if acts.is_there(link):
-            demo_rollout.up(link, request, options)
+    with acts.exclusive(demo_path):
+        if acts.is_there(demo_path):
+            demo_rollout.up(demo_path, request, options)
         else:
-            with waiting_for("all members", say) as tell:
+            with waiting_for("all members", say) as progress:
                 mode = request.tls or TlsMode.OFF
                 acts.up(
-                    link,
+                    demo_path,
                     request.size,
-                    tell,
+                    progress,
                     with_tasks=bool(request.tasks),
                     choice=request.rabbitmq,
                     mode=mode,
                     quorum_vhosts=request.quorum_vhosts or "",
                     settings=request.settings,
                 )
-        found = state.load(link)
-    code = _settled_status(found)
-    for paragraph in (*_addresses(found), *tls.remaining(request.tls, found.tls)):
+        demo_state = state.load(demo_path)
+    code = _settled_status(demo_state)
+    for paragraph in (*_addresses(demo_state), *tls.remaining(request.tls, demo_state.tls)):
         say(f"\n{paragraph}")
     return code
 
@@ -206,7 +228,7 @@ def bring_up(request: DemoRequest, options: PlanOptions) -> int:
 @click.option("--json", "as_json", is_flag=True, help="The status as JSON.")
 def status(as_json: bool) -> None:
     """Show verdict, members, NEXT and DO; the exit code is the verdict's."""
-    state.load(layout.default_directory())
+    state.load(layout.default_directory())  # raises if there is no demo
     sys.exit(_status(as_json))
 
 
@@ -218,9 +240,10 @@ def kill(node: str) -> None:
 
 
 def kill_member(node: str) -> None:
-    link = layout.default_directory()
-    with acts.exclusive(link), waiting_for("the other members", say) as tell:
-        acts.kill(link, acts.node_number(node), tell)
+    """Kill a member's supervisor and broker, wait until the others have noticed, and suggest what to type next."""
+    demo_path = layout.default_directory()
+    with acts.exclusive(demo_path), waiting_for("the other members", say) as progress:
+        acts.kill(demo_path, acts.node_number(node), progress)
     say(to_paste("See it", str(DemoCommand("status"))))
     say(to_paste("Bring it back", str(DemoCommand(f"start {acts.node_number(node)}"))))
 
@@ -233,108 +256,121 @@ def start(node: str) -> None:
 
 
 def start_member(node: str) -> None:
-    link = layout.default_directory()
-    with waiting_for("the member", say) as tell:
-        found = acts.start_or_await(link, acts.node_number(node), tell)
-    _settled_status(found)
+    """Start a member, wait until it is back in the cluster, and print the status."""
+    demo_path = layout.default_directory()
+    with waiting_for("the member", say) as progress:
+        demo_state = acts.start_or_await(demo_path, acts.node_number(node), progress)
+    _settled_status(demo_state)
 
 
 @demo.command()
 def down() -> None:
     """Stop everything that the demo started and remove its data."""
-    link = layout.default_directory()
-    with acts.exclusive(link), waiting_for("the end of all processes", say) as tell:
-        acts.down(link, tell)
+    demo_path = layout.default_directory()
+    with acts.exclusive(demo_path), waiting_for("the end of all processes", say) as progress:
+        acts.down(demo_path, progress)
     say("The demo is gone: nothing of it runs, its data is removed.")
 
 
-def _settled_status(found: DemoState) -> int:
-    """The last inspection of the queues may be from before a member's start."""
-    if acts.is_running(found):
+def _settled_status(demo_state: DemoState) -> int:
+    """Give a running demo time to become healthy, then print its status and return that exit code.
+
+    Without the wait, the status might rest on a queue inspection from before a member's start.
+    """
+    if acts.is_running(demo_state):
         with waiting_for("an inspection of the queues", say):
-            watch.await_healthy(found, HEALTHY_SECONDS)  # the status reports what is missing
+            watch.await_healthy(demo_state, HEALTHY_SECONDS)  # if it stays unhealthy, the status says why
     return _status(as_json=False)
 
 
 def _status(as_json: bool) -> int:
-    """The same as `rmqcluster --demo status`."""
+    """Run `rmqcluster --demo status`, and return its exit code."""
     return int(cluster_status.main(["--demo", *(["--json"] if as_json else [])], standalone_mode=False))
 
 
-def _member_line(one: NodeState, mode: TlsMode) -> str:
-    """It has no AMQP URL: a reader would copy that, and it would lack the login."""
-    plain = f"http://{HOST}:{one.management_port}/  AMQP port {one.amqp_port}"
-    encrypted = f"https://{HOST}:{one.management_tls_port}/  AMQPS port {one.amqps_port}"
+def _member_line(member: NodeState, mode: TlsMode) -> str:
+    """Return a line with a member's name, management console and AMQP port.
+
+    It shows no AMQP URL, because a reader would copy that, and it would lack the login.
+    """
+    plain = f"http://{HOST}:{member.management_port}/  AMQP port {member.amqp_port}"
+    encrypted = f"https://{HOST}:{member.management_tls_port}/  AMQPS port {member.amqps_port}"
     urls = {TlsMode.OFF: plain, TlsMode.BOTH: f"{encrypted}  {plain}", TlsMode.ONLY: encrypted}
-    return f"{one.name}  {urls[mode]}"
+    return f"{member.name}  {urls[mode]}"
 
 
-def _addresses(found: DemoState) -> list[str]:
+def _addresses(demo_state: DemoState) -> list[str]:
     """Return the paragraphs that end the output of `up`: the members, how to connect, and what to try next."""
-    secrets = found.directory / "secrets"
-    if upgrade.lacks_accounts(found):
-        return [_members(found), f"Accounts: {ADMIN_USER} and worker1 to worker3. Their passwords are in {secrets}"]
+    secrets = demo_state.directory / "secrets"
+    if upgrade.lacks_accounts(demo_state):
+        return [
+            _members(demo_state),
+            f"Accounts: {ADMIN_USER} and worker1 to worker3. Their passwords are in {secrets}",
+        ]
     return [
-        _members(found),
+        _members(demo_state),
         f"Accounts: {ADMIN_USER}, scheduler, worker1 to worker3 and app1. Their passwords are in {secrets}",
-        _how_to_connect(found),
-        _what_to_try(found),
+        _how_to_connect(demo_state),
+        _what_to_try(demo_state),
     ]
 
 
-def _members(found: DemoState) -> str:
-    lines = [_member_line(member, found.tls_in_use) for member in found.nodes]
-    lines += plugin_ports.address_lines(found)
+def _members(demo_state: DemoState) -> str:
+    """Return the paragraph that lists the addresses of the members, their plugins and the proxy."""
+    lines = [_member_line(member, demo_state.tls_in_use) for member in demo_state.nodes]
+    lines += plugin_ports.address_lines(demo_state)
     notes = []
-    if proxied := proxy.addresses(found):
-        ports = (f"{name.upper()} port {found.proxy_ports[name]}" for name in proxied)
+    if proxied := proxy.addresses(demo_state):
+        ports = (f"{name.upper()} port {demo_state.proxy_ports[name]}" for name in proxied)
         lines.append(f"proxy, to any member:  {'  '.join(ports)}")
     elif not proxy.is_installed():
-        why = "The URL below reaches only the first member. For one that fails over, install haproxy, then run"
-        notes.append(to_paste(why, str(DEMO)))
-    if found.tls_in_use is not TlsMode.OFF:
-        notes.append(f"Browsers and clients have to trust {found.tls_file('ca')}")
+        explanation = "The URL below reaches only the first member. For one that fails over, install haproxy, then run"
+        notes.append(to_paste(explanation, str(DEMO)))
+    if demo_state.tls_in_use is not TlsMode.OFF:
+        notes.append(f"Browsers and clients have to trust {demo_state.tls_file('ca')}")
     return "\n".join([to_paste("Members, with their management consoles", *lines), *notes])
 
 
-def _how_to_connect(found: DemoState) -> str:
-    password_file = found.directory / "secrets" / "application"
-    mode = found.tls_in_use
-    addresses = [member.amqp_address(mode) for member in found.nodes]
+def _how_to_connect(demo_state: DemoState) -> str:
+    """Return the paragraph of `export` commands for AMQP clients and our library, and for Celery if it applies."""
+    password_file = demo_state.directory / "secrets" / "application"
+    mode = demo_state.tls_in_use
+    addresses = [member.amqp_address(mode) for member in demo_state.nodes]
     scheme = "amqp" if mode is TlsMode.OFF else "amqps"
-    proxied = proxy.addresses(found)
-    entrances = [f"{scheme}://{proxied[scheme]}"] if scheme in proxied else addresses
-    urls = [entrance.replace("://", f"://app1:$(cat {password_file})@") for entrance in entrances]
-    own_vhosts = [found.settings[name] for name in state.OWN_VHOST if name in found.settings]
-    any_client = f'export AMQP_URL="{urls[0]}/{own_vhosts[0] if own_vhosts else "%2Ffog"}"'
-    library = f"export RMQCLUSTER_SERVERS={','.join(addresses)} RMQCLUSTER_USER=app1"
-    library += f" RMQCLUSTER_PASSWORD_FILE={password_file}"
+    proxied = proxy.addresses(demo_state)
+    base_urls = [f"{scheme}://{proxied[scheme]}"] if scheme in proxied else addresses
+    urls = [entrance.replace("://", f"://app1:$(cat {password_file})@") for entrance in base_urls]
+    own_vhosts = [demo_state.settings[name] for name in state.OWN_VHOST if name in demo_state.settings]
+    amqp_export = f'export AMQP_URL="{urls[0]}/{own_vhosts[0] if own_vhosts else "%2Ffog"}"'
+    library_export = f"export RMQCLUSTER_SERVERS={','.join(addresses)} RMQCLUSTER_USER=app1"
+    library_export += f" RMQCLUSTER_PASSWORD_FILE={password_file}"
     if mode is not TlsMode.OFF:
-        any_client += f" SSL_CERT_FILE={found.tls_file('ca')}"
-        library += f" RMQCLUSTER_TLS_CA={found.tls_file('ca')}"
-    ways = [to_paste("Connect any AMQP client", any_client)]
+        amqp_export += f" SSL_CERT_FILE={demo_state.tls_file('ca')}"
+        library_export += f" RMQCLUSTER_TLS_CA={demo_state.tls_file('ca')}"
+    snippets = [to_paste("Connect any AMQP client", amqp_export)]
     for vhost in own_vhosts:
         brokers = ";".join(f"{url}/{vhost}" for url in urls)
-        ways.append(to_paste("Connect Celery", f'export CELERY_BROKER_URL="{brokers}"'))
-    ways.append(to_paste("Connect rmqcluster's client library", library))
-    return "\n".join(ways)
+        snippets.append(to_paste("Connect Celery", f'export CELERY_BROKER_URL="{brokers}"'))
+    snippets.append(to_paste("Connect rmqcluster's client library", library_export))
+    return "\n".join(snippets)
 
 
-def _what_to_try(found: DemoState) -> str:
-    page = f"http://{HOST}:{found.nodes[0].http_port}"
-    token = found.directory / "secrets" / "http"
-    victim = min(2, found.size)
-    failure = (str(DemoCommand(words)) for words in (f"kill {victim}", "status", f"start {victim}"))
-    request = f'curl -X POST -H "Authorization: Bearer $(cat {token})" {page}/rebalance'
-    edit = f"Edit rabbitmq.conf, definitions.json or enabled_plugins in {found.directory}, then apply that"
+def _what_to_try(demo_state: DemoState) -> str:
+    """Return the paragraph that suggests what to try next."""
+    page = f"http://{HOST}:{demo_state.nodes[0].http_port}"
+    token_file = demo_state.directory / "secrets" / "http"
+    victim = min(2, demo_state.size)
+    failure_commands = (str(DemoCommand(command)) for command in (f"kill {victim}", "status", f"start {victim}"))
+    request = f'curl -X POST -H "Authorization: Bearer $(cat {token_file})" {page}/rebalance'
+    edit_advice = f"Edit rabbitmq.conf, definitions.json or enabled_plugins in {demo_state.directory}, then apply that"
     ideas = [
         to_paste("Open the live status page", f"{page}/"),
-        to_paste("Kill a member, look at the cluster, and bring the member back", *failure),
+        to_paste("Kill a member, look at the cluster, and bring the member back", *failure_commands),
     ]
-    if tasks.are_wanted(found):
+    if tasks.are_wanted(demo_state):
         ideas.append(to_paste("Run your functions", str(DemoCommand("app MODULE"))))
     ideas += [
-        to_paste(edit, str(DEMO)),
+        to_paste(edit_advice, str(DEMO)),
         to_paste("Request an operation over HTTP", request),
         to_paste("Stop the demo and remove its data", str(DemoCommand("clean"))),
     ]

@@ -1,4 +1,4 @@
-"""`dev`: the development worker, in the foreground."""
+"""The `dev` command, which runs a worker in the foreground on the project's own files, and reloads after an edit."""
 
 import logging
 import os
@@ -42,45 +42,55 @@ def dev(
         )
     from rmqcluster.deploy.demo import development
 
-    link = layout.default_directory().absolute()
-    earlier = state.load(link).app if acts.is_there(link) else None
-    secrets_path, env_path = Path(secrets) if secrets else None, Path(env_file) if env_file else None
-    app = requested_app(earlier, modules, Path(source or "."), secrets_path, env_path)
+    demo_path = layout.default_directory().absolute()
+    deployed_app = state.load(demo_path).app if acts.is_there(demo_path) else None
+    secrets_path = Path(secrets) if secrets else None
+    env_path = Path(env_file) if env_file else None
+    app = requested_app(deployed_app, modules, Path(source or "."), secrets_path, env_path)
     if app.env_file:
         say(f"with the variables of {printable(app.env_file)}")
     development.enter(app)
     with waiting_for("the imports", say):
-        app_definitions.in_place(app, lambda _: None)  # before anything is started or stopped
-    _start_demo(link)
+        app_definitions.in_place(app, lambda _: None)  # Try the imports before anything is started or stopped.
+    _start_demo(demo_path)
     logging.basicConfig(level=logging.WARNING, format="warning: %(message)s")
     logging.getLogger("pika").setLevel(logging.CRITICAL)
-    signal.signal(signal.SIGINT, signal.default_int_handler)  # a script's background job begins by ignoring it
-    with ended_in_order(), development.in_place_of_workers(link, _show) as demo:
+    # A job that a script starts in the background begins with SIGINT ignored.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    with ended_in_order(), development.in_place_of_workers(demo_path, _show) as demo:
         _show(f'if your application does not find the demo, give it the settings:  eval "$({DemoCommand("env")})"')
         with suppress(KeyboardInterrupt, SystemExit):
             development.DevelopmentWorker(demo, app, _show, _show_run).run()
 
 
-def _start_demo(link: Path) -> None:
-    with acts.exclusive(link):
-        if not acts.is_there(link):
-            with waiting_for("the demo", say) as tell:
-                acts.up(link, 1, tell, choice=os.environ.get("RABBITMQ") or rabbitmq.nearest_choice())
-        elif not any(node.is_up for node in state.load(link).nodes):
-            os.environ[layout.DIRECTORY_VARIABLE] = str(link)  # the working directory is now the project's
-            changes.up(link, DemoRequest(tasks=False), PlanOptions())
+def _start_demo(demo_path: Path) -> None:
+    """Create a demo with one member if there is none, or start the existing one if none of its members runs."""
+    with acts.exclusive(demo_path):
+        if not acts.is_there(demo_path):
+            with waiting_for("the demo", say) as progress:
+                acts.up(demo_path, 1, progress, choice=os.environ.get("RABBITMQ") or rabbitmq.nearest_choice())
+        elif not any(node.is_up for node in state.load(demo_path).nodes):
+            os.environ[layout.DIRECTORY_VARIABLE] = str(demo_path)  # the working directory is now the project's
+            changes.up(demo_path, DemoRequest(tasks=False), PlanOptions())
 
 
 def _show_run(run: Offer | Result) -> None:
+    """Print that a task has started (for an `Offer`), or how it ended and what it logged (for a `Result`)."""
     head = f"{datetime.now().astimezone():%H:%M:%S} {printable(run.name)} {run.ticket.task}"
     if isinstance(run, Offer):
         _show(f"{head} started")
         return
-    outcome = "succeeded" if not run.error else "was postponed" if run.again else "failed"
+    if not run.error:
+        outcome = "succeeded"
+    elif run.again:
+        outcome = "was postponed"
+    else:
+        outcome = "failed"
     ending = f"{head} {outcome} after {run.seconds:.2f} s: {printable(run.error)}".removesuffix(": ")
     _show("\n".join([ending, *(f"  | {printable(line)}" for line in run.log.splitlines())]))
 
 
 def _show(text: str) -> None:
-    with suppress(OSError):  # the terminal was closed, and the demo's workers still have to come back
+    # If the terminal was closed, go on, because the demo's own workers still have to be started again.
+    with suppress(OSError):
         click.echo(text)

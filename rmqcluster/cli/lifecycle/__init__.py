@@ -1,4 +1,5 @@
 """The commands that set up, change and remove a cluster of any kind.
 
-A stack's work needs Docker's SDK, which the image does not have, so it is imported where it is done.
+The code for stacks needs Docker's SDK, which the image does not have. So it is imported inside the functions that use
+it.
 """

@@ -1,4 +1,8 @@
-"""`up`, `scale`, `restart`, `rotate` and `app`: what changes a cluster while it serves."""
+"""The commands that change a cluster while it serves: `up`, `scale`, `restart`, `rotate` and `app`.
+
+Each hands its work to `cli/demo` or `cli/swarm`. Plain hosts support none of them, so `as_stack` raises an error there,
+whose advice is its second argument.
+"""
 
 from dataclasses import replace
 from typing import Any
@@ -39,14 +43,14 @@ def up(target: ClusterTarget, options: PlanOptions, reuse_secrets: bool, reclaim
     )
     from rmqcluster.cli.swarm import changes
 
-    instead = {
+    advice_by_option = {
         "--nodes": f"Type:  {Command('scale N')}",
         "--tasks": f"Set TASKS to 1 or 0 in .env, then type:  {BUILD_UP}",
         "--rabbitmq": f"Set RABBITMQ_SERIES in .env, then type:  {BUILD_UP}",
         "--tls": f"Set TLS in .env, then type:  {UP}",
         "--quorum-vhosts": f"Set RMQCLUSTER_QUORUM_VHOSTS in .env, then type:  {UP}",
     }
-    refuse_options("a stack", instead)
+    refuse_options("a stack", advice_by_option)
     return changes.roll_out(stack, replace(options, reuse_secrets=reuse_secrets, reclaim_volumes=reclaim_volumes), {})
 
 
@@ -72,7 +76,7 @@ def scale(target: ClusterTarget, size: str, options: PlanOptions) -> int:
 @plan_options
 @target_options()
 def restart(target: ClusterTarget, options: PlanOptions) -> int:
-    """Restart the members one at a time, each when the last has caught up, without applying any edit.
+    """Restart the members one at a time, each once the previous one has caught up, without applying any edit.
 
     On a stack it asks first.
     """

@@ -1,4 +1,4 @@
-"""How clients reach the members: an application's settings, and HAProxy's configuration."""
+"""Works out how clients reach the members: an application's settings for `env`, and a configuration for `haproxy`."""
 
 from dataclasses import replace
 from typing import TYPE_CHECKING, cast
@@ -23,7 +23,10 @@ PORT_MAX = 65535
 
 
 def haproxy_configuration(target: ClusterTarget, port_offset: int = 0) -> str:
-    """The proxy listens on the members' ports plus `port_offset`."""
+    """Return a configuration for HAProxy in front of the members. It listens on their ports plus `port_offset`.
+
+    Raises WrongArgument if that gives a port that is too high.
+    """
     setup = _proxy_setup(target)
     listeners = [replace(listener, port=listener.port + port_offset) for listener in setup.listeners]
     if too_high := [listener.name for listener in listeners if listener.port > PORT_MAX]:
@@ -39,24 +42,32 @@ def _proxy_setup(target: ClusterTarget) -> ProxySetup:
 
         return proxy.setup(state.load(target.directory))
     stack = cast("StackTarget", target)
-    project = replace(stack.project, directory=stack.directory)  # without its files, the size would be a guess
+    # `directory` raises for a stack that is known only by name, whose size would be a guess.
+    project = replace(stack.project, directory=stack.directory)
     return project.proxy_setup()
 
 
 def _proxy_of_hosts(target: HostsTarget) -> ProxySetup:
+    """Describe a proxy for plain hosts, assuming that all members have the ports and plugins of this one."""
     hosts = _member_hosts(target)
     settings = target.session.settings
     management = management_endpoint(settings)
     members = [ProxyMember(host, host, management.port, settings.http_port) for host in hosts]
-    enabled = plugins.listed(settings.paths.enabled_plugins)
-    given = operator_conf.read(settings.paths)
-    ports = haproxy.client_ports(settings.tls.mode, enabled, given, settings.amqp_port, settings.tls.amqp_port)
+    enabled_plugins = plugins.listed(settings.paths.enabled_plugins)
+    operator_settings = operator_conf.read(settings.paths)
+    ports = haproxy.client_ports(
+        settings.tls.mode, enabled_plugins, operator_settings, settings.amqp_port, settings.tls.amqp_port
+    )
     setup = ProxySetup(members, haproxy.same_ports(members, ports), is_management_tls=management.tls is not None)
     return proxy_host.adapted(setup)
 
 
 def _member_hosts(target: HostsTarget) -> list[str]:
-    """By this member's own disk: Redis must not decide where an application's password goes."""
+    """Return the members' host names, as this member's own disk records them.
+
+    Redis is not asked, because it must not decide where an application sends its password. Raises ConfigurationError if
+    fewer hosts are known than the cluster's size.
+    """
     refuse_inside_stack(target)
     hosts = sorted({node.partition("@")[2] for node in target.session.brokers})
     if len(hosts) < (size := target.session.settings.policy.size):
@@ -68,7 +79,9 @@ def _member_hosts(target: HostsTarget) -> list[str]:
 
 
 def environment_of_hosts(target: HostsTarget) -> AppEnvironment:
-    hosts, settings = _member_hosts(target), target.session.settings
+    """Return an application's settings for a cluster on plain hosts, and say which ones are left out."""
+    hosts = _member_hosts(target)
+    settings = target.session.settings
     scheme, port = ("amqps", settings.tls.amqp_port) if settings.tls.is_on else ("amqp", settings.amqp_port)
     environment: AppEnvironment = {table.SERVERS.name: ",".join(f"{scheme}://{host}:{port}" for host in hosts)}
     if account := next((account for account in settings.accounts if account.rights is Rights.APPLICATION), None):
@@ -83,7 +96,10 @@ def environment_of_hosts(target: HostsTarget) -> AppEnvironment:
 
 
 def environment_of_stack(stack: "StackTarget") -> AppEnvironment:
-    """With the published addresses where there are any, as a shell is rarely inside the stack's network."""
+    """Return an application's settings for a stack, and say which ones are left out.
+
+    The published addresses are used if there are any, because a shell is rarely inside the stack's network.
+    """
     from rmqcluster.cli.swarm.group import project_to_deploy
     from rmqcluster.deploy.swarm.deploy import report, tls
     from rmqcluster.deploy.swarm.project import app_settings, wanted
@@ -95,16 +111,20 @@ def environment_of_stack(stack: "StackTarget") -> AppEnvironment:
     if not published:
         say(f"no member publishes AMQP, so the address works only inside {project.network}. See PUBLISH=1", err=True)
     environment: AppEnvironment = {table.SERVERS.name: ",".join(published) or f"dns+{scheme}://rabbitmq"}
-    user, variable = wanted.application_login(project)
+    user, password_variable = wanted.application_login(project)
     environment["RMQCLUSTER_USER"] = user
-    if project.variables.get(variable) and (password := wanted.shell_reading(project, stack.dotenv, variable)):
-        environment["RMQCLUSTER_PASSWORD"] = ReadByShell(f'"{password}"')
+    if project.variables.get(password_variable) and (
+        read_password := wanted.shell_reading(project, stack.dotenv, password_variable)
+    ):
+        environment["RMQCLUSTER_PASSWORD"] = ReadByShell(f'"{read_password}"')
     else:
-        say_left_out("RMQCLUSTER_PASSWORD", f"Set it to the value of {variable}")
+        say_left_out("RMQCLUSTER_PASSWORD", f"Set it to the value of {password_variable}")
     environment[table.VHOST.name] = project.vhost
     if project.uses_tls:
-        own = project.variables.get(tls.CA)
-        environment[table.TLS_CA.name] = str(project.directory / own if own else tls.directory(project) / "ca.pem")
+        own_ca = project.variables.get(tls.CA)
+        environment[table.TLS_CA.name] = str(
+            project.directory / own_ca if own_ca else tls.directory(project) / "ca.pem"
+        )
     if project.has_tasks:
         say_left_out(table.DATABASE_URL.name, app_settings.how_to_submit(project, stack.dotenv))
     return environment

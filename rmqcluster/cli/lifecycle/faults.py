@@ -1,4 +1,4 @@
-"""`kill` and `start`: lose a member of the demo, and get it back."""
+"""The commands `kill` and `start`, which simulate the loss of a member of the demo, and bring it back."""
 
 import click
 

@@ -1,4 +1,8 @@
-"""What to do instead, where a kind of cluster cannot do a job or honour an option."""
+"""Refuses a command or option that the chosen kind of cluster does not support, and says what to do instead.
+
+A `HostsTarget` stands for plain hosts, and also for the cluster as seen from inside one of its containers. Its
+`overriding` names a setting that chose it although the current directory holds a stack.
+"""
 
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, cast
@@ -19,7 +23,11 @@ if TYPE_CHECKING:
 
 
 def as_stack(target: ClusterTarget, on_hosts: str) -> "StackTarget":
-    """For a target that is not the demo. Raises WrongArgument for plain hosts, with `on_hosts` as the advice."""
+    """Return the target as a stack. The caller must have ruled out the demo.
+
+    Raises WrongArgument for plain hosts, with `on_hosts` as the advice. Where Compose or a stack file runs the members,
+    the advice is the matching Docker command, if there is one.
+    """
     if isinstance(target, HostsTarget):
         refuse_inside_stack(target)
         if target.setup is not ContainerSetup.NONE:
@@ -29,6 +37,7 @@ def as_stack(target: ClusterTarget, on_hosts: str) -> "StackTarget":
 
 
 def refuse_inside_stack(target: ClusterTarget) -> None:
+    """Raise WrongArgument if this command runs inside one of a stack's containers."""
     if isinstance(target, HostsTarget) and target.enclosing_stack:
         raise WrongArgument(
             f"`{_verb()}` does not work inside stack {target.enclosing_stack}. Nothing was done. Type it on a manager"
@@ -36,12 +45,16 @@ def refuse_inside_stack(target: ClusterTarget) -> None:
 
 
 def note_overriding(target: ClusterTarget) -> None:
-    """For a job that plain hosts can do too, so that its result is not taken for the stack's."""
+    """Print a note if a setting chose plain hosts over this directory's stack.
+
+    Commands that work on both call this, so that their result is not mistaken for the stack's.
+    """
     if isinstance(target, HostsTarget) and target.overriding:
         say(f"note: {target.overriding} wins over this directory's stack. For the stack, add --stack .", err=True)
 
 
 def _not_on_hosts(target: HostsTarget, instead: str) -> WrongArgument:
+    """Return the error for a command that does not work on plain hosts. `instead` says what to do there."""
     if target.overriding:
         return WrongArgument(
             f"{target.overriding} names a cluster outside the stack of this directory, and wins over it. "
@@ -55,16 +68,21 @@ def _not_on_hosts(target: HostsTarget, instead: str) -> WrongArgument:
 
 
 def not_for(target: ClusterTarget, instead: str) -> WrongArgument:
+    """Return the error for a command that does not work on this target. `instead` says what to do."""
     return WrongArgument(f"`{_verb()}` does not work on {target.name}. Nothing was done. {instead}")
 
 
 def not_for_demo(target: ClusterTarget, reason: str) -> WrongArgument:
-    """For a step that prepares a stack."""
+    """Return the error for a command that prepares a stack, which the demo does not need for this `reason`."""
     return not_for(target, f"{reason}. Type:  {DemoCommand('up')}")
 
 
 def refuse_options(kind: str, instead: Mapping[str, str]) -> None:
-    """Raises WrongArgument if an option named in `instead` was typed. A variable may be meant for another reader."""
+    """Raise WrongArgument if one of the options in `instead` was typed. That maps each option to its advice.
+
+    `kind` describes the cluster in the message. A value from an environment variable is not refused, because it may be
+    meant for something else.
+    """
     context = click.get_current_context()
     for option in context.command.params:
         is_typed = context.get_parameter_source(str(option.name)) is ParameterSource.COMMANDLINE
@@ -74,4 +92,5 @@ def refuse_options(kind: str, instead: Mapping[str, str]) -> None:
 
 
 def _verb() -> str:
+    """Return the name of the running command."""
     return str(click.get_current_context().info_name)

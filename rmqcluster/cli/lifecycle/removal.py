@@ -1,4 +1,4 @@
-"""`down` keeps a cluster's data, and `clean` removes it."""
+"""The commands that stop a cluster: `down` keeps its data, and `clean` removes it."""
 
 import click
 
@@ -33,8 +33,8 @@ def down(target: ClusterTarget, options: RunOptions) -> int:
     is_deployed = _is_deployed(target)
     outcome = {"target": target.name, "deployed": is_deployed, "removes_data": False, "done": False}
     if not is_deployed:
-        nothing = f"{target.name} is not deployed: there is nothing to stop"
-        return render(Printout(nothing, outcome | {"done": not options.only_plan}), options)
+        message = f"{target.name} is not deployed: there is nothing to stop"
+        return render(Printout(message, outcome | {"done": not options.only_plan}), options)
     if not isinstance(target, DemoTarget):
         from rmqcluster.cli.swarm.group import warn_of_unfinished_rotation
 
@@ -91,7 +91,7 @@ def _stop(target: ClusterTarget, progress: Say) -> None:
 
 
 def _remove(target: ClusterTarget, progress: Say) -> bool:
-    """False if data may be left."""
+    """Stop the cluster and remove its data. Return False if some data may be left."""
     if isinstance(target, DemoTarget):
         if demo_acts.is_there(target.directory):
             with demo_acts.exclusive(target.directory):

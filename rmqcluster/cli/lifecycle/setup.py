@@ -1,4 +1,8 @@
-"""`init`, `build`, `check`, `render`, `haproxy` and `env`: a cluster's files, and what its clients need."""
+"""The commands that prepare and check a cluster's files, and print what its clients need.
+
+They are `init`, `build`, `check`, `render`, `haproxy` and `env`. For a command that plain hosts do not support,
+`as_stack` raises an error, whose advice is its second argument.
+"""
 
 import os
 from dataclasses import replace
@@ -36,6 +40,7 @@ if TYPE_CHECKING:
 
 
 def _checked_vhosts(_context: click.Context, _option: click.Parameter, text: str | None) -> str | None:
+    """Validate `--quorum-vhosts`, and return it in normal form: names with commas, or "none" for an empty list."""
     try:
         return None if text is None else ",".join(parse.vhosts(text)) or "none"
     except ValueError as allowed:
@@ -80,6 +85,10 @@ def init(
 
 
 def _directory_of_named_stack(stack: "StackTarget", typed: Path | None) -> Path:
+    """Return the directory into which `init --stack` writes. `typed` is the argument DIR, if it was given.
+
+    Raises WrongArgument unless `--stack` and that directory mean the same stack.
+    """
     if not stack.has_directory:
         directory = typed or Path()
         if stack.stack == (os.environ.get("STACK") or observe(directory, os.environ).stack_in_file):
@@ -124,14 +133,20 @@ def check(target: ClusterTarget, before_build: bool, as_json: bool) -> int:
     if isinstance(target, DemoTarget):
         return validate.report(_check_demo(target), as_json)
     note_overriding(target)
-    redis = _check_redis(target)  # first, as the other checks give up root
-    member = validate.examine_member()
-    problems = [*member.problems, *redis.problems]
-    return validate.report(replace(member, problems=problems, warnings=[*member.warnings, *redis.warnings]), as_json)
+    redis_result = _check_redis(target)  # first, because the other checks give up root
+    member_result = validate.examine_member()
+    problems = [*member_result.problems, *redis_result.problems]
+    return validate.report(
+        replace(member_result, problems=problems, warnings=[*member_result.warnings, *redis_result.warnings]), as_json
+    )
 
 
 def _check_redis(target: LocalTarget) -> CheckResult:
-    """A Redis that is only away, or takes no writes for now, is no mistake in the configuration."""
+    """Check that Redis accepts the commands that members use.
+
+    A refusal is a problem. A Redis that is unreachable, or takes no writes for now, gives only a warning, because that
+    is no mistake in the configuration.
+    """
     try:
         target.session.store.try_commands()
     except StoreRefused as error:
@@ -150,6 +165,7 @@ def _check_demo(target: DemoTarget) -> CheckResult:
 
 
 def _check_stack(stack: "StackTarget", before_build: bool) -> CheckResult:
+    """Check a stack. An error that prevents the check is returned among the problems."""
     from rmqcluster.cli.swarm import changes
 
     try:

@@ -1,4 +1,8 @@
-"""`adopt`: shows what taking over a cluster that was made by hand would change, and agrees to it."""
+"""The `adopt` command, which shows what taking over a hand-made cluster would change, and gives consent to it.
+
+An adoption has two stages. First each member is *converted*: it is restarted under a supervisor, with its data. Then
+the operator gives *consent* with this command, and rmqcluster's accounts and definitions are imported.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -40,33 +44,34 @@ def adopt(session: Session, mode: Mode, node: str | None) -> int:
         raise click.BadParameter("give a whole node name, like rabbit@host", param_hint="--node")
     nodes = [node] if node else own_first(session)
     if mode.only_plan:
-        found = plan_adoption(session.settings, nodes)
-        members = [f"{name}: RabbitMQ {version or 'unknown'}" for name, version in found.versions.items()]
-        lines = [*members, *_in_words(found.items, CONVERSION), *_in_words(found.items, CONSENT)]
-        lines += [f"warning: {line}" for line in found.warnings]
-        return render(Printout("\n".join(lines), found.as_json()), mode)
+        adoption = plan_adoption(session.settings, nodes)
+        version_lines = [f"{name}: RabbitMQ {version or 'unknown'}" for name, version in adoption.versions.items()]
+        lines = [*version_lines, *_in_words(adoption.items, CONVERSION), *_in_words(adoption.items, CONSENT)]
+        lines += [f"warning: {line}" for line in adoption.warnings]
+        return render(Printout("\n".join(lines), adoption.as_json()), mode)
     view = session.store.snapshot()
-    members_said = [one for one in view.announcements.values() if one.disk is DiskKind.DATA]
-    if members_said and not is_pending(view.announcements.values()):
+    with_data = [announcement for announcement in view.announcements.values() if announcement.disk is DiskKind.DATA]
+    if with_data and not is_pending(view.announcements.values()):
         return nothing_to_do(mode, "rmqcluster has founded or adopted this cluster")
     refuse(guards.adopt(view))
-    found = plan_adoption(session.settings, nodes)
-    refuse(found.refusal(members_said, nodes[0]))
-    follows = (
-        *_in_words(found.items, CONSENT),
+    adoption = plan_adoption(session.settings, nodes)
+    refuse(adoption.refusal(with_data, nodes[0]))
+    consequences = (
+        *_in_words(adoption.items, CONSENT),
         "From then on rmqcluster also replaces lost members and moves leaders.",
     )
-    plan = Plan(OperationRequest(OperationKind.ADOPT), None, follows)
+    plan = Plan(OperationRequest(OperationKind.ADOPT), None, consequences)
     return request_operation(session, mode, session.store.snapshot(), plan)
 
 
 def _in_words(items: Sequence[PlanItem], when: str) -> Iterator[str]:
+    """Yield a heading, and the plan's items for the stage `when` by section. `when` is CONVERSION or CONSENT."""
     yield "When a member is converted:" if when == CONVERSION else f"After `{ADOPT}`:"
     section = None
-    for one in items:
-        if one.when != when:
+    for item in items:
+        if item.when != when:
             continue
-        if one.section != section:
-            section = one.section
+        if item.section != section:
+            section = item.section
             yield f"  {section.replace('_', ' ')}"
-        yield "    " + in_full(f"{one.action} {one.name}" + (f": {one.detail}" if one.detail else ""))
+        yield "    " + in_full(f"{item.action} {item.name}" + (f": {item.detail}" if item.detail else ""))

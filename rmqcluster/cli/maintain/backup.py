@@ -1,4 +1,7 @@
-"""`backup` and `restore`: definitions and the task database, in one file or a directory of dated files."""
+"""The commands `backup` and `restore`, for the brokers' definitions and the task database.
+
+A backup is one file. With `--keep`, it is added to a directory of dated files.
+"""
 
 import os
 from functools import partial
@@ -68,6 +71,8 @@ def restore(
 
 
 def _site(target: ClusterTarget) -> BackupSite:
+    """Return the means of reaching this cluster's brokers and its task database."""
+
     def ask(verb: str, argument: Any) -> Any:
         return target.ask(BackupRequest(verb, argument))["answer"]
 
@@ -77,6 +82,7 @@ def _site(target: ClusterTarget) -> BackupSite:
 
 
 def _keep_from_git(target: "StackTarget", file: Path) -> None:
+    """Make the stack's `.gitignore` cover the backup, so that it is not committed by accident."""
     from rmqcluster.deploy.swarm.project import gitignore, wanted
 
     if target.has_directory and (target.directory / wanted.COMPOSE).exists():
@@ -85,57 +91,76 @@ def _keep_from_git(target: "StackTarget", file: Path) -> None:
 
 
 def run_backup(site: BackupSite, file: Path, only: str | None, *, as_json: bool, keep: int | None = None) -> int:
+    """Take a backup, print the result and any warnings, and return the exit code.
+
+    The code is DEGRADED if the backup is incomplete, its time could not be recorded, or an old one could not be
+    deleted.
+    """
     with ended_in_order(), waiting_for("the backup", warn):
         if keep is None:
-            taken = taking.take(site, file, with_tasks=only is None)
+            result = taking.take(site, file, with_tasks=only is None)
         else:
-            taken = taking.take_generation(site, file, keep, with_tasks=only is None)
-    file = taken.pruned.new.path if taken.pruned else file
-    echo_json(reports.taken_json(file, taken)) if as_json else click.echo(reports.taken_text(file, taken))
-    if not taken.is_complete:
-        warn(f"rmqcluster: {reports.incomplete_text(file, taken)}")
-    if inexact := reports.inexact_text(taken):
-        warn(f"rmqcluster: {inexact}")
-    if taken.unrecorded:
-        state = "whole" if taken.is_complete else "kept"
-        warn(f"rmqcluster: the backup is {state}, but the metric of its age was not updated: {taken.unrecorded}")
-    for warning in reports.pruned_warnings(taken.pruned) if taken.pruned else ():
+            result = taking.take_generation(site, file, keep, with_tasks=only is None)
+    file = result.pruned.new.path if result.pruned else file
+    echo_json(reports.taken_json(file, result)) if as_json else click.echo(reports.taken_text(file, result))
+    if not result.is_complete:
+        warn(f"rmqcluster: {reports.incomplete_text(file, result)}")
+    if inexact_warning := reports.inexact_text(result):
+        warn(f"rmqcluster: {inexact_warning}")
+    if result.unrecorded:
+        state = "whole" if result.is_complete else "kept"
+        warn(f"rmqcluster: the backup is {state}, but the metric of its age was not updated: {result.unrecorded}")
+    for warning in reports.pruned_warnings(result.pruned) if result.pruned else ():
         warn(f"rmqcluster: {warning}")
-    has_failures = taken.unrecorded or (taken.pruned and taken.pruned.undeleted)
-    return int(ExitCode.OK if taken.is_complete and not has_failures else ExitCode.DEGRADED)
+    has_failures = result.unrecorded or (result.pruned and result.pruned.undeleted)
+    return int(ExitCode.OK if result.is_complete and not has_failures else ExitCode.DEGRADED)
 
 
 def run_restore(
     site: BackupSite, file: Path, only: str | None, *, plan: bool, yes: bool, as_json: bool, skip_refused: bool = False
 ) -> int:
+    """Show what restoring `file` would change and, unless `plan` is set, restore it. Return the exit code.
+
+    If `file` is a directory, its newest backup is used. The operator is asked only if data would be overwritten, or
+    queues that are in use would be affected. If the restore is or would be incomplete, an error is raised after the
+    output.
+    """
     if is_directory := os.path.isdir(file):  # noqa: PTH112 - Path.is_dir raises if access is denied
         file = restoring.newest_in(site, file, only)
         click.echo(f"The newest backup is {file}", err=as_json)
-    with ended_in_order(), archive.opened(file) as saved:
-        found = restoring.plan(site, file, saved, only, skip_refused=skip_refused)
-        document = reports.plan_json(saved, found) | ({"file": str(file)} if is_directory else {})
+    with ended_in_order(), archive.opened(file) as saved_backup:
+        restore_plan = restoring.plan(site, file, saved_backup, only, skip_refused=skip_refused)
+        document = reports.plan_json(saved_backup, restore_plan) | ({"file": str(file)} if is_directory else {})
         if not (plan and as_json):
-            click.echo(reports.plan_text(saved, found), err=as_json)
+            click.echo(reports.plan_text(saved_backup, restore_plan), err=as_json)
         if plan:
             if as_json:
                 echo_json(document)
-            if error := restoring.unfinished(found, restoring.Restored()):
+            if error := restoring.unfinished(restore_plan, restoring.Restored()):
                 raise error
             return int(ExitCode.OK)
-        if found.overwrites or found.may_harm:
-            why = "This overwrites data" if found.overwrites else "This affects queues that are in use, as noted above"
-            confirm(Question(f"{why}. Continue?"), RunOptions(yes=yes))
+        if restore_plan.overwrites or restore_plan.may_harm:
+            risk = (
+                "This overwrites data"
+                if restore_plan.overwrites
+                else "This affects queues that are in use, as noted above"
+            )
+            confirm(Question(f"{risk}. Continue?"), RunOptions(yes=yes))
         with waiting_for("the restore", warn) as say:
-            done = restoring.carry_out(site, saved, found, say)
-    for words in (*map(reports.refused_text, done.refused), *map(reports.left_text, done.replicas)):
-        warn(words)
-    error, refused = restoring.unfinished(found, done), [*found.refused, *done.refused]
+            restored = restoring.carry_out(site, saved_backup, restore_plan, say)
+    for warning in (*map(reports.refused_text, restored.refused), *map(reports.left_text, restored.replicas)):
+        warn(warning)
+    error = restoring.unfinished(restore_plan, restored)
+    refused = [*restore_plan.refused, *restored.refused]
     if as_json:
-        result = {"refused": [reports.deviation_json(one) for one in refused], "tasks_restored": done.has_tasks}
+        result = {
+            "refused": [reports.deviation_json(deviation) for deviation in refused],
+            "tasks_restored": restored.has_tasks,
+        }
         echo_json({"outcome": "incomplete" if error else "done", **document, **result})
     if error:
         raise error
     if not as_json:
-        but = ", except for what is refused or skipped above" if refused or found.skipped else ""
-        click.echo(f"done: {file} is restored{but}")
-    return int(ExitCode.DEGRADED if done.replicas else ExitCode.OK)
+        exceptions = ", except for what is refused or skipped above" if refused or restore_plan.skipped else ""
+        click.echo(f"done: {file} is restored{exceptions}")
+    return int(ExitCode.DEGRADED if restored.replicas else ExitCode.OK)

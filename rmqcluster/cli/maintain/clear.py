@@ -1,4 +1,8 @@
-"""`clear`: delete the coordination state, or forget the cluster. The only command here that destroys something."""
+"""The `clear` command, which deletes the coordination state from Redis.
+
+The members write that state again by themselves. `--identity` also deletes the record that the cluster exists, so that
+blank nodes may found a new one.
+"""
 
 from collections.abc import Callable, Sequence
 
@@ -21,7 +25,7 @@ from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.status.format import names, shown
 from rmqcluster.errors import OperationRefused
 
-STATE = ("members", "master", "heartbeats")
+STATE = ("members", "master", "heartbeats")  # the parts that are always cleared, as the output names them
 
 
 @click.command()
@@ -47,33 +51,42 @@ def clear(session: Session, identity: bool, cluster_id: str | None, options: Run
     return carry_out(_proposal(STATE, consequences, Question(), session.store.clear, options), options)
 
 
-def _identity_proposal(session: Session, view: StoreView, given: str | None, options: RunOptions) -> Proposal:
-    known = (view.record.cluster_id if view.record else None) or ""
-    refusal = _identity_refusal(view, known)
+def _identity_proposal(session: Session, view: StoreView, given_id: str | None, options: RunOptions) -> Proposal:
+    """Return the proposal to clear the state and forget the cluster. `given_id` is the value of `--id`."""
+    stored_id = (view.record.cluster_id if view.record else None) or ""
+    refusal = _identity_refusal(view, stored_id)
     consequences = (
-        f"This forgets cluster {shown(known)}: blank nodes that start afterwards may found a new one in its place.",
+        f"This forgets cluster {shown(stored_id)}: blank nodes that start afterwards may found a new one in its place.",
         "Data disks of the old cluster that come back later will be held. The epoch stays.",
     )
 
     def delete() -> None:
         session.store.clear()
-        if obstacles := session.store.clear_identity(known):
+        if obstacles := session.store.clear_identity(stored_id):
             raise OperationRefused(
                 f"refused: {names(obstacles)} appeared in the meantime. The identity was not changed"
             )
 
-    typed_id = TypedName("Type the cluster id to continue", known, given if options.yes else None, "--yes --id ID")
-    return _proposal((*STATE, "identity"), () if refusal else consequences, typed_id, delete, options, refusal)
+    confirmation = TypedName(
+        "Type the cluster id to continue", stored_id, given_id if options.yes else None, "--yes --id ID"
+    )
+    return _proposal((*STATE, "identity"), () if refusal else consequences, confirmation, delete, options, refusal)
 
 
-def _identity_refusal(view: StoreView, known: str) -> OperationRefused | None:
-    """Refused while a member is alive or announces a disk with data: the next cluster would not know them."""
-    if not known:
+def _identity_refusal(view: StoreView, stored_id: str) -> OperationRefused | None:
+    """Return the reason why the cluster cannot be forgotten now, or None if it can.
+
+    It cannot while a member is alive or announces a disk with data, because the next cluster would not know that
+    member.
+    """
+    if not stored_id:
         return OperationRefused("there is no cluster record in Redis: nothing to forget. Nothing was changed")
-    there = set(view.heartbeats) | {node for node, said in view.announcements.items() if said.has_identity}
-    if there:
+    remaining_nodes = set(view.heartbeats) | {
+        node for node, announcement in view.announcements.items() if announcement.has_identity
+    }
+    if remaining_nodes:
         return OperationRefused(
-            f"refused: {names(sorted(there))} are still alive or hold data of cluster {shown(known)}. "
+            f"refused: {names(sorted(remaining_nodes))} are still alive or hold data of cluster {shown(stored_id)}. "
             "Nothing was changed. Stop them, wait for the TTL, and try again; a node with data needs a new volume first"
         )
     return None
@@ -87,6 +100,8 @@ def _proposal(
     options: RunOptions,
     refusal: OperationRefused | None = None,
 ) -> Proposal:
+    """Return a proposal that calls `delete`, and then reports these `parts` as cleared."""
+
     def apply(_progress: Say) -> Printout:
         delete()
         return Printout(f"cleared: {', '.join(parts)}", {"cleared": parts})

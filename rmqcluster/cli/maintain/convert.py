@@ -1,4 +1,4 @@
-"""`convert`: turns classic queues into quorum queues, or changes a queue's arguments."""
+"""The `convert` command, which turns classic queues into quorum queues, or changes a queue's arguments."""
 
 from collections.abc import Sequence
 
@@ -19,10 +19,12 @@ from rmqcluster.operate.conversion.planning import Selection, plan_selection
 from rmqcluster.operate.conversion.running import ConversionResult
 
 NOTHING = "nothing to convert"
-_TEXT_ARGUMENTS = ("x-dead-letter-exchange", "x-dead-letter-routing-key")  # also if they look like a number
+# The values of these arguments stay strings, even if they look like numbers.
+_TEXT_ARGUMENTS = ("x-dead-letter-exchange", "x-dead-letter-routing-key")
 
 
 def _assignments(_context: click.Context, _option: click.Parameter, given: Sequence[str]) -> dict[str, object]:
+    """Parse the values of `--set` into queue arguments. A value is read as JSON if possible, and else as a string."""
     arguments: dict[str, object] = {}
     for text in given:
         key, equals, value = text.partition("=")
@@ -36,8 +38,9 @@ def _assignments(_context: click.Context, _option: click.Parameter, given: Seque
 
 
 def _keys(_context: click.Context, _option: click.Parameter, given: Sequence[str]) -> Sequence[str]:
-    if wrong := [key for key in given if not key.startswith("x-") or "=" in key]:
-        raise click.BadParameter(f"{printable(wrong[0], 80)} is not like x-message-ttl")
+    """Check that each value of `--unset` is the name of a queue argument."""
+    if invalid_keys := [key for key in given if not key.startswith("x-") or "=" in key]:
+        raise click.BadParameter(f"{printable(invalid_keys[0], 80)} is not like x-message-ttl")
     return given
 
 
@@ -67,21 +70,24 @@ def convert(
         raise click.UsageError("give either QUEUE or --all")
     if (assigned or removed) and not queues:
         raise click.UsageError("--set and --unset need a QUEUE")
-    begun = tuple(printable(" ".join(queue)) for queue in running.unfinished(session))
-    if not (queues or is_all or begun):
+    unfinished = tuple(printable(" ".join(queue)) for queue in running.unfinished(session))
+    if not (queues or is_all or unfinished):
         raise click.UsageError("no conversion is unfinished: name a QUEUE, or give --all")
-    if begun and options.only_plan:
-        text = f"The conversion of {listed(begun)} is unfinished, so nothing else can be planned. Finish it: {CONVERT}"
-        return render(Printout(text, {"unfinished": begun}, ExitCode.TRY_AGAIN), options)
-    continued = []
-    if begun:  # it was agreed to when it began
-        say(f"Continuing the conversion of {listed(begun)}", err=options.as_json)
+    if unfinished and options.only_plan:
+        text = (
+            f"The conversion of {listed(unfinished)} is unfinished, so nothing else can be planned. "
+            f"Finish it: {CONVERT}"
+        )
+        return render(Printout(text, {"unfinished": unfinished}, ExitCode.TRY_AGAIN), options)
+    continued_results = []
+    if unfinished:  # The operator agreed to this conversion when it began, so there is no question now.
+        say(f"Continuing the conversion of {listed(unfinished)}", err=options.as_json)
         with applying("the conversion", err=options.as_json) as progress:
-            continued.append(running.carry_out(session, ConversionPlan(), progress))
+            continued_results.append(running.carry_out(session, ConversionPlan(), progress))
     selection = Selection(queues, vhost, assigned, removed)
     plan = plan_selection(session, selection) if queues or is_all else ConversionPlan()
     try:
-        return carry_out(_proposal(session, selection, plan, continued, options), options)
+        return carry_out(_proposal(session, selection, plan, continued_results, options), options)
     except _PlanRefused as refusal:
         if options.as_json:
             echo_json({"outcome": "refused", "code": refusal.code, "plan": refusal.plan.as_json()})
@@ -89,6 +95,8 @@ def convert(
 
 
 class _PlanRefused(OperationRefused):
+    """The refusal of a plan. It carries the plan, so that `--json` can print it."""
+
     def __init__(self, plan: ConversionPlan) -> None:
         super().__init__("refused for the reasons above. This plan has changed nothing", code=plan.refusals[0].kind)
         self.plan = plan
@@ -101,11 +109,16 @@ def _proposal(
     continued: Sequence[ConversionResult],
     options: RunOptions,
 ) -> Proposal:
+    """Return the proposal to carry out `plan`.
+
+    `continued` has the result of an interrupted conversion that this command has finished already, if there was one.
+    """
+
     def apply(progress: Say) -> Printout:
         if plan.is_empty:
             return _result(plan, continued)
-        current = plan if options.yes else _checked_again(session, selection, plan, progress)
-        return _result(current, [*continued, running.carry_out(session, current, progress)])
+        current_plan = plan if options.yes else _checked_again(session, selection, plan, progress)
+        return _result(current_plan, [*continued, running.carry_out(session, current_plan, progress)])
 
     refusal = _PlanRefused(plan) if plan.refusals else None
     text = str(plan) or (NOTHING if options.only_plan else "")
@@ -114,7 +127,10 @@ def _proposal(
 
 
 def _checked_again(session: Session, selection: Selection, agreed: ConversionPlan, progress: Say) -> ConversionPlan:
-    """The question may have waited for hours."""
+    """Plan again and return the new plan, because the question may have waited for hours.
+
+    Raises OperationRefused if the new plan is refused, or differs from the one that was agreed to.
+    """
     plan = plan_selection(session, selection)
     if plan.refusals:
         progress(str(plan))
@@ -125,6 +141,7 @@ def _checked_again(session: Session, selection: Selection, agreed: ConversionPla
 
 
 def _result(plan: ConversionPlan, results: Sequence[ConversionResult]) -> Printout:
+    """Return one printout for all conversions of this command: their queues, and the longest pause for clients."""
     converted = tuple(queue for result in results for queue in result.queues)
     total = ConversionResult(converted, max((result.pause_seconds for result in results), default=0.0))
     text = _summary(total) if results else NOTHING
@@ -132,6 +149,7 @@ def _result(plan: ConversionPlan, results: Sequence[ConversionResult]) -> Printo
 
 
 def _summary(result: ConversionResult) -> str:
-    count, messages = len(result.queues), sum(queue.messages for queue in result.queues)
+    count = len(result.queues)
+    messages = sum(queue.messages for queue in result.queues)
     moved = f"{count} queue{'' if count == 1 else 's'} with {messages:,} message{'' if messages == 1 else 's'}"
     return f"done: converted {moved}; clients were kept out for {result.pause_seconds:.1f} s"

@@ -1,4 +1,7 @@
-"""`forget` and `recover`: what cannot be undone. Each needs the node's full name typed; there is no --force."""
+"""The commands `forget` and `recover`, which give up members for good.
+
+Neither can be undone. So the operator has to type the node's full name, and there is no --force.
+"""
 
 import click
 
@@ -16,6 +19,7 @@ from rmqcluster.errors import OperationRefused
 from rmqcluster.operate.losses import losses
 from rmqcluster.operate.status_sources import read_status
 
+# The refusal if data may be lost and --accept-data-loss is missing.
 SAY_SO = "refused: this may lose data; confirm with --accept-data-loss. Nothing was changed"
 TYPE_THE_NAME = "Type the full node name to continue"
 accept_option = click.option("--accept-data-loss", is_flag=True, help="Accept the loss of what is listed as lost.")
@@ -36,19 +40,19 @@ def forget(session: Session, mode: Mode, node: str, typed: str | None, accept_da
         raise click.UsageError("--yes also needs --node with the full node name")
     view = session.store.snapshot()
     node = resolve(node, members.known(view))
-    wanted = OperationRequest(OperationKind.FORGET, node, consent=accept_data_loss)
+    request = OperationRequest(OperationKind.FORGET, node, consent=accept_data_loss)
     if refusal := guards.forget(view, node):
-        return request_operation(session, mode, view, Plan(wanted, refusal))
-    found = losses(session, view, frozenset({node}))
-    follows = (
+        return request_operation(session, mode, view, Plan(request, refusal))
+    expected_losses = losses(session, view, frozenset({node}))
+    consequences = (
         f"{name(node)} is removed from the cluster. If its disk returns, it is held and accepts no clients.",
-        *found.sentences,
+        *expected_losses.sentences,
         "It is refused if a queue needs that node"
         + ("." if accept_data_loss else ", or has its only copy there and --accept-data-loss is not given."),
     )
-    missing_consent = OperationRefused(SAY_SO) if found.dying and not accept_data_loss else None
+    missing_consent = OperationRefused(SAY_SO) if expected_losses.dying and not accept_data_loss else None
     confirmations = [TypedName(TYPE_THE_NAME, node, typed, "--node NAME")]
-    return request_operation(session, mode, view, Plan(wanted, None, follows), confirmations, missing_consent)
+    return request_operation(session, mode, view, Plan(request, None, consequences), confirmations, missing_consent)
 
 
 @click.command()
@@ -79,9 +83,9 @@ def recover(
     if refusal := guards.recover(view, read_status(session).verdict, node):
         return request_operation(session, mode, view, Plan(OperationRequest(OperationKind.RECOVER, node), refusal))
     given_up = frozenset(view.announcements[node].listed | members.listed(view)) - {node}
-    wanted = OperationRequest(OperationKind.RECOVER, node, consent=True, lost=given_up)
+    request = OperationRequest(OperationKind.RECOVER, node, consent=True, lost=given_up)
     refusal = None if given_up else f"{node} lists no other member: there is none to give up"
-    follows = (
+    consequences = (
         f"{name(node)} continues ALONE with its disk. Given up: {', '.join(map(name, sorted(given_up))) or 'none'};",
         "if their disks return, they are held. Messages confirmed without a copy here are lost.",
         *losses(session, view, given_up).sentences,
@@ -89,11 +93,14 @@ def recover(
     )
     missing_consent = None if accept_data_loss else OperationRefused(SAY_SO)
     confirmations = (TypedName(TYPE_THE_NAME, node, typed, "--node NAME"), _each_lost_member(given_up, lost))
-    return request_operation(session, mode, view, Plan(wanted, refusal, follows), confirmations, missing_consent)
+    return request_operation(session, mode, view, Plan(request, refusal, consequences), confirmations, missing_consent)
 
 
 def _each_lost_member(given_up: frozenset[str], lost: tuple[str, ...]) -> TypedNames:
-    """Exactly those have to be named: silence alone may be a network partition."""
+    """Return the confirmation for which the operator names exactly the members that are given up.
+
+    Their silence alone is not enough, because a network partition looks the same. `lost` has the values of `--lost`.
+    """
     options = " ".join(f"--lost {name(node)}" for node in sorted(given_up))
     refusal = f"refused: these would be given up; name each of them: {options}. Nothing was changed"
     return TypedNames("Type the full name of each member that is lost for good", given_up, refusal, lost)

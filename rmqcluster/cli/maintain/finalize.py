@@ -1,4 +1,4 @@
-"""`finalize`: enables the feature flags that an upgrade has left disabled."""
+"""The `finalize` command, which enables the feature flags that an upgrade of RabbitMQ has left disabled."""
 
 import click
 
@@ -44,33 +44,42 @@ def _result(text: str, changed: list[str] | None) -> Printout:
     return Printout(text, {"outcome": "done", "text": text, "changed": changed})
 
 
-def _consequences(found: FlagSurvey) -> tuple[str, ...]:
+def _consequences(survey: FlagSurvey) -> tuple[str, ...]:
+    """Return the sentences that the operator reads before agreeing."""
     migration = (
         "The metadata is migrated from Mnesia to Khepri. Near the end, declaring queues and bindings pauses. "
         "Afterwards such changes need a majority of the members."
     )
     return (
-        f"These feature flags will be enabled: {', '.join(found.pending or ())}",
-        *([migration] if found.moves_to_khepri else []),
-        *_of_plugins(found),
+        f"These feature flags will be enabled: {', '.join(survey.pending or ())}",
+        *([migration] if survey.moves_to_khepri else []),
+        *_of_plugins(survey),
         "This CANNOT BE UNDONE: no RabbitMQ without these flags can join this cluster or open its volumes.",
     )
 
 
-def _of_plugins(found: FlagSurvey) -> list[str]:
-    return [*khepri.consequences(found.plugins.data)] if found.plugins and found.moves_to_khepri else []
+def _of_plugins(survey: FlagSurvey) -> list[str]:
+    """Return what the move to Khepri means for the plugins' data, or nothing if there is no such move."""
+    return [*khepri.consequences(survey.plugins.data)] if survey.plugins and survey.moves_to_khepri else []
 
 
-def _in_words(found: FlagSurvey) -> str:
+def _in_words(survey: FlagSurvey) -> str:
+    """Return the text of `--plan`: versions, pending flags, deprecated features, and the plugins' data."""
+
     def listed(names: list[str] | None) -> str:
-        return "unknown" if names is None else ", ".join(names) or "none"
+        return "unknown" if names is None else (", ".join(names) or "none")
 
-    lines = [f"{node}: RabbitMQ {version or 'unknown'}" for node, version in found.versions.items()]
-    lines.append(f"feature flags to enable: {listed(found.pending)}")
-    lines.append(f"deprecated features in use: {listed(found.deprecated)}")
-    data = found.plugins.data if found.plugins else None
-    tables = "unknown" if data is None else plugin_data.in_words(data.unmigrated) or listed(None if data.unread else [])
+    lines = [f"{node}: RabbitMQ {version or 'unknown'}" for node, version in survey.versions.items()]
+    lines.append(f"feature flags to enable: {listed(survey.pending)}")
+    lines.append(f"deprecated features in use: {listed(survey.deprecated)}")
+    data = survey.plugins.data if survey.plugins else None
+    if data is None:
+        tables = "unknown"
+    else:
+        tables = plugin_data.in_words(data.unmigrated) or ("unknown" if data.unread else "none")
     lines.append(f"data of plugins that Khepri does not take over: {tables}")
-    if found.moves_to_khepri and (why := "those tables cannot be read" if data is None else khepri.refusal(data)):
-        return "\n".join([*lines, f"would be refused: {why}"])
-    return "\n".join([*lines, *_of_plugins(found)])
+    if survey.moves_to_khepri:
+        refusal = "those tables cannot be read" if data is None else khepri.refusal(data)
+        if refusal:
+            return "\n".join([*lines, f"would be refused: {refusal}"])
+    return "\n".join([*lines, *_of_plugins(survey)])

@@ -1,4 +1,8 @@
-"""`migrate`: moves in from another broker."""
+"""The `migrate` command, which moves definitions and messages into this cluster from another RabbitMQ, the *source*.
+
+This module reads the options and the password, and asks for confirmation. The work is done by `operate/migration`, to
+which `ask` sends requests.
+"""
 
 import json
 import os
@@ -25,7 +29,7 @@ from rmqcluster.operate.migration.run import MigrationRequest
 from rmqcluster.operate.targets.base import ClusterTarget
 
 Ask = Callable[[MigrationRequest], dict[str, Any]]
-_GOOD = ("forwarding", "finished", "aborted")
+_SUCCESSFUL_OUTCOMES = ("forwarding", "finished", "aborted")  # the outcomes for which the exit code is 0
 _PATH = click.Path(path_type=Path, dir_okay=False)
 _HELP = f"""Move in from another RabbitMQ: copy its definitions, and forward its messages until the clients have moved.
 
@@ -57,38 +61,48 @@ def migrate(target: ClusterTarget, as_json: bool, file: Path | None, yes: bool, 
 def _request(
     url: str | None, vhosts: tuple[str, ...], ca: Path | None, amqp: tuple[str, ...], *, has_file: bool, **flags: bool
 ) -> MigrationRequest:
+    """Validate the options, and build the request from them, still without the password.
+
+    `flags` are `only_plan`, `finish` and `abort`. The one that is set becomes the request's verb, which is otherwise
+    "start".
+    """
     verbs = [name.removeprefix("only_") for name, is_set in flags.items() if is_set]
     if len(verbs) > 1:
         raise click.UsageError("give only one of --plan, --finish and --abort")
     if (has_file or amqp) and verbs not in ([], ["plan"]):
         raise click.UsageError("--write-definitions and --amqp do not go with --finish or --abort")
+    # The addresses and certificates are parsed here only to report a mistake early.
     for listener in amqp:
         addresses.amqp_address(listener)
     if url is not None:
         addresses.api_address(url)
-    trusted = files.read_text(ca) if ca else None
+    ca_text = files.read_text(ca) if ca else None
     if ca is not None:
-        addresses.trusting(trusted or "none")
-    return MigrationRequest(verbs[0] if verbs else "start", None, url, amqp, trusted, vhosts)
+        addresses.trusting(ca_text or "none")
+    return MigrationRequest(verbs[0] if verbs else "start", None, url, amqp, ca_text, vhosts)
 
 
 def _password(ask: Ask, request: MigrationRequest) -> str | None:
-    """It is asked for only with the name of the host that gets it."""
+    """Return the password of the source's administrator, from the environment or from a prompt.
+
+    The prompt always names the host that will get the password. Without `--from`, that is the source of the migration
+    under way. Only `--abort` can do without a password, and may get None.
+    """
     is_needed = request.verb != "abort"
     reader = Reader(os.environ, None, lenient=False)
     password = reader.optional(SOURCE_PASSWORD)
     if reader.problems:
         raise ConfigurationError("\n".join(reader.problems))
     try:
-        whose = addresses.api_address(request.url or ask(MigrationRequest("source"))["source"])
+        source_address = addresses.api_address(request.url or ask(MigrationRequest("source"))["source"])
     except RmqclusterError:
         if not is_needed:
             return None
         raise
     if password is None and sys.stdin.isatty():
-        return str(click.prompt(f"Password for {whose}", hide_input=True, err=True))
+        return str(click.prompt(f"Password for {source_address}", hide_input=True, err=True))
     if password is None and is_needed:
-        raise ConfigurationError(f"set {SOURCE_PASSWORD.name} or {SOURCE_PASSWORD.name}_FILE for {whose}")
+        raise ConfigurationError(f"set {SOURCE_PASSWORD.name} or {SOURCE_PASSWORD.name}_FILE for {source_address}")
     return password
 
 
@@ -100,24 +114,30 @@ def _migrate(
     yes: bool,
     as_json: bool,
 ) -> int:
+    """Carry out the request, print the result, and return the exit code.
+
+    A start is planned first, and is confirmed if it has anything to do. If it has not, the migration's state is only
+    shown. `file` is where `--write-definitions` writes.
+    """
     if file is not None and os.path.lexists(file):
         raise WrongArgument(f"{file} exists; name a new file")
     if request.verb in ("plan", "start"):
-        planned = ask(replace(request, verb="plan"))
+        plan_answer = ask(replace(request, verb="plan"))
         if file is not None:
-            _write(file, planned["file"])
-        if request.verb == "plan" or (planned["is_due"] and planned["plan"]["refusals"]):
-            echo_result(as_json, planned["plan"], planned["text"])
-            return int(ExitCode.DEGRADED if planned["plan"]["refusals"] else ExitCode.OK)
-        if planned["is_due"]:
-            click.echo(planned["text"], err=as_json)
+            _write(file, plan_answer["file"])
+        if request.verb == "plan" or (plan_answer["is_due"] and plan_answer["plan"]["refusals"]):
+            echo_result(as_json, plan_answer["plan"], plan_answer["text"])
+            return int(ExitCode.DEGRADED if plan_answer["plan"]["refusals"] else ExitCode.OK)
+        if plan_answer["is_due"]:
+            click.echo(plan_answer["text"], err=as_json)
             confirm(Question(), RunOptions(yes=yes))
+        # The digest ties the start to the plan that the operator has agreed to.
         request = replace(
-            request, verb="start" if planned["is_due"] else "show", digest=None if yes else planned["digest"]
+            request, verb="start" if plan_answer["is_due"] else "show", digest=None if yes else plan_answer["digest"]
         )
     result = ask(request)
     echo_result(as_json, result, result["text"])
-    return int(ExitCode.OK if result["outcome"] in _GOOD else ExitCode.DEGRADED)
+    return int(ExitCode.OK if result["outcome"] in _SUCCESSFUL_OUTCOMES else ExitCode.DEGRADED)
 
 
 def _write(file: Path, definitions: object) -> None:

@@ -1,4 +1,4 @@
-"""`notify`: whether notifications are set up and get through."""
+"""The `notify` command, which shows whether notifications are set up and get through."""
 
 from dataclasses import asdict
 
@@ -32,6 +32,10 @@ def notify(session: Session, test: bool, as_json: bool) -> int:
 
 
 def _echo_test(failures: dict[str, str], as_json: bool) -> int:
+    """Print the result of a test, and return the exit code.
+
+    `failures` maps each destination to the reason why delivery failed, or to "" if it worked.
+    """
     document = {name: {"delivered": not failure, "reason": failure or None} for name, failure in failures.items()}
     lines = (f"{name}: FAILED, {failure}" if failure else f"{name}: delivered" for name, failure in failures.items())
     echo_result(as_json, document, "\n".join(lines))

@@ -1,9 +1,15 @@
-"""`failover`, `rebalance`, `drain`, `revive`, `replace`, `rejoin`: checked, confirmed, requested and followed."""
+"""The commands that request one operation, and the helpers that other such commands share.
+
+The commands are `failover`, `rebalance`, `drain`, `revive`, `replace`, `rejoin` and `accept`. Each checks its *guard*,
+a function that says why the operation is not allowed now. It then asks for confirmation, writes the request to Redis,
+and follows the progress of the supervisor that carries it out.
+
+In a `Plan`, `follows` lists the consequences, and `is_so` says why there is nothing to do, if that is the case.
+"""
 
 import functools
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from itertools import chain
 from typing import Any, TypeVar
 
 import click
@@ -39,21 +45,25 @@ from rmqcluster.operate.waiting import TIMEOUT_SECONDS, drain_when_safe, spread_
 
 F = TypeVar("F", bound=Callable[..., Any])
 Guard = Callable[[StoreView, str], str | None]
+# A placeholder among the consequences, for the sentences about what would be lost with the member's disk.
 LOSSES = "what only its old disk has"
-DRAIN_SECONDS = 600.0
-ACCEPT_SECONDS = 60.0
+DRAIN_SECONDS = 600.0  # the default timeout of `drain --wait`
+ACCEPT_SECONDS = 60.0  # how long `accept` waits for the lease holder
 member_argument = click.argument("node", metavar="N", shell_complete=member_names)
 
 
 @dataclass(frozen=True, slots=True)
 class Mode(RunOptions):
-    """How an operation is requested."""
+    """The options of a command that requests an operation. `follow` is false with `--no-wait`."""
 
     follow: bool = True
 
 
 def operation_options() -> Callable[[F], F]:
-    """Adds `--no-wait` to the options of the runner and the cluster; the command gets a `Session` and a `Mode`."""
+    """Return a decorator that adds `--no-wait`, and the options of `command_options` and `run_options`.
+
+    The command gets a `Session` and a `Mode` as its first arguments.
+    """
 
     def decorate(function: F) -> F:
         @functools.wraps(function)
@@ -93,8 +103,8 @@ def rebalance(session: Session, mode: Mode, replicas: bool, timeout: float) -> i
         return request_operation(session, mode, view, plans.rebalance(view))
     if not mode.follow:
         raise click.UsageError("--replicas may take several operations, so it does not go with --no-wait")
-    follows = ("Replicas are copied to other members, then leaders move; publishers may pause for a moment.",)
-    plan = Plan(OperationRequest(OperationKind.REBALANCE), None, follows)
+    consequences = ("Replicas are copied to other members, then leaders move; publishers may pause for a moment.",)
+    plan = Plan(OperationRequest(OperationKind.REBALANCE), None, consequences)
     return _run_plan(mode, plan, functools.partial(spread_replicas, session, timeout))
 
 
@@ -115,7 +125,11 @@ def drain(session: Session, mode: Mode, node: str, wait: bool, timeout: float) -
 
 
 def _of_member(kind: OperationKind, guard: Guard, help_text: str, *follows: str) -> click.Command:
-    """A command about member N. `follows` is shown and confirmed first; {N} in it is the member's name."""
+    """Build a command that requests an operation of this `kind` on member N.
+
+    `follows` are the consequences, which are shown and confirmed first. In them, `{N}` is replaced by the member's
+    name, and the item `LOSSES` by what would be lost with the member's disk.
+    """
 
     @member_argument
     @operation_options()
@@ -123,10 +137,17 @@ def _of_member(kind: OperationKind, guard: Guard, help_text: str, *follows: str)
         view = session.store.snapshot()
         node = resolve(node, members.known(view))
         refusal = guard(view, node)
-        lost = losses(session, view, frozenset({node})).sentences if LOSSES in follows and refusal is None else ()
-        words = (lost if one is LOSSES else (one.replace("{N}", name(node)),) for one in follows)
-        wanted = OperationRequest(kind, node, consent=bool(follows))
-        return request_operation(session, mode, view, Plan(wanted, refusal, tuple(chain.from_iterable(words))))
+        loss_sentences = (
+            losses(session, view, frozenset({node})).sentences if LOSSES in follows and refusal is None else ()
+        )
+        request = OperationRequest(kind, node, consent=bool(follows))
+        consequences: list[str] = []
+        for template in follows:
+            if template is LOSSES:
+                consequences.extend(loss_sentences)
+            else:
+                consequences.append(template.replace("{N}", name(node)))
+        return request_operation(session, mode, view, Plan(request, refusal, tuple(consequences)))
 
     return click.command(kind.value, help=help_text)(run)
 
@@ -176,11 +197,14 @@ def accept(session: Session, mode: Mode, node: str, lost: tuple[str, ...]) -> in
 
 
 def await_monitor(session: Session, damaged: str) -> StoreView:
-    """Returns a fresh reading, also after the deadline: the guards then say what is in the way."""
-    words = f"waiting up to {ACCEPT_SECONDS:g} s for the monitor"
-    click.echo(words, err=True)
+    """Wait while the lease holder is still deciding about the member `damaged`, or is busy with another operation.
+
+    Returns a fresh reading of Redis, even if `ACCEPT_SECONDS` have passed. The guards then say what is in the way.
+    """
+    message = f"waiting up to {ACCEPT_SECONDS:g} s for the monitor"
+    click.echo(message, err=True)
     retry = Retry(ACCEPT_SECONDS, 0.2)
-    retry.until_gone(lambda: words if guards.accept_must_wait(session.store.snapshot(), damaged) else "")
+    retry.until_gone(lambda: message if guards.accept_must_wait(session.store.snapshot(), damaged) else "")
     return session.store.snapshot()
 
 
@@ -192,9 +216,11 @@ def request_operation(
     confirmations: Sequence[Confirmation] | None = None,
     missing_consent: RmqclusterError | None = None,
 ) -> int:
-    """Show the consequences, confirm, write the record, follow it. Raises Busy, also before confirming.
+    """Show the plan's consequences, get confirmation, request the operation, follow it, and return the exit code.
 
-    Without `confirmations`, it asks only if there are consequences. `missing_consent` is raised once they are shown.
+    Without `confirmations`, the operator is asked only if there are consequences. `missing_consent` is raised after the
+    consequences are shown. Raises OperationRefused if the plan has a refusal, and Busy if another operation is under
+    way. Both are checked before the operator is asked.
     """
     if plan.is_so:
         return nothing_to_do(mode, plan.is_so)
@@ -217,16 +243,18 @@ def _run_plan(
     confirmations: Sequence[Confirmation] | None = None,
     refusal: RmqclusterError | None = None,
 ) -> int:
-    wanted, consequences = plan.request, plan.follows
+    """Pass the plan to `carry_out` as a proposal that `operate` applies, and return the exit code."""
+    request = plan.request
+    consequences = plan.follows
     if confirmations is None:
         confirmations = [Question()] if consequences else []
     if mode.only_plan and not consequences and refusal is None:
-        consequences = (f"This would request: {shown(wanted.words)}.",)
-    fields = {"operation": None, "kind": wanted.kind.value, "subject": wanted.subject, "target": wanted.target}
+        consequences = (f"This would request: {shown(request.words)}.",)
+    fields = {"operation": None, "kind": request.kind.value, "subject": request.subject, "target": request.target}
     proposal = Proposal(
         plan_printout(consequences, fields, refusal, mode),
         lambda progress: outcome_printout(operate(escaping(progress))),
-        wanted.words,
+        request.words,
         confirmations,
         refusal,
         only_result_on_stdout=True,
@@ -235,9 +263,11 @@ def _run_plan(
 
 
 def outcome_printout(outcome: OperationOutcome) -> Printout:
+    """Return the printout for an operation's outcome. The text of a failure goes to standard error."""
     text = from_member(f"{outcome.word}: {shown(outcome.text, SENTENCE_CHARACTERS)}")
     return Printout(text, outcome.as_json(), outcome.exit_code, is_error=outcome.exit_code is not ExitCode.OK)
 
 
 def nothing_to_do(options: RunOptions, reason: str) -> int:
+    """Print that no operation is needed, and why. Return the exit code for success."""
     return render(Printout(f"nothing to do: {reason}", {"operation": None, "outcome": "done", "text": reason}), options)

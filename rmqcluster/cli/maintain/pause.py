@@ -1,4 +1,7 @@
-"""`pause` and `resume`: no automatic actions for a while. A pause expires by itself, so none is forgotten."""
+"""The commands `pause` and `resume`, which suspend the cluster's automatic actions for a while.
+
+A pause expires by itself, so that it cannot be forgotten.
+"""
 
 from contextlib import suppress
 
@@ -14,12 +17,15 @@ from rmqcluster.operate.operation_progress import operator
 
 
 def seconds_of(_context: click.Context, _option: click.Parameter, text: str | None) -> float | None:
-    """`90s`, `10m`, `2h`; at most a week. Raises click.BadParameter."""
+    """Parse an option's duration, such as `90s`, `10m` or `2h`, into seconds. This is a callback for click.
+
+    Raises click.BadParameter unless it has a unit, and lies between a second and a week.
+    """
     if text is None:
         return None
     with suppress(ValueError):
         seconds = parse.duration(text)
-        if text.strip()[-1].isalpha() and 1 <= seconds <= pauses.SECONDS_MAX:  # a plain 10 may mean minutes
+        if text.strip()[-1].isalpha() and 1 <= seconds <= pauses.SECONDS_MAX:  # a bare 10 might be meant as minutes
             return seconds
     raise click.BadParameter(f"{shown(text, 60)!r} must be like 90s, 10m or 2h, and at most 168h")
 
@@ -32,11 +38,11 @@ def seconds_of(_context: click.Context, _option: click.Parameter, text: str | No
 @command_options()
 def pause(session: Session, seconds: float, why: str, as_json: bool) -> int:
     """Stop automatic actions for a while: no label moves, nothing is replaced, grown or rebalanced."""
-    found = pauses.pause(session.store, seconds, why, operator())
+    result = pauses.pause(session.store, seconds, why, operator())
     text = (
-        f"paused for {duration(seconds)}, {found['paused']}. It expires by itself; to end it now: {Command('resume')}"
+        f"paused for {duration(seconds)}, {result['paused']}. It expires by itself; to end it now: {Command('resume')}"
     )
-    echo_json(found) if as_json else say(text)
+    echo_json(result) if as_json else say(text)
     return 0
 
 

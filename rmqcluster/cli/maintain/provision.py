@@ -1,4 +1,7 @@
-"""`provision`: compares the definitions with the cluster, applies them, and removes what is no longer configured."""
+"""The `provision` command, which compares the definitions file with the cluster, and applies it.
+
+It can also correct drift, and remove leftovers.
+"""
 
 import sys
 from dataclasses import asdict, dataclass, replace
@@ -34,6 +37,8 @@ CORRECT_DRIFT = "Correct the drift?"
 
 @dataclass(frozen=True, slots=True)
 class Asked(ProvisionOptions):
+    """All options of `provision` that concern the definitions: how to apply them, and where they come from."""
+
     file: str | None
     quorum_vhosts: str | None
 
@@ -57,49 +62,55 @@ def provision(session: Session, mode: Mode, prune: bool, **options: object) -> i
     Lists edits, drift, and leftovers of an earlier configuration. What an operator created by hand is never listed.
     """
     asked = Asked(**options)  # type: ignore[arg-type]
-    is_plain = asked == Asked(False, False, False, None, None)
-    if prune and not is_plain:
+    has_default_options = asked == Asked(False, False, False, None, None)
+    if prune and not has_default_options:
         raise click.UsageError("--prune goes with no option of the definitions; --remove-leftovers includes it")
     view = session.store.snapshot()
-    left = [note.what for note in read_status(session).queue_notes if note.kind is NoteKind.LEFTOVERS]
+    leftovers = [note.what for note in read_status(session).queue_notes if note.kind is NoteKind.LEFTOVERS]
     if prune:
-        follows = (*left, "They are REMOVED; queues only if they are empty and have no consumers.")
-        pruning = Plan(OperationRequest(OperationKind.PRUNE), None, follows, is_so="" if left else NO_LEFTOVERS)
-        return request_operation(session, mode, view, pruning)
+        consequences = (*leftovers, "They are REMOVED; queues only if they are empty and have no consumers.")
+        prune_plan = Plan(
+            OperationRequest(OperationKind.PRUNE), None, consequences, is_so="" if leftovers else NO_LEFTOVERS
+        )
+        return request_operation(session, mode, view, prune_plan)
     try:
         examined = _examine(session, asked)
     except RmqclusterError as error:
-        if mode.yes or mode.only_plan or not is_plain:
+        if mode.yes or mode.only_plan or not has_default_options:
             raise
-        warn(f"the definitions were not compared: {error}")  # leftovers are known without a broker's tools
-        return render(_comparison(left, None), mode)
-    work = Provisioning(session, examined, asked)
-    plan, corrects = work.plan, work.may_correct
+        # The leftovers can still be shown, because they come from the status and need no broker's tools.
+        warn(f"the definitions were not compared: {error}")
+        return render(_comparison(leftovers, None), mode)
+    provisioning = Provisioning(session, examined, asked)
+    plan = provisioning.plan
+    may_correct = provisioning.may_correct
     can_ask = mode.yes or asked.remove_leftovers or (sys.stdin.isatty() and not mode.as_json)
-    if mode.only_plan or work.is_idle or not can_ask:
-        exit_code = work.plan_exit_code if mode.only_plan else ExitCode.OK
-        return render(replace(_comparison(left, plan), exit_code=exit_code), mode)
+    if mode.only_plan or provisioning.is_idle or not can_ask:
+        exit_code = provisioning.plan_exit_code if mode.only_plan else ExitCode.OK
+        return render(replace(_comparison(leftovers, plan), exit_code=exit_code), mode)
     if not mode.follow:
         raise click.UsageError("applying definitions may take several operations, so it does not go with --no-wait")
 
     def apply(progress: Say, *, with_drift: bool) -> Printout:
-        return outcome_printout(work.apply(progress, with_drift=with_drift))
+        return outcome_printout(provisioning.apply(progress, with_drift=with_drift))
 
-    is_for_program = mode.yes and mode.as_json  # a rollout, which has shown the plan itself
-    text = "" if is_for_program else _plan_text(plan, is_drift_agreed=corrects and mode.yes)
+    is_for_program = mode.yes and mode.as_json  # the caller is a rollout, which has shown the plan itself
+    text = "" if is_for_program else _plan_text(plan, is_drift_agreed=may_correct and mode.yes)
     proposal = Proposal(
         Printout(text, asdict(plan)),
-        partial(apply, with_drift=not plan.is_due),  # where nothing else is due, the one question is about the drift
+        # If nothing else is due, the only question is about the drift, so a yes corrects it.
+        partial(apply, with_drift=not plan.is_due),
         "the definitions",
         [Question() if plan.is_due else Question(CORRECT_DRIFT)],
-        work.refusal,
-        OptionalChange(CORRECT_DRIFT, partial(apply, with_drift=True)) if plan.is_due and corrects else None,
+        provisioning.refusal,
+        OptionalChange(CORRECT_DRIFT, partial(apply, with_drift=True)) if plan.is_due and may_correct else None,
         only_result_on_stdout=True,
     )
     return carry_out(proposal, mode)
 
 
 def _plan_text(plan: DefinitionsPlan, *, is_drift_agreed: bool) -> str:
+    """Return the plan as text. If correcting the drift is agreed already, show that as part of the plan."""
     if plan.refusals or not is_drift_agreed:
         return definitions_text(plan)
     effects = (*(plan.correction or plan.conversion), "The drift will be corrected.")
@@ -107,8 +118,13 @@ def _plan_text(plan: DefinitionsPlan, *, is_drift_agreed: bool) -> str:
 
 
 def _examine(session: Session, asked: Asked) -> planning.Examined:
+    """Read the definitions from the file or from standard input, and compare them with the cluster.
+
+    Raises OperationRefused if a member's default file is older than the definitions that were last applied.
+    """
     settings = session.settings
-    path, quorum_vhosts = Path(asked.file) if asked.file else settings.paths.definitions, settings.quorum_vhosts
+    path = Path(asked.file) if asked.file else settings.paths.definitions
+    quorum_vhosts = settings.quorum_vhosts
     if session.demo and not asked.file:
         path = state.load(default_directory()).directory / planning.FILE_NAME
     try:
@@ -119,7 +135,7 @@ def _examine(session: Session, asked: Asked) -> planning.Examined:
         content = files.read_stream(sys.stdin.buffer, "the standard input")
         return planning.examine(session, planning.source_in(content, settings.vhost, quorum_vhosts))
     if asked.file:
-        files.read_bytes(path)  # only the default one may be missing
+        files.read_bytes(path)  # raises if the file is missing, which only the default file may be
     examined = planning.examine(session, DefinitionsSource(reading.load(path, settings.vhost), quorum_vhosts))
     if examined.is_superseded and not (asked.file or session.demo):
         raise OperationRefused(
@@ -129,14 +145,18 @@ def _examine(session: Session, asked: Asked) -> planning.Examined:
     return examined
 
 
-def _comparison(left: list[str], plan: DefinitionsPlan | None) -> Printout:
-    document = {"leftovers": left, "definitions": plan and asdict(plan)}
-    if not left and (plan is None or not (plan.rows or plan.is_due)):
+def _comparison(leftovers: list[str], plan: DefinitionsPlan | None) -> Printout:
+    """Return the printout of the leftovers and the differences, for when nothing is applied.
+
+    `plan` is None if the definitions could not be compared.
+    """
+    document = {"leftovers": leftovers, "definitions": plan and asdict(plan)}
+    if not leftovers and (plan is None or not (plan.rows or plan.is_due)):
         reason = NO_LEFTOVERS if plan is None else f"all is as defined, and {NO_LEFTOVERS}"
-        idle = {"operation": None, "outcome": "done", "text": NO_LEFTOVERS}
-        return Printout(f"nothing to do: {reason}", {**idle, **document})
+        idle_fields = {"operation": None, "outcome": "done", "text": NO_LEFTOVERS}
+        return Printout(f"nothing to do: {reason}", {**idle_fields, **document})
     lines = [definitions_text(plan), *(f"refused: {line}" for line in plan.refusals)] if plan else []
-    lines += [*left, f"Remove them:  {Command('provision --prune')}"] if left else []
+    lines += [*leftovers, f"Remove them:  {Command('provision --prune')}"] if leftovers else []
     if plan and (plan.is_due or plan.can_correct) and not plan.refusals:
         lines.append("To apply it, and to correct any drift, repeat the command with --yes.")
     return Printout("\n".join(filter(None, lines)), document)

@@ -1,4 +1,4 @@
-"""`restart-broker`: ends one broker that cannot stop in order, so that its supervisor starts it again."""
+"""The `restart-broker` command, which ends a broker that cannot stop cleanly. Its supervisor starts it again."""
 
 import click
 

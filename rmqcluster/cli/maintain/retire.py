@@ -1,4 +1,7 @@
-"""`retire`: running members leave the cluster for good, after their replicas have moved."""
+"""The `retire` command, which removes running members from the cluster for good, after moving their replicas.
+
+Each member takes one operation. An `OperationSeries` requests them one after the other.
+"""
 
 from functools import partial
 
@@ -43,16 +46,16 @@ def retire(session: Session, nodes: tuple[str, ...], timeout: float, options: Ru
     leaving = frozenset(resolve_any(node, members.known(view) | session.brokers.keys()) for node in nodes)
     if options.only_plan:
         refusals = retirement_refusals(session, view, leaving)
-        lines = [f"would be refused: {words}" for words in refusals]
+        lines = [f"would be refused: {reason}" for reason in refusals]
         text = "\n".join(lines) or f"No classic queue would be lost with {_named(leaving)}."
         return render(Printout(text, {"refusals": refusals}), options)
     next_turn = partial(scaling.retirement, leaving=leaving)
-    first = OperationSeries(session, next_turn, timeout, escaping(warn)).upcoming()
-    if first is None:
+    first_request = OperationSeries(session, next_turn, timeout, escaping(warn)).upcoming()
+    if first_request is None:
         return nothing_to_do(options, f"the cluster does not list {_named(leaving)}")
-    left = first.lost or leaving
+    retiring = first_request.lost or leaving  # `lost` has those of the named nodes that are still members
     try:
-        refuse("; ".join(retirement_refusals(session, session.store.snapshot(), left)) or None)
+        refuse("; ".join(retirement_refusals(session, session.store.snapshot(), retiring)) or None)
     except BrokerUnavailable as error:
         escaping(warn)(f"the queues cannot be read from here ({error}); the members check them before any change")
 
@@ -60,13 +63,21 @@ def retire(session: Session, nodes: tuple[str, ...], timeout: float, options: Ru
         failure = OperationSeries(session, next_turn, timeout, escaping(progress)).follow(lambda _: False)
         if failure is not None:
             return outcome_printout(failure)
-        text = f"retired {_named(left)}; stop {'it' if len(left) == 1 else 'them'} now"
-        return Printout(f"done: {text}", {"operation": None, "outcome": "done", "text": text, "retired": sorted(left)})
+        text = f"retired {_named(retiring)}; stop {'it' if len(retiring) == 1 else 'them'} now"
+        return Printout(
+            f"done: {text}", {"operation": None, "outcome": "done", "text": text, "retired": sorted(retiring)}
+        )
 
-    consequences = (f"Leaving the cluster for good: {_named(left)}.", "Replicas move first, then clients reconnect.")
+    consequences = (
+        f"Leaving the cluster for good: {_named(retiring)}.",
+        "Replicas move first, then clients reconnect.",
+    )
     plan = plan_printout(consequences, {}, None, options)
-    return carry_out(Proposal(plan, apply, f"retire {_named(left)}", [Question()], only_result_on_stdout=True), options)
+    return carry_out(
+        Proposal(plan, apply, f"retire {_named(retiring)}", [Question()], only_result_on_stdout=True), options
+    )
 
 
 def _named(nodes: frozenset[str]) -> str:
+    """Return the nodes' names, sorted, escaped and joined by commas."""
     return ", ".join(shown(node, 120) for node in sorted(nodes))

@@ -1,4 +1,7 @@
-"""`switch-cookie`: what `rotate cookie` does before it restarts the members, and what plain hosts type."""
+"""The `switch-cookie` command, which makes the running brokers use a new Erlang cookie.
+
+`rotate cookie` runs it before restarting the members. On plain hosts, the operator types it.
+"""
 
 from contextlib import closing
 from pathlib import Path
@@ -45,11 +48,13 @@ def switch_cookie(session: Session, file: Path | None, options: RunOptions) -> i
 
 
 def _members(nodes: list[str], state: str) -> Printout:
+    """Return the printout that says of these nodes that they are in `state`. No nodes means that none had to switch."""
     text = f"{', '.join(nodes)} {state}" if nodes else "the members use this cookie already"
     return Printout(text, {"members": nodes})
 
 
 def _read(file: Path) -> Secret:
+    """Read the new cookie from its file. Raises WrongArgument if that is unreadable, or holds no valid cookie."""
     try:
         text, _ = read_secret_file(file)
     except ValueError as error:

@@ -1,1 +1,1 @@
-"""`rmqcluster messages …`."""
+"""The commands that act on queued messages: `messages` and `purge`."""

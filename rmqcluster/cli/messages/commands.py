@@ -1,4 +1,9 @@
-"""`messages peek | move | export | import`. Their files are those of this host, on every kind of cluster."""
+"""The commands `messages peek`, `move`, `export` and `import`.
+
+The files that they name are on this host, for every kind of cluster. Each command is a plain function, whose first
+argument `ask` sends a request to the chosen cluster. `_command` turns it into a click command, with the arguments and
+options in `PARAMETERS`.
+"""
 
 import base64
 import json
@@ -24,7 +29,8 @@ from rmqcluster.operate.messages.files import Ask
 from rmqcluster.operate.messages.requests import MessageRequest
 from rmqcluster.operate.targets.base import ClusterTarget
 
-PEEKED, SHOWN_CHARACTERS = 10, 2000
+PEEKED = 10  # how many messages `peek` shows by default
+SHOWN_CHARACTERS = 2000  # the most that `peek` shows of a body or another value
 PROGRESS_SECONDS = 5.0
 QUEUE = click.argument("queue", shell_complete=queue_names)
 FILE = click.argument("file", type=click.Path(path_type=Path))
@@ -96,12 +102,17 @@ def _note(text: str) -> None:
 
 @contextmanager
 def _progress(*, ends_batches: bool) -> Iterator[Callable[[int], None]]:
-    """With `ends_batches`, the first Ctrl-C or SIGTERM lets the batch end, so that no message is duplicated."""
-    said_at, is_stopping = time.monotonic(), False
-    before = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)}
+    """Yield a function that takes the number of messages handled so far, and prints it every few seconds.
+
+    With `ends_batches`, the first Ctrl-C or SIGTERM lets the current batch finish, so that no message is duplicated.
+    The function then raises CommandFailed. A second signal interrupts at once.
+    """
+    printed_at = time.monotonic()
+    is_stopping = False
+    saved_handlers = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)}
 
     def restore() -> None:
-        for number, handler in before.items():
+        for number, handler in saved_handlers.items():
             signal.signal(number, handler)
 
     def stop_soon(*_: object) -> None:
@@ -110,14 +121,15 @@ def _progress(*, ends_batches: bool) -> Iterator[Callable[[int], None]]:
         restore()
 
     def report(messages: int) -> None:
-        nonlocal said_at
+        nonlocal printed_at
         if is_stopping:
             raise CommandFailed(f"interrupted after {messages:,} messages. None is lost")
-        for number, handler in before.items():  # until the first batch has ended, there is little to wait for
+        # Signals are deferred only from the first report on, because until then there is little to wait for.
+        for number, handler in saved_handlers.items():
             if ends_batches and callable(handler):
                 signal.signal(number, stop_soon)
-        if time.monotonic() - said_at >= PROGRESS_SECONDS:
-            said_at = time.monotonic()
+        if time.monotonic() - printed_at >= PROGRESS_SECONDS:
+            printed_at = time.monotonic()
             warn(f"{messages:,} messages so far")
 
     try:
@@ -127,8 +139,10 @@ def _progress(*, ends_batches: bool) -> Iterator[Callable[[int], None]]:
 
 
 def message_text(number: int, message: dict[str, Any]) -> str:
+    """Format a message for `peek`. `message` is in the form that `export` writes, and `number` is its position."""
     properties = dict(message["properties"])
-    headers, body = properties.pop("headers", []), _raw(message["body"])
+    headers = properties.pop("headers", [])
+    body = _raw(message["body"])
     lines = [f"message {number}: {len(body):,} bytes"]
     lines += [f"  {name}: {_shown(message[name])}" for name in ("exchange", "routing_key")]
     lines += [f"  {name}: {_shown(value)}" for name, value in properties.items()]
@@ -137,23 +151,27 @@ def message_text(number: int, message: dict[str, Any]) -> str:
 
 
 def _plain(kind: str, value: Any) -> Any:
-    """Without the types of what is nested."""
+    """Return a header's value of the AMQP type `kind`, without the type tags inside its tables and arrays."""
     if kind == "table":
-        return {_shown(name): _plain(*rest) for name, *rest in value}
-    return [_plain(*row) for row in value] if kind == "array" else value
+        return {_shown(name): _plain(*kind_and_value) for name, *kind_and_value in value}
+    return [_plain(*element) for element in value] if kind == "array" else value
 
 
 def _raw(text: Any) -> bytes:
+    """Return the bytes of an exported body, which is either a string or `{"base64": ...}`."""
     return text.encode() if isinstance(text, str) else base64.b64decode(text["base64"])
 
 
 def _shown(value: object) -> str:
+    """Format a value for the terminal, escaped and shortened."""
     if isinstance(value, bytes):
+        # A character has up to four bytes. One more byte lets `printable` see that the text is too long.
         value = value[: 4 * SHOWN_CHARACTERS + 1].decode(errors="backslashreplace")
     return printable(value if isinstance(value, str) and value else json.dumps(value), SHOWN_CHARACTERS)
 
 
 def _counted(result: dict[str, Any]) -> str:
+    """Return the result's number of messages in words, such as "1 message" or "2,000 messages"."""
     return f"{result['messages']:,} message{'' if result['messages'] == 1 else 's'}"
 
 
@@ -187,8 +205,11 @@ PARAMETERS: dict[Callable[..., int], tuple[Decorator, ...]] = {
 
 
 def _command(function: Callable[..., int], parameters: tuple[Decorator, ...]) -> click.Command:
+    """Make a click command of the function, with these parameters and with `--demo`, `--stack` and `--json`."""
+
     @wraps(function)
-    def run(target: ClusterTarget, /, **given: Any) -> int:  # `move` has an argument named target
+    # `target` is positional-only, because `move` has an argument of the same name.
+    def run(target: ClusterTarget, /, **given: Any) -> int:
         with ended_in_order():
             return function(target.ask, **given)
 

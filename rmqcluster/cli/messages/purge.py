@@ -1,4 +1,4 @@
-"""`purge`: deletes the messages of all queues."""
+"""The `purge` command, which deletes the messages of all queues."""
 
 import click
 
@@ -23,6 +23,11 @@ def purge(target: ClusterTarget, options: RunOptions) -> int:
         confirm(Question("This deletes every message in every queue. Continue?"), options)
     with ended_in_order():
         answer = target.ask(PurgeRequest(options.only_plan))
-    outcome = "planned" if options.only_plan else "done" if answer["is_complete"] else "incomplete"
+    if options.only_plan:
+        outcome = "planned"
+    elif answer["is_complete"]:
+        outcome = "done"
+    else:
+        outcome = "incomplete"
     code = ExitCode.OK if answer["is_complete"] else ExitCode.DEGRADED
     return render(Printout(answer["text"], {"outcome": outcome, "queues": answer["queues"]}, code), options)

@@ -1,1 +1,1 @@
-"""`shell`, `show` and `ui`: single parts of a cluster."""
+"""The commands `shell`, `show` and `ui`, which reach one *part* of a cluster: RabbitMQ, Redis or PostgreSQL."""

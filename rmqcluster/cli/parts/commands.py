@@ -1,4 +1,8 @@
-"""`shell`, `show` and `ui`. The module for a stack is imported only for a stack, as it needs Docker's SDK."""
+"""The commands `shell`, `show` and `ui`. A *part* of a cluster is RabbitMQ, Redis or PostgreSQL.
+
+The work is done by `local.py` for the demo and plain hosts, and by `stack.py` for a stack. The latter is imported only
+when it is used, because it needs Docker's SDK.
+"""
 
 import os
 from typing import TYPE_CHECKING, cast
@@ -60,5 +64,5 @@ def ui(target: ClusterTarget) -> int:
     say("\n".join(consoles) or target.how_to_start() or f"no broker of {target.name} is seen to run. Type:  {STATUS}")
     click.echo("\n".join(notes))
     if consoles and os.environ.get("DISPLAY"):
-        click.launch(consoles[0].split()[1])
+        click.launch(consoles[0].split()[1])  # each line has a member's name, and then its URL
     return int(ExitCode.OK if consoles else ExitCode.UNAVAILABLE)

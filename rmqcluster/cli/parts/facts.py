@@ -1,4 +1,8 @@
-"""What `show` asks Redis and PostgreSQL, through their own clients, wherever those run."""
+"""Prints what `show redis` and `show postgres` report.
+
+The facts are read with redis-cli and psql. The caller passes a function that runs that client, on this host or in a
+container.
+"""
 
 from collections.abc import Callable
 
@@ -9,7 +13,7 @@ from rmqcluster.base.text import printable
 from rmqcluster.errors import ExitCode
 
 RABBITMQ, REDIS, POSTGRES = PARTS = ("rabbitmq", "redis", "postgres")
-REDIS_SHOWN = (
+REDIS_SHOWN = (  # the fields of Redis' INFO that are printed
     "redis_version",
     "uptime_in_seconds",
     "connected_clients",
@@ -20,18 +24,20 @@ REDIS_SHOWN = (
     "aof_last_write_status",
     "db0",
 )
-CLUSTER_STATE = {":cluster:master": "GET", ":cluster:members": "SMEMBERS"}  # shown with their values
+# The endings of the keys whose values are printed too, each with the Redis command that reads the value.
+CLUSTER_STATE = {":cluster:master": "GET", ":cluster:members": "SMEMBERS"}
 POSTGRES_FACTS = (
     "select version(); "
     "select datname as database, pg_size_pretty(pg_database_size(datname)) as size, "
     "(select count(*) from pg_stat_activity a where a.datname = d.datname) as connections "
     "from pg_database d where not datistemplate order by datname"
 )
-RunClient = Callable[..., Completed]  # with these arguments, logged in
+RunClient = Callable[..., Completed]  # runs redis-cli or psql, logged in, with the arguments that it is given
 
 
 def show_redis(redis_cli: RunClient) -> int:
-    info = redis_cli("-e", "INFO")  # -e: a refusal is an error
+    """Print the main figures of Redis and its keys, and return the exit code."""
+    info = redis_cli("-e", "INFO")  # with -e, redis-cli exits with an error if Redis refuses the command
     if info.code:
         click.echo((info.err or info.out).rstrip(), err=True)
         return int(ExitCode.UNREACHABLE)
@@ -41,18 +47,19 @@ def show_redis(redis_cli: RunClient) -> int:
             click.echo(f"{name}: {facts[name].strip()}")
     click.echo("\nkeys:")
     for key in sorted(redis_cli("--scan").out.split()):
-        read = next((command for name, command in CLUSTER_STATE.items() if key.endswith(name)), "")
-        value = redis_cli(read, key).out.split() if read else []
+        read_command = next((command for name, command in CLUSTER_STATE.items() if key.endswith(name)), "")
+        value = redis_cli(read_command, key).out.split() if read_command else []
         click.echo(printable(" ".join([key, *value])))
     return int(ExitCode.OK)
 
 
 def show_postgres(psql: RunClient) -> int:
+    """Print PostgreSQL's version, and each database's size and connections. Return the exit code."""
     return print_result(psql("-d", "postgres", "-c", POSTGRES_FACTS))
 
 
 def print_result(result: Completed) -> int:
-    """Returns the exit code for it."""
+    """Print a program's output and errors. Return 0 if it succeeded, and otherwise the exit code UNREACHABLE."""
     for text, to_stderr in ((result.out, False), (result.err, True)):
         if text.strip():
             click.echo(text.rstrip(), err=to_stderr)

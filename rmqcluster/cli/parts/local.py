@@ -1,4 +1,7 @@
-"""The parts of the demo and of plain hosts."""
+"""`shell`, `show` and `ui` for the demo and for plain hosts. A *part* is RabbitMQ, Redis or PostgreSQL.
+
+On plain hosts, only `ui` and `show rabbitmq` work. The others are refused with the advice in `ON_HOSTS`.
+"""
 
 import os
 import shutil
@@ -38,21 +41,27 @@ ON_HOSTS = {
 
 @dataclass(frozen=True, slots=True)
 class DemoProgram:
-    """Its login is in the environment, which other users cannot read."""
+    """A program, such as redis-cli, with the arguments and environment that connect it to the demo.
+
+    The password is in the environment, because other users can read a command line.
+    """
 
     argv: Sequence[str]
     environment: dict[str, str] = field(repr=False)
 
     def run(self, *arguments: str) -> Completed:
-        return programs.run([*self._found(), *arguments], CLIENT_SECONDS, env=self.environment)
+        """Run the program with these further arguments, and return its exit code and output."""
+        return programs.run([*self._resolved_argv(), *arguments], CLIENT_SECONDS, env=self.environment)
 
     def attach(self, *arguments: str) -> int:
+        """Run the program on this terminal with these further arguments, and return its exit code."""
         try:
-            return programs.attach([*self._found(), *arguments], self.environment)
+            return programs.attach([*self._resolved_argv(), *arguments], self.environment)
         except OSError as error:
             raise NotRunning(f"{self.argv[0]} cannot be started: {error.strerror}") from None
 
-    def _found(self) -> list[str]:
+    def _resolved_argv(self) -> list[str]:
+        """Return `argv` with the program's full path. Raises NotRunning if it is not on PATH."""
         program = shutil.which(self.argv[0], path=self.environment.get("PATH"))
         if program is None:
             raise NotRunning(f"{self.argv[0]} is not on PATH. Check its name, or install it")
@@ -60,24 +69,26 @@ class DemoProgram:
 
 
 def shell(target: LocalTarget, part: str, arguments: Sequence[str]) -> int:
+    """Open a member's shell, redis-cli or psql on the demo, and return its exit code."""
     if part == RABBITMQ:
         return _member_shell(_demo(target, "shell", part), arguments)
     return _client(_demo(target, "shell", part), part).attach(*arguments)
 
 
 def show(target: LocalTarget, part: str) -> int:
+    """Print the state of one part, and return the exit code. For RabbitMQ, that is `status` followed by `queues`."""
     if part == RABBITMQ:
         context = click.get_current_context()
-        verdict: int = context.invoke(status, stack=False)
+        status_code: int = context.invoke(status, stack=False)
         click.echo("")
-        code: int = context.invoke(queues)
-        return verdict or code
+        queues_code: int = context.invoke(queues)
+        return status_code or queues_code
     client = _client(_demo(target, "show", part), part)
     return show_redis(client.run) if part == REDIS else show_postgres(client.run)
 
 
 def _demo(target: LocalTarget, verb: str, part: str) -> DemoTarget:
-    """Raises WrongArgument on plain hosts."""
+    """Return the target as the demo. Raises WrongArgument on plain hosts, with what to type there instead."""
     if isinstance(target, HostsTarget):
         raise WrongArgument(on_hosts.advice(target, f"{verb} {part}", ON_HOSTS[part]))
     assert isinstance(target, DemoTarget), "there is no other local kind"
@@ -85,14 +96,19 @@ def _demo(target: LocalTarget, verb: str, part: str) -> DemoTarget:
 
 
 def _member_shell(target: DemoTarget, arguments: Sequence[str]) -> int:
-    """In the home of a member that runs: it has the cookie, and no file that names another cluster."""
-    demo, settings = state.load(target.directory), target.session.settings
+    """Run a shell, or the command in `arguments`, in the environment of a running member. Return its exit code.
+
+    It starts in that member's home directory, which has the Erlang cookie, and no file that names another cluster.
+    """
+    demo = state.load(target.directory)
+    settings = target.session.settings
     member = next((node for node in demo.nodes if node.name == settings.node and node.is_up), None)
     if member is None:
         raise NotRunning(f"no member of the demo runs. Type:  {DEMO}")
     home = demo.node_directory(member.number)
     environment = state.client_environment(target.directory) | tool_environment(settings, os.environ)
-    scripts = (member.setup or demo).rabbitmq_directory or str(DEBIAN_SCRIPTS)  # its wrappers change HOME
+    # RabbitMQ's own scripts go first on PATH, because Debian's wrappers for them change HOME.
+    scripts = (member.setup or demo).rabbitmq_directory or str(DEBIAN_SCRIPTS)
     environment = Scripts(Path(scripts), None).first_on_path(environment) | {
         "HOME": str(home),
         "RABBITMQ_CONF_ENV_FILE": str(home / "rabbitmq-env.conf"),
@@ -107,7 +123,10 @@ def _member_shell(target: DemoTarget, arguments: Sequence[str]) -> int:
 
 
 def _client(target: DemoTarget, part: str) -> DemoProgram:
-    """redis-cli or psql. The machine's own settings for them never mix with the demo's."""
+    """Return redis-cli or psql, set up for the demo.
+
+    The PG and REDIS variables of this environment are left out, so that they never mix with the demo's settings.
+    """
     inherited = {name: value for name, value in os.environ.items() if not name.startswith(("PG", "REDIS"))}
     if part == REDIS:
         redis = target.session.settings.redis
@@ -121,7 +140,7 @@ def _client(target: DemoTarget, part: str) -> DemoProgram:
 
 
 def addresses(target: LocalTarget) -> tuple[list[str], list[str]]:
-    """A line for each console, and those about the logins and the status page."""
+    """Return two lists of lines: one line for each management console, and notes on the login and the status pages."""
     if isinstance(target, DemoTarget):
         demo = state.load(target.directory)
         running = [node for node in demo.nodes if node.is_up]

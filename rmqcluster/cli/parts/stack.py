@@ -1,4 +1,7 @@
-"""The parts of a stack. Importing it needs Docker's SDK."""
+"""`shell`, `show` and `ui` for a stack. A *part* is RabbitMQ, Redis or PostgreSQL.
+
+`Inside` runs programs in the stack's containers. Importing this module needs Docker's SDK.
+"""
 
 from collections.abc import Sequence
 
@@ -18,17 +21,20 @@ from rmqcluster.operate.targets.stack_commands import services_of
 
 
 def shell(inside: Inside, part: str, arguments: Sequence[str]) -> int:
+    """Open a member's shell, redis-cli or psql in a container of the stack, and return its exit code."""
     argv = {
         RABBITMQ: arguments or MEMBER_SHELL,
         REDIS: redis_cli(*arguments),
         POSTGRES: postgres_tool("psql", *arguments),
     }[part]
-    typed_inside = {} if arguments else {COMMAND_VARIABLE: ""}  # so its advice is for that shell
+    # In an interactive shell, advice has to name commands as they are typed in there, not as on this host.
+    variables = {} if arguments else {COMMAND_VARIABLE: ""}
     container = inside.container(*services_of(inside, part))
-    return inside.attach_to(container, argv, terminal=has_terminal(), variables=typed_inside)
+    return inside.attach_to(container, argv, terminal=has_terminal(), variables=variables)
 
 
 def show(target: StackTarget, part: str) -> int:
+    """Print the recent Swarm tasks of the part's services, and then the part's own state. Return the exit code."""
     inside = target.inside
     say("\n".join(histories(inside, services_of(inside, part))))
     click.echo("")
@@ -47,7 +53,7 @@ def show(target: StackTarget, part: str) -> int:
 
 
 def histories(inside: Inside, services: Sequence[str]) -> list[str]:
-    """The last tasks of each of these."""
+    """Return a text for each service that lists its last Swarm tasks, or one text that says why Swarm cannot tell."""
     try:
         return [report.history_text(inside.engine, inside.stack, name) for name in services]
     except EngineUnavailable as error:
@@ -55,12 +61,15 @@ def histories(inside: Inside, services: Sequence[str]) -> list[str]:
 
 
 def addresses(target: StackTarget) -> tuple[list[str], list[str]]:
-    """A line for each console, and those about the logins and the status page."""
-    engine, has_dotenv = target.inside.engine, target.has_directory and target.dotenv.exists()
-    secrets = str(target.dotenv) if has_dotenv else ".env, where the stack was deployed"
-    notes = [f"user {target.project.variables.get('MQ_ADMIN_USER', 'admin')}, password MQ_ADMIN_PASS in {secrets}"]
+    """Return two lists of lines: one line for each management console, and notes on the logins and the status pages."""
+    engine = target.inside.engine
+    has_dotenv = target.has_directory and target.dotenv.exists()
+    secrets_location = str(target.dotenv) if has_dotenv else ".env, where the stack was deployed"
+    notes = [
+        f"user {target.project.variables.get('MQ_ADMIN_USER', 'admin')}, password MQ_ADMIN_PASS in {secrets_location}"
+    ]
     if pages := report.pages(engine, target.stack):
-        notes += [*pages, f"any user, password RMQCLUSTER_HTTP_TOKEN in {secrets}"]
+        notes += [*pages, f"any user, password RMQCLUSTER_HTTP_TOKEN in {secrets_location}"]
     else:
         notes.append("the status page is on the hosts' ports with PUBLISH=1")
     return report.consoles(engine, target.stack), notes

@@ -1,4 +1,11 @@
-"""`rmqcluster swarm check`, `up`, `app`, `scale`, `restart` and `finalize`: what changes a stack while it serves."""
+"""Checks a stack, and changes it while it serves: `check`, `up`, `scale`, `app` and `restart`.
+
+The click commands here are the older spellings, `rmqcluster swarm VERB`. The current ones in `cli/lifecycle` call the
+same functions, of which `roll_out` is the main one. `swarm finalize`, `convert` and `adopt` only pass their arguments
+to the command of that name inside the stack.
+
+A *project* is the stack's directory with its variables, and `Inside` runs programs in the stack's containers.
+"""
 
 import os
 from collections.abc import Callable, Mapping, Sequence
@@ -50,7 +57,9 @@ from rmqcluster.errors import ConfigurationError, ExitCode
 from rmqcluster.operate.targets.stack import StackTarget
 
 RESTART = Command("restart")
-SETTLE_SECONDS = 60.0  # containers that have just started can delay a heartbeat or a queue inspection
+# How long a cluster may take to become healthy after a rollout. Containers that have just started can delay a
+# heartbeat or a queue inspection.
+SETTLE_SECONDS = 60.0
 UP_TO_DATE = "the running stack is up to date"
 ADOPTION_PENDING = (
     "ADOPTION PENDING: the cluster has its own accounts, and none of .env yet. To see what would change, and to agree, "
@@ -62,28 +71,32 @@ ADOPTION_PENDING = (
 @click.option("--before-build", is_flag=True, help="Without the images.")
 def check(before_build: bool) -> None:
     """Report what is missing or invalid before `up`, with the command that fixes it."""
-    result, services = examine(stack_target(), before_build=before_build)
+    result, service_count = examine(stack_target(), before_build=before_build)
     for line in result.warnings:
         say(f"warning: {line}", err=True)
     if result.problems:
         raise ConfigurationError("\n".join(["not ready:", *(f"  {line}" for line in result.problems)]))
-    there = "Swarm, labels, secrets" if before_build else "Swarm, labels, secrets and images"
-    say(f"ready: {there} are there ({services} services)")
+    checked_things = "Swarm, labels, secrets" if before_build else "Swarm, labels, secrets and images"
+    say(f"ready: {checked_things} are there ({service_count} services)")
 
 
 def examine(target: StackTarget, *, before_build: bool) -> tuple[CheckResult, int]:
-    """Also returns the number of services. Raises ConfigurationError for what keeps the files from being judged."""
-    with place(target) as here:
-        found = group.project_to_deploy(target.directory)
+    """Check the stack's files, Swarm and images, and return the result and the number of services.
+
+    `before_build` leaves out all that needs an image. Raises ConfigurationError for a problem that keeps the files from
+    being checked.
+    """
+    with place(target) as inside:
+        stack_project = group.project_to_deploy(target.directory)
         if before_build:
-            stack = up.check(found, here.engine)
-            checked = validation.without_image(found, stack)
-            return CheckResult(None, checked.problems, checked.warnings), len(stack["services"])
-        prepared = up.prepare(found, here.engine)
-        checked = validation.validate(here.engine, prepared.stack, found.directory)
-        app_definitions.of_stack(prepared, here.engine)
-        warnings = (*image_changes.unbuilt(prepared.member_image, found.variables), *checked.warnings)
-        return CheckResult(prepared.version, checked.problems, warnings), len(prepared.stack["services"])
+            stack = up.check(stack_project, inside.engine)
+            findings = validation.without_image(stack_project, stack)
+            return CheckResult(None, findings.problems, findings.warnings), len(stack["services"])
+        prepared = up.prepare(stack_project, inside.engine)
+        findings = validation.validate(inside.engine, prepared.stack, stack_project.directory)
+        app_definitions.of_stack(prepared, inside.engine)  # called only for the errors that it raises
+        warnings = (*image_changes.unbuilt(prepared.member_image, stack_project.variables), *findings.warnings)
+        return CheckResult(prepared.version, findings.problems, warnings), len(prepared.stack["services"])
 
 
 @swarm.command("up")
@@ -104,10 +117,12 @@ def scale(size: str, options: PlanOptions) -> int:
 
 
 def resize(target: StackTarget, size: str, options: PlanOptions) -> int:
-    wanted, path = str(rollout.size_of(size)), target.dotenv
-    if os.environ.get(SIZE.name, wanted) != wanted:
-        raise ConfigurationError(f"{SIZE.name} is set in the environment, where it wins over {path}. Unset it")
-    return roll_out(target, options, {SIZE.name: wanted}, lambda: environment.set_value(path, SIZE.name, wanted))
+    """Roll out a new number of members, and return the exit code. It is written to `.env` once it is agreed to."""
+    new_size = str(rollout.size_of(size))
+    dotenv = target.dotenv
+    if os.environ.get(SIZE.name, new_size) != new_size:
+        raise ConfigurationError(f"{SIZE.name} is set in the environment, where it wins over {dotenv}. Unset it")
+    return roll_out(target, options, {SIZE.name: new_size}, lambda: environment.set_value(dotenv, SIZE.name, new_size))
 
 
 @swarm.command("app")
@@ -133,22 +148,30 @@ def run_app(
     *,
     yes: bool,
 ) -> int:
-    found, path = project.find(target.directory, os.environ), target.dotenv
-    source, secrets, env_file = (_seen_from(target.directory, typed) for typed in (source, secrets, env_file))
-    modules = modules or app_context.django_project(found, source, env_file, os.environ, say)
-    edits = app_settings.edits(found, modules, source, secrets, os.environ, env_file)
-    with place(target) as here:
-        with waiting_for("the image", say) as tell:
-            up.check(found.having(edits), here.engine)
-            app_image.build(found.having(edits), here.engine, tell)
+    """Build the workers' image with the task functions of these modules, roll it out, and return the exit code.
+
+    The choice of modules and paths is written to `.env` once the rollout is agreed to.
+    """
+    stack_project = project.find(target.directory, os.environ)
+    dotenv = target.dotenv
+    source, secrets, env_file = (_seen_from(target.directory, path) for path in (source, secrets, env_file))
+    modules = modules or app_context.django_project(stack_project, source, env_file, os.environ, say)
+    edits = app_settings.edits(stack_project, modules, source, secrets, os.environ, env_file)
+    with place(target) as inside:
+        with waiting_for("the image", say) as progress:
+            up.check(stack_project.having(edits), inside.engine)
+            app_image.build(stack_project.having(edits), inside.engine, progress)
         options = PlanOptions(yes=yes)
-        code = roll_out(target, options, edits, lambda: environment.set_values(path, edits) if edits else None)
-    say(app_settings.how_to_submit(found.having(edits), path))
+        code = roll_out(target, options, edits, lambda: environment.set_values(dotenv, edits) if edits else None)
+    say(app_settings.how_to_submit(stack_project.having(edits), dotenv))
     return code
 
 
 def _seen_from(directory: Path, typed: str | None) -> str | None:
-    """A path in `.env` starts at the stack's directory, wherever it was typed."""
+    """Convert a path that was typed relative to the working directory into one relative to `directory`.
+
+    A path in `.env` starts at the stack's directory, wherever the command was typed.
+    """
     if typed is None or Path(typed).is_absolute() or directory.resolve() == Path.cwd():
         return typed
     return os.path.relpath(Path(typed).resolve(), directory.resolve())
@@ -157,61 +180,73 @@ def _seen_from(directory: Path, typed: str | None) -> str | None:
 def roll_out(
     target: StackTarget, options: PlanOptions, edits: Mapping[str, str], agreed: Callable[[], None] = lambda: None
 ) -> int:
+    """Plan the stack's deployment, get consent, roll it out, and print its health and addresses.
+
+    `edits` are variables that take the place of those in `.env`. `agreed` is called after consent and before the first
+    change, so that the caller can store them. With `--plan`, only the plan is printed. Returns the exit code.
+    """
     dotenv = target.dotenv
-    with place(target) as here:
+    with place(target) as inside:
         try:
-            prepared = up.prepare(group.project_to_deploy(target.directory).having(edits), here.engine)
-            reclaimed, notes = reclaim.edits(here.engine, prepared, os.environ) if options.reclaim_volumes else ({}, [])
+            prepared = up.prepare(group.project_to_deploy(target.directory).having(edits), inside.engine)
+            reclaimed, notes = (
+                reclaim.edits(inside.engine, prepared, os.environ) if options.reclaim_volumes else ({}, [])
+            )
             if reclaimed:
-                prepared = up.prepare(prepared.given.having(reclaimed), here.engine)
-            definitions = app_definitions.of_stack(prepared, here.engine)
+                prepared = up.prepare(prepared.given.having(reclaimed), inside.engine)
+            definitions = app_definitions.of_stack(prepared, inside.engine)
         except ConfigurationError as error:
             if not options.as_json:
                 raise
-            return rollout.show(RolloutPlan(refusals=(str(error),)), options, unchanged="", where=_where(here))
-        with stack_platform(here, prepared, "" if options.only_plan else str(UP), say) as platform:
+            return rollout.show(RolloutPlan(refusals=(str(error),)), options, unchanged="", where=_where(inside))
+        # An empty command name means that the stack's lock is not taken.
+        with stack_platform(inside, prepared, "" if options.only_plan else str(UP), say) as platform:
             with waiting_for("the plan", say):
-                plan = deployment.plan(prepared, platform, here, remove_leftovers=options.remove_leftovers)
-                history = replaced_secrets.read(here.engine, prepared, platform.observe())
+                plan = deployment.plan(prepared, platform, inside, remove_leftovers=options.remove_leftovers)
+                secret_history = replaced_secrets.read(inside.engine, prepared, platform.observe())
             plan = replace(plan, warnings=(*plan.warnings, *notes))
-            if history.returning:
-                plan = replace(plan, warnings=(*plan.warnings, *_about_returning(history.returning, dotenv)))
+            if secret_history.returning:
+                plan = replace(plan, warnings=(*plan.warnings, *_about_returning(secret_history.returning, dotenv)))
             if plan.steps and not options.as_json:
-                plan = replace(plan, afterwards=(*plan.afterwards, *deployment.about_images(prepared, here.engine)))
-            code = rollout.show(plan, options, unchanged=UP_TO_DATE, where=_where(here))
+                plan = replace(plan, afterwards=(*plan.afterwards, *deployment.about_images(prepared, inside.engine)))
+            code = rollout.show(plan, options, unchanged=UP_TO_DATE, where=_where(inside))
             if options.only_plan:
                 return code
-            agree_to_returning(history.returning, options)
+            agree_to_returning(secret_history.returning, options)
             plan = rollout.agree(plan, options)
             agreed()
             platform.guard()
-            replaced_secrets.record(here.engine, here.stack, history)
+            replaced_secrets.record(inside.engine, inside.stack, secret_history)
             group.keep_from_git()
             if options.reclaim_volumes:
                 environment.set_values(dotenv, reclaimed)
-                _reclaim_postgres(here, prepared, platform)
-            rollout.follow(platform, plan, str(UP), f"stack {here.stack}", yes=options.yes)
+                _reclaim_postgres(inside, prepared, platform)
+            rollout.follow(platform, plan, str(UP), f"stack {inside.stack}", yes=options.yes)
             is_adopting = Observer(platform).survey().adopting
-            deployment.finish(prepared, platform, here, rotation.previous(dotenv))
+            deployment.finish(prepared, platform, inside, rotation.previous(dotenv))
             if definitions:
-                app_definitions.apply(here, prepared.project, definitions, say)
-            with waiting_for("the old workers", say) as tell:
-                drain.await_drained(here, tell)
-        code = _say_outcome(here, SETTLE_SECONDS if plan.steps and not is_adopting else 0.0)
-        _say_addresses(here, prepared.project, is_adopting)
+                app_definitions.apply(inside, prepared.project, definitions, say)
+            with waiting_for("the old workers", say) as progress:
+                drain.await_drained(inside, progress)
+        code = _say_outcome(inside, SETTLE_SECONDS if plan.steps and not is_adopting else 0.0)
+        _say_addresses(inside, prepared.project, is_adopting)
         return code
 
 
-def _reclaim_postgres(here: Inside, prepared: up.Prepared, platform: SwarmPlatform) -> None:
-    """Ahead of the rollout, so that no scheduler starts with a password that is refused."""
+def _reclaim_postgres(inside: Inside, prepared: up.Prepared, platform: SwarmPlatform) -> None:
+    """Give a reclaimed PostgreSQL volume the password of the new `.env`, and deploy the service first if need be.
+
+    This comes before the rollout, so that no scheduler starts with a password that is refused.
+    """
     if POSTGRES not in prepared.stack["services"]:
         return
-    if POSTGRES not in here.engine.services(here.stack):
+    if POSTGRES not in inside.engine.services(inside.stack):
         platform.deploy([POSTGRES])
-    reclaim.reset_postgres_password(here.engine, prepared)
+    reclaim.reset_postgres_password(inside.engine, prepared)
 
 
 def _about_returning(names: Sequence[str], dotenv: Path) -> tuple[str, ...]:
+    """Return the warnings about secrets that were rotated out earlier, and that this rollout would put back."""
     return (
         f"rotated out earlier, and about to be put back: {', '.join(names)}",
         "the old values may have leaked, and applications that have the new ones would be locked out",
@@ -220,7 +255,11 @@ def _about_returning(names: Sequence[str], dotenv: Path) -> tuple[str, ...]:
 
 
 def agree_to_returning(names: Sequence[str], options: PlanOptions) -> None:
-    """A script says --yes to everything, and so to nothing in particular. Raises OperationRefused or click.Abort."""
+    """Ask before the secrets `names`, which were rotated out, are put back, unless `--reuse-secrets` was given.
+
+    `--yes` does not count, because a script says yes to everything. Raises OperationRefused for `--yes`, and
+    click.Abort for a no.
+    """
     if not names or options.reuse_secrets:
         return
     refusal = (
@@ -230,10 +269,13 @@ def agree_to_returning(names: Sequence[str], options: PlanOptions) -> None:
     confirm(Question(f"Put back what was rotated out ({', '.join(names)})?", refusal), RunOptions(yes=options.yes))
 
 
-def _say_outcome(here: Inside, settle_seconds: float) -> int:
-    """The health report has no line for queues or alarms, so alone it may not explain its exit code."""
-    code = say_health(here, settle_seconds)
-    if code == ExitCode.DEGRADED and (reasons := (here.status() or {}).get("reasons")):
+def _say_outcome(inside: Inside, settle_seconds: float) -> int:
+    """Print the health report, and the reasons if the cluster is degraded. Return the exit code.
+
+    The health report has no line for queues or alarms, so on its own it may not explain its exit code.
+    """
+    code = say_health(inside, settle_seconds)
+    if code == ExitCode.DEGRADED and (reasons := (inside.status() or {}).get("reasons")):
         say("\n".join(["", "The cluster is degraded:", *(f"  {reason}" for reason in reasons)]))
         say(to_paste("See what to do", str(STATUS)))
     return code
@@ -247,35 +289,39 @@ def restart(options: PlanOptions) -> int:
 
 
 def restart_members(target: StackTarget, options: PlanOptions) -> int:
-    with place(target) as here:
-        deployed = deployed_members(here)
+    """Ask for confirmation, restart the stack's members one at a time, print its health, and return the exit code."""
+    with place(target) as inside:
+        members = deployed_members(inside)
         if options.only_plan:
-            with stack_platform(here, None, "", say) as platform, waiting_for("the plan", say):
+            with stack_platform(inside, None, "", say) as platform, waiting_for("the plan", say):
                 plan = Observer(platform).restart_plan()
-            return rollout.show(plan, options, unchanged="", where=_where(here))
-        how = ", one after the other" if len(deployed) > 1 else ": an outage"
-        ask(f"This restarts {', '.join(deployed)}{how}. Continue?", yes=options.yes)
-        with stack_platform(here, None, str(RESTART), say) as platform:
+            return rollout.show(plan, options, unchanged="", where=_where(inside))
+        manner = ", one after the other" if len(members) > 1 else ": an outage"
+        ask(f"This restarts {', '.join(members)}{manner}. Continue?", yes=options.yes)
+        with stack_platform(inside, None, str(RESTART), say) as platform:
             request_restart(platform)
             rollout.follow(platform, Observer(platform).plan(), str(RESTART), "the brokers", yes=True)
-        return _say_outcome(here, SETTLE_SECONDS)
+        return _say_outcome(inside, SETTLE_SECONDS)
 
 
 class _Alias(PassingCommand):
-    """Has the help of the command of the same name, which gets the arguments inside the stack."""
+    """A `swarm` command that passes its arguments to the top-level command of the same name, and lists its options."""
 
     def format_options(self, context: click.Context, formatter: click.HelpFormatter) -> None:
         _, command = resolved(context, [str(self.name)])
-        own = (option for option in command.get_params(context) if not {DEMO_OPTION, STACK_OPTION} & set(option.opts))
+        options = (
+            option for option in command.get_params(context) if not {DEMO_OPTION, STACK_OPTION} & set(option.opts)
+        )
         with formatter.section("Options"):
-            formatter.write_dl([record for option in own if (record := option.get_help_record(context))])
+            formatter.write_dl([record for option in options if (record := option.get_help_record(context))])
 
 
-def _pass_on(*words: str) -> int:
+def _pass_on(*arguments: str) -> int:
+    """Run `rmqcluster` with these arguments inside the stack, and return its exit code."""
     target = stack_target()
-    with place(target) as here:
-        deployed_members(here)
-        return forward(target, words)
+    with place(target) as inside:
+        deployed_members(inside)  # raises if the stack has none
+        return forward(target, arguments)
 
 
 @swarm.command("finalize", cls=_Alias)
@@ -299,44 +345,52 @@ def adopt(arguments: tuple[str, ...]) -> int:
     return _pass_on("adopt", *arguments)
 
 
-def _where(here: Inside) -> str:
-    return f"stack {here.stack} on {here.engine.name}"
+def _where(inside: Inside) -> str:
+    """Describe the stack and its Docker engine, for the first line of a plan."""
+    return f"stack {inside.stack} on {inside.engine.name}"
 
 
-def _say_addresses(here: Inside, found: project.Project, is_adopting: bool) -> None:
-    if consoles := report.consoles(here.engine, here.stack):
+def _say_addresses(inside: Inside, stack_project: project.Project, is_adopting: bool) -> None:
+    """Print the end of the output of `up`: the consoles, how to connect or to adopt, and reminders about TLS."""
+    if consoles := report.consoles(inside.engine, inside.stack):
         say("\n" + to_paste("Management consoles", *consoles))
     if is_adopting:
         say(ADOPTION_PENDING.format(ADOPT))
     else:
-        _say_logins(here, found)
-    for line in tls_stages.reminders(found.tls):
+        _say_logins(inside, stack_project)
+    for line in tls_stages.reminders(stack_project.tls):
         say(line)
 
 
-def _say_proxies(here: Inside, wanted: project.Project, port: int) -> None:
-    url = partial(project.amqp_url, wanted, project.dotenv(wanted.directory, os.environ))
-    published = report.published_by_proxy(here.engine, here.stack)
+def _say_proxies(inside: Inside, stack_project: project.Project, port: int) -> None:
+    """Print the addresses of the stack's proxies, and how to connect through them. `port` is the AMQP port."""
+    url_for = partial(project.amqp_url, stack_project, project.dotenv(stack_project.directory, os.environ))
+    published = report.published_by_proxy(inside.engine, inside.stack)
     for listener, addresses in published.items():
         say(f"{listener.upper()} through the proxies:  {'  '.join(addresses)}")
-    if direct := dict(report.published(here.engine, here.stack, port)):
-        say(f"the members without a proxy:  {'  '.join(direct.values())}")
-    options = f'--network {wanted.network} --env AMQP_URL="{url(f"{OWN_HOST}:{port}")}"'
+    if member_addresses := dict(report.published(inside.engine, inside.stack, port)):
+        say(f"the members without a proxy:  {'  '.join(member_addresses.values())}")
+    options = f'--network {stack_project.network} --env AMQP_URL="{url_for(f"{OWN_HOST}:{port}")}"'
     say("")
     say(to_paste("Connect a service to the proxy of its own host, with these options", options))
-    say(to_paste(f"Connect to any proxy inside {wanted.network}", f'export AMQP_URL="{url(f"{PROXY}:{port}")}"'))
-    for address in published.get(listener_name(AMQP, is_tls=wanted.uses_tls), [])[:1]:
-        say(to_paste("Connect to one proxy from outside", f'export AMQP_URL="{url(address)}"'))
+    say(
+        to_paste(
+            f"Connect to any proxy inside {stack_project.network}", f'export AMQP_URL="{url_for(f"{PROXY}:{port}")}"'
+        )
+    )
+    for address in published.get(listener_name(AMQP, is_tls=stack_project.uses_tls), [])[:1]:
+        say(to_paste("Connect to one proxy from outside", f'export AMQP_URL="{url_for(address)}"'))
 
 
-def _say_logins(here: Inside, found: project.Project) -> None:
-    say("\n".join([credentials(), *pages(here), *report.protocols(here.engine, here.stack)]))
-    port = AMQP_PORTS.tls if found.uses_tls else AMQP_PORTS.plain
-    if found.has_proxy:
-        _say_proxies(here, found, port)
+def _say_logins(inside: Inside, stack_project: project.Project) -> None:
+    """Print where the passwords are, the status pages, the addresses for other protocols, and how to connect."""
+    say("\n".join([credentials(), *pages(inside), *report.protocols(inside.engine, inside.stack)]))
+    port = AMQP_PORTS.tls if stack_project.uses_tls else AMQP_PORTS.plain
+    if stack_project.has_proxy:
+        _say_proxies(inside, stack_project, port)
         return
-    places = [(f"any broker inside {found.network}", f"rabbitmq:{port}")]
+    internal_addresses = [(f"any broker inside {stack_project.network}", f"rabbitmq:{port}")]
     say("")
-    for name, where in [*places, *report.published(here.engine, here.stack, port)]:
-        url = project.amqp_url(found, project.dotenv(found.directory, os.environ), where)
+    for name, address in [*internal_addresses, *report.published(inside.engine, inside.stack, port)]:
+        url = project.amqp_url(stack_project, project.dotenv(stack_project.directory, os.environ), address)
         say(to_paste(f"Connect to {name}", f'export AMQP_URL="{url}"'))

@@ -1,4 +1,7 @@
-"""`rmqcluster swarm init`, `build` and `haproxy`: the stack without a checkout."""
+"""`rmqcluster swarm init`, `build` and `haproxy`, which let a stack be set up without a checkout of the repository.
+
+These are older spellings. The current `init`, in `cli/lifecycle/setup.py`, calls `write_files` too.
+"""
 
 import os
 from collections.abc import Mapping
@@ -23,6 +26,11 @@ def init(place: Path, overwrite: bool) -> None:
 
 
 def write_files(place: Path, *, overwrite: bool, choices: Mapping[str, str] | None = None) -> None:
+    """Copy the stack's files into the directory `place`, and write or complete its `.gitignore` and `.env`.
+
+    A file that differs from this release's is replaced only with `overwrite`. `choices` are settings for a new `.env`.
+    Raises OperationRefused if an existing `.env` does not have them, or if the files cannot be written.
+    """
     try:
         if choices:
             _refuse_change(dotenv(place, os.environ), choices)
@@ -42,7 +50,10 @@ def write_files(place: Path, *, overwrite: bool, choices: Mapping[str, str] | No
 
 
 def _refuse_change(path: Path, choices: Mapping[str, str]) -> None:
-    """A stack may run with this file: even an added line could remove its database or convert its queues."""
+    """Raise OperationRefused if the `.env` at `path` exists, and does not have the settings in `choices`.
+
+    A stack may be running with that file, and even an added line could remove its database or convert its queues.
+    """
     if path.exists() and (names := init_choices.unmet(choices, environment.read(path, {}))):
         lines = " and ".join(f"{name}={shell_word(choices[name])}" for name in names)
         raise OperationRefused(
@@ -60,7 +71,7 @@ def build() -> int:
 @swarm.command("haproxy")
 def haproxy() -> None:
     """Print a configuration for HAProxy in front of the members, as many as RMQCLUSTER_SIZE says."""
-    here = project_here()
-    has_files = (here.directory / COMPOSE).exists()
-    setup = here.proxy_setup() if has_files else directory.usual_proxy(here.size, here.wanted_tls)
+    project = project_here()
+    has_files = (project.directory / COMPOSE).exists()
+    setup = project.proxy_setup() if has_files else directory.usual_proxy(project.size, project.wanted_tls)
     click.echo(configuration(setup), nl=False)

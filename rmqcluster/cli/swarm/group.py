@@ -1,4 +1,8 @@
-"""`rmqcluster swarm …`: the stack on Docker Swarm, from any of its managers. Behind the make targets."""
+"""The group `rmqcluster swarm`, some of its commands, and the helpers that all commands for a stack share.
+
+`swarm VERB` is an older spelling, which the make targets use. It works on any manager of the Swarm. A `Project` is the
+stack's directory with its variables, and `Inside` runs programs in the stack's containers.
+"""
 
 import os
 from collections.abc import Iterator, Mapping
@@ -36,6 +40,7 @@ REFRESH_SECONDS = 5.0
 
 
 def stack_target() -> StackTarget:
+    """Return the target of the running command, which has to be a stack."""
     target = current_target()
     assert isinstance(target, StackTarget), "the group has named a stack"
     return target
@@ -43,25 +48,30 @@ def stack_target() -> StackTarget:
 
 @contextmanager
 def place(target: StackTarget | None = None) -> Iterator[Inside]:
-    """The stack, by default that of the running command, through this host's engine."""
-    with ended_in_order(), target or stack_target() as opened:
-        yield opened.inside
+    """Open a stack through this host's Docker engine, yield its `Inside`, and close it afterwards.
+
+    The default is the stack of the running command. SIGTERM and SIGHUP raise SystemExit meanwhile, so that temporary
+    containers are removed.
+    """
+    with ended_in_order(), target or stack_target() as open_stack:
+        yield open_stack.inside
 
 
 def project_here() -> Project:
+    """Return the project of the running command's stack."""
     return stack_target().project
 
 
 def project_to_deploy(directory: Path) -> Project:
-    """Prints warnings about its `.env`."""
-    found = project.find(directory, os.environ)
-    for line in found.warnings:
+    """Load the project in this directory, print the warnings about its `.env`, and return it."""
+    stack_project = project.find(directory, os.environ)
+    for line in stack_project.warnings:
         say(f"warning: {line}", err=True)
-    return found
+    return stack_project
 
 
 def ask(question: str, *, yes: bool) -> None:
-    """Raises click.Abort for anything but yes."""
+    """Ask a yes-or-no question, unless `yes` is set. Raises click.Abort for any answer but yes."""
     confirm(Question(question), RunOptions(yes=yes))
 
 
@@ -82,26 +92,33 @@ def env() -> None:
 
 
 def keep_from_git() -> None:
-    """Completes the stack's `.gitignore`; on standard error, as the command's output may be JSON."""
+    """Add what is missing to the stack's `.gitignore`.
+
+    This is reported on standard error, because the command's output may be JSON.
+    """
     for line in gitignore.protect(stack_target().directory, os.environ):
         say(line, err=True)
 
 
 def write_env(directory: Path, choices: Mapping[str, str] | None = None) -> None:
-    """As the command `env`, in this directory. Only a new file gets the `choices`."""
+    """Write a new `.env` with random secrets in this directory, or add the missing secrets to the existing one.
+
+    Only a new file gets the settings in `choices`.
+    """
     path = project.dotenv(directory, os.environ)
     if path.exists():
-        found = project_to_deploy(directory)
-        missing = [*found.without_secrets(), *([APP_PASS] if found.lacks_application_role() else ())]
+        stack_project = project_to_deploy(directory)
+        missing = [*stack_project.without_secrets(), *([APP_PASS] if stack_project.lacks_application_role() else ())]
         environment.complete(path, missing)
-        added = f"got random values for {', '.join(missing)}" if missing else "has all secrets"
-        say(f"{path} {added}; its other values are unchanged (mode 600)")
+        outcome = f"got random values for {', '.join(missing)}" if missing else "has all secrets"
+        say(f"{path} {outcome}; its other values are unchanged (mode 600)")
         return
     names = environment.write(directory / project.EXAMPLE, path, choices)
     say(f"{path} is written (mode 600), with random values for {', '.join(names)}")
-    there = "" if directory.resolve() == Path.cwd() else f"cd {shell_word(str(directory))} && "
-    choose_shell(open_target(chosen(Named(swarm=True), Endpoint.REDIS, directory, os.environ)))  # as typed there
-    say(f"Check it, then: {there}{BUILD_UP}")
+    change_directory = "" if directory.resolve() == Path.cwd() else f"cd {shell_word(str(directory))} && "
+    # Spell the suggested command as it has to be typed in that directory.
+    choose_shell(open_target(chosen(Named(swarm=True), Endpoint.REDIS, directory, os.environ)))
+    say(f"Check it, then: {change_directory}{BUILD_UP}")
 
 
 @swarm.command("render")
@@ -111,9 +128,10 @@ def render() -> None:
 
 
 def print_stack_file(target: StackTarget) -> None:
+    """Print the stack file as `up` would deploy it, with absolute paths."""
     directory = target.directory
-    with place(target) as here:
-        prepared = up.prepare(project.find(directory, os.environ), here.engine)
+    with place(target) as inside:
+        prepared = up.prepare(project.find(directory, os.environ), inside.engine)
         click.echo(stack_file.text(stack_file.absolute(prepared.deployable(prepared.stack), directory)))
 
 
@@ -122,19 +140,20 @@ def print_stack_file(target: StackTarget) -> None:
 def down(yes: bool) -> None:
     """Remove the stack's services, network, configs and secrets; its volumes stay."""
     target = stack_target()
-    with place(target) as here:
-        if not acts.is_there(here.engine, here.stack):
-            say(f"stack {here.stack} is not deployed: there is nothing to stop")
+    with place(target) as inside:
+        if not acts.is_there(inside.engine, inside.stack):
+            say(f"stack {inside.stack} is not deployed: there is nothing to stop")
             return
         warn_of_unfinished_rotation(target)
-        ask(f"This stops stack {here.stack}; its data stays. Continue?", yes=yes)
-        acts.down(here.engine, here.stack, say)
-        say(f"stack {here.stack} is down; its volumes are kept. Back: {UP}")
+        ask(f"This stops stack {inside.stack}; its data stays. Continue?", yes=yes)
+        acts.down(inside.engine, inside.stack, say)
+        say(f"stack {inside.stack} is down; its volumes are kept. Back: {UP}")
 
 
 def warn_of_unfinished_rotation(target: StackTarget) -> None:
-    if target.has_directory and (kept := rotation.previous(target.dotenv)).exists():
-        say(f"warning: a rotation is unfinished, so the volumes may need the secrets in {kept}", err=True)
+    """Warn if a rotation has left a file of previous secrets, which the volumes may still need."""
+    if target.has_directory and (previous_secrets := rotation.previous(target.dotenv)).exists():
+        say(f"warning: a rotation is unfinished, so the volumes may need the secrets in {previous_secrets}", err=True)
 
 
 @swarm.command("clean")
@@ -142,19 +161,25 @@ def warn_of_unfinished_rotation(target: StackTarget) -> None:
 def clean(typed: str | None) -> int:
     """Remove the stack and its volumes on all hosts: every message and every row is lost."""
     target = stack_target()
-    with place(target) as here:
+    with place(target) as inside:
         if typed is None:
-            say(f"This removes stack {here.stack} and ALL ITS DATA on all hosts: queues, messages, Redis, PostgreSQL.")
-        confirm(TypedName("Type the stack's name to continue", here.stack, typed, "--stack NAME"), RunOptions())
+            say(
+                f"This removes stack {inside.stack} and ALL ITS DATA on all hosts: queues, messages, Redis, PostgreSQL."
+            )
+        confirm(TypedName("Type the stack's name to continue", inside.stack, typed, "--stack NAME"), RunOptions())
         if not remove_with_data(target, say):
             return int(ExitCode.DEGRADED)
-        say(f"nothing of stack {here.stack} is left")
+        say(f"nothing of stack {inside.stack} is left")
         return 0
 
 
 def remove_with_data(target: StackTarget, progress: Say) -> bool:
-    """False if a volume may be left; `progress` has been told where."""
-    engine, stack = target.inside.engine, target.stack
+    """Remove the stack and its volumes on all hosts.
+
+    Returns False if a volume may be left, in which case `progress` has been told where.
+    """
+    engine = target.inside.engine
+    stack = target.stack
     image = up.broker_image(target.project, engine)
     if not acts.is_there(engine, stack):
         progress(f"stack {stack} is not deployed; searching for volumes that it left")
@@ -172,38 +197,42 @@ swarm.add_command(status)
 @click.option("--watch", "again", is_flag=True, help=f"Show it again every {REFRESH_SECONDS:g} s until Ctrl-C.")
 def health(again: bool) -> int:
     """Show one line of health for each service, reachable or not."""
-    with place() as here:
+    with place() as inside:
         if not again:
-            return say_health(here)
+            return say_health(inside)
 
         def refresh() -> tuple[int, list["Part"]]:
-            code, text = health_report(here, project_here().has_tasks)
+            code, text = health_report(inside, project_here().has_tasks)
             return code, [f"{datetime.now(UTC):%Y-%m-%d %H:%M:%SZ}", text]
 
         return watch(refresh, REFRESH_SECONDS)
 
 
 def credentials() -> str:
-    """Where to find them: `.env` is on the host that deployed, maybe not here."""
+    """Return a line that names the administrator's account, and says where its password is."""
     user = project_here().variables.get("MQ_ADMIN_USER", "admin")
     return f"user {user}, password MQ_ADMIN_PASS in {_secrets()}"
 
 
 def pages(here: Inside) -> list[str]:
-    """Where the status page is for browsers, and the login that it asks for."""
-    found = report.pages(here.engine, here.stack)
+    """Return lines with the addresses of the status page and its login, or with how to publish the page."""
+    page_lines = report.pages(here.engine, here.stack)
     login = f"any user, password RMQCLUSTER_HTTP_TOKEN in {_secrets()}"
-    return [*found, login] if found else ["the status page is on the hosts' ports with PUBLISH=1"]
+    return [*page_lines, login] if page_lines else ["the status page is on the hosts' ports with PUBLISH=1"]
 
 
 def _secrets() -> str:
+    """Say where the stack's `.env` is. It is on the host that deployed the stack, which may not be this one."""
     target = stack_target()
     is_here = target.has_directory and target.dotenv.exists()
     return str(target.dotenv) if is_here else ".env, where the stack was deployed"
 
 
 def say_health(here: Inside, settle_seconds: float = 0.0) -> int:
-    """A degraded cluster gets `settle_seconds` to become healthy; only the last report is shown."""
+    """Print the health report, and return its exit code.
+
+    A degraded cluster gets `settle_seconds` to become healthy, and only the last report is printed.
+    """
     with waiting_for("a healthy cluster", say) if settle_seconds else nullcontext():
         code, text = settled_health(here, project_here().has_tasks, settle_seconds)
     say(text)

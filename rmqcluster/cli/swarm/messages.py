@@ -1,4 +1,7 @@
-"""The earlier spellings of the commands that send requests: `swarm backup` is `backup` on this directory's stack."""
+"""Adds the older spellings `swarm backup`, `restore`, `messages`, `migrate` and `purge` to the `swarm` group.
+
+Each is the top-level command of that name, acting on the stack of this directory.
+"""
 
 from rmqcluster.cli.maintain.backup import backup, restore
 from rmqcluster.cli.maintain.migrate import migrate

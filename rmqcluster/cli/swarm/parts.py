@@ -1,4 +1,7 @@
-"""`rmqcluster swarm …` for single parts of the stack: their shells, logs and data."""
+"""The commands of `rmqcluster swarm` that reach into the stack's services: their shells, logs and data.
+
+`place()` yields an `Inside`, which runs programs in the stack's containers.
+"""
 
 from functools import partial
 
@@ -19,7 +22,7 @@ from rmqcluster.deploy.swarm.deploy.inside import POSTGRES, REDIS, SCHEDULER, In
 from rmqcluster.deploy.swarm.facts import EngineUnavailable
 from rmqcluster.operate.targets.stack_commands import known_services, services_of
 
-DEBUG_LINES = 30
+DEBUG_LINES = 30  # how many log lines `debug` shows of each service
 DATABASE = click.option("--name", default="", help="Default is POSTGRES_DB.")
 yes_option = click.option("--yes", is_flag=True, help="Do not ask.")
 
@@ -63,11 +66,11 @@ def debug() -> int:
         services = sorted(known_services(here))
         for text in histories(here, services):
             say("\n" + text)
-        for words in ("status", "doctor", "explain"):
-            click.echo(f"\n== rmqcluster {words}")
+        for command in ("status", "doctor", "explain"):
+            click.echo(f"\n== rmqcluster {command}")
             try:
-                said = here.rmqcluster(words)
-                say((said.out + said.err).rstrip())
+                result = here.rmqcluster(command)
+                say((result.out + result.err).rstrip())
             except EngineUnavailable as error:
                 click.echo(f"unreachable: {error}")
         for name in services:
@@ -84,7 +87,7 @@ def debug() -> int:
 def redis_flush(yes: bool) -> int:
     """Empty Redis. The brokers keep running and write their coordination keys again."""
     with place() as here:
-        services_of(here, REDIS)
+        services_of(here, REDIS)  # raises if the stack runs without Redis
         confirm(Question(f"This empties the Redis of stack {here.stack} (FLUSHALL). Continue?"), RunOptions(yes=yes))
         return print_result(here.run(REDIS, inside.redis_cli("-e", "FLUSHALL")))
 
@@ -98,9 +101,9 @@ def clear(yes: bool) -> int:
             Question(f"This clears the coordination state of stack {here.stack} in Redis. Continue?"),
             RunOptions(yes=yes),
         )
-        said = here.rmqcluster("clear", "--yes")
-        say((said.out + said.err).rstrip())
-        return said.code
+        result = here.rmqcluster("clear", "--yes")
+        say((result.out + result.err).rstrip())
+        return result.code
 
 
 @swarm.command("postgres-create-db")
@@ -133,5 +136,6 @@ def drop_database(name: str, yes: bool) -> int:
 
 
 def _database(here: Inside, name: str) -> str:
+    """Return `name`, or else the name of the stack's own database. Raises OperationRefused without PostgreSQL."""
     services_of(here, POSTGRES)
     return name or stack_target().project.variables.get("POSTGRES_DB") or "schedulerdb"

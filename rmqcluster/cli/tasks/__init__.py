@@ -1,1 +1,1 @@
-"""`rmqcluster task …`, `scheduler` and `worker`."""
+"""The commands for tasks: the group `task`, and the services `scheduler` and `worker`."""

@@ -1,4 +1,8 @@
-"""`task`: submits tasks, shows them, and what the operator can do about them."""
+"""The command group `task`, which submits tasks, shows them, and administers their database.
+
+`selecting.py` and `definitions.py` declare more of its commands. `opened` yields the task client, which talks to
+PostgreSQL.
+"""
 
 import os
 import sys
@@ -34,7 +38,10 @@ def task() -> None:
 
 
 def _submit_to_stack(target: "StackTarget", payload: str, **_: object) -> int:
-    """A file is read here, with the limit and the errors that it has on every other cluster."""
+    """Run `task submit` in a scheduler's container of the stack, and return its exit code.
+
+    A payload's file is read on this host, with the same size limit and errors as for any other cluster.
+    """
     from rmqcluster.operate.targets.stack_commands import SentFile
 
     context = click.get_current_context()
@@ -73,13 +80,19 @@ def submit(
 ) -> int:
     """Submit a task of the definition NAME."""
     with opened(session) as tasks:
-        first, last = (None if text is None else point_in_time(text, tasks.now) for text in (not_before, deadline))
-        found = tasks.submit(
-            name, _payload(payload), key=key, unique_key=unique_key, priority=priority, not_before=first, deadline=last
+        earliest, latest = (None if text is None else point_in_time(text, tasks.now) for text in (not_before, deadline))
+        task_id = tasks.submit(
+            name,
+            _payload(payload),
+            key=key,
+            unique_key=unique_key,
+            priority=priority,
+            not_before=earliest,
+            deadline=latest,
         )
         if wait:
-            return _tell(tasks.wait(found, WAIT_SECONDS), as_json)
-    return echo_result(as_json, {"task": found}, found)
+            return _print_outcome(tasks.wait(task_id, WAIT_SECONDS), as_json)
+    return echo_result(as_json, {"task": task_id}, task_id)
 
 
 @task.command()
@@ -89,14 +102,16 @@ def submit(
 def wait(session: Session, id: str, seconds: float, as_json: bool) -> int:  # noqa: A002 - the name of the argument
     """Wait until a task has ended, and print what it wrote."""
     with opened(session) as tasks:
-        return _tell(tasks.wait(id, seconds), as_json)
+        return _print_outcome(tasks.wait(id, seconds), as_json)
 
 
-def _tell(outcome: "TaskOutcome", as_json: bool) -> int:
+def _print_outcome(outcome: "TaskOutcome", as_json: bool) -> int:
+    """Print a task's output if it succeeded, and otherwise its state and error. Return the exit code."""
     succeeded = outcome.state == "succeeded"
     if as_json:
         output = as_plain_json(outcome.output).decode("utf-8", "replace")
-        error, traceback = outcome.error, outcome.traceback
+        error = outcome.error
+        traceback = outcome.traceback
         echo_json(
             {"task": outcome.task, "state": outcome.state, "output": output, "error": error, "traceback": traceback}
         )
@@ -115,16 +130,16 @@ def _tell(outcome: "TaskOutcome", as_json: bool) -> int:
 def show(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
     """Show a task and its history, line by line."""
     with opened(session) as tasks:
-        found = tasks.look(id)
+        details = tasks.look(id)
     if as_json:
-        echo_json(plain(found))
+        echo_json(plain(details))
         return ExitCode.OK
-    for name, value in found["task"].items():
+    for name, value in details["task"].items():
         if value not in (None, "", b""):
             click.echo(f"{name:<14}{word(value)}")
-    for row in found["history"]:
-        by = f"[{row['rule']}] " if row["rule"] else ""
-        reason = f"{by}{printable(row['reason'])} ({printable(row['actor'])})"
+    for row in details["history"]:
+        rule = f"[{row['rule']}] " if row["rule"] else ""
+        reason = f"{rule}{printable(row['reason'])} ({printable(row['actor'])})"
         click.echo(f"{row['at']:%H:%M:%S.%f}  {row['after']:<11} try {row['attempt']}  {reason}")
     return ExitCode.OK
 
@@ -135,15 +150,17 @@ def show(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
 def logs(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
     """Show what each try of a task wrote to its standard error, also while it runs."""
     with opened(session) as tasks:
-        looked_up = tasks.look(id)
-    tries = {row["number"]: row for row in looked_up["attempts_without_result"] + looked_up["attempts"]}
+        details = tasks.look(id)
+    tries = {row["number"]: row for row in details["attempts_without_result"] + details["attempts"]}
     rows = [tries[number] for number in sorted(tries)]
     if as_json:
         echo_json(plain(rows))
         return ExitCode.OK
     for row in rows:
-        when = "log as of" if row["exit_code"] is None else "took"
-        click.echo(f"try {row['number']} ({when} {row['seconds']:.2f} s): {printable(row['error']) or 'succeeded'}")
+        time_label = "log as of" if row["exit_code"] is None else "took"
+        click.echo(
+            f"try {row['number']} ({time_label} {row['seconds']:.2f} s): {printable(row['error']) or 'succeeded'}"
+        )
         for line in row["log"].splitlines():
             click.echo(f"  {printable(line)}")
     return ExitCode.OK
@@ -155,8 +172,8 @@ def logs(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
 def explain(session: Session, id: str, as_json: bool) -> int:  # noqa: A002
     """Say what a task waits for, or why it has ended."""
     with opened(session) as tasks:
-        found = tasks.explain(id)
-    return echo_result(as_json, {"explanation": found}, printable(found))
+        explanation = tasks.explain(id)
+    return echo_result(as_json, {"explanation": explanation}, printable(explanation))
 
 
 @task.command()
@@ -182,8 +199,8 @@ def audit(session: Session, limit: int, as_json: bool) -> int:
     """List what operators did, which scheduler led, and whose messages were refused; the newest first."""
     with opened(session) as tasks:
         rows = tasks.rows(listings.AUDIT, (limit,))
-    brief = [{name: row[name] for name in ("at", "actor", "what", "subject")} for row in rows]
-    return show_table(rows if as_json else brief, as_json, "nothing has happened yet")
+    brief_rows = [{name: row[name] for name in ("at", "actor", "what", "subject")} for row in rows]
+    return show_table(rows if as_json else brief_rows, as_json, "nothing has happened yet")
 
 
 @task.command("accept-empty")
@@ -211,16 +228,17 @@ for _command in (list_tasks, cancel, retry, definitions, dead):
     task.add_command(_command)
 
 
-def _payload(given: str) -> bytes:
+def _payload(argument: str) -> bytes:
+    """Return the payload that `--payload` gives: standard input for `-`, a file for `@FILE`, or else the text."""
     from rmqcluster.tasks.protocol.messages import PAYLOAD_BYTES_MAX
 
-    if given == "-":
+    if argument == "-":
         return files.read_stream(sys.stdin.buffer, "the payload", PAYLOAD_BYTES_MAX)
-    if given.startswith("@"):
-        path = Path(given[1:])
+    if argument.startswith("@"):
+        path = Path(argument[1:])
         try:
             with path.open("rb") as stream:
                 return files.read_stream(stream, f"the payload {path}", PAYLOAD_BYTES_MAX)
         except OSError as error:
-            raise WrongArgument(f"{given[1:]}: {error.strerror}") from None
-    return os.fsencode(given)
+            raise WrongArgument(f"{argument[1:]}: {error.strerror}") from None
+    return os.fsencode(argument)

@@ -1,4 +1,8 @@
-"""`task definitions` and `task dead`: what can be run, and messages that nobody would have."""
+"""The command groups `task definitions` and `task dead`.
+
+A *definition* describes a kind of task that can be submitted. It comes from a TOML file, or from a function under
+`@task`. `task dead` handles the messages in the dead-letter queue, which no worker accepted.
+"""
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -37,12 +41,13 @@ def list_definitions(session: Session, as_json: bool) -> int:
 
 
 def _app_option() -> Callable[[Callable[..., int]], Callable[..., int]]:
-    words = "A module with functions under @task, like shop.jobs; it is imported, from this directory first."
-    words += " By default, the installed apps of the Django project here."
-    return click.option("--app", "modules", metavar="MODULE", multiple=True, help=words)
+    help_text = "A module with functions under @task, like shop.jobs; it is imported, from this directory first."
+    help_text += " By default, the installed apps of the Django project here."
+    return click.option("--app", "modules", metavar="MODULE", multiple=True, help=help_text)
 
 
 def _check_sources(file: IO[bytes] | None, modules: tuple[str, ...], env_file: IO[bytes] | None) -> None:
+    """Raise WrongArgument if a TOML file is given together with `--app` or `--env-file`."""
     if file is not None and modules:
         raise WrongArgument("give either a TOML file (- for standard input) or --app MODULE")
     if env_file is not None and file is not None:
@@ -56,16 +61,19 @@ def _name_of(file: IO[bytes]) -> str:
 def _apply_to_stack(
     target: "StackTarget", file: IO[bytes] | None, modules: tuple[str, ...], env_file: IO[bytes] | None, **_: object
 ) -> int:
-    """Files and modules are on this host, so the scheduler's container gets the definitions as a file."""
+    """Run `task definitions apply` in a scheduler's container of the stack, and return its exit code.
+
+    The file or the modules are on this host, so the definitions are read here and sent along as a TOML file.
+    """
     from rmqcluster.operate.targets.stack_commands import SentFile
 
     _check_sources(file, modules, env_file)
     if file is None:
-        sent = SentFile("definitions.toml", as_toml(imported_tables(modules, env_file)).encode())
+        sent_file = SentFile("definitions.toml", as_toml(imported_tables(modules, env_file)).encode())
     else:
-        sent = SentFile(Path(_name_of(file)).name, files.read_stream(file, _name_of(file)))
-    words = command_line(click.get_current_context(), without={"file", "modules", "env_file"})
-    return forward(target, [*words, sent], "scheduler")
+        sent_file = SentFile(Path(_name_of(file)).name, files.read_stream(file, _name_of(file)))
+    arguments = command_line(click.get_current_context(), without={"file", "modules", "env_file"})
+    return forward(target, [*arguments, sent_file], "scheduler")
 
 
 @definitions.command()
@@ -92,26 +100,28 @@ def apply(
 
     _check_sources(file, modules, env_file)
     if file is None:
-        wanted = of_tables(imported_tables(modules, env_file), ", ".join(modules) or "the installed apps")
+        new_definitions = of_tables(imported_tables(modules, env_file), ", ".join(modules) or "the installed apps")
     else:
         name = _name_of(file)
-        wanted = read(files.as_text(files.read_stream(file, name), name, replace=True), name)
+        new_definitions = read(files.as_text(files.read_stream(file, name), name, replace=True), name)
     with opened(session) as tasks:
-        deploy = None if project is None else tasks.plan_deploy(wanted, project)
-        differences = deploy.differences if deploy else tasks.differences(wanted)
-        document = _document(differences, deploy)
+        project_plan = None if project is None else tasks.plan_deploy(new_definitions, project)
+        differences = project_plan.differences if project_plan else tasks.differences(new_definitions)
+        document = _document(differences, project_plan)
 
         def store(_progress: Say) -> Printout:
-            tasks.deploy(deploy) if deploy else tasks.apply(wanted)
+            tasks.deploy(project_plan) if project_plan else tasks.apply(new_definitions)
             return Printout("", document)
 
-        is_only_json, lines = options.as_json and options.yes, deploy.lines() if deploy else differences
+        is_only_json = options.as_json and options.yes
+        lines = project_plan.lines() if project_plan else differences
         plan = Printout("" if is_only_json else "\n".join(lines) or "nothing differs", document)
-        questions = [Question("Apply this?")] if differences or (deploy and deploy.stopped) else []
+        questions = [Question("Apply this?")] if differences or (project_plan and project_plan.stopped) else []
         return carry_out(Proposal(plan, store, "the database", questions), options)
 
 
 def _document(differences: Sequence[str], deploy: "ProjectPlan | None") -> dict[str, object]:
+    """Return the JSON document of `apply`. `deploy` is the plan for `--project`, if that was given."""
     removals = {"stopped": deploy.stopped, "waiting": deploy.waiting, "unclaimed": deploy.unclaimed} if deploy else {}
     return {"changed": differences, **removals}
 
@@ -123,7 +133,8 @@ def _document(differences: Sequence[str], deploy: "ProjectPlan | None") -> dict[
 def delete(session: Session, name: str, options: RunOptions) -> int:
     """Delete a definition whose tasks have all ended; their history stays."""
     with opened(session) as tasks:
-        refusal, schedule = tasks.deletion_blocker(name), tasks.definition(name).schedule
+        refusal = tasks.deletion_blocker(name)
+        schedule = tasks.definition(name).schedule
         consequences = [f"no more tasks of {name} can be submitted or retried; their history stays"]
         consequences += [f"its schedule ({schedule}) stops"] if schedule else []
 
@@ -145,6 +156,8 @@ def print_definitions(modules: tuple[str, ...], env_file: IO[bytes] | None) -> i
 
 
 def _switch(enabled: bool) -> Callable[..., int]:
+    """Return the function of the command `enable`, or of `disable` if `enabled` is false."""
+
     def switch(session: Session, name: str, as_json: bool) -> int:
         with opened(session) as tasks:
             tasks.enable(name, enabled)
@@ -180,7 +193,7 @@ def list_dead(session: Session, as_json: bool) -> int:
 @click.option("--all", "everything", is_flag=True)
 @command_options(Endpoint.DATABASE)
 def requeue(session: Session, number: int | None, everything: bool, as_json: bool) -> int:
-    """Send NUMBER, or all of them, to where they were first published."""
+    """Send the dead letter NUMBER, or with --all every one, to where it was first published."""
     if (number is None) != everything:
         raise WrongArgument("give the number of one, or --all")
     with opened(session) as tasks:

@@ -1,4 +1,4 @@
-"""Imports an application's modules for their definitions, with the variables that its workers have."""
+"""Imports an application's modules to read their task definitions, with the variables that its workers have."""
 
 import os
 from collections.abc import Sequence
@@ -24,19 +24,22 @@ env_file_option = click.option(
 
 
 def imported_tables(modules: Sequence[str], env_file: IO[bytes] | None) -> dict[str, dict[str, Any]]:
-    """Without `modules`, those of the Django project here. Warns of connections that the imports leave open.
+    """Import the modules, and return each task function's definition as a TOML table, by the task's name.
 
-    Raises ConfigurationError and WrongArgument.
+    Without `modules`, those of the Django project in the working directory are imported. The variables in `env_file`
+    are set during the imports, and their secrets are masked in messages. A warning is printed if the imports leave
+    connections open. Raises ConfigurationError or WrongArgument.
     """
-    name = str(getattr(env_file, "name", "<stdin>"))
-    variables = app_env.parse(files.read_stream(env_file, name, BYTES_MAX), name) if env_file else {}
+    file_name = str(getattr(env_file, "name", "<stdin>"))
+    variables = app_env.parse(files.read_stream(env_file, file_name, BYTES_MAX), file_name) if env_file else {}
     if not (modules := modules or app_modules.of_django(Path(), variables, os.environ)):
         raise WrongArgument(
             "there is no Django project here, so give either a TOML file (- for standard input) or --app MODULE"
         )
-    mask, inherited = Masker(app_env.secret_values(variables)).clean, frameworks.open_connections()
+    mask = Masker(app_env.secret_values(variables)).clean
+    already_open = frameworks.open_connections()
     with app_env.applied({**variables, app_env.CONNECT_LATER: "1"}):
         tables = tables_of(modules, mask)
-    if left_open := [peer for peer in frameworks.open_connections() if peer not in inherited]:
+    if left_open := [peer for peer in frameworks.open_connections() if peer not in already_open]:
         click.echo(f"warning: {mask(frameworks.warning_of(left_open))}", err=True)
     return tables

@@ -1,4 +1,4 @@
-"""What the commands on tasks share: the connection, and how rows are shown."""
+"""What the `task` commands share: opening the task database, and printing its rows."""
 
 import logging
 import os
@@ -22,22 +22,26 @@ WAIT_SECONDS = 60.0
 
 @contextmanager
 def opened(session: Session) -> Iterator["Tasks"]:
-    """Where the settings say, or those of the demo."""
+    """Yield a task client for the demo's database, or else for the one that the settings name.
+
+    A warning is printed if PostgreSQL has started empty in place of the cluster's database.
+    """
     from rmqcluster.deploy.demo.tasks import database
     from rmqcluster.tasks.client import Tasks
     from rmqcluster.tasks.storage.database import configured_database, described
 
-    if not (session.demo or os.environ.get(STACK_VARIABLE)):  # these commands know no Redis
+    # Questions usually name a cluster by its Redis. These commands use none, so they name the database.
+    if not (session.demo or os.environ.get(STACK_VARIABLE)):
         questions.name_cluster(lambda: f"the one with {described(configured_database())}")
-    logging.getLogger("psycopg.pool").setLevel(logging.ERROR)  # the command says what went wrong, once
-    with Tasks(database() if session.demo else None) as found:
-        if loss := found.loss():
+    logging.getLogger("psycopg.pool").setLevel(logging.ERROR)  # the command reports a failure itself, and only once
+    with Tasks(database() if session.demo else None) as tasks:
+        if loss := tasks.loss():
             warn(f"warning: {loss}")
-        yield found
+        yield tasks
 
 
 def show_table(rows: list[dict[str, Any]], as_json: bool, nothing: str) -> int:
-    """`nothing` is printed when there are no rows."""
+    """Print rows as a table or as JSON, and return the exit code. The text `nothing` replaces an empty table."""
     if as_json:
         echo_json(plain(rows))
         return ExitCode.OK
@@ -47,7 +51,7 @@ def show_table(rows: list[dict[str, Any]], as_json: bool, nothing: str) -> int:
 
 
 def word(value: object) -> str:
-    """A value in a table."""
+    """Format a value from the database for a table's cell, escaped and shortened."""
     if isinstance(value, datetime):
         return f"{value.astimezone(UTC):%Y-%m-%d %H:%M:%SZ}"
     if isinstance(value, timedelta):
@@ -58,11 +62,11 @@ def word(value: object) -> str:
 
 
 def plain(value: Any) -> Any:
-    """For JSON."""
+    """Convert a value from the database, with all that it contains, into types that JSON can hold."""
     if isinstance(value, dict):
-        return {key: plain(one) for key, one in value.items()}
+        return {key: plain(item) for key, item in value.items()}
     if isinstance(value, list):
-        return [plain(one) for one in value]
+        return [plain(item) for item in value]
     if isinstance(value, bytes):
         return value.decode("utf-8", "replace")
     return value if isinstance(value, str | int | float | bool | None) else str(value)

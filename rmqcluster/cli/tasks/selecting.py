@@ -1,4 +1,4 @@
-"""`task list`, `cancel` and `retry`: the commands that select tasks by name, state and age."""
+"""The commands `task list`, `task cancel` and `task retry`, which select tasks by name, state and age."""
 
 import functools
 from collections.abc import Callable
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from rmqcluster.tasks.storage.selection import SelectedTasks, TaskFilter
 
 AGE = Seconds(0, 100 * 365 * 86400)
+# The wording for each reason why a task is left out of a selection.
 _OBSTACLES = {
     "already_cancelled": "already being cancelled",
     "already_retried": "already retried",
@@ -40,14 +41,14 @@ _OBSTACLES = {
 
 
 def _filter_options(function: F) -> F:
-    """The command gets them as `wanted`."""
+    """Add `--name`, `--state`, `--older-than` and `--newer-than`. The command gets them as the filter `wanted`."""
 
     @functools.wraps(function)
     def with_filter(*args: Any, names: tuple[str, ...], states: tuple[str, ...], **others: Any) -> Any:
         from rmqcluster.tasks.storage.selection import TaskFilter
 
-        given = others.pop("older_than"), others.pop("newer_than")
-        ages = [None if seconds is None else timedelta(seconds=seconds) for seconds in given]
+        age_limits = others.pop("older_than"), others.pop("newer_than")
+        ages = [None if seconds is None else timedelta(seconds=seconds) for seconds in age_limits]
         return function(*args, wanted=TaskFilter(names, states, *ages), **others)
 
     state = click.Choice([state.value for state in State], case_sensitive=False)
@@ -68,7 +69,7 @@ def _filter_options(function: F) -> F:
 def list_tasks(session: Session, wanted: "TaskFilter", limit: int, as_json: bool) -> int:
     """List the newest tasks, by name, state and age."""
     with opened(session) as tasks:
-        rows = tasks.newest(wanted, limit + 1)
+        rows = tasks.newest(wanted, limit + 1)  # the extra row shows whether there are more
     exit_code = show_table(rows[:limit], as_json, "no task")
     if len(rows) > limit and not as_json:
         click.echo(f"these are the newest {limit}; --limit shows more", err=True)
@@ -114,23 +115,30 @@ def retry(session: Session, id: str | None, wanted: "TaskFilter", options: RunOp
 
 
 def _check_choice(task: str | None, wanted: "TaskFilter") -> None:
+    """Raise WrongArgument unless either a task's id or a filter is given, but not both."""
     if (task is None) == wanted.is_empty:
         raise WrongArgument("give either a task's ID, or any of --name, --state, --older-than and --newer-than")
 
 
 def _plan_single(tasks: "Tasks", task: str, verb: str, options: RunOptions) -> int:
+    """Print whether one task could be cancelled or retried, for `--plan`, and return the exit code."""
     from rmqcluster.tasks.storage.selection import CANCELLABLE, RETRYABLE
 
     outcome = tasks.outcome(task)
-    words = f"{verb} task {outcome.task}, whose state is {outcome.state}"
+    action = f"{verb} task {outcome.task}, whose state is {outcome.state}"
     is_allowed = outcome.state in {"cancel": CANCELLABLE, "retry": RETRYABLE}[verb]
-    lines, refusal = ([f"would {words}"], None) if is_allowed else ([], OperationRefused(f"cannot {words}"))
+    lines, refusal = ([f"would {action}"], None) if is_allowed else ([], OperationRefused(f"cannot {action}"))
     return render(plan_printout(lines, {"task": outcome.task, "state": outcome.state}, refusal, options), options)
 
 
 def _change_many(
     selected: "SelectedTasks", change: Callable[["SelectedTasks"], int], verb: str, done: str, options: RunOptions
 ) -> int:
+    """Show the selected tasks, get confirmation, apply `change` to them, and return the exit code.
+
+    `change` returns how many tasks it has changed. `verb` and `done` name it in the output, as "retry" and "retried"
+    do.
+    """
     total = len(selected.ids)
     groups = [{"definition": name, "state": state, "tasks": count} for (name, state), count in selected.counts.items()]
     fields = {"selected": total, "groups": groups, "left_out": selected.left_out}
@@ -140,10 +148,10 @@ def _change_many(
 
     def apply(_progress: Say) -> Printout:
         changed = change(selected)
-        rest = f"; {total - changed} no longer qualified" if changed < total else ""
-        if rest and verb == "retry":
-            rest += ", as when a later task has taken the unique key"
-        text = f"{_counted(changed)} {done}{rest}" if total else ""
+        remark = f"; {total - changed} no longer qualified" if changed < total else ""
+        if remark and verb == "retry":
+            remark += ", as when a later task has taken the unique key"
+        text = f"{_counted(changed)} {done}{remark}" if total else ""
         return Printout(text, {**fields, "outcome": "done", done: changed})
 
     questions = [Question(f"{verb.capitalize()} {_counted(total)}?")] if total else []
@@ -151,4 +159,5 @@ def _change_many(
 
 
 def _counted(tasks: int) -> str:
+    """Return "no task", "1 task", "2 tasks" and so on."""
     return f"{tasks or 'no'} task{'s' * (tasks > 1)}"

@@ -1,4 +1,4 @@
-"""`scheduler` and `worker`: the processes that carry tasks, until they are stopped."""
+"""The commands `scheduler` and `worker`, which run the services for tasks until they are stopped."""
 
 import logging
 import os
@@ -17,8 +17,10 @@ from rmqcluster.base.process.privileges import confine
 from rmqcluster.errors import ConfigurationError, ExitCode
 from rmqcluster.tasks.application import app_env, app_modules
 
-FORMAT, TIME = "%(asctime)s.%(msecs)03dZ %(name)s %(message)s", "%Y-%m-%dT%H:%M:%S"
-ECHO_SECONDS = 0.05  # a wrapper such as timeout(1) sends one signal twice
+FORMAT = "%(asctime)s.%(msecs)03dZ %(name)s %(message)s"
+TIME = "%Y-%m-%dT%H:%M:%S"
+# A second signal within this time is ignored, because a wrapper such as timeout(1) sends one signal twice.
+ECHO_SECONDS = 0.05
 
 
 @click.command()
@@ -31,17 +33,18 @@ def scheduler() -> int:
 
     reader = Reader(os.environ, Path(".env"), lenient=False)
     port = reader.optional(table.METRICS_PORT)
-    metrics_at = None if port is None else (reader.value(table.HTTP_BIND), port)
+    metrics_address = None if port is None else (reader.value(table.HTTP_BIND), port)
     password = reader.secret(table.POSTGRES_APP_PASSWORD)
     role = None if password is None else ApplicationRole(reader.value(table.POSTGRES_APP_USER), password.value)
-    one = Scheduler(configured_database(), configured(), reader.value(table.RETENTION), metrics_at, role)
+    service = Scheduler(configured_database(), configured(), reader.value(table.RETENTION), metrics_address, role)
     _prepare(reader)
-    _on_signals(one.stop)
-    one.run()
+    _on_signals(service.stop)
+    service.run()
     return ExitCode.OK
 
 
 def _modules(context: click.Context, parameter: click.Parameter, given: tuple[str, ...]) -> tuple[str, ...]:
+    """Validate the values of `--app`, and return the modules' names."""
     try:
         return parse.modules(",".join(given)) if given else ()
     except ValueError as allowed:
@@ -83,7 +86,7 @@ def worker(modules: tuple[str, ...], env_file: Path | None) -> int:
         reader.value(table.SCHEDULER_USER),
         environment=_environment_of_tasks(reader, env_file),
     )
-    has_executables = os.path.isdir(settings.directory)  # noqa: PTH112 - it never raises
+    has_executables = os.path.isdir(settings.directory)  # noqa: PTH112 - unlike Path.is_dir, it never raises
     if not (settings.modules or has_executables):
         settings = replace(settings, modules=app_modules.of_django(Path(), settings.environment, os.environ))
     if not has_executables and (reader.given(table.TASKS_DIRECTORY) or not settings.modules):
@@ -91,24 +94,29 @@ def worker(modules: tuple[str, ...], env_file: Path | None) -> int:
         reader.problem(table.TASKS_DIRECTORY, f"there is no directory {settings.directory}{advice}")
     _prepare(reader)  # before the application's code runs
     if reader.given(table.WORKER_SECRETS) and not os.access(reader.value(table.WORKER_SECRETS), os.R_OK | os.X_OK):
-        words = "RMQCLUSTER_WORKER_SECRETS: %s is no directory that can be read; tasks with secrets wait until it is"
-        logging.getLogger("rmqcluster.worker").warning(words, settings.secrets)
-    _on_signals(sys.exit)  # imports may take long
-    one, first_at = Worker(settings, configured()), list[float]()
+        message = "RMQCLUSTER_WORKER_SECRETS: %s is no directory that can be read; tasks with secrets wait until it is"
+        logging.getLogger("rmqcluster.worker").warning(message, settings.secrets)
+    _on_signals(sys.exit)  # importing the application may take long, and a signal should end that at once
+    service = Worker(settings, configured())
+    first_signal_at = list[float]()  # empty until the first signal, and then it holds that signal's time
 
     def stop() -> None:
-        if not first_at:
-            first_at.append(time.monotonic())
-            one.stop()
-        elif time.monotonic() - first_at[0] > ECHO_SECONDS:
-            one.stop_now()
+        if not first_signal_at:
+            first_signal_at.append(time.monotonic())
+            service.stop()
+        elif time.monotonic() - first_signal_at[0] > ECHO_SECONDS:
+            service.stop_now()
 
     _on_signals(stop)
-    one.run()
+    service.run()
     return ExitCode.OK
 
 
 def _environment_of_tasks(reader: Reader, env_file: Path | None) -> dict[str, str]:
+    """Return the variables that tasks get: those of the env file, and the task database's if one is configured.
+
+    A missing password for that database is recorded as a problem in `reader`.
+    """
     path = env_file or reader.optional(table.WORKER_ENV_FILE)
     variables = app_env.read(path) if path else {}
     if (address := reader.optional(table.WORKER_DATABASE)) is None:
@@ -120,6 +128,10 @@ def _environment_of_tasks(reader: Reader, env_file: Path | None) -> dict[str, st
 
 
 def _prepare(reader: Reader) -> None:
+    """Restrict this process's privileges, and set up logging.
+
+    Raises ConfigurationError first if `reader` has found problems in the settings.
+    """
     if reader.problems:
         raise ConfigurationError("\n".join(reader.problems))
     confine()
@@ -128,5 +140,6 @@ def _prepare(reader: Reader) -> None:
 
 
 def _on_signals(stop: Callable[[], object]) -> None:
+    """Make SIGTERM and SIGINT call `stop`."""
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: stop())

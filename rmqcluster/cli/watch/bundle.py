@@ -1,4 +1,8 @@
-"""`bundle`: an archive with what helps others to find a fault. It holds only what is collected here, and no secret."""
+"""The `bundle` command, which writes an archive that helps others to find a fault.
+
+The archive holds only the texts that are collected here, and no secret. A *part* is one of its files, as a name and a
+text.
+"""
 
 import io
 import sys
@@ -20,6 +24,7 @@ from rmqcluster.errors import RmqclusterError, WrongArgument
 if TYPE_CHECKING:
     from rmqcluster.operate.targets.stack import StackTarget
 
+# The files of the archive, each with the arguments of the command whose output it holds.
 PARTS: Mapping[str, tuple[str, ...]] = {
     "status.txt": ("status",),
     "status.json": ("status", "--json"),
@@ -49,13 +54,17 @@ def bundle(session: Session, file: str | None, as_json: bool) -> int:
 
 
 def _parts(session: Session) -> Iterator[tuple[str, str]]:
+    """Yield the parts for the demo or for plain hosts, which is also what a stack's member collects."""
     yield "settings.txt", _settings(session)
     for part, arguments in PARTS.items():
-        yield part, _said(arguments, session.demo)
+        yield part, _command_output(arguments, session.demo)
 
 
 def _parts_of_stack(target: "StackTarget") -> Iterator[tuple[str, str]]:
-    """Those that a member collects, and Swarm's view, which is of most use when no member answers."""
+    """Yield Swarm's view of the services, and then the parts that a member collects.
+
+    Swarm's view is most useful when no member answers, so that case only causes a warning.
+    """
     from rmqcluster.cli.watch import stack_status
     from rmqcluster.deploy.swarm.facts import EngineUnavailable
 
@@ -71,24 +80,28 @@ def _parts_of_stack(target: "StackTarget") -> Iterator[tuple[str, str]]:
 
 
 def _unpacked(content: bytes) -> list[tuple[str, str]]:
+    """Return the name and text of each file in a .tar.gz."""
     with tarfile.open(fileobj=io.BytesIO(content), mode="r:gz") as archive:
         files = {Path(entry.name).name: archive.extractfile(entry) for entry in archive if entry.isfile()}
         return [(name, file.read().decode("utf-8", "replace")) for name, file in files.items() if file]
 
 
 def _write(file: str | None, parts: Iterator[tuple[str, str]], as_json: bool) -> int:
-    """Nothing is collected before the file is open."""
+    """Write the parts to a new archive, print its name unless it is standard output, and return the exit code.
+
+    `parts` is lazy, so nothing is collected unless the file could be opened.
+    """
     name = file or f"rmqcluster-{datetime.now(UTC):%Y%m%dT%H%M%SZ}.tar.gz"
-    with ExitStack() as ends:
+    with ExitStack() as exit_stack:
         try:
-            found = (
+            tar_file = (
                 tarfile.open(fileobj=sys.stdout.buffer, mode="w|gz")  # noqa: SIM115
                 if name == "-"
                 else tarfile.open(name, "x:gz")  # noqa: SIM115
             )
         except OSError as error:
             raise WrongArgument(f"{name} cannot be written: {error.strerror}") from None
-        archive = ends.enter_context(found)
+        archive = exit_stack.enter_context(tar_file)
         for part, text in parts:
             _add(archive, part, text)
     if name != "-":
@@ -97,29 +110,35 @@ def _write(file: str | None, parts: Iterator[tuple[str, str]], as_json: bool) ->
 
 
 def _add(archive: tarfile.TarFile, name: str, text: str) -> None:
-    data, entry = text.encode("utf-8", "replace"), tarfile.TarInfo(f"rmqcluster/{name}")
-    entry.size, entry.mtime = len(data), int(datetime.now(UTC).timestamp())
+    data = text.encode("utf-8", "replace")
+    entry = tarfile.TarInfo(f"rmqcluster/{name}")
+    entry.size = len(data)
+    entry.mtime = int(datetime.now(UTC).timestamp())
     archive.addfile(entry, io.BytesIO(data))
 
 
 def _settings(session: Session) -> str:
-    """What `/config` of a supervisor shows, and which of RabbitMQ's own variables are passed on."""
+    """Return the settings as a supervisor's `/config` shows them, and which of RabbitMQ's variables are passed on."""
     try:
         settings = session.settings
     except RmqclusterError as error:
         return f"{error}\n"
     lines = [f"{name}={'' if value is None else value}" for name, value in settings.effective]
-    passed_on = ", ".join(name for name, _ in settings.variables) or "none"  # anything may be in their values
+    # Only their names are listed, because their values may contain secrets.
+    passed_on = ", ".join(name for name, _ in settings.variables) or "none"
     return "\n".join(
         [f"rmqcluster {__version__}, Python {sys.version}", settings.node, *lines, f"passed on: {passed_on}", ""]
     )
 
 
-def _said(arguments: tuple[str, ...], is_demo: bool) -> str:
-    """What a command prints, in a process of its own: one that hangs keeps nothing from the archive."""
+def _command_output(arguments: tuple[str, ...], is_demo: bool) -> str:
+    """Run a command of rmqcluster, and return what it prints.
+
+    It runs in its own process with a timeout, so that a command that hangs does not hold up the rest of the archive.
+    """
     argv = [sys.executable, "-m", "rmqcluster", *(["--demo"] if is_demo else []), *arguments]
-    done = programs.run(argv, PART_SECONDS)
-    if done.timed_out:
+    result = programs.run(argv, PART_SECONDS)
+    if result.timed_out:
         return f"no answer within {PART_SECONDS:g} s\n"
-    text = done.out + done.err
-    return text if arguments[-1] == "--json" else f"{text}exit code {done.code}\n"
+    text = result.out + result.err
+    return text if arguments[-1] == "--json" else f"{text}exit code {result.code}\n"

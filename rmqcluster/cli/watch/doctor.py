@@ -1,4 +1,7 @@
-"""`doctor`: checks everything that a cluster depends on, and says how to fix what is wrong."""
+"""The `doctor` command, which checks everything that a cluster depends on, and says how to fix what is wrong.
+
+The checks are in the `doctor_*` modules of `operate`. This module runs them and prints their findings.
+"""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -33,13 +36,15 @@ READ_SECONDS = 10.0
 def _doctor_of_stack(
     target: "StackTarget", connect: bool, account: str | None, at: str | None, as_json: bool, **_: object
 ) -> int:
+    """Run `doctor` inside the stack, with options that tell it what only Swarm knows. Return its exit code."""
     from rmqcluster.cli.watch.stack_status import options_for_member
     from rmqcluster.deploy.swarm.facts import EngineUnavailable
 
     _check_usage(connect, account, at)
     try:
         options = next(iter(options_for_member(target)), [])
-        if options and target.inside.rmqcluster("doctor", *options, "--help").code:  # an earlier release
+        # An earlier release in the container does not know these options, and fails even with --help.
+        if options and target.inside.rmqcluster("doctor", *options, "--help").code:
             options = []
         return forward(target, [*command_line(click.get_current_context()), *options])
     except EngineUnavailable as error:
@@ -57,22 +62,26 @@ def _doctor_of_stack(
 def doctor(
     session: Session, manager: ManagerFacts, connect: bool, account: str | None, at: str | None, as_json: bool
 ) -> int:
-    """Configuration, Redis, DNS, cookie, ports, clock, versions. Exits 1 if something is wrong, 78 for settings."""
+    """Check settings, Redis, DNS, cookie, ports, clock and versions.
+
+    Exits 1 if something is wrong, and 78 if the settings are invalid.
+    """
     _check_usage(connect, account, at)
     try:
-        found = _run_checks(session, manager)
-        found += doctor_checks.client(session.settings, account, at) if connect else []
-        wrong = any(one.level is Level.WRONG for one in found)
-        code = ExitCode.DEGRADED if wrong else ExitCode.OK
+        findings = _run_checks(session, manager)
+        findings += doctor_checks.client(session.settings, account, at) if connect else []
+        is_wrong = any(finding.level is Level.WRONG for finding in findings)
+        code = ExitCode.DEGRADED if is_wrong else ExitCode.OK
     except ConfigurationError as error:
         fix = "correct the variable in the environment or .env"
-        found = [Finding("configuration", Level.WRONG, line, fix) for line in str(error).splitlines()]
+        findings = [Finding("configuration", Level.WRONG, line, fix) for line in str(error).splitlines()]
         code = ExitCode.CONFIGURATION
-    _print(list(map(_for_this_shell, found)), as_json)
+    _print(list(map(_for_this_shell, findings)), as_json)
     return int(code)
 
 
 def _for_this_shell(finding: Finding) -> Finding:
+    """Rewrite the commands in a finding, so that the operator can paste them into this shell."""
     fix = from_member(finding.fix)
     # An `Advice` that needs no rewriting is kept, because it knows where its commands are.
     return replace(finding, fix=finding.fix if fix == finding.fix else fix, found=from_member(finding.found))
@@ -83,38 +92,48 @@ def _check_usage(connect: bool, account: str | None, at: str | None) -> None:
         raise click.UsageError("--account and --at go with --connect")
 
 
-def _print(found: list[Finding], as_json: bool) -> None:
+def _print(findings: list[Finding], as_json: bool) -> None:
     if as_json:
-        echo_json([{"about": f.about, "level": f.level, "found": f.found, "mend": f.fix} for f in found])
+        echo_json(
+            [
+                {"about": finding.about, "level": finding.level, "found": finding.found, "mend": finding.fix}
+                for finding in findings
+            ]
+        )
     else:
-        say(fitted("\n".join(map(_line, found))))
+        say(fitted("\n".join(map(_line, findings))))
 
 
 def _run_checks(session: Session, manager: ManagerFacts) -> list[Finding]:
     settings = session.settings
-    found = [*doctor_checks.configuration(settings), *doctor_checks.redis_server(session.store, settings)]
-    view, status = _view(session), read_everything(session, manager)
-    found += [
+    findings = [*doctor_checks.configuration(settings), *doctor_checks.redis_server(session.store, settings)]
+    view = _view(session)
+    status = read_everything(session, manager)
+    findings += [
         *doctor_checks.cluster(status),
         *logins(status),
         *doctor_checks.workload(status.workload),
         *doctor_checks.peers(view, settings),
         *doctor_checks.temporary_queues(view, settings),
     ]
-    found += management_api(session, view)
+    findings += management_api(session, view)
     ask = _asking_once(session, view)
-    found += [*delivery_limits(ask), *queue_policies(ask), *connection_limits(ask, settings)]
-    if not session.demo:  # the demo's members have their own directories and ports, all checked when it starts
-        found += [
+    findings += [*delivery_limits(ask), *queue_policies(ask), *connection_limits(ask, settings)]
+    # The demo's members have their own directories and ports, which are all checked when it starts.
+    if not session.demo:
+        findings += [
             *doctor_checks.broker_files(settings),
             *doctor_checks.cookie_file(settings),
             *doctor_checks.ports(settings),
         ]
-    return [*found, *doctor_checks.versions(settings, local_broker=not session.demo)]
+    return [*findings, *doctor_checks.versions(settings, local_broker=not session.demo)]
 
 
 def _asking_once(session: Session, view: StoreView | None) -> Callable[[str], object]:
-    """Two checks read the same lists, and brokers that hang are waited for only once."""
+    """Return a function that reads a path of the management API, and remembers the answers and the first failure.
+
+    Two checks read the same lists, and brokers that hang should be waited for only once.
+    """
     failures: list[BrokerUnavailable] = []
 
     @cache
@@ -130,6 +149,7 @@ def _asking_once(session: Session, view: StoreView | None) -> Callable[[str], ob
 
 
 def _view(session: Session) -> StoreView | None:
+    """Return a reading of Redis, or None if Redis is unreachable."""
     try:
         return session.store.snapshot()
     except StoreUnavailable:
@@ -137,5 +157,6 @@ def _view(session: Session) -> StoreView | None:
 
 
 def _line(finding: Finding) -> str:
+    """Format a finding, with the steps of its fix on the lines below it."""
     fix = step_lines("         fix: ", split_steps([finding.fix])) if finding.fix else []
     return "\n".join([f"{finding.level.upper():8} {finding.about}: {finding.found}", *fix])

@@ -1,4 +1,8 @@
-"""`explain`: the rules, which one each supervisor follows now, what is under way, what comes next, and why not yet."""
+"""The `explain` command, which shows why the cluster does what it does.
+
+It prints the rule tables, the rule that each supervisor follows now, what is under way, what comes next, and what
+blocks that. All of it is first collected in one dictionary, which is also the output of `--json`.
+"""
 
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -21,29 +25,32 @@ from rmqcluster.operate.status_sources import ADDRESSES_MAX, NoAnswer, fetch, re
 @click.command()
 @command_options()
 def explain(session: Session, as_json: bool) -> int:
-    """The rule tables, which rule each supervisor follows and why none above it, what is under way and comes next."""
+    """Show the rule tables, which rule each supervisor follows and why, what is under way, and what comes next."""
     view, trouble = _read(session)
     status = read_status(session)
-    found: dict[str, Any] = {
+    explanation: dict[str, Any] = {
         "rules": render_tables().splitlines(),
         "now": _now(session, view),
         "redis": trouble or None,
         "paused": shown(view.paused) if view is not None and view.paused is not None else None,
         "operation": _operation(view),
         "monitor": _monitor(view),
-        "members": {name: _member(said) for name, said in sorted(view.announcements.items())} if view else {},
+        "members": {name: _member(announcement) for name, announcement in sorted(view.announcements.items())}
+        if view
+        else {},
         "next": list(status.next),
         "do": list(map(from_member, status.do)),
     }
     if as_json:
-        echo_json(found)
+        echo_json(explanation)
     else:
         click.echo(render_tables())
-        click.echo(from_member("\n".join(_lines(found, status.do))))
+        click.echo(from_member("\n".join(_lines(explanation, status.do))))
     return 0
 
 
 def _read(session: Session) -> tuple[StoreView | None, str]:
+    """Return a reading of Redis and "", or None and the reason why Redis cannot be read."""
     try:
         return session.store.snapshot(), ""
     except StoreUnavailable as error:
@@ -51,15 +58,23 @@ def _read(session: Session) -> tuple[StoreView | None, str]:
 
 
 def _now(session: Session, view: StoreView | None) -> dict[str, list[str]]:
-    """Node name -> the rules that its supervisor follows, and why none above them. Asked in parallel."""
-    known = {node: own_address(node, said.http) for node, said in view.announcements.items()} if view else {}
-    known |= {node: address for address, node in session.supervisors.items()}
-    asked = sorted((node, address) for node, address in known.items() if address)[:ADDRESSES_MAX]
-    with ThreadPoolExecutor(max(1, len(asked))) as pool:
-        return dict(pool.map(lambda item: (shown(item[0], 120), _rule_of(item[1])), asked))
+    """Ask all supervisors in parallel which rules they follow, and why no earlier rule matches.
+
+    Returns the lines of each answer by node name.
+    """
+    addresses = (
+        {node: own_address(node, announcement.http) for node, announcement in view.announcements.items()}
+        if view
+        else {}
+    )
+    addresses |= {node: address for address, node in session.supervisors.items()}
+    to_ask = sorted((node, address) for node, address in addresses.items() if address)[:ADDRESSES_MAX]
+    with ThreadPoolExecutor(max(1, len(to_ask))) as pool:
+        return dict(pool.map(lambda item: (shown(item[0], 120), _rule_of(item[1])), to_ask))
 
 
 def _rule_of(address: str) -> list[str]:
+    """Return the lines of `/explain` from the supervisor at this address, or a line that says why it gave none."""
     try:
         return [shown(line) for line in fetch(address, "/explain").splitlines()]
     except NoAnswer as error:
@@ -67,80 +82,85 @@ def _rule_of(address: str) -> list[str]:
 
 
 def _operation(view: StoreView | None) -> dict[str, object] | None:
-    found = view.operation if view is not None else None
-    if view is None or found is None:
+    """Describe the operation under way, or return None if there is none or Redis was not read."""
+    operation = view.operation if view is not None else None
+    if view is None or operation is None:
         return None
     return {
-        "kind": found.kind.value,
-        "subject": found.subject,
-        "executor": found.executor or (view.lease.node if view.lease and not KINDS[found.kind].by_subject else None),
-        "by": shown(found.by, 200),
-        "since": found.since,
+        "kind": operation.kind.value,
+        "subject": operation.subject,
+        "executor": operation.executor
+        or (view.lease.node if view.lease and not KINDS[operation.kind].by_subject else None),
+        "by": shown(operation.by, 200),
+        "since": operation.since,
         "seconds_left": round(view.operation_left_seconds, 1),
-        "why": shown(found.why) if found.why else None,
+        "why": shown(operation.why) if operation.why else None,
     }
 
 
 def _monitor(view: StoreView | None) -> dict[str, object] | None:
-    """The lease holder, and the results of its last queue inspection."""
+    """Describe the lease holder and the results of its last queue inspection, or return None if none is known."""
     if view is None or view.lease is None:
         return None
-    said = view.announcements.get(view.lease.node)
+    announcement = view.announcements.get(view.lease.node)
     return {
         "node": view.lease.node,
         "epoch": view.lease.epoch,
-        "notes": [shown(str(note)) for note in said.notes] if said else [],
-        "findings": [shown(str(blocker)) for blocker in said.findings] if said else [],
+        "notes": [shown(str(note)) for note in announcement.notes] if announcement else [],
+        "findings": [shown(str(blocker)) for blocker in announcement.findings] if announcement else [],
     }
 
 
-def _member(said: Announcement) -> dict[str, object]:
+def _member(announcement: Announcement) -> dict[str, object]:
+    """Describe a member by what it has announced."""
     return {
-        "state": shown(said.state, 60) or None,
-        "broker": said.broker.value,
-        "disk": said.disk.value,
-        "mutual": said.mutual,
-        "drained": said.drained,
-        "held": shown(str(said.held)) if said.held is not None else None,
+        "state": shown(announcement.state, 60) or None,
+        "broker": announcement.broker.value,
+        "disk": announcement.disk.value,
+        "mutual": announcement.mutual,
+        "drained": announcement.drained,
+        "held": shown(str(announcement.held)) if announcement.held is not None else None,
     }
 
 
-def _lines(found: Mapping[str, Any], advice: Sequence[str]) -> list[str]:
+def _lines(explanation: Mapping[str, Any], advice: Sequence[str]) -> list[str]:
+    """Return the text that follows the rule tables. `advice` is what the status tells the operator to do."""
     lines = ["", "Now"]
-    for node, said in found["now"].items():
-        lines += [node, *(f"     {line}" for line in said)]
-    lines += ["", "Members", *(_member_line(*item) for item in found["members"].items())]
-    if found["redis"]:
-        lines.append(f"unknown: {found['redis']}")
-    lines += ["", "Under way", *_under_way(found), "", "Next"]
-    coming = list_lines("NEXT ", found["next"]) + step_lines("DO   ", split_steps(advice))
-    return lines + (coming or ["nothing is due"])
+    for node, rule_lines in explanation["now"].items():
+        lines += [node, *(f"     {line}" for line in rule_lines)]
+    lines += ["", "Members", *(_member_line(*item) for item in explanation["members"].items())]
+    if explanation["redis"]:
+        lines.append(f"unknown: {explanation['redis']}")
+    lines += ["", "Under way", *_under_way(explanation), "", "Next"]
+    next_lines = list_lines("NEXT ", explanation["next"]) + step_lines("DO   ", split_steps(advice))
+    return lines + (next_lines or ["nothing is due"])
 
 
-def _member_line(node: str, said: Mapping[str, Any]) -> str:
-    proven = {True: "proven", False: "not proven", None: "proof unknown"}[said["mutual"]]
-    words = f"{node}  {said['state'] or '?'}: broker {said['broker']}, disk {said['disk']}, {proven}"
-    words += ", in maintenance" if said["drained"] else ""
-    return words + (f"; held: {said['held']}" if said["held"] else "")
+def _member_line(node: str, member: Mapping[str, Any]) -> str:
+    proven = {True: "proven", False: "not proven", None: "proof unknown"}[member["mutual"]]
+    line = f"{node}  {member['state'] or '?'}: broker {member['broker']}, disk {member['disk']}, {proven}"
+    line += ", in maintenance" if member["drained"] else ""
+    return line + (f"; held: {member['held']}" if member["held"] else "")
 
 
-def _under_way(found: Mapping[str, Any]) -> list[str]:
-    """The operation under way, and what blocks everything else."""
-    if found["redis"]:
+def _under_way(explanation: Mapping[str, Any]) -> list[str]:
+    """Return the lines about the operation under way, the pause, and what the lease holder has found or waits for."""
+    if explanation["redis"]:
         return ["unknown: Redis does not answer, so no member is removed and no label moves"]
     lines = []
-    act = found["operation"]
-    if act is None:
+    operation = explanation["operation"]
+    if operation is None:
         lines.append("operation: none")
     else:
-        what = f"{act['kind']} {act['subject']}".strip()
+        title = f"{operation['kind']} {operation['subject']}".strip()
         lines.append(
-            f"operation: {what} by {act['by']} since {utc(act['since'])}, done by {act['executor'] or 'none yet'}, "
-            f"deadline in {duration(act['seconds_left'])}; nothing else disruptive starts before it ends"
-            + (f" ({act['why']})" if act["why"] else "")
+            f"operation: {title} by {operation['by']} since {utc(operation['since'])}, "
+            f"done by {operation['executor'] or 'none yet'}, "
+            f"deadline in {duration(operation['seconds_left'])}; nothing else disruptive starts before it ends"
+            + (f" ({operation['why']})" if operation["why"] else "")
         )
-    lines.append(f"paused: {found['paused']}: no automatic actions" if found["paused"] else "paused: no")
-    monitor = found["monitor"]
+    lines.append(f"paused: {explanation['paused']}: no automatic actions" if explanation["paused"] else "paused: no")
+    monitor = explanation["monitor"]
     if monitor is None:
         return [*lines, "monitor: the lease is free, so nothing is done for the cluster"]
     lines.append(f"monitor: {monitor['node']}, epoch {monitor['epoch']}")

@@ -1,4 +1,4 @@
-"""`history`: what happened, by whom and by which rule."""
+"""The `history` command, which prints the events in Redis: what happened, who did it, and by which rule."""
 
 from contextlib import suppress
 from dataclasses import asdict
@@ -15,7 +15,7 @@ from rmqcluster.cluster.status.format import shown, utc
 from rmqcluster.cluster.store.redis_store import UNSIGNED
 from rmqcluster.errors import StoreUnavailable
 
-WAIT_SECONDS = 5.0
+WAIT_SECONDS = 5.0  # how long one request to Redis waits for a new event
 RETRY_SECONDS_MAX = 60.0  # how long --follow tolerates a silent Redis
 
 
@@ -24,7 +24,10 @@ RETRY_SECONDS_MAX = 60.0  # how long --follow tolerates a silent Redis
 @click.option("--count", type=click.IntRange(1, 1000), default=50, show_default=True, help="How many past events.")
 @command_options()
 def history(session: Session, follow: bool, count: int, as_json: bool) -> int:
-    """What happened, oldest first: time (UTC), member, kind, rule, epoch, words. With --follow JSON is line by line."""
+    """Show what happened, oldest first: time (UTC), member, kind, rule, epoch and description.
+
+    With --follow, JSON is line by line.
+    """
     events = list(session.store.recent_events(count))
     if not session.settings.cookie:
         click.echo(f"{UNSIGNED}: these lines are not verified", err=True)
@@ -41,13 +44,16 @@ def history(session: Session, follow: bool, count: int, as_json: bool) -> int:
 
 
 def _follow(session: Session, last_id: str, as_json: bool) -> None:
-    """Raises StoreUnavailable when Redis stays silent for `RETRY_SECONDS_MAX`."""
-    asking = Retry(RETRY_SECONDS_MAX, 1.0, (StoreUnavailable,))
-    tell = changes(partial(click.echo, err=True))
+    """Print each event after `last_id` as it arrives, until interrupted.
+
+    Raises StoreUnavailable if Redis stays silent for `RETRY_SECONDS_MAX`.
+    """
+    retry = Retry(RETRY_SECONDS_MAX, 1.0, (StoreUnavailable,))
+    report_if_changed = changes(partial(click.echo, err=True))
     while True:
-        ask = partial(session.store.wait_for_event, last_id, WAIT_SECONDS)
-        events = asking.call(ask, lambda error: tell(shown(str(error))))
-        tell("")
+        wait_for_events = partial(session.store.wait_for_event, last_id, WAIT_SECONDS)
+        events = retry.call(wait_for_events, lambda error: report_if_changed(shown(str(error))))
+        report_if_changed("")
         _print(events, as_json)
         last_id = events[-1].id if events else last_id
 
@@ -61,8 +67,8 @@ def _print(events: list[Event], as_json: bool) -> None:
 
 
 def event_line(event: Event) -> str:
-    """One event for a terminal; everything in it came from Redis and is escaped."""
-    by = f"rule {event.rule} " if event.rule else ""
+    """Format one event as a line. Its texts come from Redis, so they are escaped for the terminal."""
+    rule = f"rule {event.rule} " if event.rule else ""
     epoch = f"epoch {event.epoch} " if event.epoch else ""
     kind = shown(event.shown_kind, 60)
-    return f"{utc(event.at)}  {shown(event.actor, 120)}  {kind}  {by}{epoch}{shown(event.text, 1000)}"
+    return f"{utc(event.at)}  {shown(event.actor, 120)}  {kind}  {rule}{epoch}{shown(event.text, 1000)}"

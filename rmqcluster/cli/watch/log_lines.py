@@ -1,4 +1,4 @@
-"""What `logs` asks for and what it prints, on every kind of cluster."""
+"""The records that `logs` uses for every kind of cluster: which lines are wanted, and one line of a log."""
 
 import re
 from dataclasses import dataclass
@@ -6,15 +6,16 @@ from datetime import UTC, datetime
 
 from rmqcluster.base.text import printable
 
-LINES = 100
+LINES = 100  # how many lines are shown by default
 LEVELS = ("debug", "info", "notice", "warning", "error", "critical")
+# The start of a log entry. Group 1 is its time, and group 2 is its level, if it has one.
 HEAD = re.compile(rf"(\d{{4}}-\d\d-\d\d[T ][\d:.]+(?:Z|[+-]\d\d:\d\d)) (?:\[({'|'.join(LEVELS)})\])?")
-BEFORE_ALL = datetime.min.replace(tzinfo=UTC)
+BEFORE_ALL = datetime.min.replace(tzinfo=UTC)  # the time of a line whose real time is unknown
 
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """`level` is RabbitMQ's; a supervisor's lines have none."""
+    """One line of a member's or service's log. `level` is RabbitMQ's log level; a supervisor's lines have none."""
 
     at: datetime
     member: str
@@ -22,6 +23,7 @@ class Line:
     text: str
 
     def reaches(self, level: str) -> bool:
+        """Tell whether the line is at least as severe as `level`. A line without a level always is."""
         return self.level is None or LEVELS.index(self.level) >= LEVELS.index(level)
 
     def as_json(self) -> dict[str, object]:
@@ -31,7 +33,7 @@ class Line:
 
 @dataclass(frozen=True, slots=True)
 class LogQuery:
-    """No `names` mean all logs, and `lines` is None for all lines."""
+    """Which lines `logs` prints, and how. Empty `names` mean all logs, and `lines` is None for all lines."""
 
     names: tuple[str, ...] = ()
     lines: int | None = LINES

@@ -1,4 +1,8 @@
-"""`logs`: what all members wrote, supervisors and brokers, in the order of time."""
+"""The `logs` command, which merges the logs of all supervisors and brokers by time.
+
+This module reads the demo's log files, and `stack_logs.py` reads a stack's logs. On plain hosts, the command only says
+how to use journalctl.
+"""
 
 import heapq
 import os
@@ -33,7 +37,7 @@ POLL_SECONDS = 0.25
 
 
 class Source:
-    """The log of one member, read on from where it was read last."""
+    """The log file of one member. Each read continues where the previous one stopped."""
 
     def __init__(self, member: str, file: BinaryIO) -> None:
         self._file = file
@@ -41,18 +45,23 @@ class Source:
 
     @property
     def is_removed(self) -> bool:
+        """Whether the open file has been deleted, as happens when the demo is removed."""
         return os.fstat(self._file.fileno()).st_nlink == 0
 
     def read(self) -> Iterator[Line]:
-        """New whole lines. One without a time belongs to the line before it."""
+        """Yield the complete lines that are new. A line without a time gets the time and level of the line before
+        it.
+        """
         while (raw := self._file.readline()).endswith(b"\n"):
             text = raw.decode("utf-8", "replace").rstrip()
-            at, level = self._last.at, self._last.level
+            at = self._last.at
+            level = self._last.level
             if head := HEAD.match(text):
-                at, level = max(at, datetime.fromisoformat(head[1])), head[2]
+                at = max(at, datetime.fromisoformat(head[1]))  # merging needs times that never go back
+                level = head[2]
             self._last = Line(at, self._last.member, level, text)
             yield self._last
-        self._file.seek(-len(raw), os.SEEK_CUR)
+        self._file.seek(-len(raw), os.SEEK_CUR)  # an unfinished last line is read again next time
 
 
 @click.command()
@@ -91,13 +100,14 @@ def logs(
         return _of_demo(state.load(target.directory), query)
     if isinstance(target, HostsTarget):
         instead = f"on plain hosts, each member's log is in its host's journal. There, type:  {_journalctl(query)}"
-        raise OperationRefused(on_hosts.advice(target, "logs", instead))  # exit code 1, as released
+        raise OperationRefused(on_hosts.advice(target, "logs", instead))  # exit code 1, as in earlier releases
     from rmqcluster.cli.watch import stack_logs
 
     return stack_logs.show(cast("StackTarget", target).inside, query)
 
 
 def _journalctl(query: LogQuery) -> str:
+    """Return the journalctl command that comes closest to this query."""
     argv = ["journalctl", "-u", "rmqcluster"]
     argv += ["--lines", str(query.lines)] if query.lines else []
     argv += ["--since", f"{query.since:%Y-%m-%d %H:%M:%S} UTC"] if query.since else []
@@ -107,38 +117,50 @@ def _journalctl(query: LogQuery) -> str:
 
 
 def _member(demo: DemoState, name: str) -> NodeState:
-    """Raises WrongArgument, and OperationRefused for a service whose lines cannot be merged by their time."""
-    files = {"redis": "redis/redis.log", "proxy": "proxy/haproxy.log"} | {task: f"{task}.log" for task in demo.tasks}
-    if name in files:
-        file = demo.directory / files[name]
+    """Return the demo's member with this name or number.
+
+    Raises WrongArgument for an unknown name, and OperationRefused for a service whose lines cannot be merged by time.
+    """
+    service_logs = {"redis": "redis/redis.log", "proxy": "proxy/haproxy.log"} | {
+        task: f"{task}.log" for task in demo.tasks
+    }
+    if name in service_logs:
+        file = demo.directory / service_logs[name]
         raise OperationRefused(f"the demo merges only its members' logs. Type:  tail {shlex.quote(str(file))}")
     return demo.node(acts.node_number(name))
 
 
 def _of_demo(demo: DemoState, query: LogQuery) -> int:
-    chosen = [_member(demo, name) for name in query.names] or demo.nodes
-    since, level, follow, as_json = query.since or BEFORE_ALL, query.level, query.follow, query.as_json
+    """Print the merged logs of the demo's members, follow them if that is wanted, and return the exit code."""
+    members = [_member(demo, name) for name in query.names] or demo.nodes
+    since = query.since or BEFORE_ALL
+    level = query.level
+    follow = query.follow
+    as_json = query.as_json
     with ExitStack() as open_files:
         try:
-            files = {one.name: open_files.enter_context(demo.log_file(one.number).open("rb")) for one in chosen}
+            files = {
+                member.name: open_files.enter_context(demo.log_file(member.number).open("rb")) for member in members
+            }
         except OSError as error:
             raise NotRunning(f"{error.filename} cannot be read: {error.strerror}") from None
         sources = [Source(name, file) for name, file in files.items()]
-        found = (line for line in merged(sources, level) if line.at >= since)
-        last = deque(found, query.lines)
+        recent_lines = (line for line in merged(sources, level) if line.at >= since)
+        last_lines = deque(recent_lines, query.lines)
         if as_json and not follow:
-            echo_json([line.as_json() for line in last])
+            echo_json([line.as_json() for line in last_lines])
             return 0
-        _print(last, as_json)
+        _print(last_lines, as_json)
         with suppress(KeyboardInterrupt):
             pacing = Event()
-            while follow and not all(one.is_removed for one in sources):
+            while follow and not all(source.is_removed for source in sources):
                 pacing.wait(POLL_SECONDS)
                 _print(merged(sources, level), as_json)
     return 0
 
 
 def merged(sources: Iterable[Source], level: str) -> Iterator[Line]:
+    """Return the new lines of all sources in the order of time, without those that are less severe than `level`."""
     lines = heapq.merge(*(source.read() for source in sources), key=lambda line: line.at)
     return (line for line in lines if line.reaches(level))
 

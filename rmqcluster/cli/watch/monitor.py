@@ -1,4 +1,4 @@
-"""`monitor`: the companion that runs without a broker."""
+"""The `monitor` command, which watches and logs the cluster's health from a process that has no broker."""
 
 import time
 from contextlib import suppress
@@ -20,13 +20,16 @@ from rmqcluster.supervisor.run.monitor import run_monitor
 if TYPE_CHECKING:
     from rmqcluster.operate.targets.stack import StackTarget
 
-KILLED = 137  # the exit code of a command whose container has ended, as a one-shot container does after an hour
+KILLED = 137  # The exit code of a command whose container has ended, as a temporary container does after an hour.
 STEADY_SECONDS = 60.0  # a monitor that is killed sooner would probably be killed again
 RESTARTING = Retry(60.0, 5.0, (NotRunning,))
 
 
 def _monitor_of_stack(target: "StackTarget", http: bool, port: int | None, as_json: bool) -> int:
-    """In a one-shot container, as a member's would take it along when it stops."""
+    """Run `monitor` in a temporary container of the stack, and again in a new one whenever that is killed.
+
+    A member's container is not used, because the monitor would end whenever that member stops.
+    """
     from rmqcluster.deploy.swarm.deploy.inside import Inside
     from rmqcluster.operate.targets.stack_commands import BROKERS, run_in, services_of
 
@@ -35,13 +38,13 @@ def _monitor_of_stack(target: "StackTarget", http: bool, port: int | None, as_js
             f"in a stack, the monitor has no port on this host. Leave out --http and --port. Each member serves "
             f"the same page; for the addresses, type:  {Command('ui')}"
         )
-    words = ["monitor", *(["--json"] if as_json else [])]
+    arguments = ["monitor", *(["--json"] if as_json else [])]
 
     def run_in_new_container() -> int:
         with Inside(target.inside.engine, target.stack) as inside:
             container = inside.one_shot(*services_of(inside, BROKERS))
             started_at = time.monotonic()
-            code = run_in(inside, container, words, terminal=False)
+            code = run_in(inside, container, arguments, terminal=False)
             if code == KILLED and time.monotonic() - started_at < STEADY_SECONDS:
                 raise NotRunning(
                     "the monitor's container was killed soon after its start. Check this host's free memory, and see:  "
@@ -49,7 +52,7 @@ def _monitor_of_stack(target: "StackTarget", http: bool, port: int | None, as_js
                 )
             return code
 
-    with suppress(KeyboardInterrupt, SystemExit), ended_in_order():  # the operator ends it like this
+    with suppress(KeyboardInterrupt, SystemExit), ended_in_order():  # a signal is the normal way to end this command
         while True:
             code = RESTARTING.call(run_in_new_container, lambda _: say("the monitor was killed; retrying", err=True))
             if code != KILLED:
@@ -67,13 +70,13 @@ def monitor(session: Session, http: bool, port: int | None, as_json: bool) -> in
     It needs the members' settings for Redis, their size and their Erlang cookie, but no broker. It changes nothing:
     failover and repairs are up to the supervisors.
     """
-    given = session.settings
+    configured = session.settings
     settings = replace(
-        given,
-        http_bind=HOST if session.demo else given.http_bind,
-        http_port=port or given.http_port,
-        log="json" if as_json else given.log,
+        configured,
+        http_bind=HOST if session.demo else configured.http_bind,
+        http_port=port or configured.http_port,
+        log="json" if as_json else configured.log,
     )
-    # Off by default: started with a member's settings, it would take that member's port.
+    # HTTP is off by default, because a monitor that has a member's settings would take that member's port.
     run_monitor(settings, session.store, partial(read_status_again, session), http=http or port is not None)
     return ExitCode.OK

@@ -1,4 +1,4 @@
-"""What a command says on plain hosts, if only the demo and a stack can do its job."""
+"""The advice on plain hosts for a command that works only on the demo and on a stack, such as `logs`."""
 
 from rmqcluster.base.commands import Command
 from rmqcluster.base.config.container_setup import ContainerSetup
@@ -7,7 +7,11 @@ from rmqcluster.operate.targets.local import HostsTarget
 
 
 def advice(target: HostsTarget, words: str, instead: str) -> str:
-    """`words` are those of the command, and `instead` says what does its job on plain hosts."""
+    """Return what to do instead of a command. `words` is that command, such as "shell redis".
+
+    `instead` says what does its job on plain hosts. The advice differs if this process runs in a container, or if a
+    setting chose plain hosts although the current directory holds a stack.
+    """
     if stack := target.enclosing_stack:
         return f"this shell is inside stack {stack}. On a manager, type:  rmqcluster --stack {stack} {words}"
     if target.setup is not ContainerSetup.NONE:

@@ -1,4 +1,4 @@
-"""`queues`: each queue with its replicas, messages and consumers, and what is wrong with it."""
+"""The `queues` command, which lists each queue with its replicas, messages, consumers and problems."""
 
 from dataclasses import asdict
 
@@ -31,7 +31,7 @@ COLUMNS = ("QUEUE", "TYPE", "LEADER", "REPLICAS", "READY", "UNACKED", "CONSUMERS
 @click.option("--repair", is_flag=True, help="Add missing replicas now, which happens by itself unless it is paused.")
 @command_options()
 def queues(session: Session, problems: bool, repair: bool, as_json: bool) -> int:
-    """Queues, streams included: where their replicas run, what waits in them, who consumes, what is wrong.
+    """List the queues and streams, with their replicas, messages, consumers and problems.
 
     Counted by a broker in the last seconds, in every virtual host. Without MQ_ADMIN_USER and its password, only
     the provisioned virtual hosts are seen.
@@ -41,51 +41,57 @@ def queues(session: Session, problems: bool, repair: bool, as_json: bool) -> int
     try:
         view = session.store.snapshot()
     except StoreUnavailable:
-        view = None  # the brokers can tell without it
+        view = None  # the brokers can list their queues without Redis
     if view and is_pending(view.announcements.values()):
         refuse(from_member(NOT_ADOPTED))
     listing = list_queues(session, view)
     report = read_workload(session) if view else None
-    holder = view.announcements.get(view.lease.node) if view and view.lease else None
-    stuck = holder.stuck_queues if holder else ()
+    lease_holder = view.announcements.get(view.lease.node) if view and view.lease else None
+    stuck_labels = lease_holder.stuck_queues if lease_holder else ()
     rows = [
-        (queue, _problem(queue, stuck), kinds_of_queue(report, queue.vhost, queue.name)) for queue in listing.queues
+        (queue, _problem(queue, stuck_labels), kinds_of_queue(report, queue.vhost, queue.name))
+        for queue in listing.queues
     ]
-    chosen = [(queue, problem, kinds) for queue, problem, kinds in rows if problem or kinds or not problems]
+    shown_rows = [(queue, problem, kinds) for queue, problem, kinds in rows if problem or kinds or not problems]
     if as_json:
         coverage = {"warnings_complete": covers_queues(report)}
         echo_json(
-            [asdict(queue) | {"problem": problem, "warnings": kinds} | coverage for queue, problem, kinds in chosen]
+            [asdict(queue) | {"problem": problem, "warnings": kinds} | coverage for queue, problem, kinds in shown_rows]
         )
-    elif chosen:
-        echo([COLUMNS, *(_cells(*row) for row in chosen)])
+    elif shown_rows:
+        echo([COLUMNS, *(_cells(*row) for row in shown_rows)])
     else:
         click.echo(f"none of {len(rows)} queues has a problem" if problems else "there are no queues to show")
     if problems:  # a warning may be about no queue, or about one that is not listed
         for line in filter(None, (summary_line(report, Here.shell), *map(gap_line, gaps(report)))):
             click.echo(line, err=True)
-    if len(stuck) >= STUCK_LABELS_MAX:
-        click.echo(f"only the first {len(stuck)} stuck queues are marked. See: {STATUS}", err=True)
+    if len(stuck_labels) >= STUCK_LABELS_MAX:
+        click.echo(f"only the first {len(stuck_labels)} stuck queues are marked. See: {STATUS}", err=True)
     if listing.unseen:
-        words = "in virtual hosts that the definitions file does not name, or were declared just now"
+        explanation = "in virtual hosts that the definitions file does not name, or were declared just now"
         fix = "To see all, set MQ_ADMIN_USER and MQ_ADMIN_PASS_FILE to an account that the brokers accept"
-        click.echo(f"{listing.unseen} more are not shown: they are {words}. {fix}", err=True)
+        click.echo(f"{listing.unseen} more are not shown: they are {explanation}. {fix}", err=True)
     return 0
 
 
 def _repair(session: Session, mode: Mode) -> int:
+    """Request the operation that adds missing replicas, and return the exit code."""
     view = session.store.snapshot()
     return request_operation(session, mode, view, Plan(OperationRequest(OperationKind.GROW), guards.grow(view)))
 
 
 def _problem(queue: Queue, stuck: tuple[str, ...]) -> str:
-    """The management API takes a stuck replica for a running one, so that comes from the monitor."""
+    """Return the queue's problem, and add that a replica is stuck if the lease holder lists the queue in `stuck`.
+
+    The management API cannot tell that, because it takes a stuck replica for a running one.
+    """
     if announced_label(queue.vhost, queue.name) not in stuck:
         return queue.problem
     return "; ".join(filter(None, (queue.problem, "STUCK: a replica makes no progress")))
 
 
 def _cells(queue: Queue, problem: str, kinds: list[WarningKind]) -> tuple[str, ...]:
+    """Return the queue's row of the table, in the order of `COLUMNS`."""
     warning = f"warning: {', '.join(kinds)}" if kinds else ""
     counts = (queue.ready, queue.unacknowledged, queue.consumers)
     return (

@@ -1,4 +1,8 @@
-"""The one reading behind `status`, `health` and `doctor`: the cluster, its tasks, and the services that are missing."""
+"""Reads the status that `status`, `health` and `doctor` share: the cluster, its tasks, and any missing services.
+
+For a stack, those commands run in a container, which cannot ask Swarm. So the rmqcluster on the manager passes what
+Swarm knows in hidden options.
+"""
 
 import functools
 from collections.abc import Callable
@@ -20,9 +24,11 @@ _OPTIONS = (
 
 @dataclass(frozen=True, slots=True)
 class ManagerFacts:
-    stopped: tuple[str, ...]
-    swarm_error: str
-    proxies: ProxyCount | None
+    """What only a Swarm manager knows about the stack's services."""
+
+    stopped: tuple[str, ...]  # the services that should run, and do not
+    swarm_error: str  # why Swarm could not tell that, or ""
+    proxies: ProxyCount | None  # how many proxies run, and how many should
 
 
 def manager_options(function: Callable[..., int]) -> Callable[..., int]:
@@ -41,14 +47,17 @@ def manager_options(function: Callable[..., int]) -> Callable[..., int]:
 
 
 def read_everything(session: Session, manager: ManagerFacts, *, without_grace: bool = False) -> Status:
-    """`without_grace` counts a fault of tasks from its first moment."""
-    health = read_tasks(session)
-    if without_grace and health.report is not None:
-        health = replace(health, report=replace(health.report, has_lasted=True))
+    """Read the cluster's status, including the health of its tasks, services and proxies.
+
+    A fault of the tasks normally counts only once it has lasted a while. With `without_grace`, it counts at once.
+    """
+    task_health = read_tasks(session)
+    if without_grace and task_health.report is not None:
+        task_health = replace(task_health, report=replace(task_health.report, has_lasted=True))
     if not session.demo:
         return read_status(
             session,
-            tasks=health,
+            tasks=task_health,
             stopped_services=manager.stopped,
             swarm_error=manager.swarm_error,
             proxies=manager.proxies,
@@ -56,12 +65,12 @@ def read_everything(session: Session, manager: ManagerFacts, *, without_grace: b
     from rmqcluster.deploy.demo import layout, proxy, state, tasks
 
     demo = state.load(layout.default_directory())
-    count = ProxyCount(int(proxy.is_up(demo)), 1) if demo.proxy and proxy.is_installed() else None
+    proxy_count = ProxyCount(int(proxy.is_up(demo)), 1) if demo.proxy and proxy.is_installed() else None
     stopped = manager.stopped or tasks.stopped(demo)
     return read_status(
         session,
-        tasks=health,
+        tasks=task_health,
         stopped_services=stopped,
         has_unloaded_project=tasks.has_unloaded_project(demo),
-        proxies=count,
+        proxies=proxy_count,
     )

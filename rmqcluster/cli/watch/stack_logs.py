@@ -1,4 +1,4 @@
-"""The logs of a stack's services, which Docker keeps. Importing it needs Docker's SDK."""
+"""Prints the logs of a stack's services, which Docker keeps. Importing this module needs Docker's SDK."""
 
 import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -18,20 +18,25 @@ from rmqcluster.deploy.swarm.deploy.inside import Inside
 from rmqcluster.deploy.swarm.facts import MEMBERS, EngineUnavailable, Service
 from rmqcluster.errors import ExitCode, OperationRefused
 
-SEARCHED_LINES = 10_000  # of each service, for the last ones of a level; Docker knows no levels
-TimedLine = tuple[bytes, Line]  # with Docker's time, which is finer than a datetime
+# Docker cannot filter by level, so this many lines of each service are searched for those of a higher level.
+SEARCHED_LINES = 10_000
+TimedLine = tuple[bytes, Line]  # a line with Docker's timestamp, which is more precise than a datetime
 
 
 def show(inside: Inside, query: LogQuery, *, per_service: bool = False) -> int:
-    """With `per_service`, the number of lines is that of each service. Returns the exit code."""
+    """Print the logs that the query selects, merged by time, and return the exit code.
+
+    With `per_service`, the query's number of lines applies to each service, and not to the merged log.
+    """
     services = _chosen(inside, query.names)
-    logs, failures = dict[str, list[TimedLine]](), list[str]()
+    logs = dict[str, list[TimedLine]]()
+    failures = list[str]()
     for service in services:
         try:
             logs[service.name] = _read(inside, service, query)
         except EngineUnavailable as error:
             failures.append(_labelled(service.name, f"its log is unreachable: {error}"))
-    merged = sorted((timed for log in logs.values() for timed in log), key=itemgetter(0))
+    merged = sorted((timed_line for log in logs.values() for timed_line in log), key=itemgetter(0))
     lines = [line for _, line in merged if line.reaches(query.level)]
     if query.lines and not per_service:
         lines = lines[-query.lines :]
@@ -48,18 +53,23 @@ def show(inside: Inside, query: LogQuery, *, per_service: bool = False) -> int:
 
 
 def _chosen(inside: Inside, names: Sequence[str]) -> list[Service]:
+    """Return the services with these names, or all if there are no names. A member may be named by number or node.
+
+    Raises OperationRefused if the stack is not deployed, and click.UsageError for an unknown name.
+    """
     services = inside.engine.services(inside.stack)
     if not services:
         raise OperationRefused(f"stack {inside.stack} is not deployed. Type:  {UP}")
-    wanted = [f"rabbitmq{name}" if name.isdecimal() else short_name(name) for name in names]
-    if unknown := printable(" ".join(name for name in wanted if name not in services), 200):
+    service_names = [f"rabbitmq{name}" if name.isdecimal() else short_name(name) for name in names]
+    if unknown := printable(" ".join(name for name in service_names if name not in services), 200):
         raise click.UsageError(
             f"no service {unknown} in stack {inside.stack}; there are: {', '.join(sorted(services))}"
         )
-    return [services[name] for name in sorted(set(wanted) or services)]
+    return [services[name] for name in sorted(set(service_names) or services)]
 
 
 def _read(inside: Inside, service: Service, query: LogQuery) -> list[TimedLine]:
+    """Fetch the lines that a service has logged so far, within the query's limits of time and number."""
     count = query.lines
     if count and LEVELS.index(query.level) > LEVELS.index("info"):
         count = max(count, SEARCHED_LINES)
@@ -68,8 +78,13 @@ def _read(inside: Inside, service: Service, query: LogQuery) -> list[TimedLine]:
 
 
 def _parsed(service: str, log: Iterable[tuple[bytes, str]]) -> Iterator[TimedLine]:
-    """A line without a head has the level of the line before it. A remark on the log itself has none."""
-    member, level = f"rabbit@{service}" if service in MEMBERS else service, None
+    """Yield Docker's log entries as lines, each with its timestamp.
+
+    A line that does not begin with a time gets the level of the line before it. A remark about the log itself, which
+    has no timestamp, gets no level.
+    """
+    member = f"rabbit@{service}" if service in MEMBERS else service
+    level = None
     for stamp, text in log:
         if head := HEAD.match(text):
             level = head[2]
@@ -84,12 +99,21 @@ def _time(stamp: bytes) -> datetime:
         return BEFORE_ALL
 
 
-def _follow(inside: Inside, services: Sequence[Service], read: Mapping[str, list[TimedLine]], query: LogQuery) -> None:
+def _follow(
+    inside: Inside, services: Sequence[Service], earlier_lines: Mapping[str, list[TimedLine]], query: LogQuery
+) -> None:
+    """Print the services' new lines as they come, with one thread for each, until Ctrl-C or the end of all logs.
+
+    `earlier_lines` has what was read already, by service. Each log continues after its last line there.
+    """
+
     def follow(service: Service) -> None:
-        last = max((stamp for stamp, line in read.get(service.name, ()) if line.at != BEFORE_ALL), default=b"")
+        last_stamp = max(
+            (stamp for stamp, line in earlier_lines.get(service.name, ()) if line.at != BEFORE_ALL), default=b""
+        )
         since = int(query.since.timestamp()) if query.since else 0
         try:
-            for _, line in _parsed(service.name, inside.engine.follow(service.id, last, since)):
+            for _, line in _parsed(service.name, inside.engine.follow(service.id, last_stamp, since)):
                 _print([line] if line.reaches(query.level) else [], query.as_json)
         except EngineUnavailable as error:
             say(_labelled(service.name, f"its log has ended: {error}"), err=query.as_json)
@@ -97,7 +121,7 @@ def _follow(inside: Inside, services: Sequence[Service], read: Mapping[str, list
     threads = [threading.Thread(target=follow, args=(service,), daemon=True) for service in services]
     for thread in threads:
         thread.start()
-    with suppress(KeyboardInterrupt):  # the operator ends it like this
+    with suppress(KeyboardInterrupt):  # Ctrl-C is the normal way to end this
         for thread in threads:
             thread.join()
 

@@ -1,6 +1,8 @@
-"""`status`, `health` and `top` of a stack, also while no container answers. Importing it needs Docker's SDK.
+"""Reads `status`, `health` and `top` of a stack, and gives a result even if no container answers.
 
-Each reading finds a container again, so a watcher outlives the restart of any member.
+Each reading runs the command in a container that it finds anew, so `--watch` survives the restart of any member. The
+container may have an earlier release, so options that it does not know are dropped. A *gap* is a note that warnings
+could not be checked. Importing this module needs Docker's SDK.
 """
 
 from collections.abc import Callable
@@ -35,19 +37,26 @@ class NotUnderstood(EngineUnavailable):
 
 
 def status(target: StackTarget, fail_on_warning: bool = False) -> Reading:
-    """Followed by where each service runs, which only a manager knows."""
+    """Return the exit code and text of `status`, followed by where each service runs, which only a manager knows.
+
+    If no container answers, the verdict is UNKNOWN.
+    """
     try:
         code, text = _status_text(target, fail_on_warning)
     except EngineUnavailable as error:
         unknown = _unknown(target, error)
-        code, text = int(unknown.exit_code), status_text(unknown, datetime.now(UTC).timestamp())
+        code = int(unknown.exit_code)
+        text = status_text(unknown, datetime.now(UTC).timestamp())
         if isinstance(error, Missing):
             return code, [fitted(text)]
     return code, [fitted(_for_this_shell(target, text)), "", services(target)]
 
 
 def say_released_status(target: StackTarget, fail_on_warning: bool = False) -> int:
-    """For `swarm status`. Raises EngineUnavailable where `status` has the verdict UNKNOWN."""
+    """Print the status as the older spelling `swarm status` does, with the services first. Return the exit code.
+
+    Raises EngineUnavailable where `status` would have the verdict UNKNOWN.
+    """
     say(f"{services(target)}\n")
     code, text = _status_text(target, fail_on_warning)
     say(fitted(_for_this_shell(target, text)))
@@ -55,6 +64,7 @@ def say_released_status(target: StackTarget, fail_on_warning: bool = False) -> i
 
 
 def status_document(target: StackTarget, fail_on_warning: bool = False) -> tuple[int, object]:
+    """Return the exit code and document of `status --json`. If no container answers, the verdict is UNKNOWN."""
     try:
         code, document = _ask_for_status(_ask_for_json, _json_with_gap, target, fail_on_warning)
     except EngineUnavailable as error:
@@ -62,17 +72,19 @@ def status_document(target: StackTarget, fail_on_warning: bool = False) -> tuple
         return int(unknown.exit_code), unknown.as_json()
     if isinstance(document, dict) and isinstance(document.get("do"), list):
         document["do"] = [_for_this_shell(target, str(advice)) for advice in document["do"]]
-    changed = changed_services.read(target.inside.engine, target.stack)
-    return changed.exit_code(code, fail_on_warning), changed.within(document)
+    manual_changes = changed_services.read(target.inside.engine, target.stack)
+    return manual_changes.exit_code(code, fail_on_warning), manual_changes.within(document)
 
 
 def _status_text(target: StackTarget, fail_on_warning: bool) -> tuple[int, str]:
+    """Return the exit code and text of a member's `status`, with a warning about services that were changed by hand."""
     code, text = _ask_for_status(_ask, _text_with_gap, target, fail_on_warning)
-    changed = changed_services.read(target.inside.engine, target.stack)
-    return changed.exit_code(code, fail_on_warning), changed.after(text)
+    manual_changes = changed_services.read(target.inside.engine, target.stack)
+    return manual_changes.exit_code(code, fail_on_warning), manual_changes.after(text)
 
 
 def services(target: StackTarget) -> str:
+    """Return Swarm's list of the stack's services and where they run, or the reason why it cannot be read."""
     try:
         return report.services_text(target.inside.engine, target.stack)
     except EngineUnavailable as error:
@@ -80,6 +92,7 @@ def services(target: StackTarget) -> str:
 
 
 def health(target: StackTarget) -> Reading:
+    """Return the exit code and text of the health report, or of a report that the stack cannot be reached."""
     try:
         code, text = health_report(target.inside, _may_have_tasks(target))
     except EngineUnavailable as error:
@@ -88,6 +101,7 @@ def health(target: StackTarget) -> Reading:
 
 
 def health_document(target: StackTarget) -> tuple[int, object]:
+    """Return the exit code and document of `health --json`. If no container answers, the verdict is UNKNOWN."""
     try:
         for options in options_for_member(target)[:1]:
             with suppress(NotUnderstood):
@@ -108,14 +122,17 @@ def health_document(target: StackTarget) -> tuple[int, object]:
 
 
 def top(target: StackTarget) -> Reading:
+    """Return the exit code and text of `top`, or of a line that says why there are no figures."""
     try:
         code, text = _ask(target, "top", codes=TOP_CODES)
     except EngineUnavailable as error:
-        code, text = int(ExitCode.UNREACHABLE), gap_line(_gap(error))
+        code = int(ExitCode.UNREACHABLE)
+        text = gap_line(_gap(error))
     return code, [text]
 
 
 def top_document(target: StackTarget) -> tuple[int, object]:
+    """Return the exit code and document of `top --json`. If no container answers, the document says why."""
     try:
         return _ask_for_json(target, "top", codes=TOP_CODES)
     except EngineUnavailable as error:
@@ -128,8 +145,14 @@ def _ask_for_status(
     target: StackTarget,
     fail_on_warning: bool,
 ) -> tuple[int, T]:
+    """Run `status` in a container through `ask`, with as many of the options as its release understands.
+
+    If it does not know `--fail-on-warning`, `with_gap` adds to the answer that warnings were not checked, and the exit
+    code is at least DEGRADED. `--stack` without a value makes earlier releases include PostgreSQL.
+    """
     for options in options_for_member(target):
-        with suppress(NotUnderstood):  # before 0.13, only the lines of the services show it
+        # Releases before 0.13 lack these options. Then only the list of services shows what is stopped.
+        with suppress(NotUnderstood):
             return ask(target, "status", *options, *["--fail-on-warning"] * fail_on_warning, "--stack")
     if not fail_on_warning:
         return ask(target, "status", "--stack")
@@ -141,10 +164,16 @@ def _ask_for_status(
 
 
 def options_for_member(target: StackTarget) -> list[list[str]]:
+    """Return the options that tell a member what Swarm knows of the services, or nothing if there is nothing to
+    tell.
+
+    The result lists alternatives, beginning with the form for the newest release.
+    """
     return service_options(target.inside, _may_have_tasks(target))
 
 
 def _may_have_tasks(target: StackTarget) -> bool:
+    """Tell whether the stack may run schedulers and workers. Without its directory, that cannot be ruled out."""
     return target.project.has_tasks or not target.has_directory
 
 
@@ -158,24 +187,32 @@ def _json_with_gap(document: object, gap: Unchecked) -> object:
 
 
 def _gap(error: EngineUnavailable) -> Unchecked:
-    earlier = f"the stack runs an earlier release of rmqcluster. To update it: {BUILD_UP}"
-    return Unchecked(tuple(WarningKind), earlier if isinstance(error, NotUnderstood) else str(error))
+    """Return the note that no kind of warning could be checked, with this error as the reason."""
+    update_advice = f"the stack runs an earlier release of rmqcluster. To update it: {BUILD_UP}"
+    return Unchecked(tuple(WarningKind), update_advice if isinstance(error, NotUnderstood) else str(error))
 
 
 def _ask(target: StackTarget, *arguments: str, codes: frozenset[int] = VERDICT_CODES) -> tuple[int, str]:
-    """Raises EngineUnavailable if the command gives no verdict, as when its container stops, and ConfigurationError."""
+    """Run a command of rmqcluster in a container, and return its exit code and output.
+
+    Raises EngineUnavailable if it prints nothing or its exit code is not in `codes`, as when its container stops. For a
+    usage error, that is the subclass NotUnderstood. Raises ConfigurationError if the command rejects its settings.
+    """
     answer = target.inside.rmqcluster(*arguments)
     if answer.code == ExitCode.CONFIGURATION:
         raise ConfigurationError(f"in {target.name}: {answer.err.strip()}")
     if not answer.out.strip() or answer.code not in codes:
-        why = printable(answer.err.strip() or answer.out.strip() or "it gave no reason", 300)
-        failure = NotUnderstood if answer.code == ExitCode.USAGE else EngineUnavailable
-        raise failure(f"`{arguments[0]}` ended with exit code {answer.code} in its container: {why}")
+        reason = printable(answer.err.strip() or answer.out.strip() or "it gave no reason", 300)
+        error_class = NotUnderstood if answer.code == ExitCode.USAGE else EngineUnavailable
+        raise error_class(f"`{arguments[0]}` ended with exit code {answer.code} in its container: {reason}")
     return answer.code, answer.out.rstrip()
 
 
 def _for_this_shell(target: StackTarget, text: str) -> str:
-    """An earlier release writes its advice without the option that chooses the stack."""
+    """Rewrite the commands in the text for the operator's shell, if the container has an earlier release.
+
+    Such a release writes its advice without the option that chooses the stack.
+    """
     rewritten = from_member(text)
     if rewritten == text:
         return text
@@ -186,6 +223,7 @@ def _for_this_shell(target: StackTarget, text: str) -> str:
 
 
 def _ask_for_json(target: StackTarget, *arguments: str, codes: frozenset[int] = VERDICT_CODES) -> tuple[int, object]:
+    """Run a command with `--json` as `_ask` does, and return its exit code and its parsed output."""
     code, text = _ask(target, *arguments, "--json", codes=codes)
     try:
         return code, parse_json(text)
@@ -194,6 +232,7 @@ def _ask_for_json(target: StackTarget, *arguments: str, codes: frozenset[int] = 
 
 
 def _unknown(target: StackTarget, error: EngineUnavailable) -> Status:
+    """Return a status with the verdict UNKNOWN, for a stack of which no member could be read."""
     is_missing = isinstance(error, Missing)
     return Status(
         verdict=Verdict.UNKNOWN,

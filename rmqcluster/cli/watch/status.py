@@ -1,4 +1,7 @@
-"""`status`, `health` and `wait`: the state of the cluster for people and scripts, and waiting for it."""
+"""The commands `status` and `health`, which show the cluster's state, and `wait`, which waits for its members.
+
+For a stack, `status` and `health` read through `stack_status.py`.
+"""
 
 import json
 from collections.abc import Callable, Sequence
@@ -29,20 +32,23 @@ if TYPE_CHECKING:
 
 REFRESH_SECONDS = 2.0
 PEERS_SECONDS = 0.5
-WITH_POSTGRES = "\0"  # no argument can be this
+WITH_POSTGRES = "\0"  # The value of a bare `status --stack`. No real argument can contain a NUL.
 watch_option = click.option(
     "--watch", is_flag=True, help=f"Show it again every {REFRESH_SECONDS:g} s until Ctrl-C or q."
 )
 
 
 def _name_stack(context: click.Context, _option: click.Parameter, stack: str | None) -> None:
-    """Without a value, `--stack` asks for PostgreSQL, which earlier releases left out otherwise."""
+    """Record the stack that `--stack` names, if it has a value.
+
+    Without a value the option does nothing. In earlier releases it added PostgreSQL, which is now always included.
+    """
     if stack is not None and stack != WITH_POSTGRES:
         name_stack(context, stack)
 
 
 def _show(read: Callable[[], tuple[int, Sequence["Part"]]], watch: bool) -> int:
-    """Print a reading once, or again and again; returns its exit code."""
+    """Print a reading once, or with `watch` again and again. Return its last exit code."""
     if watch:
         return terminal.watch(read, REFRESH_SECONDS)
     code, parts = read()
@@ -51,7 +57,7 @@ def _show(read: Callable[[], tuple[int, Sequence["Part"]]], watch: bool) -> int:
 
 
 def _show_json(read: Callable[[], tuple[int, object]], watch: bool) -> int:
-    """A watcher gets one document on each line."""
+    """Print a reading as JSON, and return its last exit code. With `watch`, print one document on each line."""
 
     def as_line() -> tuple[int, list["Part"]]:
         code, document = read()
@@ -92,35 +98,38 @@ def _status_of_stack(target: "StackTarget", watch: bool, fail_on_warning: bool, 
     help="Use this stack on Swarm.",
 )
 def status(session: Session, watch: bool, fail_on_warning: bool, manager: ManagerFacts, as_json: bool) -> int:
-    """Verdict, members, facts, NEXT, DO, warnings. Exits 0 healthy, 1 degraded, 2 unavailable or unknown."""
+    """Show the verdict, the members, what happens next (NEXT), what to do (DO), and any warnings.
+
+    Exits 0 if the cluster is healthy, 1 if it is degraded, and 2 if it is unavailable or its state is unknown.
+    """
 
     def exit_code(reading: Status) -> int:
         fails = fail_on_warning and (bool(reading.warning_notes) or needs_attention(reading.workload))
         return int(max(reading.exit_code, ExitCode.DEGRADED if fails else ExitCode.OK))
 
     def document() -> tuple[int, object]:
-        found = read_everything(session, manager)
-        return exit_code(found), found.as_json()
+        reading = read_everything(session, manager)
+        return exit_code(reading), reading.as_json()
 
     def text() -> tuple[int, list["Part"]]:
-        found = read_everything(session, manager)
-        table = ["", member_table(found)] if found.members else []
-        warnings = warnings_text(found.workload, found.operator_shell)
-        return exit_code(found), [
-            terminal.fitted(status_text(found, datetime.now(UTC).timestamp())),
+        reading = read_everything(session, manager)
+        table = ["", member_table(reading)] if reading.members else []
+        warnings = warnings_text(reading.workload, reading.operator_shell)
+        return exit_code(reading), [
+            terminal.fitted(status_text(reading, datetime.now(UTC).timestamp())),
             *table,
             *(["", terminal.fitted(warnings)] if warnings else []),
-            *_peers(session, found),
+            *_peers(session, reading),
         ]
 
     return _show_json(document, watch) if as_json else _show(text, watch)
 
 
-def _peers(session: Session, found: Status) -> list["Part"]:
-    """The table of the instances on the bus, if a broker that serves lists any in time."""
-    others = frozenset(session.brokers.keys() - {member.node for member in found.members if member.serves})
+def _peers(session: Session, reading: Status) -> list["Part"]:
+    """Return a table of the application instances on the bus, or nothing if no serving broker lists any in time."""
+    not_serving = frozenset(session.brokers.keys() - {member.node for member in reading.members if member.serves})
     try:
-        peers = bus_peers.peers_of(ask_a_broker(session, None, bus_peers.PATH, PEERS_SECONDS, others))
+        peers = bus_peers.peers_of(ask_a_broker(session, None, bus_peers.PATH, PEERS_SECONDS, not_serving))
     except BrokerUnavailable:
         return []
     rows = [(peer.name, peer.host, peer.version or "-", peer.console or "-") for peer in peers]
@@ -149,20 +158,20 @@ def health(session: Session, watch: bool, manager: ManagerFacts, without_grace: 
         return int(reading.exit_code), reading, database_word(reading.tasks)
 
     def document() -> tuple[int, object]:
-        code, found, postgres = read()
-        brokers = {member.node: member_word(member) for member in found.members}
+        code, reading, postgres = read()
+        brokers = {member.node: member_word(member) for member in reading.members}
         return code, {
-            "verdict": found.verdict,
+            "verdict": reading.verdict,
             "rabbitmq": brokers,
-            "redis": redis_word(found),
+            "redis": redis_word(reading),
             "postgres": postgres,
-            "warnings": total(found.workload),
-            **{key: found.as_json()[key] for key in ("tasks", "proxies", "reasons")},
+            "warnings": total(reading.workload),
+            **{key: reading.as_json()[key] for key in ("tasks", "proxies", "reasons")},
         }
 
     def text() -> tuple[int, list["Part"]]:
-        code, found, postgres = read()
-        return code, [health_text(found, postgres)]
+        code, reading, postgres = read()
+        return code, [health_text(reading, postgres)]
 
     code = _show_json(document, watch) if as_json else _show(text, watch)
     if code == ExitCode.UNAVAILABLE and (advice := current_target().how_to_start()):
@@ -176,10 +185,10 @@ def health(session: Session, watch: bool, manager: ManagerFacts, without_grace: 
 @click.option("--timeout", "timeout_seconds", type=click.FloatRange(0), default=180.0, show_default=True)
 @command_options()
 def wait(session: Session, nodes: int | None, whole: bool, timeout_seconds: float, as_json: bool) -> int:
-    """Wait until so many members are confirmed and registered, and the accounts exist. Exits 69 on timeout."""
+    """Wait until enough members are confirmed and registered, and the accounts exist. Exits 69 on timeout."""
     with terminal.waiting_for("the members", partial(say, err=True)) as report:
-        found = wait_for_members(session, nodes, whole, timeout_seconds, report)
-    if found is None:
+        result = wait_for_members(session, nodes, whole, timeout_seconds, report)
+    if result is None:
         say(f"not within {timeout_seconds:g} s. See: {STATUS}", err=True)
         return int(ExitCode.UNREACHABLE)
-    return echo_result(as_json, found.as_json(), f"{len(found.proven)} members: {' '.join(found.proven)}")
+    return echo_result(as_json, result.as_json(), f"{len(result.proven)} members: {' '.join(result.proven)}")

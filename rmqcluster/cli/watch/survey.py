@@ -1,4 +1,7 @@
-"""`survey`: what `up` asks the cluster between two steps."""
+"""The hidden command `survey`, with which a rollout reads the members' state between two steps.
+
+It can also leave a *note* in Redis, which makes `status` show that a change is under way.
+"""
 
 from contextlib import suppress
 from dataclasses import asdict
@@ -40,10 +43,13 @@ def survey(
 def surveyed(
     session: Session, note: str | None, node: str, end_note: bool, login: tuple[str, str] | None = None
 ) -> dict[str, Any]:
-    """Record or end the note; returns the survey as a document. With `login`, return only the result of that."""
+    """Record or end the note about a change, and return the members' state as a JSON document.
+
+    With `login`, which is a listener and an address, only try to log in there, and return the result of that.
+    """
     if login:
         return {"logins": [asdict(login_at(session.settings, *login))]}
-    with suppress(StoreUnavailable):  # the survey reports that
+    with suppress(StoreUnavailable):  # the survey itself reports that Redis is unreachable
         if note:
             session.store.note_change(note, NOTE_SECONDS, node)
         elif end_note:

@@ -1,4 +1,4 @@
-"""`top`: the busiest queues and accounts, and each member's room."""
+"""The `top` command, which shows the busiest queues and accounts, and how close each member is to its limits."""
 
 import sys
 from collections.abc import Callable, Sequence
@@ -36,7 +36,8 @@ def _top_of_stack(target: "StackTarget", as_json: bool) -> int:
 @click.command()
 @command_options(on_stack=_top_of_stack)
 def top(session: Session, as_json: bool) -> int:
-    """Each member's room, and the busiest accounts and queues with their rates. Exits 69 without current figures.
+    """Show how close each member is to its limits, and the busiest accounts and queues with their rates.
+    Exits 69 without current figures.
 
     On a terminal it refreshes until Ctrl-C or q; the members measure every 15 to 30 s. IN is published, OUT is
     delivered, and AGAIN is redelivered. FILES and PROCESSES are shares of their limits.
@@ -54,10 +55,12 @@ def top(session: Session, as_json: bool) -> int:
 
 
 def _exit_code(report: WorkloadReport | None, age_seconds: float) -> int:
+    """Return OK if the report has figures that are recent enough, and otherwise UNREACHABLE."""
     return int(ExitCode.OK if report and report.has_figures and age_seconds <= STALE_SECONDS else ExitCode.UNREACHABLE)
 
 
 def _show(read: Callable[[], tuple[int, Sequence["Part"]]]) -> int:
+    """Print a reading, and keep refreshing it on a terminal. Return its last exit code."""
     if terminal.is_terminal(sys.stdout):
         return terminal.watch(read, REFRESH_SECONDS)
     code, parts = read()
