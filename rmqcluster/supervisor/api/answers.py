@@ -1,4 +1,8 @@
-"""What every route is given, and what it gives."""
+"""The types that the HTTP routes work with, and helpers for common responses.
+
+A route's handler is a function that gets a `Context`, which holds the request and the supervisor's state, and returns
+an `Answer`. `routes.py` lists the handlers, and `http_server.py` sends their answers.
+"""
 
 import json
 from collections.abc import Callable, Iterator, Mapping
@@ -11,26 +15,34 @@ from rmqcluster.cluster.core.records import Snapshot
 from rmqcluster.cluster.status.model import Status
 from rmqcluster.supervisor.api.document import status_of
 
-TEXT, JSON = "text/plain; charset=utf-8", "application/json"
-HTML, PROMETHEUS = "text/html; charset=utf-8", "text/plain; version=0.0.4; charset=utf-8"
+TEXT = "text/plain; charset=utf-8"
+JSON = "application/json"
+HTML = "text/html; charset=utf-8"
+PROMETHEUS = "text/plain; version=0.0.4; charset=utf-8"
 EVENTS = "text/event-stream"
-SHARED_SECONDS = 0.3
+SHARED_SECONDS = 0.3  # how long `Shared` reuses an answer
 
 
 @dataclass(frozen=True, slots=True)
 class Request:
+    """An HTTP request. It has no body, because no route reads one."""
+
     method: str
     path: str  # without a query
     query: str = ""
-    headers: Mapping[str, str] = field(default_factory=dict, repr=False)  # names in lower case
-    client: str = ""  # its address
-    outside: bool = False  # it came from outside of the cluster's network
-    has_token: bool = False  # verified; only then may an answer name clients
+    headers: Mapping[str, str] = field(default_factory=dict, repr=False)  # the names are in lower case
+    client: str = ""  # the client's IP address
+    outside: bool = False  # True if it came through the login port, which is for browsers outside the cluster's network
+    # True once its HTTP token is verified. Only then may the answer show clients' accounts and addresses.
+    has_token: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """`stream` follows the body, piece by piece, until one side ends the connection."""
+    """An HTTP response.
+
+    If there is a `stream`, its pieces are sent after the body, until it ends or the connection closes.
+    """
 
     status: int
     content_type: str
@@ -40,14 +52,17 @@ class Answer:
 
 
 class Shared:
-    """Answers that are made once for all who ask for the same within a moment."""
+    """A cache for one answer, so that equal requests within `SHARED_SECONDS` do not each compute it."""
 
     def __init__(self) -> None:
         self._lock = Lock()
-        self._made: dict[object, tuple[float, Answer]] = {}
+        self._made: dict[object, tuple[float, Answer]] = {}  # at most one entry, with the time when it was made
 
     def answer(self, key: object, now: float, make: Callable[[], Answer]) -> Answer:
-        """What was made for this key, if it is young enough; `now` is monotonic seconds."""
+        """Return the cached answer if it has this key and is fresh, and otherwise call `make` and cache its result.
+
+        `now` is in monotonic seconds.
+        """
         with self._lock:
             if key not in self._made or not 0 <= now - self._made[key][0] < SHARED_SECONDS:
                 self._made = {key: (now, make())}
@@ -56,25 +71,27 @@ class Shared:
 
 @dataclass(frozen=True, slots=True)
 class Reach:
-    """What a route may use beside the newest observation. Each is None until the supervisor has it.
+    """The parts of the supervisor that a handler may use, besides the latest snapshot.
 
-    `turn` is held by a request that changes something: a slow Redis never has more than one of them before it.
+    The optional ones are None until the starting supervisor has created them.
     """
 
-    store: OperatorStore | None = None
-    lookups: Mapping[str, Callable[[], Answer]] | None = None  # by path
-    listen: Callable[[str], Iterator[str]] | None = None
+    store: OperatorStore | None = None  # for requests that change something
+    lookups: Mapping[str, Callable[[], Answer]] | None = None  # handlers that ask the broker or a scheduler, by path
+    listen: Callable[[str], Iterator[str]] | None = None  # opens a stream for `/events`, given the last event's id
+    # A request that changes something holds this lock, so that at most one of them waits for a slow Redis.
     turn: Lock = field(default_factory=Lock)
-    shared: Shared = field(default_factory=Shared)
-    witness: "Callable[[Context], Answer] | None" = None
+    shared: Shared = field(default_factory=Shared)  # caches the status page
+    witness: "Callable[[Context], Answer] | None" = None  # tells a proxy whether the brokers have dropped a member
 
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """What an answer may depend on. Times are monotonic seconds; `snapshot` is None before the first tick.
+    """Everything that a handler gets to answer one request. Times are in monotonic seconds.
 
-    `alive_at` is the last sign of life before that, and `waits_for` what was waited for then. `given` are the
-    parameters of the request, checked by the table of routes.
+    `snapshot` is what the last tick observed and decided, and is None before the first tick. Until then, `alive_at` is
+    when the starting supervisor last reported progress, and `waits_for` is what it was waiting for. `given` holds the
+    request's query parameters, which are already validated.
     """
 
     settings: Settings
@@ -88,11 +105,12 @@ class Context:
 
     @property
     def tick_age_seconds(self) -> float:
-        """Age of the loop's last tick; before the first one, of the last sign of life."""
+        """The time since the last tick or, before the first one, since the last report of progress."""
         return max(0.0, self.now - (self.snapshot.tick_at if self.snapshot else self.alive_at))
 
     @property
     def status(self) -> Status | None:
+        """The cluster's status, or None before the first tick. It names clients only if the request has the token."""
         if self.snapshot is None:
             return None
         return status_of(self.snapshot, self.now, self.settings, names_clients=self.request.has_token)
@@ -103,9 +121,10 @@ def as_json(document: object, status: int = 200) -> Answer:
 
 
 def not_now(words: str) -> Answer:
-    """503: the same request may succeed in a second."""
+    """Return a 503 response with `words` as its text, which tells the client to retry in a second."""
     return Answer(503, TEXT, f"{words}\n", (("Retry-After", "1"),))
 
 
 def starting() -> Answer:
+    """Return the 503 response for a request that comes before the supervisor has finished starting."""
     return not_now("starting: nothing has been observed yet")

@@ -1,4 +1,7 @@
-"""The state that one supervisor knows, as the same `Status` that the command line shows."""
+"""Turns a supervisor's latest snapshot into a `Status`, the same record that the `status` command shows.
+
+The `/status` document, the status page, the metrics and the notifications are all built from it.
+"""
 
 from dataclasses import replace
 
@@ -9,40 +12,44 @@ from rmqcluster.cluster.status.model import Sources, Status
 from rmqcluster.cluster.status.summary import summarise
 from rmqcluster.supervisor.api.operator_shell import shell_of
 
-FROM_MONITOR = "from_monitor"  # marks the /status of `rmqcluster monitor`, which is not a member's own report
-BELIEVED_SECONDS_MIN = 10.0  # a busy machine may delay the loop
+# This key marks the `/status` of `rmqcluster monitor`, so that commands do not take it for a member's own report.
+FROM_MONITOR = "from_monitor"
+BELIEVED_SECONDS_MIN = 10.0  # this long at least, because a busy machine may delay the supervisor's loop
 
 
 def status_of(snapshot: Snapshot, now: float, settings: Settings, *, names_clients: bool = False) -> Status:
-    """The cluster as this supervisor's newest observation shows it; `now` is monotonic seconds.
+    """Return the cluster's status as this supervisor's snapshot shows it. `now` is in monotonic seconds.
 
-    Accounts and addresses of clients are left out unless it `names_clients`.
+    The accounts and addresses of RabbitMQ's clients are left out, unless `names_clients` is set.
     """
-    seen = snapshot.observation
-    store, said, peer_views = seen.store, snapshot.said, seen.peer_views
-    # After this process or its loop stood still, what it knew of the brokers may be long past.
-    if store is not None and now - store.at > believed_seconds(seen.policy):
+    observation = snapshot.observation
+    store = observation.store
+    announcement = snapshot.said
+    peer_views = observation.peer_views
+    # If this process or its loop has stalled, what it knew about the brokers may be outdated, so leave that out.
+    if store is not None and now - store.at > believed_seconds(observation.policy):
         store = replace(store, announcements={})
-    if now - snapshot.tick_at > believed_seconds(seen.policy):
-        said, peer_views = replace(said, view=None, mutual=None, answers=None), {}
-    peers = seen.disk.marker.peers if seen.disk.marker else ()
-    missed = {node: max(0.0, now - since) for node, since in seen.missed_since.items()}
+    if now - snapshot.tick_at > believed_seconds(observation.policy):
+        announcement = replace(announcement, view=None, mutual=None, answers=None)
+        peer_views = {}
+    peers = observation.disk.marker.peers if observation.disk.marker else ()
+    lost_seconds = {node: max(0.0, now - since) for node, since in observation.missed_since.items()}
     workload = snapshot.workload and snapshot.workload.aged(now - snapshot.tick_at)
     return summarise(
         Sources(
-            policy=seen.policy,
+            policy=observation.policy,
             store=store,
             store_age_seconds=max(0.0, now - store.at) if store else 0.0,
             store_address=settings.redis.address,
-            store_trouble=seen.store_trouble,
-            store_fix=seen.store_fix,
-            store_lost_seconds=None if store else max(0.0, now - seen.store_since),
-            last_contact_seconds=_last_contact(seen, now),
+            store_trouble=observation.store_trouble,
+            store_fix=observation.store_fix,
+            store_lost_seconds=None if store else max(0.0, now - observation.store_since),
+            last_contact_seconds=_last_contact(observation, now),
             views=peer_views,
-            reports={seen.me: said},
+            reports={observation.me: announcement},
             management=dict(peers),
-            past=snapshot.past if store else Past(lost_seconds=missed),
-            cluster_id=seen.seen_cluster_id,
+            past=snapshot.past if store else Past(lost_seconds=lost_seconds),
+            cluster_id=observation.seen_cluster_id,
             tasks=snapshot.tasks,
             operator_shell=shell_of(settings),
             is_plain_container=settings.setup.is_plain,
@@ -52,12 +59,12 @@ def status_of(snapshot: Snapshot, now: float, settings: Settings, *, names_clien
 
 
 def believed_seconds(policy: Policy) -> float:
-    """How long a reading says anything about the brokers."""
+    """Return the age up to which a snapshot, or a reading of Redis, counts as evidence of the brokers' state."""
     return max(BELIEVED_SECONDS_MIN, policy.ttl_seconds + policy.heartbeat_seconds)
 
 
-def _last_contact(seen: Observation, now: float) -> float | None:
-    """Unknown if the store was never readable since the start."""
-    if seen.store is not None or seen.store_since <= seen.started_at:
+def _last_contact(observation: Observation, now: float) -> float | None:
+    """Return for how many seconds Redis has been unreadable, or None if it is readable now or never was."""
+    if observation.store is not None or observation.store_since <= observation.started_at:
         return None
-    return max(0.0, now - seen.store_since)
+    return max(0.0, now - observation.store_since)

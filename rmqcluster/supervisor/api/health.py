@@ -1,6 +1,10 @@
-"""Is this member alive, may clients connect to it, and why does it do what it does?"""
+"""The handlers for health checks.
 
-from rmqcluster.cluster.core import evidence as e
+They say whether this member's supervisor is alive (`/livez`), whether clients may connect (`/readyz`, and the checks of
+HAProxy), and why the supervisor does what it does (`/explain`).
+"""
+
+from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.admission import ProxyAdmission, admission
 from rmqcluster.cluster.core.hosts import host_name
 from rmqcluster.cluster.core.logins import NOT_CHECKED_YET, accepts_logins, keeps_clients_out
@@ -11,29 +15,39 @@ from rmqcluster.cluster.rules.why_not import why_not
 from rmqcluster.cluster.status.format import shown
 from rmqcluster.supervisor.api.answers import TEXT, Answer, Context, starting
 
-LIVE_SECONDS = 10.0  # the loop never blocks for longer than half of it; a busy machine may delay it
+# The supervisor's loop counts as stuck after this long without a tick. That leaves room for a busy machine to
+# delay it.
+LIVE_SECONDS = 10.0
 
 
 def livez(context: Context) -> Answer:
-    """200 while the supervisor's loop is alive: also while it waits, boots its broker, or is held."""
+    """Answer 200 while the supervisor's loop is ticking, and 503 if it is stuck.
+
+    A supervisor that waits, boots its broker or is held is alive too. The text names the rules that decided last.
+    """
     age = context.tick_age_seconds
     if age > LIVE_SECONDS:
         return Answer(503, TEXT, f"the loop has been stuck for {age:.1f} s\n")
     if context.snapshot is None:
         return Answer(200, TEXT, f"{_starting_words(context)}\n")
     decisions = {"member": context.snapshot.decision, "monitor": context.snapshot.monitor}
-    rules = "".join(f"{_rule_line(table, one)}\n" for table, one in decisions.items() if one is not None)
-    return Answer(200, TEXT, f"the last tick was {age:.1f} s ago\n{rules}")
+    rule_lines = "".join(
+        f"{_rule_line(table, decision)}\n" for table, decision in decisions.items() if decision is not None
+    )
+    return Answer(200, TEXT, f"the last tick was {age:.1f} s ago\n{rule_lines}")
 
 
 def readyz(context: Context) -> Answer:
-    """200 when clients may connect and stay: broker up, its membership confirmed, registered unless Redis is lost."""
+    """Answer 200 if clients may connect to this member and stay, and otherwise 503 with the reason."""
     trouble = _not_ready(context)
     return Answer(503, TEXT, f"not ready: {trouble}\n") if trouble else Answer(200, TEXT, "ready\n")
 
 
 def for_proxy(context: Context) -> ProxyAdmission:
-    """Answer HAProxy's agent check. A supervisor that knows nothing current leaves it to the check of the broker."""
+    """Tell HAProxy's agent check whether this member should get new clients, and keep those that it has.
+
+    A supervisor that is starting or stuck raises no objection, so that HAProxy's own check of the broker decides.
+    """
     if context.snapshot is None or context.tick_age_seconds > LIVE_SECONDS:
         return ProxyAdmission.OPEN
     is_ready = not _not_ready(context) and not _may_refuse_alone(context.snapshot)
@@ -41,34 +55,34 @@ def for_proxy(context: Context) -> ProxyAdmission:
 
 
 def _may_refuse_alone(snapshot: Snapshot) -> bool:
-    """Do others accept logins, while this member refuses them or is not checked yet?
+    """Tell whether other members accept logins, while this one refuses them or has not been checked yet.
 
-    With the fewest clients, it would get all new ones.
+    Such a member would have the fewest connections, so the proxy would send it all new clients.
     """
     logins = snapshot.said.logins
     if logins != NOT_CHECKED_YET and not keeps_clients_out(logins):
         return False
-    return any(accepts_logins(said.logins) for said in e.others(snapshot.observation).values())
+    return any(accepts_logins(announcement.logins) for announcement in evidence.others(snapshot.observation).values())
 
 
 def dropped(context: Context) -> Answer:
-    """410 if the brokers have dropped the member that a proxy asks about."""
+    """Answer 410 if the brokers have dropped the member that a proxy asks about. `witness.py` finds that out."""
     return starting() if context.reach.witness is None else context.reach.witness(context)
 
 
 def explain(context: Context) -> Answer:
-    """Which rules this supervisor follows, and what kept it from following those above them."""
-    seen = context.snapshot
-    if seen is None:
+    """Answer with the rules that decided in the last tick, and with why the rules above them did not match."""
+    snapshot = context.snapshot
+    if snapshot is None:
         return starting()
     lines = []
     for table, rules, decision in (
-        ("member", MEMBER_RULES, seen.decision),
-        ("monitor", MONITOR_RULES, seen.monitor),
+        ("member", MEMBER_RULES, snapshot.decision),
+        ("monitor", MONITOR_RULES, snapshot.monitor),
     ):
         if decision is not None:
             lines.append(_rule_line(table, decision))
-            lines += [f"  {shown(str(row))}" for row in why_not(rules, seen.observation)]
+            lines += [f"  {shown(str(row))}" for row in why_not(rules, snapshot.observation)]
     return Answer(200, TEXT, "\n".join(lines) + "\n")
 
 
@@ -77,23 +91,31 @@ def _rule_line(table: str, decision: Decision) -> str:
 
 
 def _not_ready(context: Context) -> str:
+    """Return why clients should not connect to this member, or "" if they may.
+
+    A ready member has a usable disk, a running broker and a confirmed membership. It is registered, unless Redis is
+    unreachable, and it is not held, drained or stopping.
+    """
     snapshot = context.snapshot
     if snapshot is None or context.tick_age_seconds > LIVE_SECONDS:
         return "the loop is stuck" if snapshot else _starting_words(context)
-    seen, decision = snapshot.observation, snapshot.decision
-    if seen.disk_health is not None and seen.disk_health.is_unusable:
-        return shown(f"{seen.disk_health} (host {host_name(seen.host or seen.me.partition('@')[2])})")
+    observation = snapshot.observation
+    decision = snapshot.decision
+    if observation.disk_health is not None and observation.disk_health.is_unusable:
+        return shown(
+            f"{observation.disk_health} (host {host_name(observation.host or observation.me.partition('@')[2])})"
+        )
     if decision.held is not None:
         return f"held: {shown(str(decision.held))}"
-    if seen.broker.phase is not BrokerPhase.READY:
-        return f"the broker is {seen.broker.phase}: {shown(decision.reason)}"
+    if observation.broker.phase is not BrokerPhase.READY:
+        return f"the broker is {observation.broker.phase}: {shown(decision.reason)}"
     if snapshot.said.mutual is not True:
         return f"membership {'unknown' if snapshot.said.mutual is None else 'not confirmed'}: {shown(decision.reason)}"
-    if seen.store is not None and not snapshot.registered:
+    if observation.store is not None and not snapshot.registered:
         return "not registered yet"
-    if seen.drained:
+    if observation.drained:
         return "in maintenance"
-    return "stopping" if seen.stop_asked_at is not None else ""
+    return "stopping" if observation.stop_asked_at is not None else ""
 
 
 def _starting_words(context: Context) -> str:

@@ -1,7 +1,10 @@
-"""The HTTP server of a supervisor: the standard library's, with every resource bounded.
+"""The HTTP server of supervisors, schedulers and `rmqcluster monitor`: the standard library's, with limits added.
 
-Bounded are: threads, seconds per connection (slow senders are cut off), size of a request. One request per
-connection. No redirects, no cross-origin access, no version in the headers.
+It limits the number of threads, the duration of a connection and the size of a request, so slow or greedy clients
+cannot exhaust the process. Each connection carries one request. The server sends no redirects, no CORS headers and no
+version number.
+
+A *listener* here is a client that keeps its connection open to read the `/events` stream.
 """
 
 import re
@@ -20,38 +23,43 @@ from rmqcluster.base.process.reserve import VITAL_PORTIONS, Reserve
 from rmqcluster.cluster.core.admission import AGENT_REQUEST
 from rmqcluster.supervisor.api.answers import TEXT, Answer, Request, not_now
 
-REQUEST_SECONDS = 5.0
-RESERVED_DESCRIPTORS = 4  # for health checks while this process has used up all others
+REQUEST_SECONDS = 5.0  # how long a connection may last, unless it is a listener's
+RESERVED_DESCRIPTORS = 4  # file descriptors that let a health check connect when all others are used up
 BODY_BYTES_MAX = 64 * 1024
-HOST = re.compile(r"(\[[0-9A-Fa-f:.]{2,45}\]|[A-Za-z0-9._-]{1,255})(:[0-9]{1,5})?")
-CONNECTIONS_MAX = 8  # from other hosts, and as many from this one: other hosts cannot block its health check
-LISTENERS_MAX = 32  # of `/events`, beside them
+HOST = re.compile(r"(\[[0-9A-Fa-f:.]{2,45}\]|[A-Za-z0-9._-]{1,255})(:[0-9]{1,5})?")  # a valid Host header
+# Local and remote connections each have this limit, so that other hosts cannot block the local health check.
+CONNECTIONS_MAX = 8
+LISTENERS_MAX = 32  # listeners do not count towards `CONNECTIONS_MAX`
 LOCAL = ("127.0.0.1", "::1", "::ffff:127.0.0.1")
-BUFFER_BYTES = 64 * 1024  # what a listener may leave unread, beside what its own host holds
+BUFFER_BYTES = 64 * 1024  # the send buffer of a listener's socket, which limits how much it can leave unread
 
 
 class Connections:
-    """Those that are open, within limits: nobody can keep others out by holding some open."""
+    """Tracks the open connections and limits them, so that nobody can lock others out by holding some open."""
 
     def __init__(self) -> None:
         self._lock = Lock()
-        self._open: dict[socket.socket, tuple[float, bool]] = {}  # since when, and whether from this host; oldest first
+        # For each ordinary connection, oldest first: when it was opened, and whether it comes from this host.
+        self._open: dict[socket.socket, tuple[float, bool]] = {}
         self._listening: set[socket.socket] = set()
 
     def admit(self, connection: socket.socket, address: str) -> bool:
-        """If there are too many, the newest replaces the oldest, so that slow ones cannot block others."""
+        """Register a new connection, and return whether it may be served.
+
+        At the limit, the oldest connection is shut down to make room, so that slow clients cannot block others.
+        """
         is_local = address in LOCAL
         with self._lock:
-            others = [other for other, (_, local) in self._open.items() if local == is_local]
-            if len(others) >= 2 * CONNECTIONS_MAX:
-                return False  # the closed ones have not ended yet
-            if len(others) >= CONNECTIONS_MAX:
-                _shut(others[len(others) - CONNECTIONS_MAX])
+            same_group = [other for other, (_, other_is_local) in self._open.items() if other_is_local == is_local]
+            if len(same_group) >= 2 * CONNECTIONS_MAX:
+                return False  # too many connections were shut down whose threads have not ended yet
+            if len(same_group) >= CONNECTIONS_MAX:
+                _shut(same_group[len(same_group) - CONNECTIONS_MAX])
             self._open[connection] = (time.monotonic(), is_local)
             return True
 
     def listen(self, connection: socket.socket) -> bool:
-        """From now on it may last, and counts as a listener. False if there are too many."""
+        """Turn a connection into a listener's, which has no time limit. Return False if there are too many."""
         with self._lock:
             if connection not in self._open or len(self._listening) >= LISTENERS_MAX:
                 return False
@@ -61,19 +69,21 @@ class Connections:
         return True
 
     def forget(self, connection: socket.socket) -> None:
+        """Stop tracking a connection that has ended."""
         with self._lock:
             self._open.pop(connection, None)
             self._listening.discard(connection)
 
     def cut(self, older_than_seconds: float) -> None:
-        """Close connections that last too long, so that their threads end. Listeners may last."""
+        """Shut down the connections that have lasted too long, so that their threads end. Listeners are exempt."""
         now = time.monotonic()
         with self._lock:
-            for connection, (since, _) in self._open.items():
-                if now - since >= older_than_seconds:
+            for connection, (opened_at, _) in self._open.items():
+                if now - opened_at >= older_than_seconds:
                     _shut(connection)
 
     def cut_all(self) -> None:
+        """Shut down every connection, including those of listeners."""
         self.cut(older_than_seconds=0.0)
         with self._lock:
             for connection in self._listening:
@@ -81,16 +91,21 @@ class Connections:
 
 
 def _shut(connection: socket.socket) -> None:
+    """Shut down a socket that another thread is serving, which makes that thread's reads and writes end."""
     try:
-        socket.socket.shutdown(connection, socket.SHUT_RDWR)  # a TLS socket's own would drop TLS under its thread
+        # Call the plain socket's method. That of a TLS socket would discard its TLS state while the other thread
+        # uses it.
+        socket.socket.shutdown(connection, socket.SHUT_RDWR)
     except OSError:
-        return  # already gone
+        return  # the connection has already ended
 
 
 class HttpServer(ThreadingHTTPServer):
+    """A server with one thread for each connection, which passes every valid request to the function `respond`."""
+
     daemon_threads = True
     block_on_close = False
-    request_queue_size = 64  # the kernel delays connections beyond it by a second
+    request_queue_size = 64  # the listen backlog; a connection that does not fit is delayed by a second
 
     def __init__(
         self,
@@ -100,26 +115,34 @@ class HttpServer(ThreadingHTTPServer):
         tls: ReloadingContext | None = None,
         for_proxy: Callable[[], str] | None = None,
     ) -> None:
-        """`names` are the host names by which it may be called; None for any, where each request takes a password."""
+        """Bind to `address` and listen. Raises OSError if that fails.
+
+        `names` are the dotted host names that are accepted in the Host header. None accepts any name, which is meant
+        for a port where every request needs a password. `for_proxy` returns the reply to HAProxy's agent check.
+        """
         if ":" in address[0]:
             self.address_family = socket.AF_INET6
-        self.respond, self._names = respond, None if names is None else {name.lower() for name in names}
-        self.connections, self._tls = Connections(), tls
+        self.respond = respond
+        self._names = None if names is None else {name.lower() for name in names}
+        self.connections = Connections()
+        self._tls = tls
         self.for_proxy = for_proxy
         self._reserve = Reserve(RESERVED_DESCRIPTORS, VITAL_PORTIONS)
         super().__init__(address, Handler)
 
     def server_bind(self) -> None:
-        """Bind like a plain TCP server: the standard one looks its own name up in DNS, which may hang."""
+        """Bind like a plain TCP server. The inherited method looks up the server's name in DNS, which may hang."""
         self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         self.socket.bind(self.server_address)
         self.server_address = self.socket.getsockname()
         self.server_name, self.server_port = str(self.server_address[0]), int(self.server_address[1])
 
     def get_request(self) -> Any:
+        """Accept a connection, using a reserved file descriptor if need be, and wrap it in TLS if that is on."""
         with self._reserve.lent():
             connection, address = super().get_request()
-        if self._tls is not None:  # the connection's own thread shakes hands, with its first read
+        # The handshake may block, so it is left to the first read in the connection's own thread.
+        if self._tls is not None:
             connection = self._tls.current().wrap_socket(connection, server_side=True, do_handshake_on_connect=False)
         return connection, address
 
@@ -131,18 +154,19 @@ class HttpServer(ThreadingHTTPServer):
         return self.connections.admit(request, client_address[0])
 
     def is_called(self, host: str) -> bool:
-        """Is this Host header one of mine? A web page whose DNS name points at me must not read me.
+        """Tell whether this Host header is an accepted name for this server.
 
-        Names without a dot exist only on the local network.
+        The check prevents DNS rebinding, in which a web page points its own domain at this server in order to read it.
+        IP addresses are always accepted, and so are names without a dot, which exist only on the local network.
         """
-        found = HOST.fullmatch(host)
-        if found is None or self._names is None:
-            return found is not None
-        name = found[1].lower()
+        match = HOST.fullmatch(host)
+        if match is None or self._names is None:
+            return match is not None
+        name = match[1].lower()
         return "." not in name or name in self._names or is_ip_address(name.strip("[]"))
 
     def service_actions(self) -> None:
-        """Called by `serve_forever` at every poll and after each request."""
+        """Shut down overdue connections. `serve_forever` calls this at every poll and after each new connection."""
         self.connections.cut(older_than_seconds=REQUEST_SECONDS)
 
     def shutdown_request(self, request: Any) -> None:
@@ -150,23 +174,29 @@ class HttpServer(ThreadingHTTPServer):
         super().shutdown_request(request)
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        """Ignore peers that left or were cut off; anything else is a bug and is printed."""
+        """Print the traceback of a bug, but ignore the OSError of a client that has left or was cut off."""
         if not isinstance(sys.exception(), OSError):
             super().handle_error(request, client_address)
 
 
 class Handler(BaseHTTPRequestHandler):
+    """Serves one connection: it checks the request, gets the answer from the server's `respond`, and sends it."""
+
     server: HttpServer
     raw_requestline: bytes
     timeout = REQUEST_SECONDS
     protocol_version = "HTTP/1.0"
-    default_request_version = "HTTP/1.0"  # invalid requests get a status line, too
+    default_request_version = "HTTP/1.0"  # so that the reply to an unparsable request has a status line too
 
     def version_string(self) -> str:
         return "rmqcluster"
 
     def parse_request(self) -> bool:
-        """Send every method to `_serve`: the routes decide, not the names of this class's methods."""
+        """Parse the request and also answer it, whatever its method is.
+
+        This always returns False, which keeps the base class from looking for a method such as `do_GET`. The routes
+        decide which HTTP methods are allowed.
+        """
         if self.server.for_proxy and self.raw_requestline.strip() == AGENT_REQUEST.encode():
             self.wfile.write(f"{self.server.for_proxy()}\n".encode())  # HAProxy's agent check does not speak HTTP
         elif super().parse_request():
@@ -174,16 +204,16 @@ class Handler(BaseHTTPRequestHandler):
         return False
 
     def _serve(self) -> None:
-        trouble = self._malformed()
-        if trouble is not None:
-            self._send(trouble)
+        rejection = self._malformed()
+        if rejection is not None:
+            self._send(rejection)
             return
         path, _, query = self.path.partition("?")
         headers = {name.lower(): text for name, text in self.headers.items()}
         self._send(self.server.respond(Request(self.command, path, query, headers, str(self.client_address[0]))))
 
     def _malformed(self) -> Answer | None:
-        """Reject invalid requests before the routes; read and drop the body, within bounds."""
+        """Return the error response for an invalid request. For a valid one, discard its body and return None."""
         hosts = self.headers.get_all("Host") or []
         if len(hosts) > 1 or any(HOST.fullmatch(host) is None for host in hosts):
             return Answer(400, TEXT, "the Host header is not usable\n")
@@ -199,29 +229,32 @@ class Handler(BaseHTTPRequestHandler):
         self.rfile.read(int(length))
         return None
 
-    def _send(self, found: Answer) -> None:
-        streams = found.stream is not None and self.command != "HEAD"
-        if streams and not self.server.connections.listen(self.connection):
-            streams, found = False, not_now("too many listen to this member: ask another one, or read /history")
-        body = found.body.encode("utf-8", "replace")
-        self.send_response(found.status)
-        self.send_header("Content-Type", found.content_type)
-        if not streams:
+    def _send(self, answer: Answer) -> None:
+        """Write the response. If it has a stream, keep writing until the stream or the connection ends."""
+        is_streaming = answer.stream is not None and self.command != "HEAD"
+        if is_streaming and not self.server.connections.listen(self.connection):
+            is_streaming = False
+            answer = not_now("too many listen to this member: ask another one, or read /history")
+        body = answer.body.encode("utf-8", "replace")
+        self.send_response(answer.status)
+        self.send_header("Content-Type", answer.content_type)
+        if not is_streaming:
             self.send_header("Content-Length", str(len(body)))
         self.send_header("Cache-Control", "no-store")
         self.send_header("X-Content-Type-Options", "nosniff")
         self.send_header("Connection", "close")
-        for name, value in found.headers:
+        for name, value in answer.headers:
             self.send_header(name, value)
         self.end_headers()
         if self.command != "HEAD":
             self.wfile.write(body)
-        for piece in found.stream or () if streams else ():
-            self.wfile.write(piece.encode())  # raises TimeoutError if its reader takes nothing
+        if is_streaming:
+            for piece in answer.stream or ():
+                self.wfile.write(piece.encode())  # This raises TimeoutError if the client has stopped reading.
 
     def send_error(self, code: int, *_: str | None, **__: str | None) -> None:
-        """Answer for errors of the base class, without repeating the request."""
+        """Send an error that the base class has found, as plain text that quotes nothing from the request."""
         self._send(Answer(int(code), TEXT, f"{HTTPStatus(code).phrase}\n"))
 
     def log_message(self, format: str, *args: object) -> None:  # noqa: A002 - the name is the base class's
-        """Log no requests: health checks would fill the log, and their text is untrusted."""
+        """Log nothing, because health checks would fill the log, and the text of a request is untrusted."""

@@ -1,7 +1,8 @@
-"""The routes for which a supervisor asks its own broker or a scheduler.
+"""The handlers for which a supervisor has to ask its own broker or a scheduler.
 
-Each asks for one request at a time, within a limit, and keeps the answer for a moment: frequent requests cost neither
-those who are asked nor the other routes anything.
+These are `/queues`, `/peers` (the instances of applications on the client library's message bus), `/uptimes` and
+`/tasks`. Each handler makes one query at a time, with a timeout, and caches the result briefly. Frequent requests
+therefore burden neither the broker, the scheduler nor the other routes.
 """
 
 import time
@@ -15,19 +16,20 @@ from rmqcluster.cluster.status.queue_problems import PATH, Problem, by_member, q
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.supervisor.api.answers import Answer, as_json, not_now
 
-READ_SECONDS = 3.0  # below the limit of the connection that waits for it
-KEPT_SECONDS = 2.0
-UPTIMES = "/api/nodes?columns=name,running,uptime"
-Ask = Callable[[str, float], object]  # a path and a limit in seconds; raises BrokerUnavailable
+READ_SECONDS = 3.0  # a query's timeout, which is below the time limit of the HTTP connection that waits for it
+KEPT_SECONDS = 2.0  # how long an answer is cached
+UPTIMES = "/api/nodes?columns=name,running,uptime"  # a path of the management API
+# A function that fetches a JSON document, given its path and a timeout in seconds. It raises BrokerUnavailable.
+Ask = Callable[[str, float], object]
 
 
 def lookups(
     broker: Ask, scheduler: Ask | None, monotonic: Callable[[], float] = time.monotonic
 ) -> dict[str, Callable[[], Answer]]:
-    """By path. Each answers with its document, or with 503 and the reason."""
+    """Create the handlers, and return them by path. Each answers with its JSON document, or with 503 and the reason."""
     readers: dict[str, Callable[[], object]] = {
         "queues": lambda: _queues(broker(PATH, READ_SECONDS)),
-        "peers": lambda: [asdict(one) for one in bus_peers.peers_of(broker(bus_peers.PATH, READ_SECONDS))],
+        "peers": lambda: [asdict(peer) for peer in bus_peers.peers_of(broker(bus_peers.PATH, READ_SECONDS))],
         "uptimes": lambda: _uptimes(broker(UPTIMES, READ_SECONDS)),
         "tasks": _TaskCounts(scheduler).read,
     }
@@ -35,7 +37,10 @@ def lookups(
 
 
 def only_when_ready(broker: Ask, is_ready: Callable[[], bool]) -> Ask:
-    """Keep requests from a broker that boots or stops: its management port is open, but it logs a crash for some."""
+    """Wrap `broker` so that it raises BrokerUnavailable instead of querying a broker that is not ready.
+
+    While a broker boots or stops, its management port is open, but some requests make it log a crash.
+    """
 
     def ask(path: str, seconds: float) -> object:
         if not is_ready():
@@ -46,21 +51,26 @@ def only_when_ready(broker: Ask, is_ready: Callable[[], bool]) -> Ask:
 
 
 class _Lookup:
+    """The handler of one route, which calls `read` for the document and caches the answer."""
+
     def __init__(self, name: str, read: Callable[[], object], monotonic: Callable[[], float]) -> None:
-        self._name, self._read, self._monotonic = name, read, monotonic
+        self._name = name
+        self._read = read
+        self._monotonic = monotonic
         self._asking = Lock()
-        self._found: tuple[float, Answer] | None = None
+        self._found: tuple[float, Answer] | None = None  # the cached answer, with the time when it was made
 
     def answer(self) -> Answer:
-        found = self._found
-        if found is not None and self._monotonic() - found[0] < KEPT_SECONDS:
-            return found[1]
+        """Return the cached answer if it is fresh, or else a new one. Answer 503 while another query is running."""
+        cached = self._found
+        if cached is not None and self._monotonic() - cached[0] < KEPT_SECONDS:
+            return cached[1]
         if not self._asking.acquire(blocking=False):
             return not_now(f"the {self._name} are being read for another request")
         try:
-            made = self._ask()
-            self._found = (self._monotonic(), made)
-            return made
+            answer = self._ask()
+            self._found = (self._monotonic(), answer)
+            return answer
         finally:
             self._asking.release()
 
@@ -72,17 +82,22 @@ class _Lookup:
 
 
 class _TaskCounts:
-    """A stack may have no scheduler, so its silence is reported only after it has answered once."""
+    """Reads from a scheduler how many tasks are in each state, and how many workers are in each tier."""
 
     def __init__(self, scheduler: Ask | None) -> None:
-        self._scheduler, self._has_answered = scheduler, False
+        self._scheduler = scheduler
+        self._has_answered = False
 
     def read(self) -> dict[str, object]:
+        """Return the document of `/tasks`, in which both values are None if the cluster seems to have no scheduler.
+
+        A stack need not have one. So a failed query raises BrokerUnavailable only if a scheduler has answered before.
+        """
         if self._scheduler is None:
             return {"tasks": None, "workers": None}
         try:
-            found = self._scheduler("/tasks", READ_SECONDS)
-            counts: dict[str, object] = {part: _counts(found, part) for part in ("tasks", "workers")}
+            answer = self._scheduler("/tasks", READ_SECONDS)
+            counts: dict[str, object] = {part: _counts(answer, part) for part in ("tasks", "workers")}
         except BrokerUnavailable as error:
             if self._has_answered:
                 raise BrokerUnavailable("no scheduler answers, or PostgreSQL is away") from error
@@ -92,23 +107,27 @@ class _TaskCounts:
 
 
 def _counts(answer: object, part: str) -> Mapping[str, int]:
-    found = answer.get(part) if isinstance(answer, Mapping) else None
-    if not isinstance(found, Mapping) or not all(type(count) is int for count in found.values()):
+    """Return one table of counts from a scheduler's answer. Raises BrokerUnavailable if it is missing or malformed."""
+    counts = answer.get(part) if isinstance(answer, Mapping) else None
+    if not isinstance(counts, Mapping) or not all(type(count) is int for count in counts.values()):
         raise BrokerUnavailable("the answer is not that of a scheduler")
-    return found
+    return counts
 
 
 def _queues(answer: object) -> dict[str, object]:
-    found = queues_of(answer)
+    """Turn the management API's list of queues into the document of `/queues`, which groups them by their problems."""
+    queues = queues_of(answer)
     by_problem: dict[str, list[dict[str, str]]] = {kind.value: [] for kind in Problem}
-    for queue in found:
-        for kind, words in queue.problems():
-            by_problem[kind].append({"vhost": queue.vhost, "name": queue.name, "type": queue.type, "problem": words})
-    return {"queues": len(found), "members": by_member(found), **by_problem}
+    for queue in queues:
+        for kind, description in queue.problems():
+            by_problem[kind].append(
+                {"vhost": queue.vhost, "name": queue.name, "type": queue.type, "problem": description}
+            )
+    return {"queues": len(queues), "members": by_member(queues), **by_problem}
 
 
 def _uptimes(answer: object) -> dict[str, int]:
-    """Seconds by node; a broker that does not run, or reports none, is left out."""
+    """Return each broker's uptime in seconds, by node. Brokers that are down or report no uptime are left out."""
     rows = [row for row in answer if isinstance(row, Mapping)] if isinstance(answer, list) else []
-    known = [row for row in rows if row.get("running") is True and type(row.get("uptime")) is int]
-    return {str(row.get("name")): row["uptime"] // 1000 for row in known}
+    running_rows = [row for row in rows if row.get("running") is True and type(row.get("uptime")) is int]
+    return {str(row.get("name")): row["uptime"] // 1000 for row in running_rows}

@@ -1,4 +1,9 @@
-"""What a supervisor reports to Prometheus. A value that is unknown has no sample; it is never reported as 0."""
+"""The Prometheus metrics of a supervisor, or of `rmqcluster monitor`.
+
+Most are listed in tables, whose rows hold a name, a help text and a function that computes the value. `metrics_text`
+renders them, and `docs/metrics.md` is generated from them. A function returns None if the value is unknown. The metric
+then has no sample, and is never reported as 0.
+"""
 
 from collections.abc import Callable
 from datetime import UTC, datetime
@@ -14,76 +19,84 @@ from rmqcluster.cluster.status.model import MemberStatus, Status, Verdict
 from rmqcluster.cluster.status.warnings import gaps
 from rmqcluster.supervisor.api.exposition import Samples, Scrape, Value
 
-Read = Callable[[Status, Snapshot], Value]
-ReadOfCluster = Callable[[Status, Snapshot | None], Value]
+Read = Callable[[Status, Snapshot], Value]  # computes a metric that needs a supervisor's snapshot
+ReadOfCluster = Callable[[Status, Snapshot | None], Value]  # computes one that also works without a snapshot
 
 
-def _alarms(status: Status, mine: Snapshot | None) -> Value:
-    if mine is None:  # a monitor learns of alarms only through Redis
+def _alarms(status: Status, snapshot: Snapshot | None) -> Value:
+    """Count the resource alarms in the cluster, as this member's broker sees them."""
+    if snapshot is None:  # `rmqcluster monitor` has no broker, and learns of alarms only from the members' reports.
         return len(status.alarms) if status.proven else None
-    return None if mine.observation.view is None else len(mine.observation.view.alarms)
+    return None if snapshot.observation.view is None else len(snapshot.observation.view.alarms)
 
 
 def _single_copy_messages(status: Status, _: Snapshot | None) -> Value:
-    counted = status.single_copies
-    return None if counted is None or counted.uncounted else counted.messages
+    """Count the messages in queues that have a single copy. Return None unless all of them could be counted."""
+    single_copies = status.single_copies
+    return None if single_copies is None or single_copies.uncounted else single_copies.messages
 
 
 def _with_redis(read: Callable[[Status], Value]) -> ReadOfCluster:
-    """Unknown without a reading of Redis."""
+    """Wrap a metric's function so that its value is unknown while Redis is unreachable."""
     return lambda status, _: read(status) if status.redis_reachable else None
 
 
 def _as_lease_holder(read: Callable[[Observation], Value]) -> Read:
-    """Only the lease holder inspects the queues."""
+    """Wrap a metric's function so that only the lease holder reports it, since no other member inspects the queues."""
 
-    def value(_: Status, mine: Snapshot) -> Value:
-        seen = mine.observation
-        lease = seen.store.lease if seen.store is not None else None
-        return read(seen) if lease is not None and lease.instance == seen.instance else None
+    def value(_: Status, snapshot: Snapshot) -> Value:
+        o = snapshot.observation
+        lease = o.store.lease if o.store is not None else None
+        return read(o) if lease is not None and lease.instance == o.instance else None
 
     return value
 
 
-def _short(seen: Observation) -> Value:
-    return None if seen.queues is None else len(short(seen.queues, seen.policy.replicas))
+def _short(o: Observation) -> Value:
+    """Count the queues that have fewer running replicas than they should."""
+    return None if o.queues is None else len(short(o.queues, o.policy.replicas))
 
 
-def _leaderless(seen: Observation) -> Value:
-    return None if seen.queues is None else len(leaderless(seen.queues))
+def _leaderless(o: Observation) -> Value:
+    return None if o.queues is None else len(leaderless(o.queues))
 
 
-def _stalled(seen: Observation) -> Value:
-    return None if seen.queues is None else len(stalled(seen.queues))
+def _stalled(o: Observation) -> Value:
+    """Count the queues that have a leader but confirm nothing."""
+    return None if o.queues is None else len(stalled(o.queues))
 
 
 def _expiring(status: Status) -> Samples:
+    """Return, for each member and kind of certificate, whether that certificate expires soon."""
     by_node = {row.node: row.expiring for row in status.members if row.expiring is not None}
     return {(node, kind): kind in expiring for node, expiring in by_node.items() for kind in WARNING_DAYS}
 
 
-def _backup_age(seen: Observation) -> Value:
-    at = None if seen.queues is None else seen.queues.backup_at
-    return None if at is None else max(0.0, datetime.now(UTC).timestamp() - at)
+def _backup_age(o: Observation) -> Value:
+    backup_at = None if o.queues is None else o.queues.backup_at
+    return None if backup_at is None else max(0.0, datetime.now(UTC).timestamp() - backup_at)
 
 
-def _counted(what: Counted) -> Read:
-    return lambda _, mine: mine.counts.get((what, 0), 0)
+def _counted(counter: Counted) -> Read:
+    """Return a function that reads one of the supervisor's counters. The 0 in the key stands for no particular rule."""
+    return lambda _, snapshot: snapshot.counts.get((counter, 0), 0)
 
 
-def _operation_age(status: Status, mine: Snapshot) -> Value:
-    store = mine.observation.store
+def _operation_age(status: Status, snapshot: Snapshot) -> Value:
+    """Return the seconds since the current operation was requested, including the time since Redis was last read."""
+    store = snapshot.observation.store
     if store is None or store.operation is None:
         return None
     return store.operation_age_seconds + (status.redis_last_contact_seconds or 0.0)
 
 
 def _held(row: MemberStatus) -> bool | None:
-    """Known only for members that report their own state."""
+    """Tell whether a member is held. Return None if it has not reported its own state, which leaves `drained` unset."""
     return None if row.drained is None else row.held is not None
 
 
 def _disks(status: Status) -> Samples:
+    """Return a sample for each member's disk and each possible state, which is true for the state that it is in."""
     return {
         (row.node, row.host or "", row.disk_path or "", state.value): row.disk_state == state
         for row in status.members
@@ -93,22 +106,26 @@ def _disks(status: Status) -> Samples:
 
 
 def _warnings(report: WorkloadReport | None) -> Samples:
+    """Count the warnings of each kind."""
     return {(kind.value,): report.count(kind) for kind in WarningKind} if report else {}
 
 
 def _unchecked(report: WorkloadReport | None) -> Samples:
+    """Return, for each kind of warning, whether some check for it could not be made."""
     return {(kind.value,): any(kind in gap.kinds for gap in gaps(report)) for kind in WarningKind}
 
 
 def _alarm_forecasts(report: WorkloadReport | None) -> Samples:
+    """Return the predicted seconds until each member's disk alarm and memory alarm."""
     return {
-        (room.node, resource): gauge.alarm_seconds
-        for room in (report.members if report else ())
-        for resource, gauge in (("disk", room.disk), ("memory", room.memory))
+        (member.node, resource): gauge.alarm_seconds
+        for member in (report.members if report else ())
+        for resource, gauge in (("disk", member.disk), ("memory", member.memory))
         if gauge is not None
     }
 
 
+# `metrics_text` computes these itself. Each has a name, a help text and, if it has several labels, their names.
 TICK = ("rmqcluster_loop_tick_age_seconds", "Age of the loop's last tick.")
 VERDICT = ("rmqcluster_verdict", "1 for the current verdict on the cluster.")
 OPERATION = ("rmqcluster_operation_seconds_left", "Until the deadline of that operation.")
@@ -130,6 +147,7 @@ RECOVERIES = (
     "From a loss until all members served, fully replicated; reported by the lease holder.",
 )
 # fmt: off
+# Metrics about the whole cluster, which `rmqcluster monitor` reports too.
 OF_CLUSTER: tuple[tuple[str, str, ReadOfCluster], ...] = (
     ("rmqcluster_size", "Expected members.", lambda status, _: status.size),
     ("rmqcluster_epoch", "Newest epoch.", lambda status, _: status.epoch),
@@ -151,16 +169,18 @@ OF_CLUSTER: tuple[tuple[str, str, ReadOfCluster], ...] = (
     ("rmqcluster_queues_single_copy_messages", "Their messages, ready or unacknowledged; unknown while one is down.",
      _single_copy_messages),
 )
+# Metrics without labels that only a supervisor can report.
 SINGLE: tuple[tuple[str, str, Read], ...] = (
     ("rmqcluster_broker_ready", "Is this member's broker up?",
-     lambda _, mine: mine.observation.broker.phase is BrokerPhase.READY),
+     lambda _, snapshot: snapshot.observation.broker.phase is BrokerPhase.READY),
     ("rmqcluster_broker_unexpected_exits", "Recent unexpected exits of this member's broker.",
-     lambda _, mine: len(mine.observation.broker.exits)),
-    ("rmqcluster_mutual", "Is this member confirmed?", lambda _, mine: mine.said.mutual),
-    ("rmqcluster_registered", "Is this member registered?", lambda _, mine: mine.registered),
-    ("rmqcluster_held", "Is this member held for the operator?", lambda _, mine: mine.decision.held is not None),
-    ("rmqcluster_bugs", "Unexpected errors since the start.", lambda _, mine: mine.bugs),
-    ("rmqcluster_decision_rule", "Number of the rule that decided last.", lambda _, mine: mine.decision.rule),
+     lambda _, snapshot: len(snapshot.observation.broker.exits)),
+    ("rmqcluster_mutual", "Is this member confirmed?", lambda _, snapshot: snapshot.said.mutual),
+    ("rmqcluster_registered", "Is this member registered?", lambda _, snapshot: snapshot.registered),
+    ("rmqcluster_held", "Is this member held for the operator?",
+     lambda _, snapshot: snapshot.decision.held is not None),
+    ("rmqcluster_bugs", "Unexpected errors since the start.", lambda _, snapshot: snapshot.bugs),
+    ("rmqcluster_decision_rule", "Number of the rule that decided last.", lambda _, snapshot: snapshot.decision.rule),
     ("rmqcluster_operation_age_seconds", "Since that operation was requested.", _operation_age),
     ("rmqcluster_elections_total", "Master elections by this member.", _counted(Counted.ELECTIONS)),
     ("rmqcluster_removals_total", "Members that this one declared lost.", _counted(Counted.REMOVALS)),
@@ -175,6 +195,7 @@ SINGLE: tuple[tuple[str, str, Read], ...] = (
     ("rmqcluster_backup_age_seconds",
      "Since the last backup, if there was one; reported by the lease holder.", _as_lease_holder(_backup_age)),
 )
+# Metrics from the report on the workload's warnings. The third column has the names of the labels.
 OF_WORKLOAD: tuple[tuple[str, str, tuple[str, ...], Callable[[WorkloadReport | None], Samples]], ...] = (
     ("rmqcluster_warnings", "Warnings of that kind that the status lists.", ("kind",), _warnings),
     ("rmqcluster_warnings_unchecked", "May warnings of that kind be missing?", ("kind",), _unchecked),
@@ -182,6 +203,7 @@ OF_WORKLOAD: tuple[tuple[str, str, tuple[str, ...], Callable[[WorkloadReport | N
      ("node", "resource"), _alarm_forecasts),
 )
 # fmt: on
+# Metrics with one sample for each member, which has the label `node`.
 OF_MEMBERS: tuple[tuple[str, str, Callable[[MemberStatus], Value]], ...] = (
     ("rmqcluster_member_drained", "Is it in maintenance?", lambda row: row.drained),
     ("rmqcluster_member_held", "Is it held for the operator?", _held),
@@ -201,26 +223,32 @@ OF_MEMBERS: tuple[tuple[str, str, Callable[[MemberStatus], Value]], ...] = (
 
 
 def metrics_text(status: Status | None, snapshot: Snapshot | None, tick_age_seconds: float) -> str:
-    """Before the first tick only the version and the age of the loop. `rmqcluster monitor` has no `snapshot`."""
+    """Return the body of `/metrics`.
+
+    Without a `status`, as before the first tick, it has only the version and the age of the last tick. `rmqcluster
+    monitor` passes no `snapshot`, which leaves out the metrics that only a supervisor has.
+    """
     scrape = Scrape()
     scrape.labelled(*BUILD, "version", {__version__: 1})
     scrape.single(*TICK, tick_age_seconds)
     if status is not None:
-        for name, text, of_cluster in OF_CLUSTER:
-            scrape.single(name, text, of_cluster(status, snapshot))
-        scrape.labelled(*VERDICT, "verdict", {one.value: one is status.verdict for one in Verdict})
+        for name, help_text, read_cluster in OF_CLUSTER:
+            scrape.single(name, help_text, read_cluster(status, snapshot))
+        scrape.labelled(*VERDICT, "verdict", {verdict.value: verdict is status.verdict for verdict in Verdict})
         if status.operation is not None:
             scrape.labelled(*OPERATION, "kind", {status.operation.kind: status.operation.seconds_left})
-        for name, text, read in OF_MEMBERS:
-            scrape.labelled(name, text, "node", {row.node: read(row) for row in status.members})
+        for name, help_text, read_member in OF_MEMBERS:
+            scrape.labelled(name, help_text, "node", {row.node: read_member(row) for row in status.members})
         scrape.with_labels(*DISKS, _disks(status))
         scrape.with_labels(*EXPIRING, _expiring(status))
-        for name, text, labels, of_workload in OF_WORKLOAD:
-            scrape.with_labels(name, text, labels, of_workload(status.workload))
+        for name, help_text, labels, read_workload in OF_WORKLOAD:
+            scrape.with_labels(name, help_text, labels, read_workload(status.workload))
     if status is not None and snapshot is not None:
-        for name, text, value in SINGLE:
-            scrape.single(name, text, value(status, snapshot))
-        refusals = {str(rule): count for (what, rule), count in snapshot.counts.items() if what is Counted.REFUSALS}
+        for name, help_text, read_own in SINGLE:
+            scrape.single(name, help_text, read_own(status, snapshot))
+        refusals = {
+            str(rule): count for (counter, rule), count in snapshot.counts.items() if counter is Counted.REFUSALS
+        }
         scrape.labelled(*REFUSALS, "rule", refusals)
         scrape.histogram(*REDIS, snapshot.redis_seconds)
         scrape.histogram(*RECOVERIES, snapshot.recovery_seconds)

@@ -1,4 +1,7 @@
-"""The HTTP interface of `rmqcluster monitor`: those read-only routes of a supervisor that need no broker."""
+"""The HTTP interface of `rmqcluster monitor`: those read-only routes of a supervisor that need no broker.
+
+`supervisor/run/monitor.py` reads the cluster's status regularly, and passes each reading to `MonitorApi.show`.
+"""
 
 import time
 from collections.abc import Callable, Iterator
@@ -18,21 +21,26 @@ from rmqcluster.supervisor.api.http_server import HttpServer
 from rmqcluster.supervisor.api.metrics import metrics_text
 from rmqcluster.supervisor.api.page.document import POLICY, page_html
 
-STALE_SECONDS = 30.0  # longer than a reading takes when Redis and all members time out
+# An older reading is not shown. This is longer than a reading takes even if Redis and all members time out.
+STALE_SECONDS = 30.0
 
 
 @dataclass(frozen=True, slots=True)
 class _Reading:
+    """The status and the recent history, as read at the monotonic time `at`."""
+
     at: float
     status: Status | None = None
     events: tuple[Event, ...] = ()
 
 
 class MonitorApi:
-    """Answers from the newest reading, and stops showing one that has gone stale."""
+    """Answers requests from the latest reading of the cluster, and stops showing a status once it is stale."""
 
     def __init__(self, settings: Settings, name: str, monotonic: Callable[[], float] = time.monotonic) -> None:
-        self._settings, self._name, self._monotonic = settings, name, monotonic
+        self._settings = settings
+        self._name = name
+        self._monotonic = monotonic
         self._reading = _Reading(monotonic())
         self._feed = Feed(lambda: (status, self._reading.events) if (status := self._status) else None, monotonic)
         self.routes: dict[str, Callable[[Request], Answer]] = {
@@ -45,12 +53,13 @@ class MonitorApi:
         }
 
     def show(self, status: Status, events: tuple[Event, ...]) -> None:
-        """There is no login here, so no client is named."""
+        """Serve this reading from now on, without clients' accounts and addresses, since this server has no login."""
         anonymous = replace(status, workload=status.workload and status.workload.anonymous())
         self._reading = _Reading(self._monotonic(), anonymous, events)
         self._feed.wake()
 
     def respond(self, request: Request) -> Answer:
+        """Pass a request to its route, or answer 404 or 405."""
         if request.path not in self.routes:
             return Answer(404, TEXT, f"Ask a member. The monitor has no broker; it serves {' '.join(self.routes)}\n")
         if request.method not in ("GET", "HEAD"):
@@ -59,9 +68,13 @@ class MonitorApi:
 
     @contextmanager
     def listening(self) -> Iterator[None]:
-        """Raises ConfigurationError when the address cannot be bound."""
+        """Serve HTTP on a thread for the duration of the `with` block.
+
+        Raises ConfigurationError if the address cannot be bound.
+        """
         settings = self._settings
-        host, port = settings.http_bind.strip("[]"), settings.http_port
+        host = settings.http_bind.strip("[]")
+        port = settings.http_port
         try:
             server = HttpServer((host, port), self.respond, (settings.host, *settings.http_hosts))
         except OSError as error:
@@ -78,17 +91,21 @@ class MonitorApi:
 
     @property
     def _age(self) -> float:
+        """The seconds since the last reading or, before the first one, since the start."""
         return max(0.0, self._monotonic() - self._reading.at)
 
     @property
     def _status(self) -> Status | None:
+        """The latest status, or None if there is none yet or it is stale."""
         return self._reading.status if self._age <= STALE_SECONDS else None
 
     def _with_status(self, answer: Callable[[Status], Answer]) -> Callable[[Request], Answer]:
+        """Make a handler that calls `answer` with the current status, or answers 503 if there is none."""
         return lambda _: answer(status) if (status := self._status) else not_now("the monitor has no current reading")
 
     def _page(self, status: Status) -> Answer:
-        ttl, now = self._settings.policy.ttl_seconds, datetime.now(UTC).timestamp()
+        ttl = self._settings.policy.ttl_seconds
+        now = datetime.now(UTC).timestamp()
         console = self._settings.console_url
         text = page_html(status, self._name, self._reading.events, ttl, now, outside=False, console_url=console)
         return Answer(200, HTML, text, (("Content-Security-Policy", POLICY),))

@@ -1,4 +1,7 @@
-"""The OpenAPI document, made of the table of routes when it is asked for."""
+"""Builds the OpenAPI document for `/openapi.json` from the table of routes in `routes.py`.
+
+A *shape* describes a JSON document with Python types. `shapes.py` explains the notation.
+"""
 
 from collections.abc import Iterable
 from dataclasses import is_dataclass
@@ -11,57 +14,77 @@ from rmqcluster.supervisor.api.answers import TEXT
 from rmqcluster.supervisor.api.route import TEXT_CHARACTERS, Parameter, Route
 
 TYPES = {str: "string", int: "integer", float: "number", bool: "boolean", NoneType: "null"}
-TOKEN = "token"  # noqa: S105 - the name of the scheme
+TOKEN = "token"  # noqa: S105 - this is only the name of the security scheme
 
 
 def document(routes: Iterable[Route]) -> dict[str, object]:
-    """Everything that the supervisor serves."""
+    """Return the OpenAPI document that describes these routes."""
     return {
         "openapi": "3.1.0",
         "info": {"title": "A supervisor of rmqcluster", "version": "1"},
-        "paths": {one.path: {"post" if one.changes else "get": _operation(one)} for one in routes},
+        "paths": {route.path: {"post" if route.changes else "get": _operation(route)} for route in routes},
         "components": {"securitySchemes": {TOKEN: {"type": "http", "scheme": "bearer"}}},
     }
 
 
 def _operation(route: Route) -> dict[str, object]:
-    good = {"description": route.meaning, "content": {route.content_type: _content(route.shape)}}
-    refused = {
+    """Describe one route as an OpenAPI operation, with its parameters, responses and need for the token."""
+    success = {"description": route.meaning, "content": {route.content_type: _content(route.shape)}}
+    errors = {
         str(status): {"description": HTTPStatus(status).phrase, "content": {TEXT: _content(str)}}
         for status in route.statuses
         if status >= 400
     }
+    security: list[dict[str, list[str]]] = []
+    if route.changes:
+        security = [{TOKEN: []}]
+    elif route.names_clients:
+        security = [{}, {TOKEN: []}]  # The empty alternative makes the token optional.
     return {
         "summary": route.meaning,
-        "parameters": [_parameter(one) for one in route.parameters],
-        "responses": {**{str(status): good for status in (200, *route.statuses) if status < 400}, **refused},
-        "security": [{TOKEN: []}] if route.changes else [{}, {TOKEN: []}] if route.names_clients else [],
+        "parameters": [_parameter(parameter) for parameter in route.parameters],
+        "responses": {**{str(status): success for status in (200, *route.statuses) if status < 400}, **errors},
+        "security": security,
     }
 
 
-def _parameter(one: Parameter) -> dict[str, object]:
-    text = {"type": "string", "minLength": 1, "maxLength": TEXT_CHARACTERS}
-    kind = text if one.most is None else {"type": "integer", "minimum": 1, "maximum": one.most}
-    return {"name": one.name, "in": "query", "description": one.meaning, "required": one.required, "schema": kind}
+def _parameter(parameter: Parameter) -> dict[str, object]:
+    text_schema = {"type": "string", "minLength": 1, "maxLength": TEXT_CHARACTERS}
+    value_schema = (
+        text_schema if parameter.most is None else {"type": "integer", "minimum": 1, "maximum": parameter.most}
+    )
+    return {
+        "name": parameter.name,
+        "in": "query",
+        "description": parameter.meaning,
+        "required": parameter.required,
+        "schema": value_schema,
+    }
 
 
 def _content(shape: object) -> dict[str, object]:
+    """Describe the body of a response. Without a shape, its format is left open."""
     return {} if shape is None else {"schema": schema(shape)}
 
 
 def schema(shape: Any) -> dict[str, object]:
-    """The JSON Schema of a shape."""
-    origin, inner = get_origin(shape), get_args(shape)
+    """Convert a shape into a JSON Schema."""
+    origin = get_origin(shape)
+    type_arguments = get_args(shape)
     if isinstance(shape, dict):
-        return {"type": "object", "properties": {n: schema(s) for n, s in shape.items()}, "required": list(shape)}
+        return {
+            "type": "object",
+            "properties": {name: schema(field_shape) for name, field_shape in shape.items()},
+            "required": list(shape),
+        }
     if isinstance(shape, list) or origin is tuple:
-        return {"type": "array", "items": schema((inner or shape)[0])}
+        return {"type": "array", "items": schema((type_arguments or shape)[0])}
     if is_dataclass(shape):
         return schema(shape.__annotations__)
     if isinstance(shape, UnionType):
-        return {"anyOf": [schema(one) for one in inner]}
+        return {"anyOf": [schema(alternative) for alternative in type_arguments]}
     if origin is dict:
-        return {"type": "object", "additionalProperties": schema(inner[1])}
+        return {"type": "object", "additionalProperties": schema(type_arguments[1])}
     if issubclass(shape, Enum):
-        return {"type": "string", "enum": [one.value for one in shape]}
+        return {"type": "string", "enum": [member.value for member in shape]}
     return {"type": TYPES[shape]}

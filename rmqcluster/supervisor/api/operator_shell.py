@@ -1,4 +1,8 @@
-"""Where the reader of a member's page or status types the commands that it advises."""
+"""Works out how and where the operator has to type the commands that a member advises.
+
+The status, the status page and notifications all contain such commands. How they must be written depends on whether the
+cluster is a demo, a Swarm stack or on plain hosts.
+"""
 
 from pathlib import Path
 
@@ -10,7 +14,11 @@ ANYWHERE = "Type these where you run rmqcluster for this cluster."
 
 
 def shell_of(settings: Settings) -> Shell:
-    """A stack's member is not told the name of its stack, so its commands are those for the stack's directory."""
+    """Return the option and the variable that a command needs in order to reach this member's cluster.
+
+    Only commands for a demo get any. A member of a stack does not know its stack's name, so its commands are written to
+    be typed in the stack's directory.
+    """
     if cluster_kind_of((settings.node, settings.host_id)) is not ClusterKind.DEMO:
         return PLAIN
     directory = _demo_directory(settings)
@@ -20,6 +28,7 @@ def shell_of(settings: Settings) -> Shell:
 
 
 def where_to_type(settings: Settings) -> str:
+    """Return the sentence that tells the operator where to type the advised commands."""
     if settings.setup.is_plain:
         return "Type these in a member's container, through docker exec."
     kind = cluster_kind_of((settings.node, settings.host_id))
@@ -34,4 +43,5 @@ def where_to_type(settings: Settings) -> str:
 
 
 def _demo_directory(settings: Settings) -> Path:
+    """Return the demo's directory, which contains the home directory of each of its members."""
     return settings.paths.home.parent

@@ -1,4 +1,7 @@
-"""The routes that show what this supervisor knows. They show no secret, and name clients only with the token."""
+"""The handlers of the read-only routes that show what this supervisor knows. `routes.py` gives them their paths.
+
+They never show a secret. The accounts and addresses of RabbitMQ's clients appear only if the request has the token.
+"""
 
 from dataclasses import asdict, replace
 from datetime import UTC, datetime
@@ -12,40 +15,49 @@ from rmqcluster.supervisor.api.page.document import POLICY, page_html
 
 
 def status(context: Context) -> Answer:
-    """The document of `status --json`."""
-    found = context.status
-    return starting() if found is None else as_json(found.as_json())
+    """Answer with the same document that `status --json` prints."""
+    cluster_status = context.status
+    return starting() if cluster_status is None else as_json(cluster_status.as_json())
 
 
 def disk(context: Context) -> Answer:
-    """How new this disk is, and what it remembers of the others: for supervisors without Redis."""
+    """Answer with this disk's cluster id and generation, and the generations that it remembers of the other members.
+
+    Other supervisors ask for this when they cannot get it from Redis.
+    """
     if context.snapshot is None:
         return starting()
-    found = context.snapshot.observation.disk
-    known = dict(found.marker.generations) if found.marker else {}
-    return as_json({"cluster_id": found.cluster_id, "generation": found.generation, "generations": known})
+    own_disk = context.snapshot.observation.disk
+    generations = dict(own_disk.marker.generations) if own_disk.marker else {}
+    return as_json({"cluster_id": own_disk.cluster_id, "generation": own_disk.generation, "generations": generations})
 
 
 def metrics(context: Context) -> Answer:
+    """Answer with the metrics in Prometheus' text format."""
     return Answer(200, PROMETHEUS, metrics_text(context.status, context.snapshot, context.tick_age_seconds))
 
 
 def page(context: Context) -> Answer:
-    """Made once for all pages that are open: each asks every second, and at every event."""
-    seen, request = context.snapshot, context.request
-    if seen is None:
-        early = starting()
-        return replace(early, headers=(*early.headers, ("Refresh", "1")))
-    newest = seen.events[-1].id if seen.events else ""
-    key = (seen.tick_at, newest, request.outside, request.has_token)
-    return context.reach.shared.answer(key, context.now, lambda: _page(context, seen))
+    """Answer with the status page.
+
+    Each open page reloads every second and at every event, so the HTML is rendered once and shared between them. Before
+    the first tick, the answer is a 503 that makes the browser try again.
+    """
+    snapshot = context.snapshot
+    request = context.request
+    if snapshot is None:
+        too_early = starting()
+        return replace(too_early, headers=(*too_early.headers, ("Refresh", "1")))
+    newest_event_id = snapshot.events[-1].id if snapshot.events else ""
+    cache_key = (snapshot.tick_at, newest_event_id, request.outside, request.has_token)
+    return context.reach.shared.answer(cache_key, context.now, lambda: _page(context, snapshot))
 
 
-def _page(context: Context, seen: Snapshot) -> Answer:
+def _page(context: Context, snapshot: Snapshot) -> Answer:
     text = page_html(
-        status_of(seen, context.now, context.settings, names_clients=context.request.has_token),
+        status_of(snapshot, context.now, context.settings, names_clients=context.request.has_token),
         context.settings.node,
-        seen.events,
+        snapshot.events,
         context.settings.policy.ttl_seconds,
         datetime.now(UTC).timestamp(),
         outside=context.request.outside,
@@ -57,23 +69,23 @@ def _page(context: Context, seen: Snapshot) -> Answer:
 
 
 def history(context: Context) -> Answer:
-    """What happened, oldest first, as far as this supervisor remembers it."""
+    """Answer with the recent events that this supervisor remembers, oldest first."""
     events = context.snapshot.events if context.snapshot else ()
-    return as_json([asdict(one) for one in events])
+    return as_json([asdict(event) for event in events])
 
 
 def config(context: Context) -> Answer:
-    """The settings by their names; whatever is not known to be harmless is masked."""
+    """Answer with the effective settings by name. Any value that is not known to be harmless is already masked."""
     return as_json({**dict(context.settings.effective), "RABBITMQ_NODENAME": context.settings.node})
 
 
 def lookup(context: Context) -> Answer:
-    """What the broker or a scheduler answers; `lookups.py` has the documents."""
+    """Answer a path for which the broker or a scheduler has to be asked, through its handler in `lookups.py`."""
     return context.reach.lookups[context.request.path]() if context.reach.lookups is not None else starting()
 
 
 def events(context: Context) -> Answer:
-    """What happens, as it happens; a client that comes back names the last event that it has seen."""
+    """Answer with a stream of server-sent events, which resumes after the `Last-Event-ID` of a returning client."""
     if context.reach.listen is None:
         return not_now("this supervisor sends no events now")
     return Answer(200, EVENTS, "", stream=context.reach.listen(context.request.headers.get("last-event-id", "")))

@@ -1,4 +1,7 @@
-"""What a row of the table of routes says, and how the parameters of a request are checked by it."""
+"""The records that describe an HTTP route and its query parameters, and the validation of those parameters.
+
+`routes.py` has the table of routes.
+"""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -7,12 +10,12 @@ from urllib.parse import parse_qsl
 from rmqcluster.cluster.status.format import shown
 from rmqcluster.supervisor.api.answers import JSON, Answer, Context
 
-TEXT_CHARACTERS = 200
+TEXT_CHARACTERS = 200  # the maximum length of a text parameter
 
 
 @dataclass(frozen=True, slots=True)
 class Parameter:
-    """One of the query. `most` is the highest number that is allowed, from 1 on; None for text."""
+    """A query parameter. If `most` is set, it is a whole number from 1 to `most`. Otherwise it is text."""
 
     name: str
     meaning: str
@@ -20,7 +23,7 @@ class Parameter:
     most: int | None = None
 
     def objection(self, text: str) -> str:
-        """Why it cannot be this; "" if it can."""
+        """Return why `text` is not a valid value, or "" if it is valid."""
         if self.most is None:
             return "" if 0 < len(text) <= TEXT_CHARACTERS else f"must have 1 to {TEXT_CHARACTERS} characters"
         is_number = text.isascii() and text.isdigit() and len(text) <= len(str(self.most))
@@ -29,37 +32,37 @@ class Parameter:
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """`shape` is that of its document, see `shapes`; `statuses` are those besides 200 that `answer` gives.
-
-    Only a route that `changes` something takes a POST, and asks for the token. One that `names_clients` does so
-    only for a request with the token.
-    """
+    """One path of the HTTP interface, with its handler and its description for `/openapi.json` and the manual."""
 
     path: str
-    answer: Callable[[Context], Answer]
+    answer: Callable[[Context], Answer]  # the handler
     meaning: str
     content_type: str = JSON
-    shape: object = None
-    statuses: tuple[int, ...] = ()
+    shape: object = None  # the structure of the response's body, in the notation of `shapes.py`
+    statuses: tuple[int, ...] = ()  # the HTTP statuses that it may answer with, besides 200
     parameters: tuple[Parameter, ...] = ()
-    changes: bool = False
-    names_clients: bool = False
+    changes: bool = False  # True if it changes the cluster, and so takes only a POST with the token
+    names_clients: bool = False  # True if it shows clients' accounts and addresses to a request with the token
 
     @property
     def methods(self) -> tuple[str, ...]:
         return ("POST",) if self.changes else ("GET", "HEAD")
 
     def read(self, query: str) -> dict[str, str]:
-        """The parameters by their names. Raises ValueError with what is wrong and what is right."""
-        given = parse_qsl(query, keep_blank_values=True, errors="strict", max_num_fields=len(self.parameters) + 1)
-        known, found = {one.name: one for one in self.parameters}, dict(given)
-        if len(found) < len(given):
+        """Parse and validate a query string, and return its parameters by name.
+
+        Raises ValueError, with a message for the client, if a parameter is unknown, repeated, invalid or missing.
+        """
+        pairs = parse_qsl(query, keep_blank_values=True, errors="strict", max_num_fields=len(self.parameters) + 1)
+        declared = {parameter.name: parameter for parameter in self.parameters}
+        values = dict(pairs)
+        if len(values) < len(pairs):
             raise ValueError("a parameter is given twice")
-        for name, text in found.items():
-            objection = known[name].objection(text) if name in known else "is no parameter of this path"
+        for name, text in values.items():
+            objection = declared[name].objection(text) if name in declared else "is no parameter of this path"
             if objection:
                 raise ValueError(f"{shown(name, 60)} {objection}")
-        for one in self.parameters:
-            if one.required and one.name not in found:
-                raise ValueError(f"{one.name} is missing: {one.meaning}")
-        return found
+        for parameter in self.parameters:
+            if parameter.required and parameter.name not in values:
+                raise ValueError(f"{parameter.name} is missing: {parameter.meaning}")
+        return values

@@ -1,6 +1,7 @@
-"""The table of routes, and the one way in. Pure: a request and what this supervisor knows in, an answer out.
+"""The table of a supervisor's HTTP routes, and the functions that authorise a request and pass it to its handler.
 
-`/openapi.json` and the table in `docs/http.md` are made of the same rows.
+There are no sockets here: a `Request` and the supervisor's state go in, and an `Answer` comes out. `/openapi.json` and
+the table in `docs/http.md` are generated from the same rows. The *token* is the secret in RMQCLUSTER_HTTP_TOKEN.
 """
 
 import base64
@@ -19,15 +20,20 @@ OFF = "requests that change something are off: set RMQCLUSTER_HTTP_TOKEN on all 
 ASKS_FOR_TOKEN = "this takes the secret of RMQCLUSTER_HTTP_TOKEN, as a header: Authorization: Bearer SECRET\n"  # noqa: S105
 ASKS_FOR_PASSWORD = "log in with any name; the password is the secret of RMQCLUSTER_HTTP_TOKEN\n"  # noqa: S105
 STRANGER = "web pages of other origins may not use this\n"
-REFUSALS = (400, 401, 403, 409, 503)
+REFUSALS = (400, 401, 403, 409, 503)  # the error statuses of every route that changes something
 
 
 def _description(_context: Context) -> Answer:
+    """Answer with the OpenAPI document."""
     return as_json(document(ROUTES.values()))
 
 
 def _operation(path: str, handler: Callable[[Context], Answer], meaning: str, *parameters: Parameter) -> Route:
-    """202 when it was requested, 200 when there is nothing to do."""
+    """Make a route that requests an operation.
+
+    It answers 202 if the operation was requested, 200 if there is nothing to do, and 404 if a parameter names no
+    member.
+    """
     statuses = (202, *REFUSALS, *([404] if parameters else []))
     return Route(path, handler, meaning, shape=shapes.REQUESTED, statuses=statuses, parameters=parameters, changes=True)
 
@@ -91,11 +97,14 @@ TABLE = (
     ),
     Route("/resume", verbs.resume, "end a pause", shape=shapes.RESUMED, statuses=REFUSALS, changes=True),
 )
-ROUTES = {one.path: one for one in TABLE}
+ROUTES = {route.path: route for route in TABLE}
 
 
 def answer(request: Request, context: Context) -> Answer:
-    """The only entry: no route can forget to ask for the token."""
+    """Find the request's route, check the method, the token and the parameters, and call the handler.
+
+    Every request passes through here, so no handler can forget to check the token.
+    """
     route = ROUTES.get(request.path)
     if route is None:
         return Answer(404, TEXT, "no such path; /openapi.json lists all\n")
@@ -106,23 +115,25 @@ def answer(request: Request, context: Context) -> Answer:
     context = replace(context, request=replace(request, has_token=has_token))
     if not route.changes and not route.parameters:
         return route.answer(context)
-    if route.changes and (refused := _refusal(context)) is not None:
-        return refused
+    if route.changes and (refusal := _refusal(context)) is not None:
+        return refusal
     try:
-        given = route.read(request.query)
+        parameters = route.read(request.query)
     except ValueError as error:
         return Answer(400, TEXT, f"{error}\n")
-    return route.answer(replace(context, given=given))
+    return route.answer(replace(context, given=parameters))
 
 
 def answer_after_login(request: Request, context: Context) -> Answer:
-    """For who comes from outside of the cluster's network: no path without the token, as a password or as for a POST.
+    """Answer a request to the login port, which is open to the outside, so that every path needs the token.
 
-    What changes something takes the header alone: a browser sends a password that it remembers for any web page.
+    The token may come as the password of a Basic login, or as a Bearer token. A route that changes something still
+    accepts only the Bearer token, because a browser also sends a remembered password with requests that other web pages
+    cause.
     """
     token = context.settings.http_token
-    scheme, _, given = request.headers.get("authorization", "").partition(" ")
-    secret = _password(given) if scheme.lower() == "basic" else given
+    scheme, _, credentials = request.headers.get("authorization", "").partition(" ")
+    secret = _password(credentials) if scheme.lower() == "basic" else credentials
     if not token or not hmac.compare_digest(secret.encode(), token.value.encode()):
         return Answer(
             401, TEXT, ASKS_FOR_PASSWORD, (("WWW-Authenticate", 'Basic realm="rmqcluster", charset="UTF-8"'),)
@@ -131,7 +142,7 @@ def answer_after_login(request: Request, context: Context) -> Answer:
 
 
 def _password(encoded: str) -> str:
-    """Of a login with any name; "" if it is none."""
+    """Return the password in the credentials of a Basic login, or "" if they are malformed. The name is ignored."""
     try:
         return base64.b64decode(encoded, validate=True).decode().partition(":")[2]
     except ValueError:
@@ -139,6 +150,7 @@ def _password(encoded: str) -> str:
 
 
 def _has_bearer_token(request: Request, context: Context) -> bool:
+    """Tell whether a token is configured, and the request's Authorization header has it as a Bearer token."""
     token = context.settings.http_token
     scheme, _, secret = request.headers.get("authorization", "").partition(" ")
     if not token or scheme.lower() != "bearer":
@@ -147,8 +159,9 @@ def _has_bearer_token(request: Request, context: Context) -> bool:
 
 
 def _refusal(context: Context) -> Answer | None:
-    """Why this request may change nothing; None if it may."""
-    token, headers = context.settings.http_token, context.request.headers
+    """Return the error response if this request is not allowed to change anything, or None if it is."""
+    token = context.settings.http_token
+    headers = context.request.headers
     if not token:
         return Answer(403, TEXT, OFF)
     if "origin" in headers and headers["origin"].partition("://")[2] != headers.get("host"):

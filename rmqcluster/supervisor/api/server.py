@@ -1,4 +1,8 @@
-"""The HTTP interface of one supervisor: what it serves, from when on, until when."""
+"""Starts and stops a supervisor's HTTP servers, and connects their routes to the supervisor's state.
+
+The main port is for the cluster's network. The optional *login port* is for browsers outside of it: there, every
+request needs the HTTP token, and TLS is used if it is on.
+"""
 
 import socket
 import time
@@ -20,14 +24,15 @@ from rmqcluster.supervisor.api.feed import Feed
 from rmqcluster.supervisor.api.http_server import HttpServer
 from rmqcluster.supervisor.api.routes import answer, answer_after_login
 
-STOP_SECONDS = 2.0
-POLL_SECONDS = 2.0  # how soon a slow connection is cut
+STOP_SECONDS = 2.0  # how long to wait for a server's thread to end
+POLL_SECONDS = 2.0  # how often an idle server looks for overdue connections to shut down
 
 
 class ApiServer:
-    """Serves what `snapshot` returns. `start` binds; `port` is the bound port (settings may ask for port 0).
+    """A supervisor's HTTP interface, which answers from whatever the function `snapshot` returns.
 
-    Until `attach` it only shows that the start makes progress (`starting`).
+    It is started early, so that health checks are answered while the supervisor is still starting. Until `attach` is
+    called, it only shows the progress that is reported through `starting`.
     """
 
     def __init__(
@@ -41,16 +46,19 @@ class ApiServer:
         self._monotonic = monotonic
         self._feed = Feed(self._read, monotonic)
         self._reach = Reach(listen=self._feed.listen)
-        self._sign: tuple[float, str] = (0.0, "")
+        self._sign: tuple[float, str] = (0.0, "")  # when `starting` was last called, and with which text
         self._open: list[tuple[HttpServer, Thread]] = []
 
     @property
     def port(self) -> int:
+        """The main port. Once started, this is the port that was bound, which matters if the settings ask for port
+        0.
+        """
         return self.ports[0] if self._open else self._settings.http_port
 
     @property
     def ports(self) -> list[int]:
-        """Those that are open: for the cluster's network, and for browsers outside of it."""
+        """The bound ports: the main port and then, if it is open, the login port."""
         return [int(server.server_address[1]) for server, _ in self._open]
 
     @property
@@ -64,28 +72,33 @@ class ApiServer:
         lookups: Mapping[str, Callable[[], Answer]],
         witness: Callable[[Context], Answer] | None = None,
     ) -> None:
-        """From now on it serves everything."""
+        """Connect the routes to the assembled supervisor, so that all of them work from now on."""
         self._reach = replace(self._reach, store=store, lookups=lookups, witness=witness)
         self._snapshot = snapshot
 
     def wake(self) -> None:
-        """There may be news for those who listen. Returns at once."""
+        """Tell the clients of `/events` that there may be news, without waiting for them."""
         self._feed.wake()
 
     def starting(self, waits_for: str) -> None:
-        """A sign of life from a supervisor whose loop has not started yet, with what it waits for."""
+        """Record that the supervisor is alive although its loop has not started yet, and what it is waiting for."""
         self._sign = (self._monotonic(), waits_for)
 
     def start(self) -> None:
-        """Raises ConfigurationError when an address cannot be bound; then nothing listens."""
+        """Open the main port, and the login port if both it and a token are configured.
+
+        Raises ConfigurationError if an address cannot be bound. No port is left open in that case.
+        """
         self.starting(self._sign[1])
-        mine = self._settings
+        settings = self._settings
         try:
-            self._listen(mine.http_port, self.respond, (mine.host, *mine.http_hosts), for_proxy=self._for_proxy)
-            if mine.http_login_port is not None and mine.http_token:
-                build = partial(choosing_context, own_host=mine.host)
-                tls = ReloadingContext(build, mine.tls) if mine.tls.is_on else None
-                self._listen(mine.http_login_port, self._respond_after_login, None, tls)
+            self._listen(
+                settings.http_port, self.respond, (settings.host, *settings.http_hosts), for_proxy=self._for_proxy
+            )
+            if settings.http_login_port is not None and settings.http_token:
+                build_context = partial(choosing_context, own_host=settings.host)
+                tls = ReloadingContext(build_context, settings.tls) if settings.tls.is_on else None
+                self._listen(settings.http_login_port, self._respond_after_login, None, tls)
         except ConfigurationError:
             self._close()
             raise
@@ -98,6 +111,7 @@ class ApiServer:
         tls: ReloadingContext | None = None,
         for_proxy: Callable[[], str] | None = None,
     ) -> None:
+        """Bind one port, and serve it on a new thread. `HttpServer` explains the other arguments."""
         address = (self._settings.http_bind.strip("[]"), port)
         try:
             server = HttpServer(address, respond, names, tls, for_proxy)
@@ -111,13 +125,14 @@ class ApiServer:
         self._open.append((server, thread))
 
     def stop(self) -> None:
-        """Stop listening and close open connections; may be called twice."""
+        """Stop listening, and close the open connections. It is safe to call this twice."""
         self._feed.close()
         self._close()
 
     def _close(self) -> None:
         for server, _ in self._open:
-            server.socket.shutdown(socket.SHUT_RDWR)  # ends the poll at once: a stop budget is short
+            # This wakes the server's thread from its poll at once, because a supervisor has little time to stop.
+            server.socket.shutdown(socket.SHUT_RDWR)
         for server, thread in self._open:
             server.shutdown()
             thread.join(STOP_SECONDS)
@@ -126,6 +141,7 @@ class ApiServer:
         self._open = []
 
     def respond(self, request: Request) -> Answer:
+        """Answer a request to the main port."""
         return answer(request, self._context())
 
     def _respond_after_login(self, request: Request) -> Answer:
@@ -138,6 +154,8 @@ class ApiServer:
         return Context(self._settings, self._snapshot(), self._monotonic(), *self._sign, self._reach)
 
     def _read(self) -> tuple[Status, tuple[Event, ...]] | None:
+        """Return the status and the recent events for `/events`, or None before the first tick."""
         context = self._context()
-        status, snapshot = context.status, context.snapshot
+        status = context.status
+        snapshot = context.snapshot
         return None if status is None or snapshot is None else (status, snapshot.events)

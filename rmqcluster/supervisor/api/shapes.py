@@ -1,4 +1,8 @@
-"""The shapes of the JSON documents, written as types: `{name: type}` is an object with all these, `[type]` a list."""
+"""The structure of each JSON document that the routes return. `openapi.py` turns these *shapes* into JSON Schemas.
+
+A shape is written with Python types. A dictionary such as `{"size": int}` is an object that has all of those fields,
+and so is a dataclass. `[str]` and `tuple[str, ...]` are arrays, and `dict[str, int]` is an object with any keys.
+"""
 
 from dataclasses import dataclass
 
@@ -14,6 +18,8 @@ from rmqcluster.cluster.status.queue_problems import Problem
 
 @dataclass(frozen=True, slots=True)
 class _Step:
+    """The shape of one step of a warning's remedy, which may have a command or a row of definitions to paste."""
+
     text: str
     command: str | None
     row: str | None
@@ -21,7 +27,7 @@ class _Step:
 
 @dataclass(frozen=True, slots=True)
 class _Warning:
-    """A class, because only types can be joined with None."""
+    """The shape of a warning. It is a class because a dictionary could not be part of a union with None."""
 
     id: str
     kind: WarningKind
@@ -74,6 +80,7 @@ QUEUES = {"queues": int, "members": dict[str, dict[str, int]], **{kind.value: [Q
 PEERS = [BusPeer]
 TASKS = {"tasks": dict[str, int] | None, "workers": dict[str, int] | None}
 UPTIMES = dict[str, int]
+# The answer to a request for an operation, such as `/drain`.
 REQUESTED = {
     "operation": str | None,
     "kind": OperationKind,

@@ -1,6 +1,7 @@
-"""Asks the schedulers whether tasks can run, since a member has no password for PostgreSQL.
+"""Finds out whether tasks can run, by asking the schedulers over HTTP.
 
-Commands and supervisors all read it here, so they agree.
+A member cannot look into the task database itself, because it has no password for PostgreSQL. Commands and supervisors
+both use this module, so they reach the same conclusion. The *leader* is the scheduler that currently dispatches tasks.
 """
 
 import http.client
@@ -19,38 +20,55 @@ from rmqcluster.cluster.core.task_health import HEALTHY, SchedulerReport, TaskHe
 from rmqcluster.supervisor.api.postgres import postgres_word
 
 Address = tuple[str, int]
-# Of compose.tasks.yml. Swarm resolves the name of a service only while one of its containers runs.
+# The names of the services in compose.tasks.yml. Swarm resolves a service's name only while one of its containers
+# runs, so a DNS lookup shows whether any does.
 SCHEDULER_SERVICE = "scheduler"
 WORKER_SERVICES = ("worker-small", "worker-medium", "worker-large")
-NAME_SECONDS = 1.0
-ANSWER_SECONDS = 2.0
+NAME_SECONDS = 1.0  # the timeout of a DNS lookup
+ANSWER_SECONDS = 2.0  # the timeout of a request to a scheduler
 ANSWER_BYTES_MAX = 64 * 1024
 SCHEDULERS_MAX = 8
-READ_SECONDS = 5.0
-WITHOUT_TASKS_SECONDS = 30.0
-NOTIFY_AFTER_SECONDS = 40.0  # below the minute after which a restarted member would send an all-clear
+READ_SECONDS = 5.0  # between two readings
+WITHOUT_TASKS_SECONDS = 30.0  # between two readings, if the cluster seems to have no tasks
+# A fault is notified once it has lasted this long. That has to be less than a minute, or a restarted member would
+# send an all-clear before it counts a fault that still exists.
+NOTIFY_AFTER_SECONDS = 40.0
 
 
 def read_task_health(scheduler: Address | None, environ: Mapping[str, str]) -> TaskHealth:
-    """Take one reading. Every step has a deadline, and nothing is raised."""
+    """Ask every scheduler behind the address `scheduler`, and return the state of tasks and of PostgreSQL.
+
+    PostgreSQL is probed directly unless a scheduler confirms that it can log in. Every step has a timeout, and failures
+    become part of the result instead of being raised.
+    """
     if scheduler is None:
         return TaskHealth(postgres=postgres_word(environ))
     host, port = scheduler
     is_service = host == SCHEDULER_SERVICE
     names = [host, *WORKER_SERVICES] if is_service else [host]
     with ThreadPoolExecutor(SCHEDULERS_MAX) as pool:
-        schedulers, *workers = pool.map(lambda name: _addresses(name, port), names)
-        answers = zip(schedulers, pool.map(lambda address: _report(address, is_service), schedulers), strict=True)
+        scheduler_addresses, *worker_addresses = pool.map(lambda name: _addresses(name, port), names)
+        answers = zip(
+            scheduler_addresses,
+            pool.map(lambda address: _report(address, is_service), scheduler_addresses),
+            strict=True,
+        )
         reports = {address: report for address, report in answers if report is not None}
-    # A wildcard in the host's search domain gives all names the same address.
-    do_workers_run = any(set(addresses) - set(schedulers) for addresses in workers)
+    # Ignore addresses that a scheduler has too: a wildcard in the host's DNS search domain gives all names the
+    # same one.
+    do_workers_run = any(set(addresses) - set(scheduler_addresses) for addresses in worker_addresses)
     report = conclude(list(reports.values()), do_workers_run=do_workers_run)
     lost_at = _lost_at(max(reports, key=lambda address: reports[address].leads)) if reports else None
     return TaskHealth(report, postgres_word(environ) if lost_at is None else HEALTHY, lost_at or "")
 
 
 def conclude(reports: Sequence[SchedulerReport], *, do_workers_run: bool) -> SchedulerReport | None:
-    """Believe the leader, since only it talks to the brokers; without one, take the deepest cause."""
+    """Reduce the schedulers' reports to one. Return None if there is no sign of any scheduler or worker.
+
+    The leader's report counts, because only the leader talks to the brokers. Without a leader, the report that is
+    closest to the root cause counts, which is the first in the order of `TaskState`. Workers that are reported as
+    stopped, although their containers run, are a fault.
+    """
     if not reports:
         return SchedulerReport(TaskState.NO_SCHEDULER) if do_workers_run else None
     best = min(reports, key=lambda report: (not report.leads, list(TaskState).index(report.state)))
@@ -60,7 +78,10 @@ def conclude(reports: Sequence[SchedulerReport], *, do_workers_run: bool) -> Sch
 
 
 def as_deployed(health: TaskHealth, scheduler: Address | None, store: StoreView | None) -> TaskHealth:
-    """Without any scheduler or worker, only the record of `up` tells an outage from a stack without tasks."""
+    """Return `health`, with a fault added if `up` has deployed schedulers but neither they nor any worker runs.
+
+    Only the record that `up` leaves in Redis can tell such an outage from a stack that has no tasks.
+    """
     is_service = scheduler is not None and scheduler[0] == SCHEDULER_SERVICE
     if health.report is None and is_service and store is not None and store.schedulers:
         return replace(health, report=SchedulerReport(TaskState.NO_SCHEDULER, "no worker runs either"))
@@ -68,6 +89,7 @@ def as_deployed(health: TaskHealth, scheduler: Address | None, store: StoreView 
 
 
 def _addresses(name: str, port: int) -> list[Address]:
+    """Resolve a name to at most `SCHEDULERS_MAX` addresses, or to none if the lookup fails."""
     try:
         return sorted(set(resolved(name, port, NAME_SECONDS)))[:SCHEDULERS_MAX]
     except OSError:
@@ -75,12 +97,16 @@ def _addresses(name: str, port: int) -> list[Address]:
 
 
 def _report(address: Address, is_service: bool) -> SchedulerReport | None:
-    """None if no scheduler is there, or it hangs. What another release answers is UNKNOWN."""
+    """Fetch a scheduler's `/health`. Return None if no scheduler is at this address, or if it hangs.
+
+    An answer that cannot be understood, such as that of another release, gives the state UNKNOWN.
+    """
     try:
         document = _get(address, "/health")
         state = TaskState(document["state"])
         return SchedulerReport(state, str(document["detail"]), bool(document["leads"]), bool(document["has_lasted"]))
-    except ConnectionRefusedError:  # a service runs, though without that port
+    # If the service's name resolved, its container runs, and merely does not listen on this port.
+    except ConnectionRefusedError:
         return SchedulerReport(TaskState.UNKNOWN) if is_service else None
     except OSError:
         return None
@@ -89,34 +115,42 @@ def _report(address: Address, is_service: bool) -> SchedulerReport | None:
 
 
 def _lost_at(address: Address) -> str | None:
-    """None unless that scheduler has just logged in to PostgreSQL. Earlier releases answer this too."""
+    """Ask a scheduler when the task database was found to be lost. Return that time, or "" if it was not lost.
+
+    Either result shows that the scheduler has just logged in to PostgreSQL. Otherwise the result is None. Schedulers of
+    earlier releases answer this request too.
+    """
     with suppress(OSError, http.client.HTTPException, KeyError, TypeError, ValueError):
         return str(_get(address, "/database")["lost_at"] or "")
     return None
 
 
 def _get(address: Address, path: str) -> Any:
+    """Fetch a JSON document from a scheduler. Any status other than 200 gives an empty dictionary."""
     status, body = ask(TimedConnection(*address, timeout=ANSWER_SECONDS), "GET", path, most_bytes=ANSWER_BYTES_MAX)
     return parse_json(body) if status == http.client.OK else {}
 
 
 class TaskWatch:
-    """Keeps a supervisor's newest reading. `step` runs on a thread of its own."""
+    """Keeps a supervisor's latest reading of the tasks' health. `step` runs on a thread of its own."""
 
     def __init__(self, read: Callable[[], TaskHealth], monotonic: Callable[[], float] = time.monotonic) -> None:
         self._read = read
         self._monotonic = monotonic
-        self._fault_since = math.inf
+        self._fault_since = math.inf  # infinite while there is no fault
         self._readings = 0
         self.health = TaskHealth()
-        self.lasting_health = TaskHealth()  # for notifications: a restart of PostgreSQL should wake nobody
+        # This shows a fault only once it has lasted, so that a mere restart of PostgreSQL causes no notification.
+        self.lasting_health = TaskHealth()
 
     def step(self) -> float:
+        """Take one reading, and return the seconds until the next."""
         self.health = self._read()
         now = self._monotonic()
         self._fault_since = min(self._fault_since, now) if self.health.has_fault else math.inf
         if not self.health.has_fault or now - self._fault_since >= NOTIFY_AFTER_SECONDS:
             self.lasting_health = self.health
         self._readings += 1
-        is_starting = self._readings * READ_SECONDS < WITHOUT_TASKS_SECONDS  # Redis may not have been read yet
+        # Read often at first: whether tasks are deployed is recorded in Redis, which may not have been read yet.
+        is_starting = self._readings * READ_SECONDS < WITHOUT_TASKS_SECONDS
         return READ_SECONDS if self.health.report or self.health.has_fault or is_starting else WITHOUT_TASKS_SECONDS

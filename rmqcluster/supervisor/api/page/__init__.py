@@ -1,1 +1,1 @@
-"""The status page of a supervisor."""
+"""The HTML status page that supervisors and `rmqcluster monitor` serve. `document.py` assembles it from the rest."""

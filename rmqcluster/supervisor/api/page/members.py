@@ -1,4 +1,4 @@
-"""The card of one member on the page."""
+"""Renders the card that the status page shows for each member."""
 
 from html import escape
 
@@ -9,14 +9,18 @@ from rmqcluster.supervisor.api.page.words import SIGNS
 
 
 def card(member: MemberStatus, status: Status, ttl_seconds: float, *, is_linked: bool) -> str:
-    """Whatever is not known is said so, or left out. `is_linked`: the addresses can be reached from the browser."""
+    """Return a member's card as an HTML list item. A fact that is unknown is marked as such, or left out.
+
+    `is_linked` says whether to link to the member's addresses. `page.js` fills in the two empty spans, with the number
+    of queues that the member leads and with its uptime.
+    """
     level = _level(member, status)
-    state = member.state or ("runs" if member.running else "unknown" if member.running is None else "does not run")
-    words = ("HELD" if member.held else state, f"RabbitMQ {member.version}" if member.version else "")
+    state = member.state or _running_in_words(member.running)
+    state_and_version = ("HELD" if member.held else state, f"RabbitMQ {member.version}" if member.version else "")
     alarms = [alarm.partition(" ")[0] for alarm in status.alarms if alarm.endswith(f" {member.node}")]
     lines = [
         f"<b>{escape(name(member.node))}</b>{' <em>master</em>' if member.role == 'master' else ''}",
-        escape(", ".join(filter(None, map(shown, words)))),
+        escape(", ".join(filter(None, map(shown, state_and_version)))),
         *(f'<strong class="unavailable">{escape(alarm)} alarm: it blocks publishers</strong>' for alarm in alarms),
         *(escape(check.finding) for check in member.logins or () if check.has_failed),
         _heartbeat(member, status, ttl_seconds),
@@ -28,35 +32,42 @@ def card(member: MemberStatus, status: Status, ttl_seconds: float, *, is_linked:
     return f'<li class="{level}"><i aria-hidden="true">{SIGNS[level]}</i>{text}</li>'
 
 
+def _running_in_words(is_running: bool | None) -> str:
+    if is_running is None:
+        return "unknown"
+    return "runs" if is_running else "does not run"
+
+
 def _level(member: MemberStatus, status: Status) -> str:
+    """Rate a member as healthy, degraded, unavailable or unknown, which chooses its card's colour and symbol."""
     if member.held or member.running is False:
         return "unavailable"
     if member.running is None:
         return "unknown"
     if keeps_clients_out(member.logins):
         return "degraded"
-    is_heard = member.heartbeat_age_seconds is not None or not status.redis_reachable
+    is_heartbeat_fine = member.heartbeat_age_seconds is not None or not status.redis_reachable
     is_member = member.mutual is not False and member.registered is not False
-    return "healthy" if is_heard and is_member and member.takes_clients else "degraded"
+    return "healthy" if is_heartbeat_fine and is_member and member.takes_clients else "degraded"
 
 
 def _heartbeat(member: MemberStatus, status: Status, ttl_seconds: float) -> str:
-    """Its age, and as a bar what is left of its life."""
+    """Return the age of the member's heartbeat, with a bar that shows how much of its TTL remains."""
     age = member.heartbeat_age_seconds
     if age is None:
         return "no heartbeat" if status.redis_reachable else "heartbeat unknown: Redis does not answer"
-    left = max(0.0, 100 * (1 - age / ttl_seconds))
-    bar = f'<svg class="beat" aria-hidden="true"><rect width="{left:.0f}%" height="100%"/></svg>'
+    percent_remaining = max(0.0, 100 * (1 - age / ttl_seconds))
+    bar = f'<svg class="beat" aria-hidden="true"><rect width="{percent_remaining:.0f}%" height="100%"/></svg>'
     return f"heartbeat {duration(age)} ago{bar}"
 
 
 def _places(member: MemberStatus, is_linked: bool) -> str:
-    """Where its console and its own page are."""
-    places = (
+    """Return links to the member's management console and its own status page, or "" unless `is_linked`."""
+    targets = (
         ("console", "https" if member.tls == "only" else "http", member.management),
         ("its page", "http", member.http),
     )
     if not is_linked:
         return ""
-    links = [f'<a href="{scheme}://{escape(place)}/">{what}</a>' for what, scheme, place in places if place]
+    links = [f'<a href="{scheme}://{escape(address)}/">{label}</a>' for label, scheme, address in targets if address]
     return " · ".join(links)

@@ -1,16 +1,20 @@
-// Keeps the page up to date. A hidden page requests nothing: a browser has few connections for each member.
+// Keeps the status page up to date. A hidden tab requests nothing, since a browser allows few connections to a host.
 //
-// The page is fetched whole, and only what differs is changed, so that focus, selection and transitions survive. The
-// content of an element with `data-kept` is filled in here, and is kept until that value changes.
+// The whole page is fetched again, but only what differs is changed, so that focus, selection and transitions survive.
+// This script fills the elements with `data-kept`, whose content is kept until that attribute's value changes.
+// These comments are sent with every page, so they are brief.
 
+// `silent` is the banner for a member that does not answer. Screen readers announce what is put into `said`.
 const main = document.querySelector("main"), silent = document.getElementById("silent");
 const said = document.getElementById("said"), queues = document.getElementById("queues");
+// The time of the last answer, the number of the last request, two timers, and the event stream.
 let heard = Date.now(), asked = 0, looking = 0, counting = 0, news;
 
+// Change the DOM node `old` so that it equals `now`.
 function become(old, now) {
   if (old.nodeName !== now.nodeName) return old.replaceWith(now);
   if (old.nodeType === 3) return old.data === now.data || (old.data = now.data);
-  if (old.dataset.kept !== now.dataset.kept) old.textContent = ""; // what was known is no longer true
+  if (old.dataset.kept !== now.dataset.kept) old.textContent = ""; // its content is outdated
   for (const { name } of [...old.attributes]) if (!now.hasAttribute(name)) old.removeAttribute(name);
   for (const { name, value } of now.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   if ("kept" in now.dataset) return;
@@ -24,6 +28,7 @@ function lookIn(milliseconds) {
   looking = setTimeout(look, milliseconds);
 }
 
+// Fetch the page and show it, unless a later request has begun. This repeats every second.
 async function look() {
   lookIn(1000);
   if (document.hidden) return;
@@ -47,6 +52,7 @@ async function look() {
   }
 }
 
+// Create an element with this tag and text.
 function line(kind, text) {
   const made = document.createElement(kind);
   made.textContent = text;
@@ -75,6 +81,7 @@ function peerLines(peers) {
   });
 }
 
+// Build a section from the route `/id`. An error is shown only if the section was there before.
 async function section(id, title, lines) {
   const wasShown = document.getElementById(id);
   const rows = await read("/" + id).then(lines, (error) => wasShown ? [line("li", error.message)] : []);
@@ -84,6 +91,7 @@ async function section(id, title, lines) {
   return rows.length ? made : "";
 }
 
+// Show the tasks and the applications on the message bus, if there are any.
 async function showWork() {
   const work = document.getElementById("work"), now = line("div", "");
   now.append(await section("tasks", "Tasks", taskLines), await section("peers", "Instances on the bus", peerLines));
@@ -109,6 +117,7 @@ function countIn(milliseconds) {
   counting = setTimeout(count, milliseconds);
 }
 
+// Show the queues grouped by problem, and on each member's card its leaders or stopped replicas.
 async function count() {
   countIn(20000);
   if (document.hidden) return;
@@ -143,12 +152,13 @@ async function count() {
   }
 }
 
+// Listen to /events while the tab is visible, and refresh soon after each event.
 function follow() {
   if (news) news.close();
   if (document.hidden) return;
   news = new EventSource("/events");
   for (const kind of ["status", "history"]) {
-    news.addEventListener(kind, () => lookIn(100 * Math.random())); // not all pages at the same instant
+    news.addEventListener(kind, () => lookIn(100 * Math.random())); // so that open pages do not all ask at once
   }
   news.addEventListener("status", () => countIn(1000 + 1000 * Math.random()));
 }
@@ -156,7 +166,7 @@ function follow() {
 document.addEventListener("click", ({ target }) => {
   if (target.nodeName !== "BUTTON") return;
   getSelection().selectAllChildren(target.previousElementSibling);
-  document.execCommand("copy"); // the clipboard's own interface needs HTTPS
+  document.execCommand("copy"); // navigator.clipboard would need HTTPS
   said.textContent = target.textContent = "copied";
 });
 document.addEventListener("visibilitychange", () => {

@@ -1,4 +1,8 @@
-"""The last hour as a time line, and the last events as text."""
+"""Renders the history for the status page: the last hour as a timeline, and the latest events as a list.
+
+A *span* is something on the timeline that has a beginning and perhaps a duration, such as a member's absence. Its
+*mark* is its kind. Times are Unix seconds.
+"""
 
 from collections.abc import Sequence
 from html import escape
@@ -9,12 +13,13 @@ from rmqcluster.cluster.status.format import clock, name, short_name, shown
 from rmqcluster.cluster.status.model import MemberStatus
 from rmqcluster.cluster.status.timeline import CLUSTER, Mark, Span, timeline
 
-SECONDS = 3600.0
-LABELS = 4
+SECONDS = 3600.0  # how far back the timeline goes
+LABELS = 4  # how many clock times are written below it
 EVENTS_SHOWN = 12
 NAMES = {Mark.AWAY: "member away", Mark.ELECTION: "new master or lease holder", Mark.OPERATION: "operation"}
 NAMES |= {Mark.PAUSE: "automatic actions paused"}
-# Each mark has a form of its own. They are drawn around the point where they are used.
+# One SVG symbol for each mark, so that colour is not the only difference. Each is centred on the point of its
+# use.
 SHAPES = (
     '<svg class="shapes" aria-hidden="true"><defs>'
     '<path id="away" d="M-4-4 4 4M4-4-4 4"/><path id="election" d="M0-6 6 0 0 6-6 0z"/>'
@@ -23,57 +28,67 @@ SHAPES = (
 
 
 def last_hour(events: Sequence[Event], members: Sequence[MemberStatus], now: float) -> str:
-    """A row for each member and one for the cluster; `now` is Unix seconds."""
+    """Return the timeline's section, with a row for each member, a row for the cluster, and a legend."""
     rows = timeline(events, {member.node: member.running for member in members}, now)
-    since = max(now - SECONDS, min((event.at for event in events), default=now))
-    lines = "".join(_row(node, spans, since, now) for node, spans in sorted(rows.items()) if node != CLUSTER)
-    times = "".join(f"<span>{clock(now - SECONDS + part * SECONDS / LABELS)[:5]}</span>" for part in range(LABELS))
-    key = "".join(
-        f'<span><svg><use href="#{mark}" class="{mark}"/></svg>{words}</span>' for mark, words in NAMES.items()
+    history_begins_at = max(now - SECONDS, min((event.at for event in events), default=now))
+    member_rows = "".join(
+        _row(node, spans, history_begins_at, now) for node, spans in sorted(rows.items()) if node != CLUSTER
+    )
+    time_labels = "".join(f"<span>{clock(now - SECONDS + i * SECONDS / LABELS)[:5]}</span>" for i in range(LABELS))
+    legend = "".join(
+        f'<span><svg><use href="#{mark}" class="{mark}"/></svg>{meaning}</span>' for mark, meaning in NAMES.items()
     )
     return (
         '<section aria-labelledby="h"><h2 id="h">The last hour, UTC</h2><div class="hour">'
-        f"{lines}{_row(CLUSTER, rows[CLUSTER], since, now)}"
-        f'<div class="times" aria-hidden="true">{times}<span>now</span></div></div>'
-        f'<p class="key" aria-hidden="true">{key}</p></section>'
+        f"{member_rows}{_row(CLUSTER, rows[CLUSTER], history_begins_at, now)}"
+        f'<div class="times" aria-hidden="true">{time_labels}<span>now</span></div></div>'
+        f'<p class="key" aria-hidden="true">{legend}</p></section>'
     )
 
 
 def _row(node: str, spans: Sequence[Span], since: float, now: float) -> str:
-    """Before `since` nothing is known: there is no line."""
-    seen = [span for span in sorted(spans, key=lambda span: span.begin) if (span.end or now) >= now - SECONDS]
+    """Return the label and the drawing of one row. Its base line starts at `since`, before which nothing is known."""
+    visible_spans = [span for span in sorted(spans, key=lambda span: span.begin) if (span.end or now) >= now - SECONDS]
     label = escape(short_name(name(node))) if node != CLUSTER else "cluster"
-    words = "; ".join(map(_describe, seen)) or "nothing happened"
+    description = "; ".join(map(_describe, visible_spans)) or "nothing happened"
     x = _place(since, now)
     line = f'<line x1="{x}%" x2="100%" y1="50%" y2="50%"/>'
     return (
-        f'<span aria-hidden="true">{label}</span><svg role="img" aria-label="{label}: {escape(words)}">'
-        f"{line}{''.join(_drawn(span, now) for span in seen)}</svg>"
+        f'<span aria-hidden="true">{label}</span><svg role="img" aria-label="{label}: {escape(description)}">'
+        f"{line}{''.join(_drawn(span, now) for span in visible_spans)}</svg>"
     )
 
 
 def _drawn(span: Span, now: float) -> str:
-    begin, end = _place(span.begin, now), _place(span.end or now, now)
+    """Return the SVG for one span: its symbol, a bar for its duration, and a tooltip."""
+    begin = _place(span.begin, now)
+    end = _place(span.end or now, now)
     bar = f'<rect x="{begin}%" width="{end - begin:.1f}%" y="25%" height="50%"/>' if end > begin else ""
-    sign = f'<use href="#{span.mark}" x="{begin}%" y="11"/>'
-    return f'<g class="{span.mark}"><title>{escape(_describe(span))}</title>{bar}{sign}</g>'
+    symbol = f'<use href="#{span.mark}" x="{begin}%" y="11"/>'
+    return f'<g class="{span.mark}"><title>{escape(_describe(span))}</title>{bar}{symbol}</g>'
 
 
 def _place(at: float, now: float) -> float:
-    """In percent of the hour."""
+    """Return the horizontal position of a time, from 0 (an hour ago or earlier) to 100 (now)."""
     return round(min(100.0, max(0.0, 100 * (1 - (now - at) / SECONDS))), 1)
 
 
 def _describe(span: Span) -> str:
-    until = " until now" if span.end is None else "" if span.end == span.begin else f" to {clock(span.end)}"
+    """Describe a span in words, for its tooltip and for screen readers."""
+    if span.end is None:
+        until = " until now"
+    elif span.end == span.begin:
+        until = ""
+    else:
+        until = f" to {clock(span.end)}"
     return f"{clock(span.begin)}{until} {NAMES[span.mark]}: {span.words}"
 
 
 def last_events(events: Sequence[Event], shell: Shell) -> str:
-    """The newest first."""
+    """Return the latest events as HTML list items, newest first, with any commands in them written for `shell`."""
     lines = [
-        f"<li><time>{clock(one.at)}</time> {escape(name(one.actor))} {escape(shown(one.shown_kind, 40))}: "
-        f"{escape(from_member(shown(one.text), shell))}</li>"
-        for one in reversed(events[-EVENTS_SHOWN:])
+        f"<li><time>{clock(event.at)}</time> {escape(name(event.actor))} {escape(shown(event.shown_kind, 40))}: "
+        f"{escape(from_member(shown(event.text), shell))}</li>"
+        for event in reversed(events[-EVENTS_SHOWN:])
     ]
     return "".join(lines) or "<li>nothing that is remembered</li>"

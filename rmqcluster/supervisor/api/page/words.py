@@ -1,4 +1,4 @@
-"""Sentences on the page, with the commands in them set apart."""
+"""Turns the text of the status into HTML, with its capitalised words in bold and its commands set as code."""
 
 import re
 from collections.abc import Sequence
@@ -6,19 +6,20 @@ from html import escape
 
 from rmqcluster.base.steps import LineKind, StepLine, split_steps
 
-SIGNS = {"healthy": "✓", "degraded": "!", "unavailable": "✕", "unknown": "?"}  # for who sees no colours
+# A symbol for each state, for readers who cannot tell the colours apart.
+SIGNS = {"healthy": "✓", "degraded": "!", "unavailable": "✕", "unknown": "?"}
 LOUD = re.compile(r"\b[A-Z]{4,}(?: [A-Z]{4,})*\b")
 
 
 def loud(text: str) -> str:
-    """Escaped, with the words that `status` writes in capitals set apart."""
+    """Escape the text for HTML, and put the words that `status` writes in capitals, such as DEGRADED, in bold."""
     return LOUD.sub(r"<b>\g<0></b>", escape(text))
 
 
 def sentences(texts: Sequence[str], *, can_be_copied: bool = False) -> str:
-    """Return the steps in these texts one below the other, or "nothing".
+    """Return the steps in these texts as HTML, one below the other, or the word "nothing" if there are none.
 
-    With `can_be_copied`, several are numbered, and each of our commands has a button that copies it.
+    With `can_be_copied`, several steps are numbered, and each rmqcluster command gets a button that copies it.
     """
     items = [" ".join(_line(line, can_be_copied) for line in step) for step in split_steps(texts)]
     if can_be_copied and len(items) > 1:

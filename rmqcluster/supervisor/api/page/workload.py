@@ -1,6 +1,7 @@
-"""Warnings and each member's room on the page.
+"""Renders two sections of the status page: the warnings, and each member's *room*, meaning free disk and memory.
 
-Both sections are always there: the script compares elements by their position, and would empty those that follow.
+Both sections are rendered even if they are empty. `page.js` updates the page by comparing elements by position, so a
+section that came or went would make it clear the ones that follow.
 """
 
 from html import escape
@@ -14,7 +15,13 @@ from rmqcluster.supervisor.api.page.charts import backlog_chart, gauge_chart
 
 
 def warnings_section(status: Status, where: str, *, names_clients: bool) -> str:
-    report, shell = status.workload, status.operator_shell
+    """Return the section with the current warnings, and with the checks that could not be made.
+
+    `where` is the sentence that says where to type commands. If `names_clients` is false, a hint says how to see the
+    accounts and addresses that were left out.
+    """
+    report = status.workload
+    shell = status.operator_shell
     warnings = report.warnings if report else ()
     parts = [_warning(warning, shell) for warning in warnings]
     hints = [escape(where)] if any(step.command for warning in warnings for step in warning.remedy) else []
@@ -30,6 +37,7 @@ def warnings_section(status: Status, where: str, *, names_clients: bool) -> str:
 
 
 def _warning(warning: WorkloadWarning, shell: Shell) -> str:
+    """Return one warning with its culprit, its remedy and, if it has one, the chart of a queue's backlog."""
     culprit = f"<p><b>{escape(warning.culprit)}</b></p>" if warning.culprit else ""
     steps = "".join(_step(step, shell) for step in warning.remedy)
     chart = ""
@@ -42,32 +50,38 @@ def _warning(warning: WorkloadWarning, shell: Shell) -> str:
 
 
 def _step(step: RemedyStep, shell: Shell) -> str:
-    if not (paste := escape(step.to_paste(shell))):
+    """Return one step of a remedy as a list item, with a copy button if it has a command or a row of definitions."""
+    if not (text_to_paste := escape(step.to_paste(shell))):
         return f"<li>{escape(step.text)}.</li>"
-    button = f'<button type="button" aria-label="copy {paste if step.command else "the row"}">copy</button>'
-    return f'<li>{escape(step.text)}:<div class="paste"><code>{paste}</code>{button}</div></li>'
+    button = f'<button type="button" aria-label="copy {text_to_paste if step.command else "the row"}">copy</button>'
+    return f'<li>{escape(step.text)}:<div class="paste"><code>{text_to_paste}</code>{button}</div></li>'
 
 
 def warned_queues(report: WorkloadReport | None) -> str:
-    """For the list of queues with a problem, which comes from the broker and knows no warnings."""
+    """Return a line that says how many queues have a warning, or "" if none has.
+
+    It goes below the list of queues with a problem, which comes from the broker and so includes no warnings.
+    """
     count = len({queue for warning in (report.warnings if report else ()) for queue in blamed_queues(warning)})
     return f'<p>{count} with a <a href="#warnings">warning</a></p>' if count else ""
 
 
 def room_section(status: Status) -> str:
-    report, content = status.workload, '<p class="unknown">unknown: there is no current measurement</p>'
+    """Return the section with each member's charts of disk and memory. An unmeasured member is shown as unknown."""
+    report = status.workload
+    content = '<p class="unknown">unknown: there is no current measurement</p>'
     if report and report.members:
-        rooms = {member.node: MemberGauges(member.node) for member in status.members}
-        rooms |= {room.node: room for room in report.members}
+        gauges_by_node = {member.node: MemberGauges(member.node) for member in status.members}
+        gauges_by_node |= {gauges.node: gauges for gauges in report.members}
         content = (
-            f'<ul class="rooms">{"".join(_room(room, report.at) for room in rooms.values())}</ul>'
+            f'<ul class="rooms">{"".join(_room(gauges, report.at) for gauges in gauges_by_node.values())}</ul>'
             f'<p class="where">Measured at {clock(report.at)}. In the shaded zone, an alarm blocks all publishers. '
             "A dashed line is the forecast at the present rate.</p>"
         )
     return f'<section id="room" aria-labelledby="r"><h2 id="r">Disk and memory</h2>{content}</section>'
 
 
-def _room(room: MemberGauges, at: float) -> str:
-    disk = gauge_chart("free disk", room.disk, at, alarm_is_below=True)
-    memory = gauge_chart("memory", room.memory, at, alarm_is_below=False)
-    return f"<li><b>{escape(name(room.node))}</b>{disk}{memory}</li>"
+def _room(gauges: MemberGauges, at: float) -> str:
+    disk = gauge_chart("free disk", gauges.disk, at, alarm_is_below=True)
+    memory = gauge_chart("memory", gauges.memory, at, alarm_is_below=False)
+    return f"<li><b>{escape(name(gauges.node))}</b>{disk}{memory}</li>"
