@@ -1,1 +1,4 @@
-"""The process that runs beside each broker: its loop, its HTTP interface and its notifications."""
+"""The supervisor, which is the parent process of each broker.
+
+`run` assembles and starts it, `agent` is its loop, `api` is its HTTP interface, and `notify` sends its notifications.
+"""

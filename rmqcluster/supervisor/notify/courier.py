@@ -1,7 +1,10 @@
-"""The child process that makes one delivery. It reads its order from standard input, and prints why it failed.
+"""The child process that makes one delivery: an HTTP request or a mail. `delivery.py` starts it.
 
-It starts every minute, so it imports only what the order needs. It never prints an exception's or a server's own
-words: they may repeat the URL. A second line has the seconds for which the receiver wants no request.
+It reads its *order*, a JSON object with the receiver and the message, from standard input. It prints nothing if it
+succeeds, and otherwise the reason. After an HTTP error, a second line has the seconds that the receiver asks us to
+wait. It never prints the text of an exception or of a server's reply, which might quote the secret URL.
+
+It starts every minute to call the heartbeat URL, so modules are imported only where an order needs them.
 """
 
 import os
@@ -17,19 +20,22 @@ from typing import Any
 from rmqcluster import __version__
 from rmqcluster.base.strict_json import parse_json
 
+# The advice for a failed request, by the first digit of its HTTP status.
 _HTTP_ADVICE = {3: "redirects are not followed, so give the final URL", 4: "check the URL, and that it is still valid"}
-_IGNORED_CALLS = {  # healthchecks.io answers these with 200
+# With these bodies, healthchecks.io says that it has ignored a call, although the status is 200.
+_IGNORED_CALLS = {
     b"OK (not found)": "the receiver knows no such check; correct the id in the URL",
     b"OK (rate limited)": "the receiver ignored the call, since it gets too many; give this cluster its own check",
 }
-_BODY_SECONDS = 2.0
+_BODY_SECONDS = 2.0  # how long to wait for the body of a successful response
 
 
 class _UnusableCa(Exception):
-    pass
+    """The operator's own CA file cannot be loaded."""
 
 
 def _context(server: SimpleNamespace) -> ssl.SSLContext:
+    """Return a TLS context that trusts the system's CAs, and the operator's own CA if there is one."""
     context = ssl.create_default_context()
     if server.ca:
         try:
@@ -40,7 +46,7 @@ def _context(server: SimpleNamespace) -> ssl.SSLContext:
 
 
 def seconds_to_wait(retry_after: str, unix_seconds: float) -> float:
-    """Reads a Retry-After, which is seconds or a date. 0 if it is neither."""
+    """Convert a Retry-After header, which holds seconds or a date, into seconds from now. Return 0 if it is invalid."""
     from email.utils import mktime_tz, parsedate_tz
 
     with suppress(ValueError, OverflowError):
@@ -50,7 +56,7 @@ def seconds_to_wait(retry_after: str, unix_seconds: float) -> float:
 
 
 def _call(server: SimpleNamespace, post: dict[str, Any] | None) -> str:
-    """GET if there is nothing to post."""
+    """Send `post` to the server, or a GET request if it is None. Return why that failed, or "" on success."""
     import http.client
 
     headers = {"User-Agent": f"rmqcluster/{__version__}"}
@@ -66,15 +72,16 @@ def _call(server: SimpleNamespace, post: dict[str, Any] | None) -> str:
             connection.request("GET", server.path, headers=headers)
         else:
             connection.request("POST", server.path, post["body"].encode(), headers | post["headers"])
-        link = connection.sock
+        connection_socket = connection.sock
         try:
             answer = connection.getresponse()
         except http.client.HTTPException:
             return "the receiver gave no HTTP answer; check the scheme and the port"
         status = answer.status
         if status // 100 == 2:
-            with suppress(OSError, http.client.HTTPException):  # a body that never ends undoes no delivery
-                link.settimeout(_BODY_SECONDS)
+            # The delivery has succeeded even if the body cannot be read or never ends.
+            with suppress(OSError, http.client.HTTPException):
+                connection_socket.settimeout(_BODY_SECONDS)
                 return _IGNORED_CALLS.get(answer.read(32).strip(), "")
             return ""
     advice = "it gets too many requests" if status == 429 else _HTTP_ADVICE.get(status // 100, "see its log")
@@ -83,17 +90,21 @@ def _call(server: SimpleNamespace, post: dict[str, Any] | None) -> str:
 
 
 def _mail(server: SimpleNamespace, subject: str, body: str) -> str:
+    """Send a mail through an SMTP server. Return why the server refused it, or "" on success."""
     import smtplib
     from email.message import EmailMessage
     from email.utils import formatdate, make_msgid
 
     mail = EmailMessage()
-    mail["From"], mail["To"], mail["Subject"] = server.sender, ", ".join(server.recipients), subject
-    mail["Date"], mail["Message-ID"] = formatdate(usegmt=True), make_msgid(domain=server.sender.partition("@")[2])
+    mail["From"] = server.sender
+    mail["To"] = ", ".join(server.recipients)
+    mail["Subject"] = subject
+    mail["Date"] = formatdate(usegmt=True)
+    mail["Message-ID"] = make_msgid(domain=server.sender.partition("@")[2])
     mail["Auto-Submitted"] = "auto-generated"
     mail.set_content(body, cte="quoted-printable")
     try:
-        # Without a context, smtplib verifies no certificate.
+        # Always pass a TLS context, because smtplib verifies no certificate without one.
         if server.scheme == "smtps":
             session: smtplib.SMTP = smtplib.SMTP_SSL(server.host, server.port, context=_context(server))
         else:
@@ -111,12 +122,13 @@ def _mail(server: SimpleNamespace, subject: str, body: str) -> str:
         return "the mail server refused every recipient; check their addresses, and whether it needs a login"
     except smtplib.SMTPResponseException as error:
         return f"the mail server answered {error.smtp_code}; check the sender's address, and whether it needs a login"
-    with suppress(OSError):  # the mail is accepted, so its answer is not worth a wait
+    with suppress(OSError):  # The server has accepted the mail, so do not wait for its reply to QUIT.
         session.putcmd("quit")
     return ""
 
 
 def _deliver(order: SimpleNamespace) -> str:
+    """Carry out the order, by mail if it has recipients and otherwise over HTTP. Return why it failed, or ""."""
     server = SimpleNamespace(**order.receiver, ca=order.ca)
     try:
         return _mail(server, order.subject, order.body) if server.recipients else _call(server, order.post)

@@ -1,4 +1,7 @@
-"""A notification as each service wants it, within that service's limit. Pure."""
+"""Turns a notification into the HTTP request that each chat service expects, within that service's size limit.
+
+The code is pure.
+"""
 
 import json
 from collections.abc import Callable, Mapping, Sequence
@@ -8,22 +11,26 @@ from rmqcluster.base.config.receivers import PostFormat
 from rmqcluster.base.text import printable
 from rmqcluster.supervisor.notify.messages import Notification
 
-# Bytes are never fewer than characters, however a service counts those.
+# The limits are applied to bytes. That is safe however a service counts characters, since there are never fewer
+# bytes.
 DISCORD_BYTES = 2000
-GOOGLE_CHAT_BYTES = 4000  # its 32,000 are for the JSON, in which a byte may take six
-NTFY_BYTES = 4095  # a longer one becomes an attachment
+GOOGLE_CHAT_BYTES = 4000  # Google's limit of 32,000 is for the JSON, in which an escaped byte may take six
+NTFY_BYTES = 4095  # ntfy turns a longer message into an attachment
 TEAMS_BYTES = 28_000
-_CARD_BYTES = 13_000  # also within the limit as UTF-16
-_SUPPRESS_EMBEDS = 4
+_CARD_BYTES = 13_000  # for a Teams card; it stays within `TEAMS_BYTES` even if that is counted in UTF-16
+_SUPPRESS_EMBEDS = 4  # Discord's message flag that turns off link previews
 
 
 @dataclass(frozen=True, slots=True)
 class WebhookPost:
+    """The body and the headers of a POST request."""
+
     body: str
     headers: Mapping[str, str] = field(default_factory=lambda: {"Content-Type": "application/json"})
 
 
 def post_for(post_format: PostFormat, message: Notification) -> WebhookPost:
+    """Return the request that delivers `message` in this format."""
     match post_format:
         case PostFormat.JSON:
             document = message.as_json()
@@ -42,6 +49,8 @@ def post_for(post_format: PostFormat, message: Notification) -> WebhookPost:
 
 
 def _code_block(message: Notification, limit_bytes: int) -> str:
+    """Return the message as a Markdown code block, shortened to fit the limit."""
+
     def block(lines: Sequence[str]) -> str:
         return "\n".join(("```", message.title, *lines, "```"))
 
@@ -49,15 +58,18 @@ def _code_block(message: Notification, limit_bytes: int) -> str:
 
 
 def _for_teams(message: Notification) -> dict[str, object]:
-    """Workflows that read our own fields have the same hosts, so those stay beside the card while there is room."""
-    fitting = _fitting(message, lambda lines: json.dumps(_card(message.title, lines)), _CARD_BYTES)
-    card = _card(message.title, fitting)
+    """Return the document for Microsoft Teams: an Adaptive Card and, if there is room, our own JSON fields too.
+
+    A workflow that reads our fields has the same kind of URL as one that shows the card, so both are served.
+    """
+    fitting_lines = _fitting(message, lambda lines: json.dumps(_card(message.title, lines)), _CARD_BYTES)
+    card = _card(message.title, fitting_lines)
     with_fields = message.as_json() | card
     return with_fields if len(json.dumps(with_fields)) <= TEAMS_BYTES else card
 
 
 def _card(title: str, lines: Sequence[str]) -> dict[str, object]:
-    """Unlike a TextBlock, a TextRun is not read as Markdown."""
+    """Return a Teams message with an Adaptive Card. It uses TextRuns, because a TextBlock is read as Markdown."""
     runs = [{"text": title, "weight": "Bolder"}, *({"text": line, "fontType": "Monospace"} for line in lines if line)]
     body = [{"type": "RichTextBlock", "spacing": "None", "inlines": [{"type": "TextRun", **run}]} for run in runs]
     content = {"type": "AdaptiveCard", "version": "1.2", "body": body, "msteams": {"width": "Full"}}
@@ -66,4 +78,5 @@ def _card(title: str, lines: Sequence[str]) -> dict[str, object]:
 
 
 def _fitting(message: Notification, render: Callable[[Sequence[str]], str], limit_bytes: int) -> Sequence[str]:
+    """Return the longest version of the message's lines that fits the limit once rendered, or no lines if none does."""
     return next((lines for lines in message.ever_shorter() if len(render(lines).encode()) <= limit_bytes), ())

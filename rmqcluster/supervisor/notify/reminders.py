@@ -1,6 +1,7 @@
-"""When a risk is worth a notification, a reminder or an all-clear. Pure.
+"""Decides when a risk is worth a notification, a reminder or an all-clear. The code is pure.
 
-A risk outlasts the history and the supervisors, so each member keeps what the receiver was told, in Unix seconds.
+A *risk* is an expiring certificate or an overdue backup. It can outlast both the history and any supervisor process, so
+each member saves on its disk what the receiver was last told, with the time in Unix seconds.
 """
 
 import json
@@ -10,40 +11,59 @@ from typing import NamedTuple
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.cluster.core.risks import DAY_SECONDS, Risk, RiskKind
 
-STEADY_SECONDS = 70.0  # each member reads its certificates once a minute, and one message should name them all
+# News about a risk has to hold this long before it is sent. Each member reads its certificates once a minute, and
+# one message should name them all.
+STEADY_SECONDS = 70.0
+# Each kind of risk is one topic in the outbox and in its receipts.
 RISK_TOPICS = {f"risk:{kind}": kind for kind in RiskKind}
 
 
 class _Told(NamedTuple):
-    at: int
-    is_open: bool
+    """The last notification about one risk."""
+
+    at: int  # Unix seconds
+    is_open: bool  # True for a warning or a reminder, and False for an all-clear
 
 
 class Reminders:
-    """`saved` is from `as_text`. Damage to it costs a duplicate or an all-clear."""
+    """Remembers what the receiver was last told about each risk.
+
+    `saved` is an earlier result of `as_text`. If it is damaged it is ignored, which at worst causes a duplicate or
+    loses an all-clear.
+    """
 
     def __init__(self, saved: str = "") -> None:
         self._told: dict[str, _Told] = {}
+        # For each topic with unsent news: whether the risk exists, and since which monotonic time that has been news.
         self._due_since: dict[str, tuple[bool, float]] = {}
         with suppress(ValueError, TypeError, AttributeError, OverflowError):
             self._told = {topic: _Told(int(at), bool(is_open)) for topic, (at, is_open) in parse_json(saved).items()}
 
     def as_text(self) -> str:
+        """Return the state as JSON, for the caller to save."""
         return json.dumps(self._told)
 
     def note_told(self, topic: str, unix_seconds: float, *, is_open: bool) -> None:
-        """A member that starts reads old receipts again, so the later one counts."""
+        """Record that the receiver was warned of a risk (`is_open`) or given the all-clear.
+
+        Anything older than what is already recorded is ignored, because a starting member reads old receipts again.
+        """
         if topic not in self._told or unix_seconds >= self._told[topic].at:
             self._told[topic] = _Told(int(unix_seconds), is_open)
 
     def is_news(self, now: float, unix_seconds: float, topic: str, risk: Risk | None) -> bool:
-        """Call it at every look that can judge the risk. `now` is monotonic."""
-        told = self._told.get(topic, _Told(0, False))
-        if told.at > unix_seconds:  # a clock that was ahead must not silence the reminders
-            told = self._told[topic] = _Told(int(unix_seconds), told.is_open)
+        """Tell whether a notification is due because the risk has begun, has ended or needs a reminder.
+
+        `risk` is None if all is well. Call this at every check of the status that can judge the risk, since the news
+        has to hold for `STEADY_SECONDS`. `now` is in monotonic seconds.
+        """
+        last_sent = self._told.get(topic, _Told(0, False))
+        # A time in the future comes from a clock that was ahead, and must not hold back the reminders.
+        if last_sent.at > unix_seconds:
+            last_sent = self._told[topic] = _Told(int(unix_seconds), last_sent.is_open)
         is_open = risk is not None
-        is_forgotten = risk is not None and unix_seconds - told.at >= risk.reminder_days * DAY_SECONDS
-        if is_open == told.is_open and not is_forgotten:
+        needs_reminder = risk is not None and unix_seconds - last_sent.at >= risk.reminder_days * DAY_SECONDS
+        if is_open == last_sent.is_open and not needs_reminder:
             self._due_since.pop(topic, None)
             return False
         if topic not in self._due_since or self._due_since[topic][0] != is_open:

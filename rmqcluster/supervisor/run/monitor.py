@@ -1,4 +1,8 @@
-"""`rmqcluster monitor`: follows the cluster's health without a broker of its own. It writes nothing to Redis."""
+"""Runs `rmqcluster monitor`, a process without a broker that watches the cluster's health.
+
+It reads the status every few seconds, logs what has changed, and can serve the status, the status page and the metrics
+over HTTP. It writes nothing to Redis, and is not the monitor that runs inside the lease holder's supervisor.
+"""
 
 import socket
 from collections.abc import Callable, Mapping
@@ -21,8 +25,10 @@ from rmqcluster.supervisor.agent.threads import Stepper
 from rmqcluster.supervisor.api.feed import PASSING
 from rmqcluster.supervisor.api.monitor import MonitorApi
 
-READ_SECONDS = 2.0
-Read = Callable[[Mapping[str, str | None]], Status]  # is given the members seen last, with their HTTP addresses
+READ_SECONDS = 2.0  # between two readings
+# A function that reads the cluster's status. It gets the members of the previous reading with their HTTP
+# addresses, so that it can still ask them while Redis is unreachable.
+Read = Callable[[Mapping[str, str | None]], Status]
 
 
 class HealthLog:
@@ -30,12 +36,13 @@ class HealthLog:
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
-        self._status = ""
+        self._status = ""  # the text that was last logged, without its durations
         self._event_ids: set[str] | None = None
         self._warning_ids: set[str] = set()
-        self._unchecked: set[WarningKind] = set()
+        self._unchecked: set[WarningKind] = set()  # the kinds of warning that could not be checked last time
 
     def status(self, status: Status) -> None:
+        """Log the verdict with its reasons and advice, if more than the durations in them has changed."""
         to_do, donts = status.to_do
         lines = [
             status.headline + (f" The master is {status.master}." if status.master else ""),
@@ -51,8 +58,12 @@ class HealthLog:
                 self._journal.say(line, kind="monitor", epoch=status.epoch or 0)
 
     def warnings(self, status: Status) -> None:
-        """New figures in their sentences are no news. The end of a warning is an event."""
-        report, lines = status.workload, list[str]()
+        """Log each new warning, and any change in which kinds of warning cannot be checked.
+
+        A warning is not logged again when its figures change. Its end is an event in the history, which `events` logs.
+        """
+        report = status.workload
+        lines = list[str]()
         if report is not None:
             for warning in report.warnings:
                 if warning.id not in self._warning_ids:
@@ -66,7 +77,7 @@ class HealthLog:
             self._journal.say(line, kind="monitor", epoch=status.epoch or 0)
 
     def events(self, events: tuple[Event, ...]) -> None:
-        """The first call brings the history from before the start, which is no news."""
+        """Log the events that are new since the last call. The first call logs none, as those predate the start."""
         for event in events:
             if self._event_ids is not None and event.id not in self._event_ids:
                 text = f"{event.actor}: {event.text}"
@@ -75,16 +86,22 @@ class HealthLog:
 
 
 class _Follower:
+    """Reads the status and the history, and passes them to the log and the HTTP interface."""
+
     def __init__(self, read: Read, store: RedisStore, log: HealthLog, api: MonitorApi) -> None:
-        self._read, self._store, self._log, self._api = read, store, log, api
-        self._members: dict[str, str | None] = {}
+        self._read = read
+        self._store = store
+        self._log = log
+        self._api = api
+        self._members: dict[str, str | None] = {}  # the last known HTTP address of each member
         self._events: tuple[Event, ...] = ()
 
     def step(self) -> float:
+        """Take one reading, and return the seconds until the next."""
         status = self._read(self._members)
         self._members = {row.node: row.http or self._members.get(row.node) for row in status.members}
         if status.redis_reachable:
-            with suppress(StoreUnavailable):  # the next status reports it
+            with suppress(StoreUnavailable):  # The next status will report that Redis is unreachable.
                 self._events = tuple(self._store.recent_events(EVENTS_READ))
                 self._log.events(self._events)
         self._api.show(status, self._events)
@@ -94,14 +111,18 @@ class _Follower:
 
 
 def run_monitor(settings: Settings, store: RedisStore, read: Read, *, http: bool) -> None:
-    """Follow the cluster until SIGTERM or SIGINT. Raises ConfigurationError."""
+    """Watch the cluster until SIGTERM or SIGINT arrives, and serve HTTP meanwhile if `http` is set.
+
+    Raises ConfigurationError if the Erlang cookie is missing, or if the HTTP address cannot be bound.
+    """
     if not settings.cookie:
         raise ConfigurationError(
             "RABBITMQ_ERLANG_COOKIE: required to verify the records in Redis; set the members' cookie, or use --demo"
         )
     name = f"monitor@{socket.gethostname()}"
-    journal, api = Journal(name, settings.log), MonitorApi(settings, name)
-    # On a thread, so that a reading that hangs never delays a stop.
+    journal = Journal(name, settings.log)
+    api = MonitorApi(settings, name)
+    # The readings run on a thread, so that one that hangs never delays a stop.
     follower = Stepper("monitor", _Follower(read, store, HealthLog(journal), api).step, journal)
     with Wakeup() as wakeup, api.listening() if http else nullcontext():
         journal.start()
