@@ -1,4 +1,9 @@
-"""Gives the configuration to RabbitMQ's own parser, cuttlefish, in an Erlang VM without a broker, a name or a port."""
+"""Checks the configuration with cuttlefish, RabbitMQ's own parser, and rewords its errors for the operator.
+
+The parser runs in an Erlang VM that has no broker, node name or port. The Erlang program `conf/parse` prints one line
+for each error, with its kind, its key and the reason separated by tabs, and finally a line `done`. Throughout this
+file, `operators` are the settings from the operator's own files.
+"""
 
 import difflib
 from collections.abc import Iterator, Mapping, Sequence
@@ -12,7 +17,7 @@ from rmqcluster.broker.conf.operator_conf import ConfSetting, find
 from rmqcluster.broker.erlang import SMALL_VM, called, function
 from rmqcluster.errors import CommandFailed
 
-_SECONDS = 120.0  # it takes two on an idle machine
+_SECONDS = 120.0  # the parser's timeout; it needs two seconds on an idle machine
 _INSTALL = "remove it, or install the plugin that reads it"
 _PROGRAM = called(function("conf/parse")) + "."
 
@@ -20,60 +25,98 @@ _PROGRAM = called(function("conf/parse")) + "."
 def problems(
     directory: Path, operators: Sequence[ConfSetting], installed: Installation, environment: Mapping[str, str]
 ) -> dict[str, bool]:
-    """What RabbitMQ refuses in the files that `conf.write` put into `directory`, by the places of `operators`.
+    """Run the parser on the files that `conf.write` has put into `directory`, and return what it refuses.
 
-    True where a plugin may know the setting. Raises CommandFailed if the parser gave no verdict.
+    The keys of the result are the messages, in the order of the operator's files. A value is True if the setting is
+    unknown and resembles no known one, so that it may belong to a plugin that is not installed.
+
+    Raises CommandFailed if the parser did not run to its end.
     """
     files = [directory / conf.OPERATORS, directory / conf.GENERATED, *installed.schemas()]
     argv = ["erl", *SMALL_VM, "-noinput", "-boot", "no_dot_erlang", "-eval", _PROGRAM, "-extra", *map(str, files)]
     libraries = ":".join([*map(str, installed.places), environment.get("ERL_LIBS", "")]).rstrip(":")
-    done = Children().run(argv, env={**environment, "ERL_LIBS": libraries}, cwd=directory, deadline_seconds=_SECONDS)
-    rows = [line.split("\t", 2) for line in done.stdout.decode("latin-1").split("\n") if line.count("\t") >= 2]
-    if not rows or rows[-1][0] != "done":  # its output may quote a password
-        how = f"did not end within {_SECONDS:g} s" if done.timed_out else f"ended with status {done.code}"
-        raise CommandFailed(f"RabbitMQ's parser {how}", timed_out=done.timed_out)
-    found = [(*one, kind) for kind, key, why in rows[:-1] for one in _explained(kind, key, why, operators, installed)]
-    ordered = sorted(found, key=lambda one: operators.index(one[0]) if one[0] else -1)
-    foreign = [one for one, _, kind in found if one and kind == "unknown" and not _meant(one.key, installed)]
-    return {f"{one.place}: {words}" if one else words: one in foreign for one, words, _ in ordered}
+    result = Children().run(argv, env={**environment, "ERL_LIBS": libraries}, cwd=directory, deadline_seconds=_SECONDS)
+    rows = [line.split("\t", 2) for line in result.stdout.decode("latin-1").split("\n") if line.count("\t") >= 2]
+    # The parser's output is left out of the error, because it may quote a password.
+    if not rows or rows[-1][0] != "done":
+        outcome = f"did not end within {_SECONDS:g} s" if result.timed_out else f"ended with status {result.code}"
+        raise CommandFailed(f"RabbitMQ's parser {outcome}", timed_out=result.timed_out)
+    errors = [
+        (setting, message, kind)
+        for kind, key, reason in rows[:-1]
+        for setting, message in _explained(kind, key, reason, operators, installed)
+    ]
+    # An error that concerns none of the operator's settings comes first.
+    ordered = sorted(errors, key=lambda error: operators.index(error[0]) if error[0] else -1)
+    perhaps_of_plugins = [
+        setting for setting, _, kind in errors if setting and kind == "unknown" and not _meant(setting.key, installed)
+    ]
+    return {
+        (f"{setting.place}: {message}" if setting else message): setting in perhaps_of_plugins
+        for setting, message, _ in ordered
+    }
 
 
 def _explained(
-    kind: str, key: str, why: str, operators: Sequence[ConfSetting], installed: Installation
+    kind: str, key: str, reason: str, operators: Sequence[ConfSetting], installed: Installation
 ) -> Iterator[tuple[ConfSetting | None, str]]:
-    why = printable(why.strip().rstrip(".").replace("be converted to a(n) ", "be read as "), 400)
+    """Yield each setting that one of the parser's errors is about, with a message that says what to do.
+
+    If the error cannot be traced to a setting of the operator, yield None with a general message.
+    """
+    reason = printable(reason.strip().rstrip(".").replace("be converted to a(n) ", "be read as "), 400)
     culprits = _culprits(kind, key, operators, installed)
     if not culprits:
-        yield None, f"rabbitmq.conf: {printable(key, 200) or 'a setting'} is refused by RabbitMQ: {why}; correct it"
-    for one in culprits:
-        if kind == "unknown":  # its value may be a password under a misspelt name
-            yield one, f"this RabbitMQ has no setting {one.key}; {_meant(one.key, installed) or _INSTALL}"
+        yield None, f"rabbitmq.conf: {printable(key, 200) or 'a setting'} is refused by RabbitMQ: {reason}; correct it"
+    for setting in culprits:
+        if kind == "unknown":  # The value is not shown, because it may be a password under a misspelt key.
+            yield setting, f"this RabbitMQ has no setting {setting.key}; {_meant(setting.key, installed) or _INSTALL}"
         elif kind == "variable":
-            yield one, f"{one.key}: its $(…) names no setting and no variable that the broker gets; write the value out"
+            yield (
+                setting,
+                f"{setting.key}: its $(…) names no setting and no variable that the broker gets; write the value out",
+            )
         elif kind == "file":
-            yield one, f"{one.key}: {printable(key, 200)} cannot be read ({why}); add the file, or correct its path"
+            yield (
+                setting,
+                f"{setting.key}: {printable(key, 200)} cannot be read ({reason}); add the file, or correct its path",
+            )
         elif kind == "syntax":
-            yield one, f"{one.key}: this RabbitMQ cannot read the value; write it in ASCII, on one line, quotes paired"
-        elif one.is_secret and kind != "check":
-            yield one, f"{one.key}: RabbitMQ cannot use this value; correct it"
+            yield (
+                setting,
+                f"{setting.key}: this RabbitMQ cannot read the value; write it in ASCII, on one line, quotes paired",
+            )
+        elif setting.is_secret and kind != "check":
+            yield setting, f"{setting.key}: RabbitMQ cannot use this value; correct it"
         else:
-            yield one, f"{one.shown}: {why}; correct it, or remove the line"
+            yield setting, f"{setting.shown}: {reason}; correct it, or remove the line"
 
 
 def _culprits(kind: str, key: str, operators: Sequence[ConfSetting], installed: Installation) -> list[ConfSetting]:
-    """Cuttlefish names a key, the pattern of a key, or the Erlang term that several keys make."""
-    last = {one.key: one for one in operators}.values()
+    """Return the operator's settings that an error is about.
+
+    Usually `key` is a key, a pattern of keys, or the Erlang term that several keys are translated into. For an
+    unreadable file it is the path, and for a syntax error it is the line number in our copy of the settings.
+    """
+    effective = {setting.key: setting for setting in operators}.values()  # The last setting of each key wins.
     if kind == "file":
-        return [one for one in operators if one.text == f"$(<{key})"]
+        return [setting for setting in operators if setting.text == f"$(<{key})"]
     if kind == "syntax":
         return conf.written_at(operators, int(key))
     if exact := find(operators, key):
         return [exact]
-    patterns = [known for known in installed.known() if key in (known.key, known.term)]
-    return [one for one in last if one.key.replace("\\.", ".") == key or any(x.matches(one.key) for x in patterns)]
+    patterns = [pattern for pattern in installed.known() if key in (pattern.key, pattern.term)]
+    return [
+        setting
+        for setting in effective
+        if setting.key.replace("\\.", ".") == key or any(pattern.matches(setting.key) for pattern in patterns)
+    ]
 
 
 def _meant(key: str, installed: Installation) -> str:
-    known = sorted({one.key for one in installed.known()})
-    near = difflib.get_close_matches(key[:200].lower(), known, 1, 0.8) or [x for x in known if x.startswith(f"{key}.")]
-    return f"did you mean {near[0]}?" if near else ""
+    """Return a "did you mean" hint with a known key that resembles or extends `key`, or "" if there is none."""
+    known_keys = sorted({mapping.key for mapping in installed.known()})
+    candidates = difflib.get_close_matches(key[:200].lower(), known_keys, 1, 0.8) or [
+        known_key for known_key in known_keys if known_key.startswith(f"{key}.")
+    ]
+    return f"did you mean {candidates[0]}?" if candidates else ""

@@ -1,7 +1,8 @@
-"""The settings of the broker that rmqcluster decides, whatever the operator's files say.
+"""The broker settings that rmqcluster decides itself, whatever the operator's files say.
 
-In `rabbitmq.conf` and `conf.d` such a key is left out with a warning. `advanced.config` overrides every other file and
-cannot be left out in part, so such a key there is refused.
+Such a key in `rabbitmq.conf` or `conf.d` is left out of the copy that the broker reads, with a warning. In
+`advanced.config` it is refused, because that file overrides all others and is passed on whole. A key that moves the
+broker's data is refused everywhere.
 """
 
 import re
@@ -16,12 +17,12 @@ from rmqcluster.errors import ConfigurationError
 
 @dataclass(frozen=True, slots=True)
 class Decided:
-    """`keys` matches whole keys of rabbitmq.conf; `terms` are the same in advanced.config, as application.key."""
+    """A group of settings that the operator cannot choose."""
 
-    keys: str
-    terms: frozenset[str]
-    instead: str
-    moves_data: bool = False  # leaving it out would start the broker without its data
+    keys: str  # a regular expression that matches their whole keys in rabbitmq.conf
+    terms: frozenset[str]  # the same settings in advanced.config, written as application.key
+    instead: str  # tells the operator why, and what to do instead
+    moves_data: bool = False  # if so it is refused, since ignoring it would start the broker without its data
 
 
 DECIDED = (
@@ -31,7 +32,8 @@ DECIDED = (
         "accounts exist only in the committed cluster: use MQ_ADMIN_USER and RMQCLUSTER_DEFINITIONS",
     ),
     Decided(
-        r"(?!)",  # in rabbitmq.conf it applies from the commit on
+        # This matches nothing: in rabbitmq.conf the key is allowed, and applies once the founding is committed.
+        r"(?!)",
         frozenset({"rabbit.default_vhost"}),
         "a founding has its own virtual host: set default_vhost in rabbitmq.conf",
     ),
@@ -57,54 +59,75 @@ DECIDED = (
         moves_data=True,
     ),
 )
-# Comments, strings and characters first, as they hide their content; then atoms and brackets.
+# The tokens of Erlang terms. Comments, strings and character literals are matched first, so that brackets and
+# words inside them are skipped.
 _TOKEN = re.compile(
     r"""%[^\n]*|"(?:\\.|[^"\\])*"|\$\\?.|'(?P<quoted>(?:\\.|[^'\\])*)'|(?P<word>[\w@]+)|(?P<bracket>[\[\]{}])|,""",
     re.DOTALL,
 )
-_APPLICATION, _KEY = ["[", "{"], ["[", "{", "[", "{"]
+# The brackets that are open at an application's name, and at one of its keys, in `[{application, [{key, value}]}]`.
+_APPLICATION = ["[", "{"]
+_KEY = ["[", "{", "[", "{"]
 
 
 def decided(key: str) -> Decided | None:
-    """The decision about this key of rabbitmq.conf, if any."""
-    return next((one for one in DECIDED if re.fullmatch(one.keys, key)), None)
+    """Return the entry of `DECIDED` that covers this key of rabbitmq.conf, or None if the operator may set it."""
+    return next((entry for entry in DECIDED if re.fullmatch(entry.keys, key)), None)
 
 
 def sift(paths: Paths) -> tuple[tuple[ConfSetting, ...], list[str]]:
-    """The operator's settings that the broker gets, and a warning for each that is left out.
+    """Read the operator's settings, and return those that the broker gets, plus a warning for each of the others.
 
-    Raises ConfigurationError naming every one that is refused.
+    Raises ConfigurationError if any setting is refused. The message names all of them.
     """
-    given, advanced = read(paths), advanced_file(paths)
-    refused = [(one.place, one.key, why) for one in given if (why := decided(one.key)) and why.moves_data]
+    settings = read(paths)
+    advanced = advanced_file(paths)
+    refused = [
+        (setting.place, setting.key, entry)
+        for setting in settings
+        if (entry := decided(setting.key)) and entry.moves_data
+    ]
     if advanced is not None:
-        found = ((f"{advanced} line {line}", term) for line, term in terms(advanced))
-        refused += [(place, term, one) for place, term in found for one in DECIDED if term in one.terms]
+        advanced_terms = ((f"{advanced} line {line}", term) for line, term in terms(advanced))
+        refused += [(place, term, entry) for place, term in advanced_terms for entry in DECIDED if term in entry.terms]
     if refused:
-        raise ConfigurationError("\n".join(f"{place}: {key} is refused; {why.instead}" for place, key, why in refused))
-    warnings = [f"{one.place}: {one.key} is not used; {why.instead}" for one in given if (why := decided(one.key))]
-    return tuple(one for one in given if decided(one.key) is None), warnings
+        raise ConfigurationError(
+            "\n".join(f"{place}: {key} is refused; {entry.instead}" for place, key, entry in refused)
+        )
+    warnings = [
+        f"{setting.place}: {setting.key} is not used; {entry.instead}"
+        for setting in settings
+        if (entry := decided(setting.key))
+    ]
+    return tuple(setting for setting in settings if decided(setting.key) is None), warnings
 
 
 def terms(file: Path) -> Iterator[tuple[int, str]]:
-    """Line and application.key of every `[{application, [{key, …` in a file of Erlang terms.
+    """Yield the line number and the "application.key" of each setting in a file such as advanced.config.
 
-    Not a full parser: an atom counts by its place between the brackets. Whatever the values hold, a key that RabbitMQ
-    would find is found; a file that is no valid term is refused by the broker itself.
+    This is not a full parser. It recognises the atoms in `[{application, [{key, …` by the brackets that are open around
+    them. It finds every key that RabbitMQ would find, whatever the values hold. A file with invalid syntax is left for
+    the broker to refuse.
     """
-    text, within, application, first = read_text(file), list[str](), "", False
-    line, counted = 1, 0
+    text = read_text(file)
+    open_brackets = list[str]()
+    application = ""
+    is_first_in_bracket = False
+    line = 1
+    counted_up_to = 0  # the offset in the text up to which lines have been counted
     for token in _TOKEN.finditer(text):
-        bracket, atom = token["bracket"], token["word"] or token["quoted"]
+        bracket = token["bracket"]
+        atom = token["word"] or token["quoted"]
         if bracket is None:
-            if first and atom and within == _APPLICATION:
+            if is_first_in_bracket and atom and open_brackets == _APPLICATION:
                 application = atom
-            elif first and atom and within == _KEY:
-                line, counted = line + text.count("\n", counted, token.start()), token.start()
+            elif is_first_in_bracket and atom and open_brackets == _KEY:
+                line = line + text.count("\n", counted_up_to, token.start())
+                counted_up_to = token.start()
                 yield line, f"{application}.{atom}"
-            first = first and token[0].startswith("%")
+            is_first_in_bracket = is_first_in_bracket and token[0].startswith("%")
         elif bracket in "[{":
-            within.append(bracket)
-            first = True
-        elif within:
-            within.pop()
+            open_brackets.append(bracket)
+            is_first_in_bracket = True
+        elif open_brackets:
+            open_brackets.pop()

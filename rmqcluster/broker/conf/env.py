@@ -1,6 +1,7 @@
-"""The environment of the broker and of its tools: made from an allow-list, so that no secret of ours leaks.
+"""Builds the environment variables for the broker and for its command-line tools.
 
-The cookie is in its file; accounts come from definitions.
+Only variables on an allow-list are passed on, so that none of rmqcluster's secrets leaks. The broker needs none of
+those: it reads the Erlang cookie from its file, and gets its accounts through definitions.
 """
 
 import re
@@ -13,26 +14,33 @@ from rmqcluster.base.config.variables import HARMLESS, SERVER_ONLY
 from rmqcluster.broker.conf import distribution
 from rmqcluster.broker.conf import generated as conf
 
-_TCP, _TCP_USER_TIMEOUT = 6, 18  # as Linux numbers them
+# Linux's numbers for the protocol level and the socket option.
+_TCP = 6
+_TCP_USER_TIMEOUT = 18
+# The general variables that are inherited.
 _OF_EVERY_PROGRAM = re.compile(r"^(PATH|LANG|LC_[A-Z]+|TZ|TMPDIR|SSL_CERT_(FILE|DIR))$")
-# Members agree through a process group on who runs each shovel and federation link. Left to RabbitMQ, the server of
-# those groups ends with the first virtual host. Then nobody takes over, and the next member to boot starts them again.
+# Brokers agree through an Erlang process group (pg) on which of them runs each shovel and federation link. If
+# RabbitMQ starts the pg server itself, that server ends with the first virtual host. Then no broker takes over a
+# lost member's links, and the next member to boot starts them again. So Erlang's kernel starts it instead.
 _START_PG = "-kernel start_pg true"
 
 
 def tool_environment(settings: Settings, inherited: Mapping[str, str]) -> dict[str, str]:
-    """For `rabbitmqctl` and similar tools; the node is chosen here, because a `-n` switch breaks stdin on 4.x."""
-    passed = {name: value for name, value in inherited.items() if _OF_EVERY_PROGRAM.match(name)}
-    passed |= {name: value for name, value in settings.variables if name in HARMLESS}
-    passed.setdefault("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
+    """Return the environment for `rabbitmqctl` and similar tools.
+
+    It names the node in RABBITMQ_NODENAME, because on RabbitMQ 4.x the `-n` option breaks reading from standard input.
+    """
+    environment = {name: value for name, value in inherited.items() if _OF_EVERY_PROGRAM.match(name)}
+    environment |= {name: value for name, value in settings.variables if name in HARMLESS}
+    environment.setdefault("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
     if settings.tls.is_only:
         name = distribution.TOOL_ARGUMENTS
-        passed[name] = distribution.tool_arguments(settings.tls, passed.get(name, ""))
-    if "." in settings.host:  # Erlang refuses a dot in short names
-        passed["RABBITMQ_USE_LONGNAME"] = "true"
-    return passed | {
+        environment[name] = distribution.tool_arguments(settings.tls, environment.get(name, ""))
+    if "." in settings.host:  # Erlang refuses a dot in a short node name.
+        environment["RABBITMQ_USE_LONGNAME"] = "true"
+    return environment | {
         "HOME": str(settings.paths.home),
-        "ERL_CRASH_DUMP_SECONDS": "0",  # a dump can hold secrets
+        "ERL_CRASH_DUMP_SECONDS": "0",  # turns off crash dumps, which can contain secrets
         "ERL_EPMD_PORT": str(settings.epmd_port),
         "RABBITMQ_NODENAME": settings.node,
         "RABBITMQ_MNESIA_BASE": str(settings.paths.mnesia_base),  # for tools that work on a stopped node
@@ -42,13 +50,15 @@ def tool_environment(settings: Settings, inherited: Mapping[str, str]) -> dict[s
 def broker_environment(
     settings: Settings, inherited: Mapping[str, str], conf_directory: Path, notify_socket: str | None
 ) -> dict[str, str]:
-    """For `rabbitmq-server`.
+    """Return the environment for `rabbitmq-server`, with the configuration that was written to `conf_directory`.
 
-    RUNNING_UNDER_SYSTEMD makes its script exec the VM: signals reach it, and 3.10 exits with its real status.
+    The broker reports its readiness to `notify_socket`, as it would to systemd. RUNNING_UNDER_SYSTEMD makes the start
+    script exec the Erlang VM, so that signals reach the VM, and RabbitMQ 3.10 exits with its real status.
     """
     environment = tool_environment(settings, inherited)
     environment |= {name: value for name, value in settings.variables if name in SERVER_ONLY}
-    flags = environment.get("ERL_AFLAGS", ""), _peer_timeout(settings), _START_PG  # of two, Erlang takes the first
+    # The operator's flags come first, because Erlang uses the first of two values for the same parameter.
+    flags = environment.get("ERL_AFLAGS", ""), _peer_timeout(settings), _START_PG
     environment |= {
         **conf.variables(conf_directory, settings),
         "RABBITMQ_NODE_PORT": str(settings.amqp_port),
@@ -62,10 +72,11 @@ def broker_environment(
 
 
 def _peer_timeout(settings: Settings) -> str:
-    """Erlang flags that close the connection to a peer whose host acknowledges nothing. Linux takes 0 as no limit.
+    """Return the Erlang flags that set TCP_USER_TIMEOUT on links between brokers. Linux takes 0 as no limit.
 
-    A host without power closes no connection, and RabbitMQ's own means take 6 to 16 s to notice it. The kernel of a
-    frozen broker still acknowledges, until its buffers are full.
+    The option closes the link to a peer whose host acknowledges nothing. A host that loses power closes no connection,
+    and RabbitMQ alone takes 6 to 16 s to notice that. The option does not find a frozen broker, whose kernel goes on
+    acknowledging until its buffers are full.
     """
     options = f"[{{raw,{_TCP},{_TCP_USER_TIMEOUT},<<{round(settings.peer_timeout_seconds * 1000)}:32/native>>}}]"
     return f"-kernel inet_dist_listen_options {options} inet_dist_connect_options {options}"

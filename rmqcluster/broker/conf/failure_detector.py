@@ -1,7 +1,8 @@
-"""How soon the replicas of a quorum queue replace a leader whose broker is connected but silent.
+"""Sets how soon the replicas of a quorum queue replace a leader whose broker is connected but silent.
 
-The detector (aten) notices the silence at its next poll. A follower then waits another interval, plus up to a second,
-before it calls an election. RabbitMQ's interval is 5 s; `python -m bench --only elections` compares shorter ones.
+RabbitMQ's failure detector, aten, notices the silence at its next poll. A follower then waits another poll interval,
+plus up to a second, before it calls an election. RabbitMQ's own interval is 5 s, and rmqcluster shortens it. `python -m
+bench --only elections` compares intervals.
 """
 
 import re
@@ -15,7 +16,7 @@ _AS_FLAG = re.compile(r"-aten\s+poll_interval\s")
 
 
 def has_key(version: str | None) -> bool:
-    """Is this RabbitMQ known to accept the key? One that does not would refuse to boot."""
+    """Tell whether this RabbitMQ is known to accept the key `POLL_INTERVAL`. One that does not would refuse to boot."""
     series = versions.series(version)
     if version is None or series is None:
         return False
@@ -23,7 +24,11 @@ def has_key(version: str | None) -> bool:
 
 
 def generated(settings: Settings, version: str | None) -> list[str]:
-    """Our default, unless the operator gave the interval as an Erlang flag, which the key would override."""
+    """Return the line for rabbitmq.conf that sets our default interval.
+
+    There is none if this RabbitMQ may not know the key, or if the operator has set the interval with an Erlang flag,
+    which the key would override.
+    """
     if not has_key(version) or any(_AS_FLAG.search(value) for _, value in settings.variables):
         return []
     return [f"{POLL_INTERVAL} = {POLL_MILLISECONDS}"]

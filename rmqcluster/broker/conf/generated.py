@@ -1,8 +1,11 @@
-"""The broker's configuration: the operator's, without what rmqcluster decides, and the generated part.
+"""Writes the configuration files that a broker boots with.
 
-The generated part depends on this boot and on RabbitMQ's version. It is read last, so it wins, except
-where `overrides` says otherwise. The operator's own files are never changed: `write` copies what applies into our
-state directory, and `variables` point the broker there.
+There are two. One is a copy of the operator's settings, without those that rmqcluster decides itself; these are called
+the *kept* settings here. The other is generated for each boot, and depends on the boot's purpose and on RabbitMQ's
+version. The broker reads it last, so it wins, except for the mere defaults that `overrides.py` lists.
+
+The operator's own files are never changed. `render` makes the generated text, `write` puts both files into our state
+directory, and `variables` points the broker there.
 """
 
 import shutil
@@ -22,31 +25,44 @@ from rmqcluster.broker.version import as_numbers
 from rmqcluster.cluster.core.model import JoinMode, Purpose
 from rmqcluster.cluster.core.records import Boot
 
-OPERATORS, GENERATED = "10-operator.conf", "90-rmqcluster.conf"
-_PLUGINS, _ADVANCED = "enabled_plugins", "advanced.config"
-FOUNDING_VHOST = "rmqcluster-founding"  # the only one before the commit: clients with an external login find no other
+OPERATORS = "10-operator.conf"  # the copy of the operator's settings
+GENERATED = "90-rmqcluster.conf"
+_PLUGINS = "enabled_plugins"
+_ADVANCED = "advanced.config"
+# The only virtual host until the founding is committed. Even clients with an LDAP or OAuth login then have none
+# to use.
+FOUNDING_VHOST = "rmqcluster-founding"
 DEFAULT_VHOST = "default_vhost"
 _FOUNDING = f"{DEFAULT_VHOST} = {FOUNDING_VHOST}\n"
 _PAUSE_MINORITY = "cluster_partition_handling = pause_minority"
 _LOG = ("log.console = true", "log.console.level = info", "log.console.use_colors = off", "log.file = false")
-_NEEDS_CONSENT = ("loopback_users.", "quorum_queue.")  # in an existing cluster they lock `guest` out, and add replicas
+# These keys are left out while an existing cluster is being adopted, where they would lock out `guest` and add
+# replicas.
+_NEEDS_CONSENT = ("loopback_users.", "quorum_queue.")
 _MAX_REPLICAS = 3
-_RECONCILE_MILLISECONDS = 60_000  # RabbitMQ's default of an hour is long for a queue whose first attempt failed
-_RETRIES = 1_000_000  # `unlimited` is not understood by all versions; running out means booting alone
+# How often RabbitMQ tries to add missing replicas. Its default of an hour is long for a queue whose first attempt
+# failed.
+_RECONCILE_MILLISECONDS = 60_000
+# Peer discovery must never give up, or the broker would boot alone. Not all versions understand `unlimited`.
+_RETRIES = 1_000_000
 
 
 def render(boot: Boot, version: str | None, settings: Settings, monitor_password: Secret) -> str:
-    """Content of the generated file for this boot. An unknown version gets only keys that all versions know."""
+    """Return the generated settings for this boot, apart from those that depend on the operator's settings.
+
+    If the version is unknown, only keys that all versions know are used. Raises ValueError if the broker is to join
+    through peer discovery, but has no other member as its target.
+    """
     lines = ["# Generated for one boot; changes are lost.", *_LOG, *_floor(monitor_password)]
     lines += _partition_handling(boot, version, settings)
     lines += _versioned(version, settings) + listeners.closed(settings, version)
     lines += failure_detector.generated(settings, version)
     if boot.adopting:
         lines = [line for line in lines if not line.startswith(_NEEDS_CONSENT)]
-    by_discovery = boot.purpose is Purpose.JOIN and settings.policy.join is JoinMode.BOOT
-    if boot.purpose is not Purpose.DATA and not (by_discovery and boot.committed):
+    joins_by_discovery = boot.purpose is Purpose.JOIN and settings.policy.join is JoinMode.BOOT
+    if boot.purpose is not Purpose.DATA and not (joins_by_discovery and boot.committed):
         lines.append(_FOUNDING.strip())
-    if by_discovery:
+    if joins_by_discovery:
         if boot.target is None or boot.target == settings.node:
             raise ValueError(f"a joiner needs another member as its target, not {boot.target}")
         lines += _discovery(boot.target)
@@ -54,30 +70,36 @@ def render(boot: Boot, version: str | None, settings: Settings, monitor_password
 
 
 def _management(settings: Settings, kept: tuple[ConfSetting, ...]) -> str:
-    """Where we query the broker, unless its API is offered over TLS only."""
+    """Return the line that sets the plain management port, or "" if that API is offered over TLS only."""
     tls_alone = settings.tls.is_only if settings.tls.is_on else is_tls_alone(kept)
     return "" if tls_alone else f"management.tcp.port = {settings.management_port}\n"
 
 
 def _advertised(settings: Settings, kept: Iterable[ConfSetting]) -> str:
-    """Stream clients connect to the address that the broker tells them: by default a name in the cluster's network."""
+    """Return the lines that set the host and port that the stream plugin advertises, unless the operator has set
+    them.
+
+    Stream clients connect to the address that the broker tells them. By default, that is a name which works only inside
+    the cluster's network.
+    """
     if not any(name.startswith("rabbitmq_stream") for name in plugins.listed(settings.paths.enabled_plugins)):
         return ""
-    wanted = {"stream.advertised_host": settings.advertised_host}
-    wanted |= {"stream.advertised_tls_host": settings.advertised_host if settings.tls.is_on else None}
-    port = "stream.advertised_tls_port" if settings.tls.is_only else "stream.advertised_port"
-    wanted |= {port: str(settings.advertised_stream_port or "")}
+    values = {"stream.advertised_host": settings.advertised_host}
+    values |= {"stream.advertised_tls_host": settings.advertised_host if settings.tls.is_on else None}
+    port_key = "stream.advertised_tls_port" if settings.tls.is_only else "stream.advertised_port"
+    values |= {port_key: str(settings.advertised_stream_port or "")}
     if settings.tls.is_on and settings.advertised_stream_tls_port:
-        wanted["stream.advertised_tls_port"] = str(settings.advertised_stream_tls_port)
-    given = {one.key for one in kept}
-    return "".join(f"{key} = {value}\n" for key, value in wanted.items() if value and key not in given)
+        values["stream.advertised_tls_port"] = str(settings.advertised_stream_tls_port)
+    operator_keys = {setting.key for setting in kept}
+    return "".join(f"{key} = {value}\n" for key, value in values.items() if value and key not in operator_keys)
 
 
 def _floor(monitor_password: Secret) -> list[str]:
-    """A blank node has one account, which may read but neither publish nor consume: no client can work.
+    """Return the lines that give a blank broker a single account, which can monitor but neither publish nor consume.
 
-    RabbitMQ reads these only if its database is empty, so every boot gets them: data that turns out to be
-    none must not bring back `guest`. The official image's own file would allow `guest` from anywhere.
+    No client can then work on a blank node. RabbitMQ reads these lines only if its database is empty. Every boot gets
+    them all the same, so that a disk that turns out to hold no data does not bring back `guest`. The official image's
+    own file would allow `guest` from anywhere.
     """
     return [
         "loopback_users.guest = true",
@@ -91,7 +113,10 @@ def _floor(monitor_password: Secret) -> list[str]:
 
 
 def _discovery(target: str) -> list[str]:
-    """Join while booting, before the client ports open; only ever through a proven member."""
+    """Return the lines that make the broker join `target` while it boots, before its client ports open.
+
+    The target, which is a proven member, is the only peer that it is given.
+    """
     return [
         "cluster_formation.peer_discovery_backend = classic_config",
         f"cluster_formation.classic_config.nodes.1 = {target}",
@@ -101,9 +126,10 @@ def _discovery(target: str) -> list[str]:
 
 
 def _partition_handling(boot: Boot, version: str | None, settings: Settings) -> list[str]:
-    """Pause a minority wherever the store may be Mnesia, except in a pair, where both halves would pause.
+    """Return the line for `pause_minority` if the metadata store may be Mnesia and there are three members or more.
 
-    With Khepri a broker never pauses, but its channels still withhold their confirms in a minority.
+    With two members, both sides of a partition would pause. With Khepri the setting only does harm: a broker in a
+    minority never pauses, but its channels withhold their confirms.
     """
     numbers = as_numbers(version)
     may_use_mnesia = numbers is not None and numbers < (4, 3) and not boot.has_khepri
@@ -111,6 +137,7 @@ def _partition_handling(boot: Boot, version: str | None, settings: Settings) -> 
 
 
 def _versioned(version: str | None, settings: Settings) -> list[str]:
+    """Return the lines that only RabbitMQ 3.13 or later understands, as far as this version does."""
     numbers = as_numbers(version)
     if numbers is None:
         return []
@@ -121,15 +148,18 @@ def _versioned(version: str | None, settings: Settings) -> list[str]:
     if numbers >= (3, 13) and settings.transient_queues:
         lines.append(f"{overrides.TRANSIENT_QUEUES} = true")
     if numbers >= (3, 13) and settings.mqtt_quorum_sessions and settings.quorum_vhosts:
-        # The plugin ignores a vhost's default type. It goes on using a session's queue, whatever type that has.
+        # The MQTT plugin ignores a vhost's default queue type. An existing session keeps its queue, whatever its
+        # type.
         lines.append(f"{overrides.MQTT_QUEUE_TYPE} = quorum")
     if numbers >= (3, 13):
-        lines.append(f"{overrides.RELAXED_CHECKS} = true")  # clients may declare a converted queue as they always did
-        # Warnings read the counters of channels, which otherwise exist only while the management plugin shows rates.
+        # This lets clients go on declaring a converted queue with its old type.
+        lines.append(f"{overrides.RELAXED_CHECKS} = true")
+        # Our warnings read the channels' counters, which otherwise exist only while the management plugin shows
+        # rates.
         lines.append(f"{overrides.STATISTICS} = fine")
         reconciliation = "quorum_queue.continuous_membership_reconciliation"
-        # No target for all: it would grow queues that have a single replica on purpose. Queues with a target of
-        # their own are grown by RabbitMQ, all others by rmqcluster.
+        # No default target size is set, because it would grow queues that have a single replica on purpose.
+        # RabbitMQ grows the queues that have a target of their own, and rmqcluster grows all others.
         lines.append(f"{reconciliation}.enabled = true")
         lines.append(f"{reconciliation}.auto_remove = false")
         lines.append(f"{reconciliation}.interval = {_RECONCILE_MILLISECONDS}")
@@ -137,9 +167,12 @@ def _versioned(version: str | None, settings: Settings) -> list[str]:
 
 
 def write(directory: Path, settings: Settings, content: str) -> tuple[ConfSetting, ...]:
-    """Fill `directory` with the operator's settings, which are returned, and the generated ones; private to this user.
+    """Recreate `directory` with the broker's configuration files, and return the operator's settings that were kept.
 
-    Raises ConfigurationError for what the operator has to correct, OSError when it cannot be written.
+    `content` is the result of `render`. Only this user can read the directory. `enabled_plugins` and `advanced.config`
+    are copied too, if RabbitMQ could not read them in the encoding or with the line endings that they have.
+
+    Raises ConfigurationError for what the operator has to correct, and OSError if a file cannot be written.
     """
     kept = operators(settings)
     if directory.exists():
@@ -157,67 +190,76 @@ def write(directory: Path, settings: Settings, content: str) -> tuple[ConfSettin
 
 
 def operators(settings: Settings) -> tuple[ConfSetting, ...]:
-    """The operator's settings that the broker gets; the default vhost follows RMQCLUSTER_VHOST unless it is their own.
+    """Return the operator's settings that the broker gets.
 
-    Raises ConfigurationError.
+    If RMQCLUSTER_VHOST differs from the virtual host in rmqcluster's shipped files, it becomes the `default_vhost`,
+    unless the operator has chosen another default. If rabbitmq.conf cannot hold its name, that key is left out.
+
+    Raises ConfigurationError if a file is invalid or has a setting that is refused.
     """
     kept = listeners.applying(settings, sift(settings.paths)[0])
-    given = find(kept, DEFAULT_VHOST)
-    if settings.vhost == SHIPPED_VHOST or (given is not None and given.value != SHIPPED_VHOST):
+    vhost_setting = find(kept, DEFAULT_VHOST)
+    if settings.vhost == SHIPPED_VHOST or (vhost_setting is not None and vhost_setting.value != SHIPPED_VHOST):
         return kept
-    others = tuple(one for one in kept if one.key != DEFAULT_VHOST)
+    other_settings = tuple(setting for setting in kept if setting.key != DEFAULT_VHOST)
     if not is_plain(settings.vhost):
-        return others
-    ours = ConfSetting(Path("RMQCLUSTER_VHOST"), 1, DEFAULT_VHOST, settings.vhost)
-    return (*others, replace(given or ours, text=settings.vhost))
+        return other_settings
+    new_setting = ConfSetting(Path("RMQCLUSTER_VHOST"), 1, DEFAULT_VHOST, settings.vhost)
+    return (*other_settings, replace(vhost_setting or new_setting, text=settings.vhost))
 
 
 def is_plain(value: str) -> bool:
-    """Do all versions read it from rabbitmq.conf as it is written?"""
+    """Tell whether every version of RabbitMQ reads this value from rabbitmq.conf exactly as it is written."""
     return value.isascii() and value.isprintable() and value == value.strip() and set(value).isdisjoint("#'$")
 
 
 def completed(content: str, settings: Settings, kept: tuple[ConfSetting, ...]) -> str:
-    """What `render` made, plus the generated lines that depend on the operator's."""
-    encrypted = listeners.encrypted(settings, sift(settings.paths)[0]) if settings.tls.is_on else ()
-    content += "".join(f"{line}\n" for line in encrypted)
+    """Return `content`, the result of `render`, plus the generated lines that depend on the operator's settings."""
+    tls_lines = listeners.encrypted(settings, sift(settings.paths)[0]) if settings.tls.is_on else ()
+    content += "".join(f"{line}\n" for line in tls_lines)
     content += tick_time.generated(settings.peer_timeout_seconds, kept)
     return content + _management(settings, kept) + _advertised(settings, kept)
 
 
-def _written(one: ConfSetting) -> str:
-    return f"# {ascii(one.place)[1:-1]}\n{one.key} = {one.text}\n"
+def _written(setting: ConfSetting) -> str:
+    """Format a setting for our copy, below a comment that says which file and line it comes from."""
+    return f"# {ascii(setting.place)[1:-1]}\n{setting.key} = {setting.text}\n"
 
 
 def written_at(kept: Sequence[ConfSetting], line: int) -> list[ConfSetting]:
-    """The setting in this line of the copy that `write` makes, if any."""
-    for one in kept:
-        line -= _written(one).count("\n")
+    """Return the setting at this line number of the copy that `write` makes, as a list with at most one item."""
+    for setting in kept:
+        line -= _written(setting).count("\n")
         if line <= 0:
-            return [one]
+            return [setting]
     return []
 
 
 def _read_by_broker(settings: Settings) -> dict[str, Path]:
-    """The operator's files that the broker reads itself, by the names of their copies."""
+    """Return the operator's files that the broker reads directly, by the name that a cleaned copy would have."""
     paths = settings.paths
     return {_PLUGINS: paths.enabled_plugins, _ADVANCED: advanced_file(paths) or paths.advanced_config}
 
 
 def leave_founding_vhost(directory: Path) -> None:
-    """For a running broker: set the final default vhost for when its application restarts, after a pause or to join.
+    """Remove the founding's placeholder for the default vhost from the file of a broker that has booted.
 
-    AMQP 1.0 and STOMP clients that name no virtual host go there.
+    RabbitMQ reads the file again when its application restarts, after a pause or in order to join, and must then get
+    the final default. AMQP 1.0 and STOMP clients that name no virtual host use that default.
     """
     _remove_line(directory, _FOUNDING)
 
 
 def remove_pause_minority(directory: Path) -> bool:
-    """Keep a running broker from reading `pause_minority` again when its application restarts. Returns if it had it."""
+    """Remove `pause_minority` from the generated file, and return whether it was there.
+
+    A running broker would otherwise read it again when its application restarts.
+    """
     return _remove_line(directory, f"{_PAUSE_MINORITY}\n")
 
 
 def _remove_line(directory: Path, line: str) -> bool:
+    """Remove a line from the generated file, and return whether it was there."""
     file = directory / GENERATED
     generated = file.read_text()
     if line not in generated:
@@ -227,13 +269,13 @@ def _remove_line(directory: Path, line: str) -> bool:
 
 
 def default_vhost(settings: Settings) -> str:
-    """The final default vhost: the operator's, or RabbitMQ's own."""
-    given = find(operators(settings), DEFAULT_VHOST)
-    return given.value.encode(ENCODING).decode("utf-8", "replace") if given is not None else "/"
+    """Return the default virtual host that applies after the founding: the configured one, or else RabbitMQ's `/`."""
+    setting = find(operators(settings), DEFAULT_VHOST)
+    return setting.value.encode(ENCODING).decode("utf-8", "replace") if setting is not None else "/"
 
 
 def variables(directory: Path, settings: Settings) -> dict[str, str]:
-    """Variables that make the broker read this configuration and no other."""
+    """Return the environment variables that make the broker read the configuration in `directory`, and no other."""
     copies = {name: directory / name for name in (_PLUGINS, _ADVANCED) if (directory / name).exists()}
     files = _read_by_broker(settings) | copies
     return {

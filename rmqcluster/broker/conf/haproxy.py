@@ -1,4 +1,15 @@
-"""The configuration of HAProxy in front of the members. Pure."""
+"""Generates the configuration of the HAProxy that stands in front of the members. The code is pure.
+
+Each `listen` section carries one client protocol, and takes the state of its servers from four more sections:
+
+- `probes` checks each broker's management port, and asks its supervisor whether it should get new clients.
+- `witnesses` asks another member's supervisor whether the brokers have dropped a member that fails its probe.
+- `verdicts` is an internal frontend that combines both into one state: ready, drain or down.
+- `members` holds that state for each member, by sending an agent check to `verdicts`.
+
+So a failed probe only keeps new clients away. Connected clients are cut off only once the brokers have dropped their
+member.
+"""
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -8,18 +19,20 @@ from rmqcluster.broker.conf.operator_conf import ConfSetting, find
 from rmqcluster.broker.conf.plugin_listeners import MQTT, STOMP
 from rmqcluster.cluster.core.admission import AGENT_REQUEST, DROPPED_STATUS, WITNESS_PATH
 
-PLUGINS = (MQTT, STOMP)
+PLUGINS = (MQTT, STOMP)  # the protocols that the proxy carries besides AMQP
 AMQP = "amqp"
 CONTROL_SOCKET = "/run/haproxy.sock"
-CHECK_MILLISECONDS = 800
-ERLANG_TICK_SECONDS = 60
+CHECK_MILLISECONDS = 800  # between two probes of a broker
+ERLANG_TICK_SECONDS = 60  # Erlang's default for net_ticktime
+# The listeners that each protocol has by default in each mode: False is the plain one, and True the one with TLS.
 IS_TLS = {TlsMode.OFF: (False,), TlsMode.BOTH: (False, True), TlsMode.ONLY: (True,)}
 DOCKER_NAME_SERVER = "127.0.0.11"
 
 _HEADING = """\
 # HAProxy in front of the members. `rmqcluster haproxy` prints this for your cluster; docs/proxy.md explains it.
 """
-# systemd sets the first variable for the check with which a reload begins, and HAProxy's master the second.
+# A reload is recognised by two variables. systemd sets MAINPID for the configuration check with which a reload
+# begins, and HAProxy's master process sets the other when it executes itself again.
 _NO_RELOAD = """\
 # `systemctl reload haproxy` fails on purpose: it would leave the clients with a process that checks no member.
 .if defined(MAINPID) || defined(HAPROXY_MWORKER_REEXEC)
@@ -56,7 +69,8 @@ defaults
     srvtcpka-intvl 10s
     default-server on-marked-down shutdown-sessions
 """
-# No `resolvers`: they read neither /etc/hosts nor the search domains, and give up such a name after at most 24 days.
+# Plain hosts get no `resolvers` section. HAProxy's resolvers read neither /etc/hosts nor the search domains, and
+# would give up a name that needs those after at most 24 days.
 _HOST_NAMES = """\
     default-server init-addr libc,none # start without a member whose name does not resolve
 """
@@ -127,14 +141,18 @@ backend members
 
 @dataclass(frozen=True, slots=True)
 class ProxyMember:
+    """A member as the proxy knows it. `name` is its server name in HAProxy's configuration."""
+
     name: str
     host: str
     management_port: int
-    http_port: int  # of its supervisor
+    http_port: int  # the HTTP port of its supervisor
 
 
 @dataclass(frozen=True, slots=True)
 class ProxyListener:
+    """A port on which the proxy accepts clients of one protocol, and the members' ports to which it forwards them."""
+
     name: str
     port: int
     member_ports: Mapping[str, int]  # by the member's name
@@ -142,79 +160,93 @@ class ProxyListener:
 
 @dataclass(frozen=True, slots=True)
 class ProxyAccount:
-    """Who HAProxy becomes once root has opened its sockets, in the keywords of its configuration."""
+    """The user and group that HAProxy switches to after root has opened its sockets.
+
+    Each is a line of HAProxy's configuration, such as `user haproxy` or `uid 65534`.
+    """
 
     user: str
     group: str
 
 
-PACKAGE_USER = "haproxy"
+PACKAGE_USER = "haproxy"  # the user that a distribution's HAProxy package creates
 PACKAGE_ACCOUNT = ProxyAccount(f"user {PACKAGE_USER}", f"group {PACKAGE_USER}")
-NOBODY_ACCOUNT = ProxyAccount("uid 65534", "gid 65534")  # numbers need no entry in /etc/passwd
+NOBODY_ACCOUNT = ProxyAccount("uid 65534", "gid 65534")  # numeric ids work without an entry in /etc/passwd
 
 
 @dataclass(frozen=True, slots=True)
 class ProxySetup:
+    """Everything from which `configuration` generates HAProxy's file."""
+
     members: Sequence[ProxyMember]
     listeners: Sequence[ProxyListener]
     is_management_tls: bool = False
     uses_docker_dns: bool = False
-    bind: str = ""  # the address; by default all
+    bind: str = ""  # the address to listen on; by default all addresses
     socket: str = CONTROL_SOCKET
     peer_timeout_seconds: float = 0.0  # has no effect: the brokers decide when a member is dropped
-    is_host_service: bool = False  # it runs on a plain host, where systemd may reload it
-    account: ProxyAccount | None = None  # by default it keeps the one that starts it
+    is_host_service: bool = False  # True on a plain host, where systemd may be asked to reload HAProxy
+    account: ProxyAccount | None = None  # by default HAProxy keeps running as the user that started it
 
 
 def tolerated_seconds(peer_timeout_seconds: float, given: Sequence[ConfSetting]) -> float:
-    """Return how long the brokers wait for a silent host. Only programs of earlier releases call it."""
+    """Return how long the brokers wait for a silent host. `given` are the settings in the operator's rabbitmq.conf.
+
+    Only programs that were written for earlier releases call this.
+    """
     ticktime = find(given, "net_ticktime")
     tick_seconds = int(ticktime.value) if ticktime and ticktime.value.isdecimal() else ERLANG_TICK_SECONDS
     return peer_timeout_seconds or tick_seconds
 
 
 def listener_name(protocol: str, *, is_tls: bool) -> str:
+    """Return the name of a protocol's listener, such as "amqp" or, with TLS, "amqps"."""
     return f"{protocol}s" if is_tls else protocol
 
 
 def client_ports(
     mode: TlsMode, enabled: Collection[str], given: Sequence[ConfSetting], amqp_port: int, amqps_port: int
 ) -> dict[str, int]:
-    """List a member's open ports of the protocols that the proxy carries, by the name of their listener.
+    """Return a member's open ports for the protocols that the proxy carries, by the name of their listener.
 
-    `enabled` are its plugins, and `given` is the operator's rabbitmq.conf, which may move, close or add a listener.
+    `enabled` are the member's plugins. `given` are the settings in the operator's rabbitmq.conf, which may move, close
+    or add a listener. If they give a protocol several ports, the usual port is preferred, and otherwise the first.
     """
     ports = {}
     for is_tls in (True,) if mode is TlsMode.ONLY else (False, True):
-        stem = "listeners.ssl" if is_tls else "listeners.tcp"
-        own = [setting.value.rpartition(":")[2] for setting in given if f"{setting.key}.".startswith(f"{stem}.")]
-        choices = {AMQP: (own, amqps_port if is_tls else amqp_port)}
+        key_prefix = "listeners.ssl" if is_tls else "listeners.tcp"
+        operator_amqp_ports = [
+            setting.value.rpartition(":")[2] for setting in given if f"{setting.key}.".startswith(f"{key_prefix}.")
+        ]
+        ports_by_protocol = {AMQP: (operator_amqp_ports, amqps_port if is_tls else amqp_port)}
         for plugin in PLUGINS:
             if plugin.is_listed(enabled):
-                usual = plugin.tls_port if is_tls else plugin.plain_port
-                choices[plugin.name] = (plugin.own_ports(given, is_tls=is_tls), usual)
-        for protocol, (chosen, usual) in choices.items():
+                usual_port = plugin.tls_port if is_tls else plugin.plain_port
+                ports_by_protocol[plugin.name] = (plugin.own_ports(given, is_tls=is_tls), usual_port)
+        for protocol, (operator_ports, usual_port) in ports_by_protocol.items():
             name = listener_name(protocol, is_tls=is_tls)
-            if str(usual) in chosen or (not chosen and is_tls in IS_TLS[mode]):
-                ports[name] = usual
-            elif chosen and chosen[0].isdecimal():
-                ports[name] = int(chosen[0])
+            if str(usual_port) in operator_ports or (not operator_ports and is_tls in IS_TLS[mode]):
+                ports[name] = usual_port
+            elif operator_ports and operator_ports[0].isdecimal():
+                ports[name] = int(operator_ports[0])
     return ports
 
 
 def same_ports(members: Sequence[ProxyMember], ports: Mapping[str, int]) -> list[ProxyListener]:
-    """Make the listeners for members that all have these ports."""
+    """Return the listeners for a cluster in which the proxy and every member use the same `ports`."""
     names = [member.name for member in members]
     return [ProxyListener(name, port, dict.fromkeys(names, port)) for name, port in ports.items()]
 
 
 def configuration(setup: ProxySetup) -> str:
+    """Return the complete text of HAProxy's configuration file."""
     listeners = [_listen(setup, listener) for listener in setup.listeners]
     sections = [_general(setup), *listeners, _members(setup), _probes(setup), _witnesses(setup), _verdicts(setup)]
     return "\n".join(map("".join, sections))
 
 
 def _general(setup: ProxySetup) -> Iterator[str]:
+    """Yield the start of the file: the `global` and `defaults` sections, and how host names are resolved."""
     yield _HEADING
     if setup.is_host_service:
         yield _NO_RELOAD
@@ -257,6 +289,9 @@ def _witnesses(setup: ProxySetup) -> Iterator[str]:
 
 
 def _verdicts(setup: ProxySetup) -> Iterator[str]:
+    """Yield the `verdicts` frontend, which reads the state of the member named in the path and then applies the
+    rules.
+    """
     owner = f" {setup.account.user}" if setup.account else ""  # HAProxy itself connects to this socket
     yield _VERDICTS.format(socket=_verdict_socket(setup), owner=owner)
     for member in setup.members:

@@ -1,4 +1,7 @@
-"""What one installation of RabbitMQ offers: its plugins, what they depend on, and the settings that each reads."""
+"""Reads what an installation of RabbitMQ offers: its plugins, their dependencies, and the settings that each knows.
+
+The facts come from each plugin's Erlang application file (`.app`) and its configuration schema (`.schema`).
+"""
 
 import re
 import zipfile
@@ -8,7 +11,9 @@ from pathlib import Path
 
 from rmqcluster.errors import ConfigurationError
 
+# In a schema, a mapping links a key of rabbitmq.conf to its Erlang term.
 _MAPPING = re.compile(r'^\s*\{\s*mapping\s*,\s*"([^"]+)"\s*,\s*"([^"]+)"', re.MULTILINE)
+# In an application file: its dependencies, the RabbitMQ releases that it is built for, and its own version.
 _NEEDS = re.compile(r"\{\s*applications\s*,\s*\[([^\]]*)\]")
 _BROKERS = re.compile(r"\{\s*broker_version_requirements\s*,\s*\[([^\]]*)\]")
 _VERSION = re.compile(r'\{\s*vsn\s*,\s*"([^"]*)"')
@@ -16,25 +21,32 @@ _VERSION = re.compile(r'\{\s*vsn\s*,\s*"([^"]*)"')
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """A key of rabbitmq.conf, in which `$name` stands for any word, and the same in advanced.config."""
+    """A setting that RabbitMQ or one of its plugins knows."""
 
-    key: str
-    term: str
-    plugin: str
+    key: str  # in rabbitmq.conf; a part such as `$name` stands for any word
+    term: str  # the same setting in advanced.config, written as application.key
+    plugin: str  # the application whose schema defines it
 
     def matches(self, key: str) -> bool:
-        mine, given = self.key.split("."), re.split(r"(?<!\\)\.", key)
-        return len(mine) == len(given) and all(a == b or a[:1] == "$" for a, b in zip(mine, given, strict=True))
+        """Tell whether a key from rabbitmq.conf is this setting. An escaped dot in it does not separate two parts."""
+        pattern_parts = self.key.split(".")
+        key_parts = re.split(r"(?<!\\)\.", key)
+        return len(pattern_parts) == len(key_parts) and all(
+            expected == actual or expected[:1] == "$" for expected, actual in zip(pattern_parts, key_parts, strict=True)
+        )
 
 
 @dataclass(frozen=True, slots=True)
 class Installation:
-    """`places` are directories of plugins."""
+    """An installed RabbitMQ. `places` are the directories that hold its plugins, and the broker's own application."""
 
     places: tuple[Path, ...]
 
     def unpacked(self, directory: Path) -> "Installation":
-        """With the plugins that come as archives unpacked into `directory`. Raises ConfigurationError."""
+        """Unpack the plugins that come as `.ez` archives into `directory`, and return an installation that has them.
+
+        Raises ConfigurationError if an archive cannot be unpacked.
+        """
         for archive in self._files("*.ez"):
             try:
                 with zipfile.ZipFile(archive) as content:
@@ -44,40 +56,48 @@ class Installation:
         return Installation((*self.places, directory))
 
     def schemas(self) -> list[Path]:
-        """The broker reads those of all plugins, enabled or not."""
+        """Return the schema files of all plugins. The broker reads them all, whether a plugin is enabled or not."""
         return self._files("*/priv/schema/*.schema")
 
     def known(self) -> Iterator[Known]:
+        """Yield every setting that one of the schemas defines."""
         for schema in self.schemas():
             plugin = schema.parents[2].name.split("-")[0]
             yield from (Known(key, term, plugin) for key, term in _MAPPING.findall(_text(schema)))
 
     def running(self, enabled: Iterable[str]) -> set[str]:
-        """The broker, these plugins, and all that they depend on."""
-        descriptions = {file.stem: file for file in self._files("*/ebin/*.app")}
-        found, waiting = set[str](), ["rabbit", *enabled]
-        while waiting:
-            name = waiting.pop()
-            if name not in found and name in descriptions and (needs := _NEEDS.search(_text(descriptions[name]))):
-                waiting += re.findall(r"\w+", needs[1])
-            found.add(name)
-        return found
+        """Return the Erlang applications that run if these plugins are enabled, with `rabbit` and all dependencies."""
+        app_files = {file.stem: file for file in self._files("*/ebin/*.app")}
+        applications = set[str]()
+        to_visit = ["rabbit", *enabled]
+        while to_visit:
+            name = to_visit.pop()
+            if (
+                name not in applications
+                and name in app_files
+                and (dependencies := _NEEDS.search(_text(app_files[name])))
+            ):
+                to_visit += re.findall(r"\w+", dependencies[1])
+            applications.add(name)
+        return applications
 
     def built_for(self, plugin: str) -> list[str]:
-        """The releases of RabbitMQ that the plugin names, each with its later patches; none if it runs on any.
+        """Return the RabbitMQ releases that a plugin declares it is built for, or an empty list if it runs on any.
 
-        Of several versions of a plugin, RabbitMQ takes the highest.
+        Each release includes its later patches. If several versions of the plugin are installed the highest counts, as
+        it does for RabbitMQ.
         """
-        descriptions = [_text(file) for file in self._files("*/ebin/*.app") if file.stem == plugin]
-        newest = max(descriptions, key=_version_numbers, default="")
-        listed = _BROKERS.search(newest)
-        return re.findall(r'"([^"]+)"', listed[1]) if listed else []
+        app_texts = [_text(file) for file in self._files("*/ebin/*.app") if file.stem == plugin]
+        newest = max(app_texts, key=_version_numbers, default="")
+        requirements = _BROKERS.search(newest)
+        return re.findall(r'"([^"]+)"', requirements[1]) if requirements else []
 
     def _files(self, pattern: str) -> list[Path]:
         return sorted(file for place in self.places for file in place.glob(pattern))
 
 
 def _version_numbers(description: str) -> list[int]:
+    """Return the numbers of the version in the text of an application file, for sorting."""
     version = _VERSION.search(description)
     return [int(number) for number in re.findall(r"\d{1,9}", version[1])] if version else []
 

@@ -1,6 +1,8 @@
-"""The broker's listeners under RMQCLUSTER_TLS, and what becomes of the operator's own.
+"""Generates the broker's listener settings for RMQCLUSTER_TLS, and checks the operator's own against them.
 
-Every bundled plugin is configured, enabled or not: one may be enabled at run time, or as the dependency of another.
+The mode `both` opens a TLS port beside each plain one, and `only` also closes the plain ports. Every bundled plugin is
+configured even if it is not enabled, because it may be enabled at run time, or as a dependency of another. Throughout
+this file, `given` are the settings in the operator's rabbitmq.conf.
 """
 
 import re
@@ -14,27 +16,35 @@ from rmqcluster.broker.conf.operator_conf import ConfSetting, advanced_file, fin
 from rmqcluster.broker.conf.plugin_listeners import LISTENING_PLUGINS
 from rmqcluster.broker.version import as_numbers
 
-# With their usual TLS ports. Protocols share `ssl_options`; each HTTP server has its own certificate settings.
+# The prefix of each plugin's keys, with its usual TLS port. The protocols share `ssl_options` with AMQP, while
+# each HTTP server has its own certificate settings.
 PROTOCOLS = {f"{plugin.name}.listeners": plugin.tls_port for plugin in LISTENING_PLUGINS if not plugin.is_http}
 HTTP_SERVERS = {plugin.name: plugin.tls_port for plugin in LISTENING_PLUGINS if plugin.is_http}
+# The keys of rabbitmq.conf that configure a plain listener.
 _PLAIN = re.compile(
     r"((mqtt|stomp|stream)\.)?listeners\.tcp(\..+)?|(management|prometheus|web_mqtt|web_stomp)\.tcp\..+"
     r"|management\.listener\..+|web_stomp\.port"
 )
+# The settings in advanced.config that configure a plain listener, and those that configure TLS.
 _PLAIN_TERM = re.compile(r"rabbit\w*\.(tcp_listeners|tcp_config|listener)")
 _TLS_TERM = re.compile(r"rabbit\w*\.(ssl_listeners|ssl_options|ssl_config)")
 _WITHOUT_TLS = ("rabbitmq_web_mqtt_examples", "rabbitmq_web_stomp_examples")
-_PROMETHEUS_NONE_SINCE = (3, 13)  # before, it has no such key, and no plain port beside a TLS port
+# From this version on, the Prometheus plugin's plain port has to be closed with `none`. Older versions lack that
+# key, and open no plain port beside a TLS port anyway.
+_PROMETHEUS_NONE_SINCE = (3, 13)
 _CLOSED = "RMQCLUSTER_TLS=only closes the plain ports"
 
 
 def applying(settings: Settings, given: Sequence[ConfSetting]) -> tuple[ConfSetting, ...]:
-    """The operator's settings without those that would open a plain port."""
-    return tuple(one for one in given if not (settings.tls.is_only and _PLAIN.fullmatch(one.key)))
+    """Return the operator's settings, without those for plain listeners if RMQCLUSTER_TLS is `only`."""
+    return tuple(setting for setting in given if not (settings.tls.is_only and _PLAIN.fullmatch(setting.key)))
 
 
 def closed(settings: Settings, version: str | None) -> list[str]:
-    """The lines that close the plain ports. The management plugin has none if it has only TLS settings."""
+    """Return the lines that close the plain ports if RMQCLUSTER_TLS is `only`.
+
+    The management plugin needs no such line, because it opens no plain port if it has only TLS settings.
+    """
     if not settings.tls.is_only:
         return []
     servers = ["web_mqtt", "web_stomp"]
@@ -45,7 +55,11 @@ def closed(settings: Settings, version: str | None) -> list[str]:
 
 
 def encrypted(settings: Settings, given: Sequence[ConfSetting]) -> Iterator[str]:
-    """The lines that open the TLS ports, each on the address of its plain one. A plugin keeps the operator's port."""
+    """Yield the lines that set the certificate files and open the TLS ports, or nothing if TLS is off.
+
+    Each TLS port listens on the same address as its plain port. A TLS listener that the operator has configured keeps
+    its port, except for that of the management API.
+    """
     tls = settings.tls
     if not tls.is_on:
         return
@@ -53,38 +67,49 @@ def encrypted(settings: Settings, given: Sequence[ConfSetting]) -> Iterator[str]
         yield from (f"{stem}.cacertfile = {tls.ca}", f"{stem}.certfile = {tls.cert}", f"{stem}.keyfile = {tls.key}")
     for stem, port in {"listeners": tls.amqp_port, **PROTOCOLS}.items():
         if not _under(given, f"{stem}.ssl"):
-            addresses = [one.value.rpartition(":")[0] for one in _under(given, f"{stem}.tcp")]
-            address = addresses[0] if addresses else _node_address(settings) if stem == "listeners" else ""
+            addresses = [setting.value.rpartition(":")[0] for setting in _under(given, f"{stem}.tcp")]
+            if addresses:
+                address = addresses[0]
+            elif stem == "listeners":  # AMQP's address may also come from an environment variable.
+                address = _node_address(settings)
+            else:
+                address = ""
             yield f"{stem}.ssl.default = {address}:{port}" if address else f"{stem}.ssl.default = {port}"
     yield f"management.ssl.port = {tls.management_port}"
     for name, port in HTTP_SERVERS.items():
         if not (find(given, f"{name}.ssl.port") or find(given, f"{name}.ssl.listener")):
             yield f"{name}.ssl.port = {port}"
     for name in ("management", *HTTP_SERVERS):
-        if (plain := find(given, f"{name}.tcp.ip")) and not find(given, f"{name}.ssl.ip"):
-            yield f"{name}.ssl.ip = {plain.value}"
+        if (plain_ip := find(given, f"{name}.tcp.ip")) and not find(given, f"{name}.ssl.ip"):
+            yield f"{name}.ssl.ip = {plain_ip.value}"
 
 
 def _node_address(settings: Settings) -> str:
     return dict(settings.variables).get("RABBITMQ_NODE_IP_ADDRESS", "")
 
 
-def _under(given: Sequence[ConfSetting], stem: str) -> list[ConfSetting]:
-    return [one for one in given if one.key == stem or one.key.startswith(f"{stem}.")]
+def _under(settings: Sequence[ConfSetting], stem: str) -> list[ConfSetting]:
+    """Return the settings whose key is `stem`, or begins with `stem` and a dot."""
+    return [setting for setting in settings if setting.key == stem or setting.key.startswith(f"{stem}.")]
 
 
 def review(settings: Settings, given: Sequence[ConfSetting], found: Findings) -> None:
-    """Report the operator's settings that TLS leaves out, or that would undo it."""
-    tls, advanced = settings.tls, advanced_file(settings.paths)
+    """Add to `found` the operator's settings and plugins that conflict with RMQCLUSTER_TLS.
+
+    Whatever would keep a plain port open in the mode `only` is refused. Settings that are ignored, or that override
+    ours, get a warning.
+    """
+    tls = settings.tls
+    advanced = advanced_file(settings.paths)
     if not tls.is_on:
         if tls.public_cert or tls.public_key:
             found.warnings.append("RMQCLUSTER_TLS_PUBLIC_CERT is not used; set RMQCLUSTER_TLS to both or only")
         return
-    own = _under(given, "listeners.ssl")
-    if own and all(one.value.rpartition(":")[2] != str(tls.amqp_port) for one in own):
+    amqps_listeners = _under(given, "listeners.ssl")
+    if amqps_listeners and all(setting.value.rpartition(":")[2] != str(tls.amqp_port) for setting in amqps_listeners):
         found.warnings.append(
-            f"{own[0].place}: {own[0].shown} moves AMQPS away from port {tls.amqp_port}, where rmqcluster expects it; "
-            "set RMQCLUSTER_AMQPS_PORT instead"
+            f"{amqps_listeners[0].place}: {amqps_listeners[0].shown} moves AMQPS away from port {tls.amqp_port}, "
+            "where rmqcluster expects it; set RMQCLUSTER_AMQPS_PORT instead"
         )
     for line, term in terms(advanced) if advanced is not None else ():
         if _TLS_TERM.fullmatch(term):
@@ -94,13 +119,13 @@ def review(settings: Settings, given: Sequence[ConfSetting], found: Findings) ->
     if not tls.is_only:
         return
     found.warnings += [
-        f"{one.place}: {one.key} is not used; {_CLOSED}"
-        for one in given
-        if _PLAIN.fullmatch(one.key) and one.value != "none" and not one.key.endswith(".tcp.ip")
+        f"{setting.place}: {setting.key} is not used; {_CLOSED}"
+        for setting in given
+        if _PLAIN.fullmatch(setting.key) and setting.value != "none" and not setting.key.endswith(".tcp.ip")
     ]
-    file = settings.paths.enabled_plugins
+    plugins_file = settings.paths.enabled_plugins
     found.refused += [
-        f"{file} line {line}: {name} has only a plain port, and {_CLOSED}; remove it"
-        for name, line in plugins.listed(file).items()
+        f"{plugins_file} line {line}: {name} has only a plain port, and {_CLOSED}; remove it"
+        for name, line in plugins.listed(plugins_file).items()
         if name in _WITHOUT_TLS
     ]

@@ -1,4 +1,4 @@
-"""Warns of the operator's settings that keep some commands from using the management API."""
+"""Warns about settings in the operator's rabbitmq.conf that keep some commands from using the management API."""
 
 from collections.abc import Iterator, Sequence
 
@@ -9,7 +9,10 @@ CONSEQUENCE = "`messages`, `purge`, `migrate`, `finalize` and an upgrade to anot
 
 
 def warnings(settings: Sequence[ConfSetting]) -> Iterator[str]:
-    """These are no mistakes: the cluster and its clients work with them."""
+    """Yield a warning if the settings turn off Basic authentication, or give the management API a path prefix.
+
+    Neither counts as a mistake, because the cluster and its clients work all the same.
+    """
     basic_auth = find(settings, BASIC_AUTH_SETTING)
     if basic_auth is not None and basic_auth.value == "true":
         yield _warning(basic_auth)

@@ -1,4 +1,8 @@
-"""The operator's other files, checked before a broker reads them: plugins, Erlang terms, definitions."""
+"""Checks the operator's `enabled_plugins`, `advanced.config` and definitions file before a broker gets them.
+
+It also adds to the file's definitions what rmqcluster's settings call for. In the signatures here, `found` holds the
+definitions from the file, or None if there is no file, and `scripts` locates the installed RabbitMQ.
+"""
 
 import re
 import tempfile
@@ -20,43 +24,47 @@ from rmqcluster.broker.version import Scripts
 from rmqcluster.errors import CommandFailed, ConfigurationError
 
 _ERLANG_SECONDS = 5.0
-_PLAIN = re.compile(r"(\s|%[^\n]*\n)*\[\s*([a-z]\w*\s*(,\s*[a-z]\w*\s*)*)?\]\s*\.\s*")  # it needs no Erlang
-_STRING = re.compile(r'".*')
+# A list of plain atoms, or an empty one. Such a file is known to be valid without starting Erlang.
+_PLAIN = re.compile(r"(\s|%[^\n]*\n)*\[\s*([a-z]\w*\s*(,\s*[a-z]\w*\s*)*)?\]\s*\.\s*")
+_STRING = re.compile(r'".*')  # everything from the first quotation mark of an error message
 _CONSULT = called(function("conf/consult")) + "."
 
 
 def check(settings: Settings, scripts: Scripts) -> Definitions | None:
-    """The definitions to provision. Raises ConfigurationError with the place of anything that a broker would refuse."""
+    """Check the plugins and the definitions file, and return the definitions to provision.
+
+    Raises ConfigurationError, with the place in the file, for anything that a broker would refuse.
+    """
     return completed(checked_file(settings, scripts), settings)
 
 
 def checked_file(settings: Settings, scripts: Scripts) -> Definitions | None:
-    """The same, with only what the file holds."""
+    """Make the same checks as `check`, but return only the definitions that are in the file."""
     plugins.check(settings, scripts)
-    found = definitions.load(settings.paths.definitions, settings.vhost)
-    check_needs(settings.paths.definitions, found, settings)
-    return found
+    file_definitions = definitions.load(settings.paths.definitions, settings.vhost)
+    check_needs(settings.paths.definitions, file_definitions, settings)
+    return file_definitions
 
 
 def check_needs(file: Path, found: Definitions | None, settings: Settings) -> None:
-    """Raises ConfigurationError for a user or a plugin that the definitions need and this member lacks."""
+    """Check that the users and plugins which the definitions need are configured. Raises ConfigurationError if not."""
     if found is not None:
         definitions.check_users(file, found, account_names(settings))
         definitions.check_plugins(file, found, plugins.listed(settings.paths.enabled_plugins))
 
 
 def provisioned(settings: Settings, version: str | None, found: Definitions | None) -> Definitions:
-    """All that a member with this RabbitMQ makes of a file, but for its accounts."""
+    """Return all that a member with this RabbitMQ version provisions for these definitions, except its accounts."""
     return with_policies(completed(found, settings), version)
 
 
 def account_names(settings: Settings) -> set[str]:
-    """The users that definitions may name without defining them."""
-    return {MONITOR_USER, "guest", *(one.name for one in settings.accounts)}
+    """Return the users that definitions may refer to without defining them."""
+    return {MONITOR_USER, "guest", *(account.name for account in settings.accounts)}
 
 
 def completed(found: Definitions | None, settings: Settings) -> Definitions | None:
-    """The file's definitions, plus the virtual hosts and the topology that the settings call for."""
+    """Return the file's definitions, plus the virtual hosts and the tasks' topology that the settings call for."""
     if settings.tasks:
         found = with_tasks(found, settings.vhost)
     elif settings.vhost != definitions.SHIPPED_VHOST:
@@ -65,38 +73,48 @@ def completed(found: Definitions | None, settings: Settings) -> Definitions | No
 
 
 def check_terms(settings: Settings, runner: Children, environment: Mapping[str, str]) -> None:
-    """Raises ConfigurationError with the line that Erlang cannot parse: RabbitMQ 3.10 does not report it.
+    """Check the Erlang syntax of `enabled_plugins` and `advanced.config`.
 
-    Without Erlang on this machine the broker's own message has to do.
+    Raises ConfigurationError with the line that Erlang cannot parse, which RabbitMQ 3.10 would not report. If Erlang
+    cannot be run, nothing is raised, and the broker's own message has to do.
     """
-    listed = settings.paths.enabled_plugins
+    plugins_file = settings.paths.enabled_plugins
     try:
-        plugins.check_syntax(listed)
-    except ConfigurationError:  # Erlang has the last word on whether a member starts
+        plugins.check_syntax(plugins_file)
+    # Our own check may be stricter than Erlang, so only Erlang's result may keep a member from starting.
+    except ConfigurationError:
         with suppress(CommandFailed, OSError):
-            _consult(listed, runner, environment, _ERLANG_SECONDS)
+            _consult(plugins_file, runner, environment, _ERLANG_SECONDS)
     with suppress(CommandFailed, OSError):
         check_advanced(settings, runner, environment, _ERLANG_SECONDS)
 
 
 def check_advanced(settings: Settings, runner: Children, environment: Mapping[str, str], seconds: float) -> None:
-    """The same for advanced.config alone. Raises CommandFailed if Erlang gives no answer."""
+    """Check the Erlang syntax of `advanced.config`, if there is one, within `seconds`.
+
+    Raises ConfigurationError for a syntax error, and CommandFailed if Erlang gives no answer.
+    """
     file = advanced_file(settings.paths)
     if file is not None and not _PLAIN.fullmatch(read_text(file)):
         _consult(file, runner, environment, seconds)
 
 
 def _consult(file: Path, runner: Children, environment: Mapping[str, str], seconds: float) -> None:
+    """Have Erlang parse the file with `file:consult`, or a cleaned copy if the broker would get one too.
+
+    Raises ConfigurationError for a syntax error, and CommandFailed if Erlang gives no answer.
+    """
     with ExitStack() as stack:
-        read = file
+        file_to_parse = file
         if needs_cleaning(file):
-            read = Path(stack.enter_context(tempfile.TemporaryDirectory()), file.name)
-            read.write_bytes(read_text(file).encode(ENCODING))
-        argv = ["erl", "-noinput", "-boot", "no_dot_erlang", "-eval", _CONSULT, "-extra", str(read)]
-        done = runner.run(argv, env=environment, deadline_seconds=seconds)
-    if done.code != 0:
-        raise CommandFailed(f"Erlang did not read {file}", timed_out=done.timed_out)
-    found = re.match(r"(\d+): (.+)", done.out, re.DOTALL)
-    if found:
-        reason = _STRING.sub("a string", " ".join(found[2].split()))  # it may be a password
-        raise ConfigurationError(f"{file} line {found[1]}: {reason}. Correct it.")
+            file_to_parse = Path(stack.enter_context(tempfile.TemporaryDirectory()), file.name)
+            file_to_parse.write_bytes(read_text(file).encode(ENCODING))
+        argv = ["erl", "-noinput", "-boot", "no_dot_erlang", "-eval", _CONSULT, "-extra", str(file_to_parse)]
+        result = runner.run(argv, env=environment, deadline_seconds=seconds)
+    if result.code != 0:
+        raise CommandFailed(f"Erlang did not read {file}", timed_out=result.timed_out)
+    syntax_error = re.match(r"(\d+): (.+)", result.out, re.DOTALL)
+    if syntax_error:
+        # Hide any string that Erlang quotes, because it may be a password.
+        reason = _STRING.sub("a string", " ".join(syntax_error[2].split()))
+        raise ConfigurationError(f"{file} line {syntax_error[1]}: {reason}. Correct it.")

@@ -1,4 +1,10 @@
-"""Where the operator's `rabbitmq.conf` meets the generated one: which side wins, and a warning if it is ours."""
+"""Decides who wins if the operator's `rabbitmq.conf` and our generated file set the same key.
+
+The generated file is read last, so it normally wins, and the operator gets a warning. Some generated keys are only
+defaults. They are removed from our file if the operator has set a valid value.
+
+Throughout this file, `operators` are the operator's settings, and `generated` is the text of our file.
+"""
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
@@ -15,7 +21,8 @@ RELAXED_CHECKS = "quorum_queue.property_equivalence.relaxed_checks_on_redeclarat
 TRANSIENT_QUEUES = "deprecated_features.permit.transient_nonexcl_queues"
 MQTT_QUEUE_TYPE = "mqtt.durable_queue_type"
 STATISTICS = "collect_statistics"
-# Generated keys that are only defaults, with the values that the operator may give instead.
+# The generated keys that are only defaults. Each has a pattern for the values that the operator may set, and a
+# description of those values for the error message.
 _DEFAULTS = {
     "log.console.level": ("|".join(_LEVELS), f"one of {', '.join(_LEVELS)}"),
     _GROUP: (r"[1-9][0-9]{0,8}", "a whole number from 1"),
@@ -27,6 +34,7 @@ _DEFAULTS = {
     STATISTICS: ("none|coarse|fine", "none, coarse or fine"),
 }
 _PRINTED = "rmqcluster reads the broker's log and prints it (RMQCLUSTER_LOG chooses text or json); remove it"
+# The advice for an operator whose value for this key is ignored.
 _INSTEAD = {
     "log.console": _PRINTED,
     "log.console.use_colors": _PRINTED,
@@ -39,12 +47,13 @@ _INSTEAD = {
     f"{_RECONCILIATION}.auto_remove": "only `rmqcluster forget` removes the replicas of a member; remove it",
 }
 _TLS_FILES = {"cacertfile": "RMQCLUSTER_TLS_CA", "certfile": "RMQCLUSTER_TLS_CERT", "keyfile": "RMQCLUSTER_TLS_KEY"}
-_OF_OFFICIAL_IMAGE = "10-defaults.conf"  # not the operator's, who cannot act on a warning about it
+# This file comes with the official image. The operator did not write it, and could not act on a warning about it.
+_OF_OFFICIAL_IMAGE = "10-defaults.conf"
 _SWITCH = {"on": "true", "off": "false"}
 
 
 def unset_in_words(key: str) -> str:
-    """What holds while the operator does not set this key."""
+    """Describe what applies while the operator does not set this key, for showing a change of the configuration."""
     if key == POLL_INTERVAL:
         return f"{POLL_MILLISECONDS} (rmqcluster's default)"
     if key == "net_ticktime":
@@ -53,56 +62,75 @@ def unset_in_words(key: str) -> str:
 
 
 def applied(operators: Iterable[ConfSetting], generated: str) -> str:
-    """The generated file without the defaults that the operator has replaced."""
-    ours = _values(generated)
-    replaced = {key for key, one in _last(operators).items() if key in ours and _wins(one, ours[key])}
-    return "".join(line for line in generated.splitlines(keepends=True) if line.split(" = ")[0] not in replaced)
+    """Return the generated text without those defaults that the operator has replaced."""
+    our_values = _values(generated)
+    replaced_keys = {
+        key for key, setting in _last(operators).items() if key in our_values and _wins(setting, our_values[key])
+    }
+    return "".join(line for line in generated.splitlines(keepends=True) if line.split(" = ")[0] not in replaced_keys)
 
 
 def check(operators: Iterable[ConfSetting], generated: str, settings: Settings, found: Findings) -> None:
-    """Report each of the operator's settings that does not take effect."""
-    given, ours = [one for one in operators if one.file.name != _OF_OFFICIAL_IMAGE], _values(generated)
-    last = _last(given)
-    for key, one in last.items():
-        if key in _DEFAULTS and key in ours and not re.fullmatch(_DEFAULTS[key][0], one.value):
-            found.mistakes.append(f"{one.place}: {one.shown} is not valid; give {_DEFAULTS[key][1]}")
-        elif key in ours and not _wins(one, ours[key]) and _switch(one.value) != _switch(ours[key]):
-            instead = _INSTEAD.get(key, "rmqcluster depends on its own value; remove it")
+    """Add to `found` each of the operator's settings that does not take effect.
+
+    An invalid value for one of our defaults is a mistake. There is a warning for a setting that our file or a later
+    line overrides, and for one that moves the AMQP port.
+    """
+    own_settings = [setting for setting in operators if setting.file.name != _OF_OFFICIAL_IMAGE]
+    our_values = _values(generated)
+    effective = _last(own_settings)
+    for key, setting in effective.items():
+        if key in _DEFAULTS and key in our_values and not re.fullmatch(_DEFAULTS[key][0], setting.value):
+            found.mistakes.append(f"{setting.place}: {setting.shown} is not valid; give {_DEFAULTS[key][1]}")
+        elif (
+            key in our_values
+            and not _wins(setting, our_values[key])
+            and _switch(setting.value) != _switch(our_values[key])
+        ):
+            advice = _INSTEAD.get(key, "rmqcluster depends on its own value; remove it")
             if variable := _TLS_FILES.get(key.rpartition(".")[2]):
-                instead = f"with RMQCLUSTER_TLS the file is {variable}"
-            found.warnings.append(f"{one.place}: {one.shown} is not used; {instead}")
+                advice = f"with RMQCLUSTER_TLS the file is {variable}"
+            found.warnings.append(f"{setting.place}: {setting.shown} is not used; {advice}")
         elif key.startswith("log.file."):
-            found.warnings.append(f"{one.place}: {key} is not used; {_PRINTED}")
+            found.warnings.append(f"{setting.place}: {key} is not used; {_PRINTED}")
     found.warnings += [
-        f"{one.place}: {one.key} is not used; it is set again in {last[one.key].place}, which wins"
-        for one in given
-        if one.value != last[one.key].value
+        f"{setting.place}: {setting.key} is not used; it is set again in {effective[setting.key].place}, which wins"
+        for setting in own_settings
+        if setting.value != effective[setting.key].value
     ]
-    found.warnings += _amqp_port(last, settings)
+    found.warnings += _amqp_port(effective, settings)
 
 
-def _amqp_port(last: Mapping[str, ConfSetting], settings: Settings) -> Iterator[str]:
-    listeners = [one for key, one in last.items() if key.startswith("listeners.tcp.")]
-    if listeners and all(one.value.rpartition(":")[2] != str(settings.amqp_port) for one in listeners):
+def _amqp_port(effective: Mapping[str, ConfSetting], settings: Settings) -> Iterator[str]:
+    """Yield a warning if the operator has configured AMQP listeners, and none is on the port that rmqcluster uses."""
+    listeners = [setting for key, setting in effective.items() if key.startswith("listeners.tcp.")]
+    if listeners and all(setting.value.rpartition(":")[2] != str(settings.amqp_port) for setting in listeners):
         yield (
             f"{listeners[0].place}: {listeners[0].shown} moves AMQP away from port {settings.amqp_port}, where "
             "rmqcluster expects it; set RABBITMQ_NODE_PORT instead"
         )
 
 
-def _wins(one: ConfSetting, ours: str) -> bool:
-    if one.key not in _DEFAULTS or not re.fullmatch(_DEFAULTS[one.key][0], one.value):
+def _wins(setting: ConfSetting, our_value: str) -> bool:
+    """Tell whether the operator's setting replaces our value.
+
+    It does if our value is only a default and the operator's is valid. The number of replicas can only be raised.
+    """
+    if setting.key not in _DEFAULTS or not re.fullmatch(_DEFAULTS[setting.key][0], setting.value):
         return False
-    return one.key != _GROUP or int(one.value) >= int(ours)
+    return setting.key != _GROUP or int(setting.value) >= int(our_value)
 
 
 def _last(operators: Iterable[ConfSetting]) -> dict[str, ConfSetting]:
-    return {one.key: one for one in operators}
+    """Return the last setting of each key, which is the one that takes effect."""
+    return {setting.key: setting for setting in operators}
 
 
 def _values(generated: str) -> dict[str, str]:
+    """Parse the generated text into its values by key."""
     return dict(line.split(" = ", 1) for line in generated.splitlines() if " = " in line)
 
 
 def _switch(value: str) -> str:
+    """Normalise `on` and `off` to `true` and `false`, so that two values can be compared."""
     return _SWITCH.get(value, value)

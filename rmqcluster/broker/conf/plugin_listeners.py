@@ -1,4 +1,4 @@
-"""The bundled plugins that listen on a port, and the keys of rabbitmq.conf that move them. Pure."""
+"""Lists the bundled plugins that listen on a port, with the keys of rabbitmq.conf that set it. The code is pure."""
 
 import re
 from collections.abc import Collection, Iterable
@@ -9,32 +9,37 @@ from rmqcluster.broker.conf.operator_conf import ConfSetting
 
 @dataclass(frozen=True, slots=True)
 class ListeningPlugin:
-    """`name` begins its keys. The ports are RabbitMQ's usual ones."""
+    """A plugin that listens on a port, with RabbitMQ's default ports for it."""
 
-    name: str
-    title: str
+    name: str  # the plugin's name without `rabbitmq_`, which is also the first part of its keys
+    title: str  # its name in messages
     plain_port: int
     tls_port: int
     is_http: bool = False
-    dependents: tuple[str, ...] = ()  # plugins that start it too
+    dependents: tuple[str, ...] = ()  # the plugins that depend on this one, and so start it too
 
     def is_listed(self, enabled: Collection[str]) -> bool:
+        """Tell whether this plugin itself is among the `enabled` plugins."""
         return f"rabbitmq_{self.name}" in enabled
 
     def runs(self, enabled: Collection[str]) -> bool:
+        """Tell whether this plugin runs, because it or a plugin that depends on it is enabled."""
         return self.is_listed(enabled) or any(f"rabbitmq_{name}" in enabled for name in self.dependents)
 
     def stem(self, *, is_tls: bool) -> str:
-        """What the keys of this listener begin with."""
+        """Return the prefix of the keys for its plain or its TLS listener, such as `mqtt.listeners.tcp`."""
         transport = "ssl" if is_tls else "tcp"
         return f"{self.name}.{transport}" if self.is_http else f"{self.name}.listeners.{transport}"
 
     def own_ports(self, given: Iterable[ConfSetting], *, is_tls: bool) -> list[str]:
-        """Those that the operator has chosen, as written; `none` closes the listener."""
-        keys = re.escape(self.stem(is_tls=is_tls)) + (r"\.(port|listener)" if self.is_http else r"(\..+)?")
+        """Return the ports that the operator's settings, `given`, choose for its plain or its TLS listener.
+
+        They are returned as text, because the value may also be `none`, which closes the listener.
+        """
+        key_pattern = re.escape(self.stem(is_tls=is_tls)) + (r"\.(port|listener)" if self.is_http else r"(\..+)?")
         if not is_tls:
-            keys += rf"|{self.name}\.port"  # Web STOMP's older key
-        return [setting.value.rpartition(":")[2] for setting in given if re.fullmatch(keys, setting.key)]
+            key_pattern += rf"|{self.name}\.port"  # Web STOMP's older key
+        return [setting.value.rpartition(":")[2] for setting in given if re.fullmatch(key_pattern, setting.key)]
 
 
 MQTT = ListeningPlugin("mqtt", "MQTT", 1883, 8883, dependents=("web_mqtt", "web_mqtt_examples"))
@@ -47,5 +52,5 @@ LISTENING_PLUGINS = (MQTT, STOMP, STREAM, PROMETHEUS, WEB_MQTT, WEB_STOMP)
 
 
 def address_line(plugin: ListeningPlugin, addresses: Iterable[str], *, is_tls: bool) -> str:
-    """What `up` prints for a listener."""
+    """Return the line with which `up` shows the addresses of one of a plugin's listeners."""
     return f"{plugin.title}{' with TLS' if is_tls else ''}:  {'  '.join(addresses)}"

@@ -1,4 +1,7 @@
-"""Adapts HAProxy's configuration to where it will run, judging by the member's machine on which it is printed."""
+"""Adapts HAProxy's configuration to where the proxy will run: in a container, or on a plain host.
+
+`rmqcluster haproxy` prints that configuration on a member's machine, and assumes that the proxy's is of the same kind.
+"""
 
 import pwd
 from dataclasses import replace
@@ -24,7 +27,10 @@ def adapted(setup: ProxySetup) -> ProxySetup:
 
 
 def _is_on_docker_network() -> bool:
-    """Ask the resolver's file, since a container on its host's network has no name server of Docker."""
+    """Tell whether this machine uses Docker's name server.
+
+    Being in a container would not be enough, because one that shares its host's network does not have that name server.
+    """
     try:
         lines = RESOLV_CONF.read_text("utf-8", "replace").splitlines()
     except OSError:
@@ -33,7 +39,7 @@ def _is_on_docker_network() -> bool:
 
 
 def _account() -> ProxyAccount:
-    """Choose the package's user only if it exists: HAProxy does not start with an unknown one."""
+    """Return the `haproxy` account if it exists here, and otherwise `nobody`. HAProxy refuses an unknown user."""
     try:
         pwd.getpwnam(PACKAGE_USER)
     except KeyError:

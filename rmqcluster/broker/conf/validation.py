@@ -1,6 +1,7 @@
-"""Finds what would stop a member or its provisioning, without starting one.
+"""Finds whatever in the configuration would stop a member or its provisioning, without starting a member.
 
-It needs no network and no data directory, and writes only to a temporary directory.
+It runs the checks of `review.py`, and then RabbitMQ's own parser. It needs no network and no data directory, and writes
+only to a temporary directory.
 """
 
 import os
@@ -29,57 +30,72 @@ _ERLANG_SECONDS = 60.0
 def static_problems(
     conf: Path, plugins: Path, definitions: Path, vhost: str | None = None
 ) -> tuple[list[str], list[str]]:
-    """Problems and warnings in these three files, as far as they need neither RabbitMQ nor a member's settings."""
-    absent = Path(os.devnull, "absent")
+    """Check a rabbitmq.conf, an enabled_plugins and a definitions file, and return the problems and the warnings.
+
+    Only those checks are made that need neither an installed RabbitMQ nor a member's settings.
+    """
+    absent = Path(os.devnull, "absent")  # a path that cannot exist, for the files that are not checked
     paths = Paths(absent, absent, conf, Path(os.devnull), plugins, definitions, absent)
     settings = Settings("rabbit@localhost", Secret(""), paths=paths, vhost=vhost or SHIPPED_VHOST)
-    found = review.files(settings, None, knows_accounts=False)
-    for file in (conf, plugins):  # a member may do without them, but these were named
-        with found.collecting():
+    findings = review.files(settings, None, knows_accounts=False)
+    # A member can do without these two files, but the caller has named them, so they have to be readable.
+    for file in (conf, plugins):
+        with findings.collecting():
             read_bytes(file)
-    return found.problems, found.warnings
+    return findings.problems, findings.warnings
 
 
 def validate(
     settings: Settings, scripts: Scripts, inherited: Mapping[str, str], *, with_parser: bool = True
 ) -> Findings:
-    """Everything. Without this RabbitMQ's own parser, it starts no process."""
-    found = review.files(settings, scripts.version)
-    with found.collecting(of_plugins=True):
+    """Run all checks of the operator's files, and return the findings.
+
+    `scripts` locates the installed RabbitMQ, and `inherited` is this process's environment. With `with_parser=False`,
+    the checks that run Erlang are skipped, and no process is started.
+    """
+    findings = review.files(settings, scripts.version)
+    with findings.collecting(of_plugins=True):
         plugin_list.check(settings, scripts)
     try:
-        review.check_tls(settings, None)  # this may run under another name than the member's
+        # No host name is checked, because this may run on a host with another name than the member's.
+        review.check_tls(settings, None)
     except ConfigurationError as error:
-        found.refused += str(error).splitlines()
-        settings = replace(settings, tls=TlsSettings())  # RabbitMQ would repeat it for every listener
+        findings.refused += str(error).splitlines()
+        # Go on without TLS, or RabbitMQ's parser would repeat the same error for every listener.
+        settings = replace(settings, tls=TlsSettings())
     if not with_parser:
-        with found.collecting():
-            found.warnings += review.unread(settings, Installation(plugin_list.places(settings, scripts)))
-        return found
+        with findings.collecting():
+            findings.warnings += review.unread(settings, Installation(plugin_list.places(settings, scripts)))
+        return findings
     try:
-        with tempfile.TemporaryDirectory(prefix="rmqcluster-validate-") as directory, found.collecting():
-            _ask_rabbitmq(settings, scripts, scripts.first_on_path(inherited), Path(directory), found)
+        with tempfile.TemporaryDirectory(prefix="rmqcluster-validate-") as directory, findings.collecting():
+            _ask_rabbitmq(settings, scripts, scripts.first_on_path(inherited), Path(directory), findings)
     except OSError as error:
-        found.refused.append(f"no temporary directory can be written ({error.strerror}); name one in TMPDIR")
+        findings.refused.append(f"no temporary directory can be written ({error.strerror}); name one in TMPDIR")
     except CommandFailed as error:
-        found.refused.append(f"{settings.paths.config_file} could not be checked: {error}; is {scripts} complete?")
-    return found
+        findings.refused.append(f"{settings.paths.config_file} could not be checked: {error}; is {scripts} complete?")
+    return findings
 
 
 def _ask_rabbitmq(
-    settings: Settings, scripts: Scripts, inherited: Mapping[str, str], directory: Path, found: Findings
+    settings: Settings, scripts: Scripts, inherited: Mapping[str, str], directory: Path, findings: Findings
 ) -> None:
+    """Write the configuration into `directory` as for a boot, and add to `findings` what Erlang and RabbitMQ refuse.
+
+    This also checks the plugins' versions, and looks for settings that RabbitMQ would ignore.
+    """
     installed = Installation(plugin_list.places(settings, scripts)).unpacked(directory / "plugins")
     if scripts.version is not None:
-        with found.collecting(of_plugins=True):
+        with findings.collecting(of_plugins=True):
             plugin_list.check_versions(settings.paths.enabled_plugins, installed, scripts.version)
     kept = conf.write(directory / "conf.d", settings, review.generated(settings, scripts.version))
-    # A value may name a variable of the broker. Erlang's own flags could give this VM a port.
+    # The parser gets the broker's environment, because a value may refer to one of its variables. The variables
+    # with Erlang flags are removed, because they could make this VM open a port.
     environment = broker_environment(settings, inherited, directory / "conf.d", None)
     environment = {name: value for name, value in environment.items() if name not in ARGUMENTS}
-    with found.collecting():
+    with findings.collecting():
         operator_files.check_advanced(settings, Children(), environment, _ERLANG_SECONDS)
     problems = cuttlefish.problems(directory / "conf.d", kept, installed, environment)
-    found.refused += problems
-    found.of_plugins += filter(problems.get, problems)
-    found.warnings += review.unread(settings, installed)
+    findings.refused += problems
+    findings.of_plugins += filter(problems.get, problems)
+    findings.warnings += review.unread(settings, installed)
