@@ -14,7 +14,8 @@ EXIT_CONFIGURATION = 78
 
 def main() -> int:
     """Run the command line, and return the exit code."""
-    command = next((argument for argument in sys.argv[1:] if not argument.startswith("-")), None)
+    with_previous = zip(sys.argv[1:], sys.argv, strict=False)
+    command = next((word for word, previous in with_previous if word[:1] != "-" and previous != "--stack"), None)
     is_linux = sys.platform.startswith("linux")
     if not is_linux and command in NEED_LINUX and not {"-h", "--help"} & set(sys.argv):
         sys.stderr.write(f"rmqcluster: `{command}` needs Linux. Run it in a container or a virtual machine\n")

@@ -49,6 +49,10 @@ def test_a_stack_can_be_prepared(tmp_path: Path) -> None:
     assert (tmp_path / ".env").exists()
 
 
+def test_a_stack_may_be_named_like_a_command_that_needs_linux(tmp_path: Path) -> None:
+    assert run(MAIN, tmp_path, "--stack", "dev", "--version").returncode == 0
+
+
 @pytest.mark.parametrize("words", [["demo", "up"], ["entrypoint"], ["worker"], ["--demo", "scheduler"]])
 def test_what_needs_linux_says_so(tmp_path: Path, words: list[str]) -> None:
     done = run(MAIN, tmp_path, *words)
