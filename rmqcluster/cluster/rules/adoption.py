@@ -1,8 +1,15 @@
-"""While the adoption of a cluster is pending: its queues are inspected, and nothing else is done to it."""
+"""Rules for a cluster that rmqcluster did not found, until the operator consents with `rmqcluster adopt`.
+
+While the adoption is pending, the cluster's queues are inspected, but its members, replicas and accounts stay as they
+are. A member is *converted* once it runs under a supervisor.
+
+Each row of `MEMBER_RULES` and `MONITOR_RULES` has a number, conditions that must all hold, an outcome and a reason.
+`tables.py` merges the rows of all files, and the matching row with the lowest number decides.
+"""
 
 from rmqcluster.base.commands import ADOPT, Advice
 from rmqcluster.base.steps import steps
-from rmqcluster.cluster.core import evidence as e
+from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.actions import EndOperation, WriteMarker
 from rmqcluster.cluster.core.adoption import BEFORE_CONSENT, NOT_ADOPTED, is_pending, unconverted
 from rmqcluster.cluster.core.model import DiskKind, Observation, Stage
@@ -23,36 +30,43 @@ from rmqcluster.cluster.rules.shared import (
 
 
 def adopting(o: Observation) -> bool:
+    """Tell whether this disk belongs to a cluster whose adoption is still pending."""
     return o.disk.adopting
 
 
 def without_data(o: Observation) -> bool:
+    """Tell whether this disk is blank, or has lost the data of the member that it belonged to."""
     return o.disk.kind in (DiskKind.BLANK, DiskKind.AMNESIC)
 
 
 def members_await_consent(o: Observation) -> bool:
-    return is_pending(said for said in e.others(o).values() if said.mutual)
+    """Tell whether the confirmed members announce that their cluster's adoption is pending."""
+    return is_pending(peer for peer in evidence.others(o).values() if peer.mutual)
 
 
 def operation_needs_consent(o: Observation) -> bool:
-    found = e.operation(o)
-    return found is not None and found.kind not in BEFORE_CONSENT
+    """Tell whether the current operation is of a kind that is allowed only after the adoption."""
+    operation = evidence.operation(o)
+    return operation is not None and operation.kind not in BEFORE_CONSENT
 
 
 def adoption_requested(o: Observation) -> bool:
-    found = e.operation(o)
-    return found is not None and found.kind is OperationKind.ADOPT
+    operation = evidence.operation(o)
+    return operation is not None and operation.kind is OperationKind.ADOPT
 
 
 def members_unconverted(o: Observation) -> bool:
+    """Tell whether the broker of any member runs without a supervisor."""
     return bool(unconverted(o))
 
 
 def all_converted(o: Observation) -> bool:
+    """Tell whether every member that this broker lists has a supervisor that announces itself."""
     return o.view is not None and o.view.members <= store(o).announcements.keys() | {o.me}
 
 
 def hold_until_adopted(o: Observation) -> Outcome:
+    """Hold a node without data, because it may not join before the cluster is adopted."""
     return holding(
         f"NO DATA of {o.me} on this volume, and no node joins a cluster that is not adopted yet. Nothing was done.",
         steps(
@@ -65,17 +79,20 @@ def hold_until_adopted(o: Observation) -> Outcome:
 
 
 def refuse_before_consent(o: Observation) -> Outcome:
+    """Refuse the current operation, because the cluster is not adopted yet."""
     return Outcome((EndOperation(under_way(o), "refused", NOT_ADOPTED),), NOT_ADOPTED, "member")
 
 
 def record_consent(o: Observation) -> Outcome:
+    """Write the marker again without its `adopting` flag, and end the operation. The other members then do the same."""
     assert o.disk.marker is not None, "a registered member has a marker"
     text = f"adopted, as {under_way(o).by} agreed: accounts, topology and replicas follow the configuration from now on"
-    agreed = WriteMarker(o.disk.marker.cluster_id, Stage.MEMBER, o.disk.marker.epoch)
-    return Outcome((agreed, EndOperation(under_way(o), "done", text)), text)
+    write_marker = WriteMarker(o.disk.marker.cluster_id, Stage.MEMBER, o.disk.marker.epoch)
+    return Outcome((write_marker, EndOperation(under_way(o), "done", text)), text)
 
 
 def refuse_adoption(o: Observation) -> Outcome:
+    """Refuse the adoption, because some members have no supervisor."""
     text = "not all members run under rmqcluster: convert or start the others first"
     return Outcome((EndOperation(under_way(o), "refused", text),), text)
 

@@ -1,8 +1,15 @@
-"""A blank disk: it joins the existing cluster, or founds one when a majority is blank. Without Redis it waits."""
+"""Rules for a node whose disk is blank: it joins the existing cluster, or founds one if a majority is blank.
+
+It does neither without Redis. These rows come last for a broker that is down, so they also apply to a disk that holds
+only an unfinished founding or join, which is emptied before the boot.
+
+Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
+all files, and the matching row with the lowest number decides.
+"""
 
 from rmqcluster.base.commands import STATUS, Advice, Command
 from rmqcluster.base.steps import steps
-from rmqcluster.cluster.core import evidence as e
+from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.actions import AbandonClaim, ClaimFounding, ExitProcess, StartBroker
 from rmqcluster.cluster.core.evidence import claim_is_mine
 from rmqcluster.cluster.core.model import Observation, Purpose
@@ -26,69 +33,97 @@ from rmqcluster.errors import ExitCode
 
 
 def redis_silent(o: Observation) -> bool:
+    """Tell whether there is no recent reading of Redis."""
     return o.store is None
 
 
 def redis_refused(o: Observation) -> bool:
+    """Tell whether Redis rejects this node, because of a wrong password or a missing permission."""
     return o.store_refused
 
 
 def redis_wait_over(o: Observation) -> bool:
+    """Tell whether this node has waited for Redis as long as it is configured to."""
     return o.waited(max(o.started_at, o.store_since), o.policy.redis_wait_seconds)
 
 
 def cookie_differs(o: Observation) -> bool:
-    """The cluster's record, or most of those that announce themselves, are signed with another cookie than mine."""
+    """Tell whether the cluster's record, or most of the other announcements, are signed with another Erlang cookie."""
     if o.store is None or o.store.record is not None:
         return False
-    return o.store.record_is_foreign or len(o.store.strangers) > len(e.others(o))
+    return o.store.record_is_foreign or len(o.store.strangers) > len(evidence.others(o))
 
 
 def cluster_exists(o: Observation) -> bool:
-    return e.committed_id(o) is not None or bool(e.identities(o))
+    """Tell whether a committed cluster is known, or another node announces data that a founding must not ignore."""
+    return evidence.committed_id(o) is not None or bool(evidence.identities(o))
 
 
 def master_wait_over(o: Observation) -> bool:
+    """Tell whether there has been nobody to join, and no founding, for as long as a master is waited for."""
     return o.waited(max(o.hopeless_since, o.store_since), o.policy.master_wait_seconds)
 
 
 def only_blank_disks_present(o: Observation) -> bool:
-    """Are most of the members present, none of them with data? Held ones count as well."""
-    return not e.identities(o) and len({o.me, *e.others(o)} - e.undecided(o).keys()) >= o.policy.majority
+    """Tell whether a majority of the members is present, and none of them has data.
+
+    Held nodes count too, but not those whose unfinished join may have succeeded.
+    """
+    return (
+        not evidence.identities(o)
+        and len({o.me, *evidence.others(o)} - evidence.undecided(o).keys()) >= o.policy.majority
+    )
 
 
 def claim_already_used(o: Observation) -> bool:
-    """Did this disk already boot, or begin to, for the claim that I hold? Joiners may have met that broker."""
-    claim, marker = o.store.claim if o.store else None, o.disk.marker
+    """Tell whether a broker has already begun to boot on this disk for the current claim.
+
+    Joiners may have met that broker.
+    """
+    claim = o.store.claim if o.store else None
+    marker = o.disk.marker
     return marker is not None and claim is not None and marker.cluster_id == claim.cluster_id
 
 
 def another_cluster_seen(o: Observation) -> bool:
-    return e.open_claim(o) is None
+    """Tell whether this process has seen a committed cluster other than the one that the claim would found.
+
+    This is also true if there is no claim, so its row checks `claim_is_mine` first.
+    """
+    return evidence.open_claim(o) is None
 
 
 def founding_open(o: Observation) -> bool:
-    """No record, no claim, no node with data, a blank majority, and no cluster ever seen by this process."""
-    free = o.store is not None and o.store.record is None and o.store.claim is None
-    return free and o.seen_cluster_id is None and len(e.blank_announcements(o)) >= o.policy.majority
+    """Tell whether this node may claim the founding.
+
+    That needs a majority of blank disks, neither a record nor a claim in Redis, and that this process has never seen a
+    cluster. The rows above have already ruled out that another node has data.
+    """
+    is_unclaimed = o.store is not None and o.store.record is None and o.store.claim is None
+    return is_unclaimed and o.seen_cluster_id is None and len(evidence.blank_announcements(o)) >= o.policy.majority
 
 
 def join_not_granted(o: Observation) -> bool:
-    """Joins of a committed cluster are operations; those of a founding disrupt nothing."""
-    return e.committed_id(o) is not None and not join_is_granted(o)
+    """Tell whether this node still needs the lease holder's permission to join.
+
+    Joining a committed cluster is an operation. Joining a founding disrupts nothing, and needs no permission.
+    """
+    return evidence.committed_id(o) is not None and not join_is_granted(o)
 
 
 def missing_for_founding(o: Observation) -> str:
-    """What a founding is still waiting for."""
-    blanks = e.blank_announcements(o)
+    """Describe what a founding is still waiting for."""
+    blanks = evidence.blank_announcements(o)
     missing = o.policy.majority - len(blanks)
-    if claim := e.open_claim(o):
+    if claim := evidence.open_claim(o):
         return f"{claim.node} claims the founding: waiting until its broker boots"
     if o.seen_cluster_id is not None:
         return f"cluster {cluster_name(o.seen_cluster_id)} was seen before: waiting for a member with data"
-    waits = [f"{n} had joined {', '.join(sorted(whom))}" for n, whom in sorted(e.undecided(o).items())]
-    if missing > 0 and waits:
-        return f"a founding was under way when Redis was emptied: {'; '.join(waits)}, who has not reported the outcome"
+    joins = [
+        f"{node} had joined {', '.join(sorted(members))}" for node, members in sorted(evidence.undecided(o).items())
+    ]
+    if missing > 0 and joins:
+        return f"a founding was under way when Redis was emptied: {'; '.join(joins)}, who has not reported the outcome"
     if missing > 0:
         return (
             f"{len(blanks)} of {o.policy.size} announced blank disks ({', '.join(blanks)}); "
@@ -98,6 +133,7 @@ def missing_for_founding(o: Observation) -> str:
 
 
 def exit_refused(o: Observation) -> Outcome:
+    """Exit with a configuration error, because Redis rejects this node."""
     return Outcome((ExitProcess(ExitCode.CONFIGURATION, o.store_trouble),), o.store_trouble, "failed")
 
 
@@ -114,9 +150,9 @@ def wait_for_redis(o: Observation) -> Outcome:
 
 
 def hold_different_cookie(o: Observation) -> Outcome:
-    found = ", ".join(sorted(o.store.strangers)) if o.store is not None else ""
+    others = ", ".join(sorted(o.store.strangers)) if o.store is not None else ""
     return holding(
-        f"Erlang cookie differs from that of {found or 'the cluster whose record is in Redis'}, or it runs an older "
+        f"Erlang cookie differs from that of {others or 'the cluster whose record is in Redis'}, or it runs an older "
         "rmqcluster.",
         steps(
             "set the same RABBITMQ_ERLANG_COOKIE (or _FILE) on all members, and update them all",
@@ -127,6 +163,7 @@ def hold_different_cookie(o: Observation) -> Outcome:
 
 
 def hold_all_blank(o: Observation) -> Outcome:
+    """Hold this node, because Redis remembers a cluster of which no disk is present."""
     record = o.store.record if o.store else None
     return holding(
         f"Redis remembers cluster {cluster_name(record.cluster_id if record else None)}, "
@@ -148,21 +185,24 @@ def exit_without_master(o: Observation) -> Outcome:
 
 
 def wait_for_master(o: Observation) -> Outcome:
-    name = cluster_name(e.committed_id(o))
+    name = cluster_name(evidence.committed_id(o))
     return Outcome(text=f"cluster {name} exists: waiting for a proven master to join", state="waiting")
 
 
 def start_new_founding(o: Observation) -> Outcome:
+    """Give up a claim whose broker has exited, so that the next founding gets a new cluster id."""
     text = "the founding broker exited: this claim is given up, a new founding gets its own id"
     return Outcome((AbandonClaim(text),), text, "waiting")
 
 
 def give_up_claim(o: Observation) -> Outcome:
+    """Give up the claim, because this process has seen another cluster since it made it."""
     text = f"cluster {cluster_name(o.seen_cluster_id)} was seen since this node claimed a founding: it is abandoned"
     return Outcome((AbandonClaim(text),), text, "waiting")
 
 
 def found(o: Observation) -> Outcome:
+    """Found the cluster: boot the broker on an emptied disk, under the cluster id of the claim."""
     claim = o.store.claim if o.store else None
     assert claim is not None, "guarded by claim_is_mine with a reading"
     boot = StartBroker(Purpose.FOUND, claim.cluster_id, None, claim.epoch, fresh=True)
@@ -170,11 +210,13 @@ def found(o: Observation) -> Outcome:
 
 
 def claim(o: Observation) -> Outcome:
+    """Ask Redis for the right to found the cluster."""
     return Outcome((ClaimFounding(),), state="waiting")
 
 
 def wait_for_blank_majority(o: Observation) -> Outcome:
-    seen_before = o.seen_cluster_id is not None and not e.open_claim(o)
+    """Wait until a founding is possible. If a cluster was seen before, report the wait as one for the operator."""
+    seen_before = o.seen_cluster_id is not None and not evidence.open_claim(o)
     return Outcome(text=missing_for_founding(o), state="waiting", code=Code.FIXABLE if seen_before else None)
 
 

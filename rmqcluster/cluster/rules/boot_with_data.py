@@ -1,6 +1,10 @@
-"""A broker that is down with data on its disk: it boots, unless that data may be worthless or harmful."""
+"""Rules for a broker that is down and has data on its disk: it boots, unless that data may be worthless or harmful.
 
-from rmqcluster.cluster.core import evidence as e
+Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
+all files, and the matching row with the lowest number decides.
+"""
+
+from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.actions import ExitProcess
 from rmqcluster.cluster.core.model import DiskKind, Observation, Stage
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
@@ -14,59 +18,79 @@ from rmqcluster.cluster.rules.shared import (
 )
 from rmqcluster.errors import ExitCode
 
-PEERS_WORD_SECONDS = 6.0  # as long as the supervisors of two silent hosts take
-FIRST_WORD_SECONDS = 3.0  # above the longest that Redis may take for one reply
+# How long a first boot waits for the peers' supervisors. Asking two silent hosts takes this long.
+PEERS_WORD_SECONDS = 6.0
+FIRST_WORD_SECONDS = 3.0  # How long it waits for a first answer from Redis. This is longer than one reply may take.
 
 
 def restart_delay_seconds(o: Observation) -> float:
-    """How long after its last unexpected exit the broker may restart: at once, then 1, 2, 4 … 30 s."""
-    ends = len(o.broker.exits)
-    return 0.0 if ends <= 1 else float(min(2 ** (ends - 2), 30))
+    """Return how long the broker must wait after an unexpected exit: 0 s at first, then 1, 2, 4 and up to 30 s."""
+    exit_count = len(o.broker.exits)
+    return 0.0 if exit_count <= 1 else float(min(2 ** (exit_count - 2), 30))
 
 
 def first_answer_due(o: Observation) -> bool:
-    """Redis has returned neither a reading nor an error yet, or, without Redis, not every peer has answered."""
+    """Tell whether a supervisor that has just started should still wait for word about its disk.
+
+    It waits a few seconds at most for a reading of Redis. Without one, it goes on early only if every peer's supervisor
+    has answered, and Redis has returned an error or had its time.
+    """
     if o.store is not None or o.waited(o.started_at, PEERS_WORD_SECONDS):
         return False
-    peers = {n for n, _ in o.disk.marker.supervisors} - {o.me} if o.disk.marker is not None else set()
+    peers = {node for node, _ in o.disk.marker.supervisors} - {o.me} if o.disk.marker is not None else set()
     return not peers <= o.peer_disks.keys() or not (o.store_trouble or o.waited(o.started_at, FIRST_WORD_SECONDS))
 
 
 def broken_configuration(o: Observation) -> bool:
+    """Tell whether the broker's last exit was caused by its configuration."""
     return bool(o.broker.exits) and o.broker.exits[-1].configuration
 
 
 def backing_off(o: Observation) -> bool:
+    """Tell whether the delay after the broker's last unexpected exit is still running."""
     return bool(o.broker.exits) and not o.waited(o.broker.exits[-1].at, restart_delay_seconds(o))
 
 
 def founding_was_committed(o: Observation) -> bool:
-    return o.disk.kind is DiskKind.UNCOMMITTED and e.stage(o) is Stage.FOUNDING and e.is_committed(o)
+    """Tell whether this disk is still marked as founding, although its cluster has been committed."""
+    return o.disk.kind is DiskKind.UNCOMMITTED and evidence.stage(o) is Stage.FOUNDING and evidence.is_committed(o)
 
 
 def unproven_data(o: Observation) -> bool:
-    """A founding or join that began here and whose outcome this disk does not know."""
+    """Tell whether this disk holds a founding or a join, and does not record that it succeeded."""
     return o.disk.kind is DiskKind.UNCOMMITTED
 
 
 def reading_predates_exit(o: Observation) -> bool:
-    """Is the newest reading older than my broker's exit? A process that was paused resumes with one like that."""
+    """Tell whether the newest reading of Redis is older than the broker's exit.
+
+    A supervisor that was suspended resumes with such a reading.
+    """
     return o.store is not None and o.store.at < o.broker.since
 
 
 def join_may_have_succeeded(o: Observation) -> bool:
-    """A joiner's data that members list or may list, or that had peers in the cluster that is committed or claimed now.
+    """Tell whether this disk holds an unfinished join that may have succeeded, so that it must not be emptied.
 
-    The founder may have counted on this disk already: its majority must not be emptied again. One that proven members
-    do not list, and nobody else, was forgotten before it became a member; an announcement may be older than its join.
+    That is so if members list this node, or have not all said whom they list. It is also so if the node had peers in
+    the cluster that is committed or claimed now, because the founder may have counted it towards its majority.
+
+    A node that confirmed members do not list, and nobody else does, was forgotten before it became a member. Such
+    negative evidence counts only once the announcements must be newer than the join.
     """
-    newer = o.waited(max(o.started_at, o.broker.since), o.policy.ttl_seconds + o.policy.heartbeat_seconds)
-    if newer and e.unlisted_by(o) and not e.listed_by(o):
+    announcements_are_newer = o.waited(
+        max(o.started_at, o.broker.since), o.policy.ttl_seconds + o.policy.heartbeat_seconds
+    )
+    if announcements_are_newer and evidence.unlisted_by(o) and not evidence.listed_by(o):
         return False
-    uncommitted = o.disk.kind is DiskKind.UNCOMMITTED and e.stage(o) is Stage.JOINING and not o.strayed
-    current = e.is_committed(o) or (o.store is not None and e.target_cluster_id(o) == o.disk.cluster_id)
-    listed = bool(e.listed_by(o)) or not e.all_said_whom_they_list(o)
-    return uncommitted and (listed or (current and (e.was_in_company(o) or not newer)))
+    is_unfinished_join = o.disk.kind is DiskKind.UNCOMMITTED and evidence.stage(o) is Stage.JOINING and not o.strayed
+    is_current_cluster = evidence.is_committed(o) or (
+        o.store is not None and evidence.target_cluster_id(o) == o.disk.cluster_id
+    )
+    may_be_listed = bool(evidence.listed_by(o)) or not evidence.all_said_whom_they_list(o)
+    return is_unfinished_join and (
+        may_be_listed or (is_current_cluster and (evidence.was_in_company(o) or not announcements_are_newer))
+    )
 
 
 def wait_for_first_answer(o: Observation) -> Outcome:
@@ -74,17 +98,20 @@ def wait_for_first_answer(o: Observation) -> Outcome:
 
 
 def exit_configuration(o: Observation) -> Outcome:
+    """Exit with a configuration error, and give the broker's own reason."""
     reason = o.broker.exits[-1].reason
     return Outcome((ExitProcess(ExitCode.CONFIGURATION, reason),), reason, "failed")
 
 
 def wait_for_backoff(o: Observation) -> Outcome:
-    last = o.broker.exits[-1]
-    left = restart_delay_seconds(o) - (o.now - last.at)
-    return Outcome(unregister(o), f"broker exited: {last.reason}; restarts in {left:.0f} s", "crashed")
+    """Unregister this member, and wait until its broker may be restarted."""
+    last_exit = o.broker.exits[-1]
+    seconds_left = restart_delay_seconds(o) - (o.now - last_exit.at)
+    return Outcome(unregister(o), f"broker exited: {last_exit.reason}; restarts in {seconds_left:.0f} s", "crashed")
 
 
 def read_again(o: Observation) -> Outcome:
+    """Wait for a reading of Redis that is newer than the broker's exit."""
     return Outcome(text="the broker exited: asking Redis for the outcome of its founding or join", state="waiting")
 
 

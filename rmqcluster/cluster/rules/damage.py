@@ -1,7 +1,13 @@
-"""A member whose files are damaged never boots with them unasked. It is replaced like a wiped one, or held."""
+"""Rules for a member whose files are damaged. It never boots with them unless the operator says so.
 
-from rmqcluster.cluster.core import evidence as e
-from rmqcluster.cluster.core import generations as g
+It is rebuilt from the other members, like a wiped one. If there is an *obstacle* to that, it is held, with advice from
+`damage_advice.py`.
+
+Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
+all files, and the matching row with the lowest number decides.
+"""
+
+from rmqcluster.cluster.core import evidence, generations
 from rmqcluster.cluster.core.disk import SUSPECT_DAYS, Damage, FileCheck
 from rmqcluster.cluster.core.model import Observation
 from rmqcluster.cluster.core.records import DAMAGED
@@ -12,32 +18,49 @@ from rmqcluster.cluster.rules.engine import Outcome, Rule, section
 from rmqcluster.cluster.rules.lost_disks import data_lost, majority_boots
 from rmqcluster.cluster.rules.shared import broker_down, foreign, has_member_data, holding, unregister
 
-FAILED_BOOTS = 2  # RabbitMQ repairs some files during a boot that fails
-CHECK_SECONDS = 600.0
-MANUAL = damage_advice.MANUAL  # earlier releases offered it here
+FAILED_BOOTS = 2  # One failed boot is no evidence, because RabbitMQ repairs some files during a boot that fails.
+CHECK_SECONDS = 600.0  # the member is held if the check of its files takes longer
+MANUAL = damage_advice.MANUAL  # kept because earlier releases offered this name here
 
 
 def diagnose(o: Observation) -> Damage | None:
-    """Weighs the evidence against my files. A foreign, retired or restored volume is left to its own rules."""
+    """Return the damage to this member's files, or None if there is no evidence of any.
+
+    The evidence is synced data that a file has lost, or boots that keep failing on the files. A foreign, retired or
+    restored volume is left to its own rules.
+    """
     if o.files is None or not (broker_down(o) and has_member_data(o)):
         return None
-    evidence = o.files.loss or _failed_boots(o)
-    if not evidence or foreign(o) or retired(o) or g.only_redis_objects(o) or g.all_restored(o):
+    finding = o.files.loss or _failed_boots(o)
+    if not finding or foreign(o) or retired(o) or generations.only_redis_objects(o) or generations.all_restored(o):
         return None
-    return Damage(evidence, *_obstacle(o, o.files))
+    return Damage(finding, *_obstacle(o, o.files))
 
 
 def _failed_boots(o: Observation) -> str:
-    """Another version of RabbitMQ may be unable to read files that are in order."""
+    """Return what the broker could not read, if its last boots all failed on its own files, or else "".
+
+    Exits from before the operator accepted the damage do not count. Nothing counts after a change of version, because
+    another version of RabbitMQ may be unable to read files that are in order.
+    """
     if o.disk.marker is None or o.broker.version is None or o.disk.marker.version != o.broker.version:
         return ""
-    recent = [end for end in o.broker.exits if o.damage_accepted_at is None or end.at > o.damage_accepted_at]
-    agree = len(recent) >= FAILED_BOOTS and all(end.damage for end in recent[-FAILED_BOOTS:])
-    return recent[-1].damage if agree else ""
+    recent_exits = [
+        broker_exit
+        for broker_exit in o.broker.exits
+        if o.damage_accepted_at is None or broker_exit.at > o.damage_accepted_at
+    ]
+    all_blame_files = len(recent_exits) >= FAILED_BOOTS and all(
+        broker_exit.damage for broker_exit in recent_exits[-FAILED_BOOTS:]
+    )
+    return recent_exits[-1].damage if all_blame_files else ""
 
 
 def _obstacle(o: Observation, files: FileCheck) -> tuple[str, str]:
-    """Returns why it does not offer itself for a rebuild, and what to do about that if `replace` would not help."""
+    """Return why this member does not offer itself for a rebuild, and a remedy if `replace` would not help.
+
+    Both are "" if nothing stands in the way.
+    """
     if _is_only_member(o):
         return "no other member has a copy", ""
     if o.disk.adopting:
@@ -56,6 +79,7 @@ def _is_only_member(o: Observation) -> bool:
 
 
 def files_unchecked(o: Observation) -> bool:
+    """Tell whether the files have not been checked since the broker last exited."""
     return o.files is None
 
 
@@ -64,25 +88,28 @@ def files_damaged(o: Observation) -> bool:
 
 
 def wait_for_check(o: Observation) -> Outcome:
+    """Wait until the files are checked, and hold this member if that takes too long."""
     if o.unchecked_since is not None and o.waited(o.unchecked_since, CHECK_SECONDS):
-        overdue = f"the check of its files has not ended within {CHECK_SECONDS / 60:g} minutes."
-        do = "repair its storage, whose reads hang or are very slow. It then boots by itself"
-        return holding(overdue, do, HoldKind.UNCHECKED)
+        problem = f"the check of its files has not ended within {CHECK_SECONDS / 60:g} minutes."
+        advice = "repair its storage, whose reads hang or are very slow. It then boots by itself"
+        return holding(problem, advice, HoldKind.UNCHECKED)
     return Outcome(unregister(o), "checks the broker's files", "starting")
 
 
 def await_rebuild(o: Observation) -> Outcome:
+    """Wait for the lease holder to replace this member. Hold it instead if waiting will not help."""
     if o.store is None:
         return _waiting(o, "waits for Redis")
     if not _others_serve(o):
         return _waiting(o, "waits for the others to serve") if majority_boots(o) else _held(o, "no other member serves")
-    blocker = e.blocker(o)
+    blocker = evidence.blocker(o)
     if blocker is None or blocker.kind is BlockerKind.WAITS:
         return _waiting(o, blocker.what if blocker else "waits for the monitor")
     return _held(o, blocker.what)
 
 
 def hold_damaged(o: Observation) -> Outcome:
+    """Hold a damaged member that does not offer itself for a rebuild."""
     return _held(o, _damage(o).obstacle)
 
 
@@ -92,24 +119,27 @@ def _damage(o: Observation) -> Damage:
 
 
 def _others_serve(o: Observation) -> bool:
-    return any(said.mutual for said in e.others(o).values())
+    """Tell whether any other node is a confirmed member."""
+    return any(peer.mutual for peer in evidence.others(o).values())
 
 
 def _waiting(o: Observation, awaited: str) -> Outcome:
+    """Return an outcome that reports the damage, and what the rebuild is waiting for."""
     return Outcome(text=f"DAMAGED FILES: {_damage(o).evidence}. To be rebuilt, it {awaited}", state=DAMAGED)
 
 
 def _held(o: Observation, obstacle: str) -> Outcome:
+    """Return an outcome that holds this member, with the advice that fits the state of the other members."""
     if _is_only_member(o) or o.disk.adopting:
-        do: str = damage_advice.accept_what_is_left(o.me)
+        advice: str = damage_advice.accept_what_is_left(o.me)
     elif not _others_serve(o):
-        do = damage_advice.without_a_majority(o)
-    elif (blocker := e.blocker(o)) is not None and blocker.kind is BlockerKind.NEEDED:
+        advice = damage_advice.without_a_majority(o)
+    elif (blocker := evidence.blocker(o)) is not None and blocker.kind is BlockerKind.NEEDED:
         obstacle = blocker.what
-        do = damage_advice.accept_for_its_queues(o.me)
+        advice = damage_advice.accept_for_its_queues(o.me)
     else:
-        do = damage_advice.beside_a_majority(o.me, _damage(o))
-    return holding(f"DAMAGED FILES: {_damage(o).evidence}. Not rebuilt: {obstacle}.", do, HoldKind.DAMAGED)
+        advice = damage_advice.beside_a_majority(o.me, _damage(o))
+    return holding(f"DAMAGED FILES: {_damage(o).evidence}. Not rebuilt: {obstacle}.", advice, HoldKind.DAMAGED)
 
 
 # fmt: off

@@ -1,4 +1,8 @@
-"""The rule table as data: the first match wins; every row has a number, named conditions and a reason."""
+"""The form of a rule, and the code that evaluates, checks and prints a table of rules.
+
+A table is data. Each row has a number, named conditions, an outcome and a reason, and the first row that matches
+decides. `tables.py` has the two tables of a supervisor.
+"""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
@@ -12,17 +16,22 @@ Condition = Callable[[Observation], bool]
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What a row requests. `text` is the sentence shown; if it is empty, the row's reason."""
+    """What a matching rule asks for: actions to carry out in order, and what to report about them."""
 
     actions: tuple[object, ...] = ()
-    text: str = ""
-    state: str = ""
-    held: Hold | None = None
-    code: Code | None = None
+    text: str = ""  # the sentence to show; if it is empty, the rule's `why` is shown
+    state: str = ""  # the member's state in a word or two, for the status
+    held: Hold | None = None  # set if the node has to wait for the operator
+    code: Code | None = None  # marks the decision for other code, which never reads the text
 
 
 @dataclass(frozen=True, slots=True)
 class Rule:
+    """One row of a table. If all conditions in `when` hold, `then` returns the outcome; `why` gives the reason.
+
+    Users see the names of these functions, in `explain` and in the manual.
+    """
+
     number: int
     when: tuple[Condition, ...]
     then: Callable[[Observation], Outcome]
@@ -30,18 +39,21 @@ class Rule:
 
 
 def section(guard: Condition, *rules: Rule) -> tuple[Rule, ...]:
-    """Rows that match only if `guard` holds."""
+    """Return the rules with `guard` added as the first condition of each."""
     return tuple(replace(rule, when=(guard, *rule.when)) for rule in rules)
 
 
 def decide(rules: Sequence[Rule], o: Observation) -> Decision:
-    """The first row whose conditions all hold, each asked once. The last row of each table holds always."""
-    holds: dict[Condition, bool] = {}
+    """Return the decision of the first rule whose conditions all hold.
+
+    Each condition is evaluated at most once. A table has to end with a rule that always matches.
+    """
+    results: dict[Condition, bool] = {}
     for rule in rules:
         for condition in rule.when:
-            if condition not in holds:
-                holds[condition] = condition(o)
-            if not holds[condition]:
+            if condition not in results:
+                results[condition] = condition(o)
+            if not results[condition]:
                 break
         else:
             outcome = rule.then(o)
@@ -51,18 +63,18 @@ def decide(rules: Sequence[Rule], o: Observation) -> Decision:
 
 
 def check(rules: Sequence[Rule]) -> list[str]:
-    """Mistakes in a table: numbers that do not rise, a last row with conditions, a missing reason."""
-    found = [f"{b.number} does not rise" for a, b in pairwise(rules) if b.number <= a.number]
-    found += [f"{r.number} has no why" for r in rules if not r.why]
+    """List the mistakes in a table: numbers that do not rise, a missing reason, or conditions in its last rule."""
+    mistakes = [f"{rule.number} does not rise" for previous, rule in pairwise(rules) if rule.number <= previous.number]
+    mistakes += [f"{rule.number} has no why" for rule in rules if not rule.why]
     if rules[-1].when:
-        found.append(f"{rules[-1].number} is last and has conditions")
-    return found
+        mistakes.append(f"{rules[-1].number} is last and has conditions")
+    return mistakes
 
 
 def render(title: str, rules: Sequence[Rule]) -> str:
-    """The table for people, one row a rule."""
+    """Format a table for people to read, with each rule's number, conditions, outcome and reason."""
     lines = [title]
-    for r in rules:
-        when = " and ".join(c.__name__.lstrip("_") for c in r.when) or "always"
-        lines.append(f"{r.number}  when {when}\n     {r.then.__name__.lstrip('_')}: {r.why}")
+    for rule in rules:
+        when = " and ".join(condition.__name__.lstrip("_") for condition in rule.when) or "always"
+        lines.append(f"{rule.number}  when {when}\n     {rule.then.__name__.lstrip('_')}: {rule.why}")
     return "\n".join(lines)

@@ -1,11 +1,15 @@
-"""A founder whose broker boots or runs, until the cluster is committed.
+"""Rules for a founder whose broker boots or runs, until the cluster is committed.
 
-It may hold its own account and the members that announced themselves to it. An earlier client would have its messages
-confirmed, and lose them when the founding is given up.
+Before the commit, the broker may hold only its own account, and list only the nodes that have announced themselves to
+this founding. A client that got in earlier would have its messages confirmed, and lose them if the founding were given
+up. A founding whose broker holds anything else is *spoiled*, and is ended.
+
+Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
+all files, and the matching row with the lowest number decides.
 """
 
 from rmqcluster.base.steps import steps
-from rmqcluster.cluster.core import evidence as e
+from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.actions import (
     AbandonClaim,
     CommitFounding,
@@ -30,100 +34,125 @@ from rmqcluster.cluster.rules.shared import (
     unproven_for_long,
 )
 
-CONTENTS_SECONDS = 30.0  # how long an answer counts
+CONTENTS_SECONDS = 30.0  # how long an inspection of the broker's contents stays valid
 
 
 def founding_boot(o: Observation) -> bool:
-    return o.broker.purpose is Purpose.FOUND and e.stage(o) is Stage.FOUNDING
+    """Tell whether the broker was booted to found the cluster, and its disk is still marked as founding."""
+    return o.broker.purpose is Purpose.FOUND and evidence.stage(o) is Stage.FOUNDING
 
 
 def cluster_committed(o: Observation) -> bool:
-    return e.is_committed(o) or (e.stage(o) is Stage.JOINING and e.arrived(o))
+    """Tell whether this disk's cluster is committed, or members of the committed cluster list this joiner."""
+    return evidence.is_committed(o) or (evidence.stage(o) is Stage.JOINING and evidence.arrived(o))
 
 
 def announcements_agree(o: Observation) -> bool:
-    """Do the announcements not contradict the proof? A peer that answered directly may have died and been replaced."""
-    return e.membership_confirmed(o.but(peer_views={})) is not False
+    """Tell whether the announcements alone do not contradict that this node is a member.
+
+    A peer that confirmed it in a direct answer may have died and been replaced since.
+    """
+    return evidence.membership_confirmed(o.but(peer_views={})) is not False
 
 
 def not_committed(o: Observation) -> bool:
-    return not e.is_committed(o)
+    return not evidence.is_committed(o)
 
 
 def claim_lost(o: Observation) -> bool:
-    """My claim is gone, or is another than the one that this broker was booted for."""
+    """Tell whether this node's claim is gone, or is not the one for which its broker was booted."""
     claim = o.store.claim if o.store else None
-    return not e.claim_is_mine(o) or (claim is not None and claim.cluster_id != o.disk.cluster_id)
+    return not evidence.claim_is_mine(o) or (claim is not None and claim.cluster_id != o.disk.cluster_id)
 
 
 def founder_paused(o: Observation) -> bool:
-    """Did my broker stop its application while its claim stands, so that nothing was committed?
+    """Tell whether the broker has stopped its application while the claim still stands, so nothing was committed.
 
-    `pause_minority` does that when its first joiner dies before the commit: one of two is no majority.
+    `pause_minority` does that if the first joiner dies before the commit, because one of two is no majority.
     """
-    stands = o.store is not None and o.store.claim is not None and e.claim_is_mine(o)
-    return stands and broker_starting(o) and o.broker.was_ready and o.waited(o.broker.since, STANDING_SECONDS)
+    claim_stands = o.store is not None and o.store.claim is not None and evidence.claim_is_mine(o)
+    return claim_stands and broker_starting(o) and o.broker.was_ready and o.waited(o.broker.since, STANDING_SECONDS)
 
 
 def founding_overdue(o: Observation) -> bool:
-    """A joiner that is still starting makes progress, or it would have exited."""
+    """Tell whether this founding has taken so long that it should be given up.
+
+    It gets more time, up to the limit for a slow boot, while its broker makes progress or a node may be joining. A
+    joiner that is still starting must be making progress, or it would have exited.
+    """
     is_being_joined = broker_ready(o) and any(
-        said.cluster_id == o.disk.cluster_id and said.broker is not BrokerPhase.DOWN for said in e.others(o).values()
+        peer.cluster_id == o.disk.cluster_id and peer.broker is not BrokerPhase.DOWN
+        for peer in evidence.others(o).values()
     )
-    may_be_joined = is_being_joined or not e.store_is_steady(o)  # announcements expire while Redis stalls
+    # Announcements expire while Redis stalls, so a joiner may then be there unseen.
+    may_be_joined = is_being_joined or not evidence.store_is_steady(o)
     return unproven_for_long(o) and (too_slow(o) or not (may_be_joined or makes_progress(o)))
 
 
 def others_have_identity(o: Observation) -> bool:
-    return bool(e.identities(o))
+    """Tell whether another node announces data that a founding must not ignore."""
+    return bool(evidence.identities(o))
 
 
 def uncommitted_stage(o: Observation) -> bool:
-    return e.stage(o) in (Stage.FOUNDING, Stage.JOINING)
+    """Tell whether this disk is still marked as founding or joining."""
+    return evidence.stage(o) in (Stage.FOUNDING, Stage.JOINING)
 
 
 def not_offered(o: Observation) -> bool:
+    """Tell whether Redis does not name this founder as the master yet."""
     return o.store is not None and o.store.master != o.me
 
 
 def remembered(o: Observation) -> Founding:
-    """What to remember after this observation. A spoiled founding counts once."""
-    since = (o.founding.uninvited_since or o.now) if uninvited(o) else None
+    """Return what the agent should remember about foundings after this observation.
+
+    Each spoiled founding is recorded once, under its cluster id.
+    """
+    uninvited_since = (o.founding.uninvited_since or o.now) if uninvited(o) else None
     spoiled = dict(o.founding.spoiled)
-    if found := unexpected_contents(o):
-        spoiled[o.disk.cluster_id or ""] = ", ".join(found)
-    return Founding(_company(o), since, tuple(spoiled.items()))
+    if unexpected := unexpected_contents(o):
+        spoiled[o.disk.cluster_id or ""] = ", ".join(unexpected)
+    return Founding(_company(o), uninvited_since, tuple(spoiled.items()))
 
 
 def uninvited(o: Observation) -> list[str]:
-    """Nodes that my founding broker lists though they never announced themselves to this founding."""
-    if e.stage(o) is not Stage.FOUNDING or o.view is None or e.is_committed(o):
+    """Return the nodes that the founding broker lists, although they never announced themselves to this founding."""
+    if evidence.stage(o) is not Stage.FOUNDING or o.view is None or evidence.is_committed(o):
         return []
-    return sorted(n for n in o.view.members - {o.me} if (o.disk.cluster_id, n) not in _company(o))
+    return sorted(node for node in o.view.members - {o.me} if (o.disk.cluster_id, node) not in _company(o))
 
 
 def unexpected_contents(o: Observation) -> tuple[str, ...]:
-    """What my uncommitted founding must not hold; an announcement may be late by up to its TTL."""
-    if e.stage(o) is not Stage.FOUNDING or o.broker.phase is not BrokerPhase.READY or e.is_committed(o):
+    """Describe what the broker of an uncommitted founding holds, but must not hold.
+
+    An uninvited member counts only after a while, because its announcement may be up to a TTL late.
+    """
+    if evidence.stage(o) is not Stage.FOUNDING or o.broker.phase is not BrokerPhase.READY or evidence.is_committed(o):
         return ()
-    since, late = o.founding.uninvited_since, o.policy.ttl_seconds + o.policy.heartbeat_seconds
-    stay = e.store_is_steady(o) and since is not None and o.waited(since, late)
-    return (*(_contents(o) or ()), *(f"member {n}" for n in uninvited(o) if stay))
+    since = o.founding.uninvited_since
+    allowance_seconds = o.policy.ttl_seconds + o.policy.heartbeat_seconds
+    stay_uninvited = evidence.store_is_steady(o) and since is not None and o.waited(since, allowance_seconds)
+    return (*(_contents(o) or ()), *(f"member {node}" for node in uninvited(o) if stay_uninvited))
 
 
 def _company(o: Observation) -> frozenset[tuple[str, str]]:
-    return o.founding.company | {(a.cluster_id, n) for n, a in e.others(o).items() if a.cluster_id}
+    """Return every node that has announced itself so far, as a pair of its cluster id and its name."""
+    return o.founding.company | {
+        (peer.cluster_id, node) for node, peer in evidence.others(o).items() if peer.cluster_id
+    }
 
 
 def _contents(o: Observation) -> tuple[str, ...] | None:
-    """What my broker holds that no founding created; None if this run of it was not asked recently."""
-    known = o.founding.contents
-    if known is None or known.at < o.broker.since or o.waited(known.at, CONTENTS_SECONDS):
+    """Return what the broker holds that no founding creates, or None if this run of it was not inspected recently."""
+    contents = o.founding.contents
+    if contents is None or contents.at < o.broker.since or o.waited(contents.at, CONTENTS_SECONDS):
         return None
-    return known.strange
+    return contents.strange
 
 
 def spoiled_again(o: Observation) -> bool:
+    """Tell whether more than one founding of this process has been spoiled."""
     return len(o.founding.spoiled) > 1
 
 
@@ -132,21 +161,24 @@ def has_unexpected_contents(o: Observation) -> bool:
 
 
 def contents_unknown(o: Observation) -> bool:
-    """After a failure the broker is asked again a heartbeat later."""
+    """Tell whether the broker's contents have to be inspected. After a failure, the next attempt waits a heartbeat."""
     failed_lately = o.act_failed_at is not None and not o.waited(o.act_failed_at, o.policy.heartbeat_seconds)
     return _contents(o) is None and not failed_lately
 
 
 def has_only_expected_contents(o: Observation) -> bool:
+    """Tell whether a recent inspection found nothing unexpected, and the broker lists no uninvited node."""
     return _contents(o) == () and not uninvited(o)
 
 
 def end_spoiled(o: Observation) -> Outcome:
+    """Give up the claim and kill the broker, because it holds something that no founding creates."""
     text = f"the founding broker holds what no founding creates ({', '.join(unexpected_contents(o))}): it is ended"
     return Outcome((AbandonClaim(text), KillBroker(text)), text, "waiting")
 
 
 def hold_spoiled(o: Observation) -> Outcome:
+    """Hold this node, because its foundings are spoiled again and again."""
     return holding(
         f"FOUNDING ENDED {len(o.founding.spoiled)} times without creating a cluster: "
         f"its new broker already held {o.founding.spoiled[-1][1]}.",
@@ -160,40 +192,48 @@ def hold_spoiled(o: Observation) -> Outcome:
 
 
 def inspect(o: Observation) -> Outcome:
+    """Ask the founding broker which accounts, virtual hosts and queues it holds."""
     return Outcome((InspectFounding(),), f"founder is up: asking the broker of {o.me} what it holds", "founding")
 
 
 def give_up_founding(o: Observation) -> Outcome:
-    text = f"another node has data ({', '.join(e.identities(o))}): this founding is abandoned"
+    """Give up the claim and kill the broker, because another node has data."""
+    text = f"another node has data ({', '.join(evidence.identities(o))}): this founding is abandoned"
     return Outcome((AbandonClaim(text), KillBroker(text)), text, "waiting")
 
 
 def give_up_waiting(o: Observation) -> Outcome:
+    """Give up the claim and kill the broker, because no majority has joined in time."""
     text = f"no majority has joined this founding within {o.now - o.broker.since:.0f} s: it is abandoned"
     return Outcome((AbandonClaim(text), KillBroker(text)), text, "waiting")
 
 
 def kill_unclaimed(o: Observation) -> Outcome:
+    """Kill a founding broker whose claim is lost."""
     return Outcome((KillBroker("the founding claim was lost"),), state="waiting")
 
 
 def kill_paused(o: Observation) -> Outcome:
+    """Kill a founding broker that has paused, so that the founding starts again."""
     text = "the founding broker paused: its first joiner is gone; the founding starts again"
     return Outcome((KillBroker(text),), text, "founding")
 
 
 def promote(o: Observation) -> Outcome:
+    """Mark the disk of this founder or joiner as a member's, after which it is never emptied."""
     assert o.disk.marker is not None, "guarded by uncommitted_stage"
     epoch = o.store.record.epoch if o.store and o.store.record else o.disk.marker.epoch
-    cluster_id = e.committed_id(o) or o.disk.marker.cluster_id
+    cluster_id = evidence.committed_id(o) or o.disk.marker.cluster_id
     return Outcome((WriteMarker(cluster_id, Stage.MEMBER, epoch),), state="member")
 
 
 def offer(o: Observation) -> Outcome:
+    """Name this founder as the master, so that others can join it."""
     return Outcome((OfferFounder(o.me),), state="founding")
 
 
 def commit(o: Observation) -> Outcome:
+    """Write the cluster's record to Redis, which makes the founding final."""
     assert o.disk.marker is not None, "guarded by founding_boot"
     return Outcome((CommitFounding(o.disk.marker.cluster_id),), state="founding")
 

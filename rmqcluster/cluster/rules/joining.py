@@ -1,8 +1,15 @@
-"""A joiner whose broker boots or runs, until it and the members list each other."""
+"""Rules for a joiner whose broker boots or runs, until it and the members list each other.
+
+The *target* is the master or founder through which it joins. It normally joins by peer discovery during its boot. With
+`RMQCLUSTER_JOIN=rabbitmqctl`, it boots alone and then joins *by command*.
+
+Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
+all files, and the matching row with the lowest number decides.
+"""
 
 from rmqcluster.base.commands import HOW_TO_RESTART
 from rmqcluster.base.steps import steps
-from rmqcluster.cluster.core import evidence as e
+from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.actions import ExitProcess, JoinByCommand, KillBroker
 from rmqcluster.cluster.core.evidence import stands_alone, strayed
 from rmqcluster.cluster.core.model import JoinMode, Observation, Purpose, Stage
@@ -21,57 +28,75 @@ from rmqcluster.errors import ExitCode
 
 
 def joining_boot(o: Observation) -> bool:
-    return e.stage(o) is Stage.JOINING
+    """Tell whether this disk is still marked as joining."""
+    return evidence.stage(o) is Stage.JOINING
 
 
 def meant_for_another_cluster(o: Observation) -> bool:
-    wanted = e.target_cluster_id(o)
-    return o.store is not None and wanted is not None and wanted != o.disk.cluster_id and not e.arrived(o)
+    """Tell whether this node set out to join another cluster than the current one, whose members do not list it."""
+    current_id = evidence.target_cluster_id(o)
+    return (
+        o.store is not None and current_id is not None and current_id != o.disk.cluster_id and not evidence.arrived(o)
+    )
 
 
 def meant_for_nothing(o: Observation) -> bool:
-    aimless = o.store is not None and e.target_cluster_id(o) is None
-    return aimless and not e.listed_by(o) and e.all_said_whom_they_list(o) and not e.is_committed(o)
+    """Tell whether the founding that this node set out to join is gone, with no cluster or claim in its place."""
+    has_no_target = o.store is not None and evidence.target_cluster_id(o) is None
+    return (
+        has_no_target
+        and not evidence.listed_by(o)
+        and evidence.all_said_whom_they_list(o)
+        and not evidence.is_committed(o)
+    )
 
 
 def target_moved(o: Observation) -> bool:
-    target = e.join_target(o)
+    """Tell whether the node to join through is now another than the one that the broker was booted for."""
+    target = evidence.join_target(o)
     return o.broker.purpose is Purpose.JOIN and target is not None and target.node != o.broker.target
 
 
 def join_overdue(o: Observation) -> bool:
+    """Tell whether the boot has taken too long. One that makes progress may go on up to the limit for a slow boot."""
     return o.broker.purpose is Purpose.JOIN and unproven_for_long(o) and (too_slow(o) or not makes_progress(o))
 
 
 def join_failed_lately(o: Observation) -> bool:
+    """Tell whether a join by command has failed within the last heartbeat interval."""
     by_command = o.policy.join is JoinMode.RABBITMQCTL and o.broker.purpose is Purpose.JOIN
     return by_command and o.act_failed_at is not None and not o.waited(o.act_failed_at, o.policy.heartbeat_seconds)
 
 
 def joins_by_command(o: Observation) -> bool:
+    """Tell whether this node joins with `rabbitmqctl`, and has a target to join."""
     return o.policy.join is JoinMode.RABBITMQCTL and o.broker.purpose is Purpose.JOIN and target_known(o)
 
 
 def busy(o: Observation) -> bool:
+    """Tell whether a long action of this supervisor is running."""
     return o.busy is not None
 
 
 def kill_misdirected(o: Observation) -> Outcome:
+    """Kill a broker that was booted to join a cluster which does not exist."""
     return Outcome((KillBroker("the cluster it was to join is not the one that exists"),), state="waiting")
 
 
 def kill_and_retarget(o: Observation) -> Outcome:
-    target = e.join_target(o)
+    """Kill the broker, so that it can boot again with the new target."""
+    target = evidence.join_target(o)
     assert target is not None, "guarded by target_moved"
     text = f"the join target moved from {o.broker.target} to {target.node}"
     return Outcome((KillBroker(text),), text, "joining")
 
 
 def exit_join_overdue(o: Observation) -> Outcome:
+    """Kill the broker and exit, with advice that depends on how far the join got."""
     if makes_progress(o):
         advice = "it was still making progress: give it more processor time, or raise RMQCLUSTER_MASTER_WAIT_SECONDS"
     else:
-        advice = "the members list it, so see its log" if e.listed_by(o) else "check names, network and cookie"
+        advice = "the members list it, so see its log" if evidence.listed_by(o) else "check names, network and cookie"
     text = (
         f"the broker did not join {o.broker.target} within {o.now - o.broker.since:.0f} s"
         f"{'; it reports: ' + o.broker.waits_for if o.broker.waits_for else ''}; {advice}"
@@ -84,12 +109,13 @@ def wait_after_failure(o: Observation) -> Outcome:
 
 
 def join_by_command(o: Observation) -> Outcome:
-    target = e.join_target(o)
+    target = evidence.join_target(o)
     assert target is not None, "guarded by joins_by_command"
     return Outcome((JoinByCommand(target.node),), f"joining through {target.node} by rabbitmqctl", "joining")
 
 
 def kill_standalone(o: Observation) -> Outcome:
+    """Kill a broker that has booted outside the cluster that it was to join."""
     text = "the broker booted outside the cluster that it was to join; its disk holds nothing and is emptied"
     return Outcome((KillBroker(text),), text, "joining")
 
@@ -99,6 +125,7 @@ def wait_for_proof(o: Observation) -> Outcome:
 
 
 def hold_unproven(o: Observation) -> Outcome:
+    """Hold a joiner whose membership was not confirmed in time. Its broker keeps running, as it may be a member."""
     return holding(
         f"JOINED WITHOUT PROOF: the broker of {o.me} has run for {o.policy.master_wait_seconds:g} s, and it and a "
         "majority of the members did not confirm that they list each other. It is left running, as it may be a member.",

@@ -1,6 +1,13 @@
-"""A requested stop: leaders move away, the broker shuts down cleanly, and every wait has a timeout."""
+"""Rules for a broker that stops, usually because its supervisor was asked to stop.
 
-from rmqcluster.cluster.core import evidence as e
+The member first moves its queue leaders away, as an operation, and then shuts its broker down cleanly. All of that has
+to fit into the *stop budget*, `Policy.stop_seconds`, near the end of which the broker is killed.
+
+Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
+all files, and the matching row with the lowest number decides.
+"""
+
+from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.actions import ExitProcess, KillBroker, Leave, StopBroker
 from rmqcluster.cluster.core.model import BrokerPhase, Observation
 from rmqcluster.cluster.core.operations import STOPPING_TAKES_SECONDS, OperationKind, in_words
@@ -17,7 +24,7 @@ from rmqcluster.cluster.rules.failing_disk import (
 from rmqcluster.cluster.rules.shared import AGAIN_SECONDS, ask, broker_down, broker_ready, no_operation, perform
 from rmqcluster.errors import ExitCode
 
-LAST_WORDS_SECONDS = 0.5  # of the stop budget, for the supervisor itself
+LAST_WORDS_SECONDS = 0.5  # the end of the stop budget, which the supervisor keeps for its own exit
 STOPPING_SECONDS = 60.0  # how long a broker may take to shut down when no stop budget is shorter
 
 
@@ -30,52 +37,67 @@ def broker_stopping(o: Observation) -> bool:
 
 
 def stop_not_signalled(o: Observation) -> bool:
+    """Tell whether the broker has not been told to shut down yet."""
     return not o.stop_signalled
 
 
 def stop_to_prepare(o: Observation) -> bool:
-    """There is time to move the leaders, a member to take them, and the cluster as a whole is not stopping."""
-    window = o.policy.stop_seconds - STOPPING_TAKES_SECONDS
-    in_time = o.store is not None and o.stop_asked_at is not None and not o.waited(o.stop_asked_at, window)
-    company = o.view is not None and len(o.view.running) > 1 and e.membership_confirmed(o) is True
-    return in_time and company and not o.stop_signalled and not o.stop_prepared and not e.peers_are_stopping(o)
+    """Tell whether this member should still move its queue leaders away before it stops.
+
+    That needs enough time, another running member to take them, and a cluster that is not stopping as a whole.
+    """
+    window_seconds = o.policy.stop_seconds - STOPPING_TAKES_SECONDS
+    in_time = o.store is not None and o.stop_asked_at is not None and not o.waited(o.stop_asked_at, window_seconds)
+    has_peers = o.view is not None and len(o.view.running) > 1 and evidence.membership_confirmed(o) is True
+    return in_time and has_peers and not o.stop_signalled and not o.stop_prepared and not evidence.peers_are_stopping(o)
 
 
 def stop_budget_spent(o: Observation) -> bool:
+    """Tell whether the stop budget is nearly used up, and the broker has not been killed yet."""
     overdue = o.stop_asked_at is not None and o.waited(o.stop_asked_at, o.policy.stop_seconds - LAST_WORDS_SECONDS)
     return overdue and not o.stop_killed
 
 
 def broker_ended(o: Observation) -> bool:
-    """It is down, or not even SIGKILL has ended it within the budget."""
-    in_vain = o.stop_killed and o.stop_asked_at is not None and o.waited(o.stop_asked_at, o.policy.stop_seconds)
-    return broker_down(o) or in_vain
+    """Tell whether the broker is down, or not even SIGKILL has ended it within the stop budget."""
+    outlives_kill = o.stop_killed and o.stop_asked_at is not None and o.waited(o.stop_asked_at, o.policy.stop_seconds)
+    return broker_down(o) or outlives_kill
 
 
 def stops_too_long(o: Observation) -> bool:
-    """A broker that waits for its disk outlives SIGKILL, so it gets only one."""
+    """Tell whether a broker that is shutting down should be killed: it is overdue, or its disk holds up the others.
+
+    A broker that waits for its disk outlives SIGKILL, so it is killed only once.
+    """
     if disk_unusable(o) and o.broker.was_killed:
         return False
     return o.waited(o.broker.since, STOPPING_SECONDS) or _holds_up_others(o)
 
 
 def _holds_up_others(o: Observation) -> bool:
+    """Tell whether this disk alone has failed for long enough that its broker may be stopped for it."""
     return alone_for_long(o) and stop_allowed(o)
 
 
 def stop_is_granted(o: Observation) -> bool:
-    """The operation record is mine, and the next attempt is due."""
-    again = o.act_failed_at is None or o.waited(o.act_failed_at, AGAIN_SECONDS)
-    return e.operation_on_me(o, OperationKind.STOP) is not None and o.busy is None and again
+    """Tell whether the current operation is this member's stop, and the next attempt to prepare it is due."""
+    attempt_is_due = o.act_failed_at is None or o.waited(o.act_failed_at, AGAIN_SECONDS)
+    return evidence.operation_on_me(o, OperationKind.STOP) is not None and o.busy is None and attempt_is_due
 
 
 def request_stop(o: Observation) -> Outcome:
+    """Ask for the operation record, so that no other operation runs while this member stops."""
     return Outcome((ask(o, OperationKind.STOP),), state="stopping")
 
 
 def wait_to_stop(o: Observation) -> Outcome:
-    found = e.operation(o)
-    text = f"waits for {in_words(found)}" if found and found.subject != o.me else "moves its queue leaders away"
+    """Wait for another member's operation to end, or for this member's leaders to move."""
+    operation = evidence.operation(o)
+    text = (
+        f"waits for {in_words(operation)}"
+        if operation and operation.subject != o.me
+        else "moves its queue leaders away"
+    )
     return Outcome(text=text, state="stopping")
 
 
@@ -88,22 +110,26 @@ def unregister_and_stop(o: Observation) -> Outcome:
 
 
 def kill_overdue(o: Observation) -> Outcome:
+    """Kill the broker, because the stop budget is used up."""
     within = f"{o.policy.stop_seconds:g} s"
     text = f"the broker did not stop within {within} and is killed; its disk keeps what it confirmed"
     return Outcome((KillBroker("stop budget spent"),), text, "stopping")
 
 
 def wait_for_stop(o: Observation) -> Outcome:
+    """Wait for the broker to shut down after a requested stop."""
     return Outcome(state="stopping")
 
 
 def wait_for_exit(o: Observation) -> Outcome:
+    """Wait for a broker that is shutting down although its supervisor was not asked to stop."""
     if disk_unusable(o):
         return wait_for_disk(o)
     return Outcome(state="stopping" if o.broker.was_ready else EXITING)
 
 
 def kill_stuck(o: Observation) -> Outcome:
+    """Kill a broker that does not finish shutting down."""
     if _holds_up_others(o):
         return stop_for_disk(o)
     text = "the broker did not exit within a minute and is killed; if this repeats, its host hangs: restart the host"

@@ -1,11 +1,17 @@
-"""A member whose disk is gone, or is an old copy of itself: it is replaced, or held for the operator."""
+"""Rules for a member whose disk is gone, or is an old copy of itself.
+
+The lease holder replaces such a member: it forgets the old membership, and the node then joins as a new member. If that
+is not safe, the node is held for the operator. An old copy is recognised by its generation.
+
+Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
+all files, and the matching row with the lowest number decides.
+"""
 
 from dataclasses import replace
 
 from rmqcluster.base.commands import Advice, Command
 from rmqcluster.base.steps import steps
-from rmqcluster.cluster.core import evidence as e
-from rmqcluster.cluster.core import generations as g
+from rmqcluster.cluster.core import evidence, generations
 from rmqcluster.cluster.core.actions import AcceptFiles, EndOperation, StopBroker
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Observation, Stage
 from rmqcluster.cluster.core.operations import JOINS, OperationKind
@@ -34,133 +40,176 @@ from rmqcluster.cluster.rules.shared import (
 
 
 def data_lost(o: Observation) -> bool:
+    """Tell whether this disk belonged to a member, but its data is gone, is an old copy, or is to be rebuilt."""
     return o.disk.kind is DiskKind.AMNESIC
 
 
 def old_copy_confirmed(o: Observation) -> bool:
-    """The peers' supervisors confirm it directly: Redis alone never stops a broker with data."""
-    generations = g.remembered(o.but(store=None), o.me) if o.disk.went_back else {}
-    return any(n != o.me and known > (o.disk.generation or 0) for n, known in generations.items())
+    """Tell whether a peer's supervisor, asked directly, remembers a newer generation of this disk.
+
+    Redis is left out here, because its word alone never stops a broker that has data.
+    """
+    remembered = generations.remembered(o.but(store=None), o.me) if o.disk.went_back else {}
+    return any(witness != o.me and generation > (o.disk.generation or 0) for witness, generation in remembered.items())
 
 
 def blank_under_known_name(o: Observation) -> bool:
-    return o.disk.kind is DiskKind.BLANK and bool(e.listed_by_strangers(o) or e.blocker(o))
+    """Tell whether this disk is blank, although members or queues still list this node from an earlier disk."""
+    return o.disk.kind is DiskKind.BLANK and bool(evidence.listed_by_strangers(o) or evidence.blocker(o))
 
 
 def founded_under_known_name(o: Observation) -> bool:
-    founding = o.disk.kind is DiskKind.UNCOMMITTED and e.stage(o) is Stage.FOUNDING
-    return founding and bool(e.listed_by_strangers(o))
+    """Tell whether this disk holds an unfinished founding, although another cluster's members list this node."""
+    is_unfinished_founding = o.disk.kind is DiskKind.UNCOMMITTED and evidence.stage(o) is Stage.FOUNDING
+    return is_unfinished_founding and bool(evidence.listed_by_strangers(o))
 
 
 def name_still_listed(o: Observation) -> bool:
-    """My join is recorded, but the lease holder has not yet confirmed that no queue lists my old self."""
-    asked = e.operation_on_me(o, *(JOINS if data_lost(o) else (OperationKind.REPLACE,)))
-    return asked is not None and not join_is_granted(o)
+    """Tell whether this node's join or replacement is under way, but it may not boot yet.
+
+    The lease holder first has to confirm that no queue still lists the old member of this name.
+    """
+    operation = evidence.operation_on_me(o, *(JOINS if data_lost(o) else (OperationKind.REPLACE,)))
+    return operation is not None and not join_is_granted(o)
 
 
 def join_cannot_succeed(o: Observation) -> bool:
-    """I was admitted and have lost my disk since: the members list my old self, so my join cannot complete."""
-    listed = blank_under_known_name(o) or founded_under_known_name(o) or (data_lost(o) and bool(e.listed_by(o)))
-    return listed and join_is_granted(o) and e.operation_on_me(o, OperationKind.REPLACE) is None
+    """Tell whether this node was admitted, and has lost its disk since.
+
+    The members then list it for the lost disk, so this join cannot complete.
+    """
+    is_listed = (
+        blank_under_known_name(o) or founded_under_known_name(o) or (data_lost(o) and bool(evidence.listed_by(o)))
+    )
+    return is_listed and join_is_granted(o) and evidence.operation_on_me(o, OperationKind.REPLACE) is None
 
 
 def no_blocker(o: Observation) -> bool:
-    """The lease holder reports no blocker for my return."""
-    return not e.blocker(o)
+    """Tell whether the lease holder reports nothing that blocks this node's return."""
+    return not evidence.blocker(o)
 
 
 def was_never_committed(o: Observation) -> bool:
-    """Was the founding on my disk certainly not committed? All expected members report that they have no data."""
-    if o.store is None or e.stage(o) not in (Stage.FOUNDING, Stage.JOINING) or e.is_committed(o):
+    """Tell whether the founding or join on this disk was certainly never committed.
+
+    That is certain only if Redis has no record, and all expected members announce that they have no data.
+    """
+    if o.store is None or evidence.stage(o) not in (Stage.FOUNDING, Stage.JOINING) or evidence.is_committed(o):
         return False
-    everybody = len(e.others(o)) + 1 >= o.policy.size
-    return everybody and o.store.record is None and not e.identities(o)
+    all_present = len(evidence.others(o)) + 1 >= o.policy.size
+    return all_present and o.store.record is None and not evidence.identities(o)
 
 
 def hold_lost_disk(o: Observation) -> Outcome:
-    listing = e.listed_by(o)
-    what = (
-        f"BLANK DISK under a known name: {o.me} is listed by {', '.join(listing) or 'no member that reports now'}, "
+    """Keep a node without its data from booting.
+
+    It only waits as long as it can expect to be replaced automatically. Otherwise it is held, with advice that depends
+    on what stands in the way.
+    """
+    listed_by = evidence.listed_by(o)
+    problem = (
+        f"BLANK DISK under a known name: {o.me} is listed by {', '.join(listed_by) or 'no member that reports now'}, "
         "but its data is not on this volume; client ports CLOSED. "
     )
-    serves = any(a.mutual for a in e.others(o).values())
+    others_serve = any(peer.mutual for peer in evidence.others(o).values())
     if o.disk.went_back:
-        what = _old_disk(o)
+        problem = _old_disk(o)
         if o.store is None:
-            return Outcome(text=f"{what}waits for Redis, to be replaced", state=OLD_DISK)
-        if not serves and majority_boots(o):
-            return Outcome(text=f"{what}waits for the other members to serve, to be replaced", state=OLD_DISK)
-        if not serves:
+            return Outcome(text=f"{problem}waits for Redis, to be replaced", state=OLD_DISK)
+        if not others_serve and majority_boots(o):
+            return Outcome(text=f"{problem}waits for the other members to serve, to be replaced", state=OLD_DISK)
+        if not others_serve:
             return hold_old_disk(o)
-    if not serves:
-        do: str = steps("mount the right volume", "or start the members that have theirs; none of them serves now")
-        return holding(what + "Nothing was done.", do, HoldKind.BLANK_DISK)
-    found = e.blocker(o)
-    if found is None or found.kind is BlockerKind.WAITS:
+    if not others_serve:
+        advice: str = steps("mount the right volume", "or start the members that have theirs; none of them serves now")
+        return holding(problem + "Nothing was done.", advice, HoldKind.BLANK_DISK)
+    blocker = evidence.blocker(o)
+    if blocker is None or blocker.kind is BlockerKind.WAITS:
         state = OLD_DISK if o.disk.went_back else "waiting"
-        awaited = found.what if found else "waits for the monitor to inspect its queues"
-        return Outcome(text=what + awaited, state=state)
-    if not listing:
-        what = "BLANK DISK under a name that queues still list; client ports CLOSED. "
-        do = "remove the obstacle that its HELD line names; then it joins by itself"
-    elif found.kind is BlockerKind.NEEDED:
-        do = steps("mount its good disk again", "only if that is gone for good, repair or delete those queues")
+        awaited = blocker.what if blocker else "waits for the monitor to inspect its queues"
+        return Outcome(text=problem + awaited, state=state)
+    if not listed_by:
+        problem = "BLANK DISK under a name that queues still list; client ports CLOSED. "
+        advice = "remove the obstacle that its HELD line names; then it joins by itself"
+    elif blocker.kind is BlockerKind.NEEDED:
+        advice = steps("mount its good disk again", "only if that is gone for good, repair or delete those queues")
     else:
         rebuild = Advice("only if that is gone for good, rebuild it from the others: ", Command(f"replace {o.me}"))
-        do = steps("mount its good disk again", rebuild)
-    return holding(f"{what}Nothing was done: {found.what}", do, HoldKind.BLANK_DISK)
+        advice = steps("mount its good disk again", rebuild)
+    return holding(f"{problem}Nothing was done: {blocker.what}", advice, HoldKind.BLANK_DISK)
 
 
 def majority_boots(o: Observation) -> bool:
-    up = [a for a in e.others(o).values() if a.disk is DiskKind.DATA and a.broker is not BrokerPhase.DOWN]
-    return len(up) >= o.policy.majority
+    """Tell whether enough other members for a majority have their data and a broker that is not down."""
+    peers_up = [
+        peer
+        for peer in evidence.others(o).values()
+        if peer.disk is DiskKind.DATA and peer.broker is not BrokerPhase.DOWN
+    ]
+    return len(peers_up) >= o.policy.majority
 
 
 def _old_disk(o: Observation) -> str:
-    who = "the members' disks remember" if o.disk.went_back else "Redis remembers"
-    superseded = (g.newest(o, o.me) or 0) - (o.disk.generation or 0) > g.NEW_DISK_STEP // 2
-    what = f"of {o.me} was given up, or is an older copy" if superseded else f"is an older copy of that of {o.me}"
+    """Return the sentence that says that this volume is an old copy, and who remembers a newer generation."""
+    who_remembers = "the members' disks remember" if o.disk.went_back else "Redis remembers"
+    # A gap this large arises when the disk was given up, or when a new disk has taken its place.
+    may_be_given_up = (generations.newest(o, o.me) or 0) - (o.disk.generation or 0) > generations.NEW_DISK_STEP // 2
+    description = (
+        f"of {o.me} was given up, or is an older copy" if may_be_given_up else f"is an older copy of that of {o.me}"
+    )
     return (
-        f"OLD DISK: this volume {what}: it has generation {o.disk.generation}, {who} "
-        f"{g.newest(o, o.me)}; client ports CLOSED. "
+        f"OLD DISK: this volume {description}: it has generation {o.disk.generation}, {who_remembers} "
+        f"{generations.newest(o, o.me)}; client ports CLOSED. "
     )
 
 
 def hold_old_disk(o: Observation) -> Outcome:
-    back = rollback(o.store, o.me) if o.store is not None else None
-    if back is None:
-        go_on = Advice("only if what is newer is gone for good, continue with this copy: ", Command(f"accept {o.me}"))
-        do = steps("mount the newest volume, or start the other members", go_on)
-        return holding(f"{_old_disk(o)}Nothing was done.", do, HoldKind.OLD_COPY)
-    lost = sorted(back.given_up)
-    keep = f"start {', '.join(lost)} with the newest volume"
-    if back.newer:
-        keep = Advice(Command(f"recover --from {min(back.newer)} --accept-data-loss"))
-    accept = Command(f"accept {min(back.old)} --lost {' --lost '.join(lost)}")
-    do = steps(
-        Advice("to keep the newer data: ", keep),
+    """Hold a node whose disk is an old copy.
+
+    If the old copies could outvote a newer disk, the advice offers the choice between the newer data and the copies.
+    """
+    possible_rollback = rollback(o.store, o.me) if o.store is not None else None
+    if possible_rollback is None:
+        accept_copy = Advice(
+            "only if what is newer is gone for good, continue with this copy: ", Command(f"accept {o.me}")
+        )
+        advice = steps("mount the newest volume, or start the other members", accept_copy)
+        return holding(f"{_old_disk(o)}Nothing was done.", advice, HoldKind.OLD_COPY)
+    given_up = sorted(possible_rollback.given_up)
+    keep_newer = f"start {', '.join(given_up)} with the newest volume"
+    if possible_rollback.newer:
+        keep_newer = Advice(Command(f"recover --from {min(possible_rollback.newer)} --accept-data-loss"))
+    accept = Command(f"accept {min(possible_rollback.old)} --lost {' --lost '.join(given_up)}")
+    advice = steps(
+        Advice("to keep the newer data: ", keep_newer),
         Advice("or, to go back to the copy and lose all that came after it: ", accept),
     )
-    return holding(f"{_old_disk(o)}Nothing was done.", do, HoldKind.ROLLBACK)
+    return holding(f"{_old_disk(o)}Nothing was done.", advice, HoldKind.ROLLBACK)
 
 
 def stop_old_disk(o: Observation) -> Outcome:
+    """Stop a running broker whose disk has turned out to be an old copy."""
     text = f"{_old_disk(o)}Its broker is stopped"
     return Outcome((StopBroker(text),), text, "stopping")
 
 
 def boot_restored(o: Observation) -> Outcome:
+    """Boot with an old copy of the disk, because the disks of all members were restored from copies."""
     text = "this volume was restored from an older copy, as were all other disks; later data is gone"
     boot = boot_with_data(o)
     return replace(boot, actions=(*accept_copied_files(o), *boot.actions), text=text, code=Code.RESTORED)
 
 
 def accept_copied_files(o: Observation) -> tuple[AcceptFiles, ...]:
-    """Drops the record of progress if it is newer than the logs, as it may be in a copy of a running member."""
+    """Return the action that accepts the files as they are, if their check found that synced data is missing.
+
+    In a copy of a running member's volume, the record of what was synced may simply be newer than the logs.
+    """
     return (AcceptFiles(),) if o.files is not None and o.files.loss else ()
 
 
 def wait_for_forget(o: Observation) -> Outcome:
+    """Wait until the lease holder has forgotten the old member of this name, or has admitted this node."""
     if under_way(o).kind is not OperationKind.REPLACE:
         return wait_for_operation(o)
     text = f"REPLACING {o.me}: its old membership is being forgotten, then it joins again; client ports CLOSED"
@@ -168,6 +217,7 @@ def wait_for_forget(o: Observation) -> Outcome:
 
 
 def end_join(o: Observation) -> Outcome:
+    """End this node's join as failed, so that its replacement can begin."""
     text = f"{o.me} was admitted and has lost its disk since: it is replaced first"
     return Outcome((EndOperation(under_way(o), "failed", text),), text, "waiting")
 
@@ -186,9 +236,9 @@ RULES = (
         Rule(240, (data_lost,), hold_lost_disk, "a member without its data is a new node with an old name"),
         Rule(250, (blank_under_known_name,), hold_lost_disk, "the cluster still lists the old member"),
         Rule(255, (founded_under_known_name,), hold_lost_disk, "the members list this name for another disk"),
-        Rule(280, (was_a_member, g.only_redis_objects), hold_old_disk,
+        Rule(280, (was_a_member, generations.only_redis_objects), hold_old_disk,
              "Redis may be wrong, but an old copy of a disk would outvote members with newer data"),
-        Rule(335, (has_member_data, g.all_restored), boot_restored, "no member has a newer disk"),
+        Rule(335, (has_member_data, generations.all_restored), boot_restored, "no member has a newer disk"),
     ),
     Rule(505, (broker_up, old_copy_confirmed), stop_old_disk, "an old copy would outvote members with newer data"),
 )

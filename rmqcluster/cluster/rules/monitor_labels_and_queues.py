@@ -1,13 +1,16 @@
-"""What the lease holder does for the cluster when no operation is under way: labels, provisioning, queues.
+"""The lease holder's rules for routine upkeep: the cluster's state in Redis, provisioning, and the queues.
 
-Calling a member gone needs steady replies from Redis and the brokers' confirmation; filling an empty label does not.
-Nothing here starts or stops a broker; only a member whose disk is gone is removed from RabbitMQ.
+The *labels* are the list of registered members and the master. A member without a heartbeat counts as gone only if
+Redis replies steadily and the brokers confirm it. Filling an empty master label needs neither. Nothing here starts or
+stops a broker, and only a member that has lost its data is removed from RabbitMQ. The rules of `monitor_operations.py`
+come before these.
+
+Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
+all files, and the matching row with the lowest number decides.
 """
 
 from rmqcluster.base.commands import STATUS
-from rmqcluster.cluster.core import evidence as e
-from rmqcluster.cluster.core import repairs
-from rmqcluster.cluster.core import upkeep as u
+from rmqcluster.cluster.core import evidence, repairs, upkeep
 from rmqcluster.cluster.core.actions import Provision, RemoveMember, Report, RestoreRecord, SetMaster, StartOperation
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Observation
 from rmqcluster.cluster.core.operations import OperationKind, deadline_seconds, executor_of
@@ -24,104 +27,138 @@ from rmqcluster.cluster.rules.shared import (
     store,
 )
 
-PROVISION_AGAIN_SECONDS = 20.0  # after one that failed
+PROVISION_AGAIN_SECONDS = 20.0  # how long to wait after a failed provisioning
 JOINER_PATIENCE_SECONDS = 60.0  # how long provisioning waits for members that are joining
 
 
 def record_contradicts_disks(o: Observation) -> bool:
-    """The record is gone, or names another cluster than the one whose majority confirms me."""
+    """Tell whether the cluster's record in Redis is gone, or names another cluster than this member's disk.
+
+    The disk is the one to believe, because a majority has confirmed this member.
+    """
     record = store(o).record
     return record is None or record.cluster_id != o.disk.cluster_id
 
 
 def silent(o: Observation) -> list[str]:
-    """Registered members without a heartbeat."""
-    return sorted(n for n in store(o).members if n not in store(o).heartbeats and n != o.me)
+    """Return the other registered members that have no heartbeat."""
+    return sorted(node for node in store(o).members if node not in store(o).heartbeats and node != o.me)
 
 
 def all_heartbeats_gone(o: Observation) -> bool:
-    rest = [n for n in store(o).members if n != o.me]
-    return len(rest) > 1 and len(silent(o)) == len(rest) and not e.stands_alone_by_right(o)
+    """Tell whether there are several other registered members, and none of them has a heartbeat."""
+    other_members = [node for node in store(o).members if node != o.me]
+    return len(other_members) > 1 and len(silent(o)) == len(other_members) and not evidence.stands_alone_by_right(o)
 
 
 def a_member_is_gone(o: Observation) -> bool:
-    return e.store_is_steady(o) and any(e.is_gone(o, node) for node in silent(o))
+    """Tell whether a registered member has no heartbeat, and the brokers do not see it either."""
+    return evidence.store_is_steady(o) and any(evidence.is_gone(o, node) for node in silent(o))
 
 
 def a_member_is_suspect(o: Observation) -> bool:
-    return e.store_is_steady(o) and any(n not in o.suspects and not e.is_gone(o, n) for n in silent(o))
+    """Tell whether a member without a heartbeat may still have a running broker, and was not reported yet."""
+    return evidence.store_is_steady(o) and any(
+        node not in o.suspects and not evidence.is_gone(o, node) for node in silent(o)
+    )
 
 
 def missed_by_all(o: Observation, node: str) -> bool:
-    """Have all peers' brokers missed `node` for a heartbeat interval? Then no node can join through it."""
+    """Tell whether this broker has missed `node` for a heartbeat interval, and all live members miss it too.
+
+    No node can then join through it.
+    """
     since = o.missed_since.get(node)
     if since is None or node == o.me or not o.waited(since, o.policy.heartbeat_seconds):
         return False
-    said = e.running_by(o, node)
-    heard = u.live_members(o) - {node}
-    return len(heard) >= e.alive_needed(o) and heard <= said.keys() and not any(said[n] for n in heard)
+    sees_node = evidence.running_by(o, node)
+    witnesses = upkeep.live_members(o) - {node}
+    return (
+        len(witnesses) >= evidence.alive_needed(o)
+        and witnesses <= sees_node.keys()
+        and not any(sees_node[witness] for witness in witnesses)
+    )
 
 
 def master_vacant(o: Observation) -> bool:
-    """The label is empty, or names a node that is not registered, is in maintenance, or whose broker is gone."""
-    seen, named = store(o), store(o).master
-    said = seen.announcements.get(named or "")
-    down = said is not None and (said.broker is BrokerPhase.DOWN or said.drained)
-    vacant = named is None or named not in seen.members or down or missed_by_all(o, named)
-    return vacant and bool(candidates(o))
+    """Tell whether the cluster needs another master, and a candidate exists.
+
+    It needs one if the label is empty, or names a node that is not registered, is drained, or whose broker is gone.
+    """
+    reading = store(o)
+    master = store(o).master
+    announced = reading.announcements.get(master or "")
+    is_unavailable = announced is not None and (announced.broker is BrokerPhase.DOWN or announced.drained)
+    is_vacant = master is None or master not in reading.members or is_unavailable or missed_by_all(o, master)
+    return is_vacant and bool(candidates(o))
 
 
 def must_provision(o: Observation) -> bool:
-    """The broker's stamp differs from the configured one, or an inspection found something to bring back."""
+    """Tell whether accounts and definitions should be provisioned now.
+
+    That is due if the broker's stamp differs from the configured one, or an inspection has found something missing.
+    """
     if o.busy is not None or o.wanted_stamp is None or o.broker.stamp is None:
         return False
-    if u.is_converting(o):  # a queue is absent for a moment
+    if upkeep.is_converting(o):  # A conversion deletes a queue for a moment, and it must not be declared then.
         return False
     if o.provision_failed_at is not None and not o.waited(o.provision_failed_at, PROVISION_AGAIN_SECONDS):
         return False
-    deleted = o.queues is not None and (bool(o.queues.absent) or o.queues.needs_provisioning)
-    return o.broker.stamp != o.wanted_stamp or deleted
+    is_incomplete = o.queues is not None and (bool(o.queues.absent) or o.queues.needs_provisioning)
+    return o.broker.stamp != o.wanted_stamp or is_incomplete
 
 
 def inspection_due(o: Observation) -> bool:
-    """The queues were not inspected recently, or not since the members changed.
+    """Tell whether the queues were not inspected recently, or not since the members changed.
 
-    Before the first provisioning this is due only for a wiped member, whose return provisioning waits for.
+    Before the first provisioning, an inspection is due only if a member is wiped, since provisioning waits for its
+    return.
     """
-    empty = o.wanted_stamp is not None and not o.broker.stamp and not u.wiped(o)
-    return not empty and joiner_inspection_due(o)
+    is_unprovisioned = o.wanted_stamp is not None and not o.broker.stamp and not upkeep.wiped(o)
+    return not is_unprovisioned and joiner_inspection_due(o)
 
 
 def no_operation(o: Observation) -> bool:
+    """Tell whether Redis has no operation record, and this supervisor runs no long action either."""
     return o.store is not None and o.store.operation is None and o.busy is None
 
 
 def a_member_can_be_replaced(o: Observation) -> bool:
-    """There is a wiped member and no blocker, and Redis has replied steadily for long enough."""
-    return e.store_is_steady(o) and not u.failed_lately(o) and any(not u.replacement_blocker(o, n) for n in u.wiped(o))
+    """Tell whether nothing blocks replacing a wiped member, Redis replies steadily, and no action failed lately."""
+    return (
+        evidence.store_is_steady(o)
+        and not upkeep.failed_lately(o)
+        and any(not upkeep.replacement_blocker(o, node) for node in upkeep.wiped(o))
+    )
 
 
 def repair_due(o: Observation) -> bool:
-    """A current inspection calls for a repair that has tries left, and that every member knows."""
+    """Tell whether a current inspection calls for a repair that has tries left, and that every member knows."""
     return repairs.due(o) is not None
 
 
 def leaders_to_spread(o: Observation) -> bool:
-    is_due = u.is_fully_replicated(o) and u.rebalance_pending(o)
-    return is_due and u.is_quiet(o) and not u.stalled_lately(o) and not u.failed_lately(o)
+    """Tell whether the queue leaders need rebalancing, and the cluster is fully replicated and quiet enough for it."""
+    is_due = upkeep.is_fully_replicated(o) and upkeep.rebalance_pending(o)
+    return is_due and upkeep.is_quiet(o) and not upkeep.stalled_lately(o) and not upkeep.failed_lately(o)
 
 
 def no_retirement_follows(o: Observation) -> bool:
-    """While there are more members than one of them expects, the next may be about to retire: it gets no replica."""
-    sizes = [o.policy.size, *(a.size for a in e.others(o).values() if a.mutual and a.size)]
-    surplus = o.view is not None and len(o.view.members) > min(sizes)
-    return not surplus or o.waited(o.members_changed_at, 2 * o.policy.settle_seconds)
+    """Tell whether replicas may be added without the risk of giving them to a member that is about to retire.
+
+    That risk exists for a while after the members change, if there are more of them than any one of them expects.
+    """
+    sizes = [o.policy.size, *(peer.size for peer in evidence.others(o).values() if peer.mutual and peer.size)]
+    has_surplus = o.view is not None and len(o.view.members) > min(sizes)
+    return not has_surplus or o.waited(o.members_changed_at, 2 * o.policy.settle_seconds)
 
 
 def differing_members(o: Observation) -> list[str]:
-    """Live members whose accounts, passwords or definitions differ from mine."""
-    live = {n: a for n, a in e.others(o).items() if a.disk is DiskKind.DATA and not is_outside(a)}
-    return sorted(n for n, a in live.items() if a.wanted != o.wanted_stamp)
+    """Return the live members that are configured with other accounts, passwords or definitions than this one."""
+    live = {
+        node: peer for node, peer in evidence.others(o).items() if peer.disk is DiskKind.DATA and not is_outside(peer)
+    }
+    return sorted(node for node, peer in live.items() if peer.wanted != o.wanted_stamp)
 
 
 def configurations_differ(o: Observation) -> bool:
@@ -133,44 +170,56 @@ def all_configured_alike(o: Observation) -> bool:
 
 
 def all_members_present(o: Observation) -> bool:
-    """All expected members are registered, or the missing ones are not joining."""
-    count = len(store(o).members)
-    if count >= o.policy.size or o.lease_since is None:
-        return count >= o.policy.size
+    """Tell whether all expected members are registered, or the lease holder has waited long enough for them.
+
+    It waits longer if some of them are joining.
+    """
+    registered_count = len(store(o).members)
+    if registered_count >= o.policy.size or o.lease_since is None:
+        return registered_count >= o.policy.size
     unfinished = (DiskKind.BLANK, DiskKind.UNCOMMITTED)
-    lost = u.wiped(o)  # these wait for a queue inspection, which comes after provisioning
-    coming = any(a.disk in unfinished and a.held is None and n not in lost for n, a in e.others(o).items())
-    patience = JOINER_PATIENCE_SECONDS if coming else o.policy.settle_seconds
-    return o.waited(o.lease_since, patience)
+    # Wiped members are not waited for: they need a queue inspection, which comes after provisioning.
+    wiped = upkeep.wiped(o)
+    some_are_joining = any(
+        peer.disk in unfinished and peer.held is None and node not in wiped for node, peer in evidence.others(o).items()
+    )
+    patience_seconds = JOINER_PATIENCE_SECONDS if some_are_joining else o.policy.settle_seconds
+    return o.waited(o.lease_since, patience_seconds)
 
 
 def restore_record(o: Observation) -> Outcome:
+    """Write the cluster's record to Redis again, from this member's marker."""
     record = store(o).record
     assert o.disk.marker is not None, "a registered member has a marker"
-    act = RestoreRecord(o.disk.marker.cluster_id, o.disk.marker.epoch, record.cluster_id if record else None)
-    return Outcome((act,), f"the record of cluster {act.cluster_id[:8]} is rebuilt from the disks and brokers")
+    action = RestoreRecord(o.disk.marker.cluster_id, o.disk.marker.epoch, record.cluster_id if record else None)
+    return Outcome((action,), f"the record of cluster {action.cluster_id[:8]} is rebuilt from the disks and brokers")
 
 
 def suspect_redis(o: Observation) -> Outcome:
+    """Remove no member, because a fault of Redis is likelier than the loss of all others at once."""
     return Outcome(text="all heartbeats are gone at once: Redis is suspect, no member is removed", state="suspect")
 
 
 def remove_gone(o: Observation) -> Outcome:
-    gone = [n for n in silent(o) if e.is_gone(o, n)]
-    acts = tuple(RemoveMember(n, lease_epoch(o), "no heartbeat, and the brokers do not see it") for n in gone)
-    return Outcome(acts, f"LOST {', '.join(gone)}: no heartbeat, and the brokers do not see it")
+    """Unregister the members that are gone. They remain members of RabbitMQ's cluster."""
+    gone = [node for node in silent(o) if evidence.is_gone(o, node)]
+    removals = tuple(RemoveMember(node, lease_epoch(o), "no heartbeat, and the brokers do not see it") for node in gone)
+    return Outcome(removals, f"LOST {', '.join(gone)}: no heartbeat, and the brokers do not see it")
 
 
 def report_suspect(o: Observation) -> Outcome:
-    found = [n for n in silent(o) if n not in o.suspects and not e.is_gone(o, n)]
+    """Write an event for each member that has newly become a suspect."""
+    suspects = [node for node in silent(o) if node not in o.suspects and not evidence.is_gone(o, node)]
     text = "no heartbeat, but its broker is not known to be gone: only suspect"
-    return Outcome(tuple(Report(n, f"{n}: {text}") for n in found), f"{', '.join(found)}: {text}")
+    return Outcome(tuple(Report(node, f"{node}: {text}") for node in suspects), f"{', '.join(suspects)}: {text}")
 
 
 def elect(o: Observation) -> Outcome:
-    chosen, old = candidates(o)[0], store(o).master
-    reason = f"master {chosen} (was {old})" if old else f"master {chosen}"
-    return Outcome((SetMaster(chosen, old, lease_epoch(o), reason),), reason)
+    """Make the first candidate by name the master."""
+    new_master = candidates(o)[0]
+    old_master = store(o).master
+    reason = f"master {new_master} (was {old_master})" if old_master else f"master {new_master}"
+    return Outcome((SetMaster(new_master, old_master, lease_epoch(o), reason),), reason)
 
 
 def provision(o: Observation) -> Outcome:
@@ -179,6 +228,7 @@ def provision(o: Observation) -> Outcome:
 
 
 def report_differences(o: Observation) -> Outcome:
+    """Postpone provisioning, and name the members whose configuration differs."""
     return Outcome(
         text=f"provisioning waits: {', '.join(differing_members(o))} and I differ in settings or version; "
         f"{STATUS} says how",
@@ -187,24 +237,29 @@ def report_differences(o: Observation) -> Outcome:
 
 
 def wait_for_joiners(o: Observation) -> Outcome:
+    """Postpone provisioning until the missing members have joined."""
     text = "provisioning waits for joining members, so that queues get all their replicas"
     return Outcome(text=text, state="waiting")
 
 
 def _begin(o: Observation, kind: OperationKind, subject: str, why: str) -> StartOperation:
-    by, seconds = f"monitor {o.me}", deadline_seconds(kind, o.policy)
-    return StartOperation(kind, subject, seconds, by, executor_of(kind, subject), lease_epoch(o), why=why)
+    """Return the action with which the lease holder starts an operation. `subject` is "" for the whole cluster."""
+    requester = f"monitor {o.me}"
+    seconds = deadline_seconds(kind, o.policy)
+    return StartOperation(kind, subject, seconds, requester, executor_of(kind, subject), lease_epoch(o), why=why)
 
 
 def replace(o: Observation) -> Outcome:
-    node = next(n for n in u.wiped(o) if not u.replacement_blocker(o, n))
-    damage = u.damage_of(o, node)
+    """Start replacing the first wiped member for which there is no blocker."""
+    node = next(node for node in upkeep.wiped(o) if not upkeep.replacement_blocker(o, node))
+    damage = upkeep.damage_of(o, node)
     cause = f"has damaged files ({damage})" if damage else "lost its disk on the same host"
     text = f"{node} {cause}, and every queue keeps a majority without it: it is replaced"
     return Outcome((_begin(o, OperationKind.REPLACE, node, text),), text)
 
 
 def repair(o: Observation) -> Outcome:
+    """Start the repair that is due."""
     diagnosis = repairs.due(o)
     assert diagnosis is not None, "guarded by repair_due"
     kind = diagnosis.repair.kind
@@ -213,11 +268,13 @@ def repair(o: Observation) -> Outcome:
 
 
 def grow(o: Observation) -> Outcome:
-    text = f"{u.missing_replicas(o)} replicas are missing on running members"
+    """Start adding the missing replicas."""
+    text = f"{upkeep.missing_replicas(o)} replicas are missing on running members"
     return Outcome((_begin(o, OperationKind.GROW, "", text),), text)
 
 
 def rebalance(o: Observation) -> Outcome:
+    """Start spreading the queue leaders over the members."""
     text = "members are settled and caught up: queue leaders are spread over them"
     return Outcome((_begin(o, OperationKind.REBALANCE, "", text),), text)
 

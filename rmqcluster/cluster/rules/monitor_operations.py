@@ -1,11 +1,14 @@
-"""What the lease holder does first: the lease itself, and the operation under way.
+"""The monitor's first rules: take or release the lease, and carry out or end the current operation.
 
-The lease is only taken and kept on the side where my own broker sees a majority.
+A member takes and keeps the lease only while its own broker sees a majority. An operation's *subject* is the node that
+it concerns. Its `executor` is "" until a lease holder begins it, and `ready` means that its subject is admitted and may
+boot to join. `o.handled` has the ids of the operations that this process has begun.
+
+Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
+all files, and the matching row with the lowest number decides.
 """
 
-from rmqcluster.cluster.core import evidence as e
-from rmqcluster.cluster.core import repairs
-from rmqcluster.cluster.core import upkeep as u
+from rmqcluster.cluster.core import evidence, repairs, upkeep
 from rmqcluster.cluster.core.actions import EndOperation, Perform, RaiseEpoch, ReleaseLease, SetMaster, TakeLease
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Observation
 from rmqcluster.cluster.core.operations import KINDS, LATE, By, OperationKind, in_words, is_repair
@@ -26,28 +29,35 @@ from rmqcluster.cluster.rules.shared import (
     under_way,
 )
 
-HANG_SECONDS = 60.0
+HANG_SECONDS = 60.0  # how long an executor must be missing before its operation is ended
 UNFINISHED_SECONDS = 10.0  # between inspections while a conversion is unfinished
-ROLL_CALLS_MAX = 2  # in a row that are waited for: anybody who writes to Redis can begin one after the other
-BY_A_RULE = (OperationKind.FAILOVER, OperationKind.ADOPT)  # they need no command
+# How many roll calls in a row are waited for. Anybody who can write to Redis could start one after another.
+ROLL_CALLS_MAX = 2
+# A rule's own actions carry these operations out, without any command to the broker.
+BY_A_RULE = (OperationKind.FAILOVER, OperationKind.ADOPT)
 WITHOUT_DATA = (DiskKind.BLANK, DiskKind.AMNESIC, DiskKind.UNCOMMITTED)
 
 
 def cannot_act(o: Observation) -> bool:
-    """Not proven, not registered, in a minority, without a disk, or too few members have registered again."""
+    """Tell whether this member is unfit to act for the cluster.
+
+    To be fit, it needs Redis, a working disk, and a broker that sees a majority. It has to be confirmed and registered,
+    and enough other members have to be registered too.
+    """
     if o.store is None or o.view is None or not o.view.sees_majority() or disk_unusable(o):
         return True
-    if len(u.live_members(o)) < e.alive_needed(o):
+    if len(upkeep.live_members(o)) < evidence.alive_needed(o):
         return True
-    return not e.registers(o) or o.me not in o.store.members or e.membership_confirmed(o) is not True
+    return not evidence.registers(o) or o.me not in o.store.members or evidence.membership_confirmed(o) is not True
 
 
 def lease_of_another(o: Observation) -> bool:
-    """Another member holds the lease, and I do none of its work."""
-    return o.store is not None and o.store.lease is not None and not u.holds_lease(o)
+    """Tell whether another supervisor holds the lease."""
+    return o.store is not None and o.store.lease is not None and not upkeep.holds_lease(o)
 
 
 def paused(o: Observation) -> bool:
+    """Tell whether the operator has paused automatic actions."""
     return o.store is not None and o.store.paused is not None
 
 
@@ -56,139 +66,175 @@ def lease_free(o: Observation) -> bool:
 
 
 def just_emptied(o: Observation) -> bool:
-    """Has Redis lost everything so lately that not all members have had the time to write?"""
+    """Tell whether Redis was emptied so recently that not all members have had time to write to it again."""
     return store(o).roll_call_seconds <= o.policy.roll_call_seconds and o.roll_calls <= ROLL_CALLS_MAX
 
 
 def failover_requested(o: Observation) -> bool:
-    found = e.operation(o)
-    return found is not None and found.kind is OperationKind.FAILOVER and found.id not in o.handled
+    operation = evidence.operation(o)
+    return operation is not None and operation.kind is OperationKind.FAILOVER and operation.id not in o.handled
 
 
 def operation_to_perform(o: Observation) -> bool:
-    """A cluster operation that no other member has begun, nor I since I started."""
-    found = e.operation(o)
-    if found is None or KINDS[found.kind].by_subject or found.kind in BY_A_RULE or found.ready:
+    """Tell whether the lease holder should begin the current operation now.
+
+    It must be one that a lease holder carries out, and that neither another member nor this process has begun.
+    """
+    operation = evidence.operation(o)
+    if operation is None or KINDS[operation.kind].by_subject or operation.kind in BY_A_RULE or operation.ready:
         return False
-    idle = o.busy is None and not u.failed_just_now(o)
-    return found.executor in ("", o.me) and found.id not in o.handled and idle
+    is_idle = o.busy is None and not upkeep.failed_just_now(o)
+    return operation.executor in ("", o.me) and operation.id not in o.handled and is_idle
 
 
 def operation_is_late(o: Observation) -> bool:
-    """The operation was begun by no other member, or by me before a restart, and may have been carried out already."""
-    found = e.operation(o)
-    if found is None or found.ready or found.id in o.handled or not e.operation_read_late(o):
+    """Tell whether the current operation was already old when this member first read it, so it may have been done.
+
+    This applies to a rejoin, and to an operation for the lease holder that no other member has begun. This member may
+    have begun it before a restart.
+    """
+    operation = evidence.operation(o)
+    if operation is None or operation.ready or operation.id in o.handled or not evidence.operation_read_late(o):
         return False
-    rejoins = found.kind is OperationKind.REJOIN
-    return rejoins or (not KINDS[found.kind].by_subject and found.executor in ("", o.me))
+    is_rejoin = operation.kind is OperationKind.REJOIN
+    return is_rejoin or (not KINDS[operation.kind].by_subject and operation.executor in ("", o.me))
 
 
 def operation_abandoned(o: Observation) -> bool:
-    """I began it for the cluster before a restart or before the lease moved, and cannot continue it."""
-    found = e.operation(o)
-    if found is None or KINDS[found.kind].by_subject or found.ready or found.executor != o.me:
+    """Tell whether this member began the current operation as the lease holder, and cannot continue it.
+
+    That happens when it has been restarted, or the lease has moved.
+    """
+    operation = evidence.operation(o)
+    if operation is None or KINDS[operation.kind].by_subject or operation.ready or operation.executor != o.me:
         return False
-    return o.busy is None and found.id not in o.handled and not u.holds_lease(o)
+    return o.busy is None and operation.id not in o.handled and not upkeep.holds_lease(o)
 
 
 def executor_is_gone(o: Observation) -> bool:
-    """Another member with a serving broker began it, and neither Redis nor the brokers see that member any more.
+    """Tell whether another member began the current operation, and neither Redis nor the brokers see it any more.
 
-    For a minute: one that only hangs looks the same, and continues its command when it returns.
+    It must have been missing for a minute, because a member that only hangs looks the same, and continues its command
+    when it returns. Operations that go on while their executor's broker is down, such as a join, are exempt.
     """
-    found = e.operation(o)
-    if found is None or found.ready or found.executor in ("", o.me):
+    operation = evidence.operation(o)
+    if operation is None or operation.ready or operation.executor in ("", o.me):
         return False
-    with_broker = KINDS[found.kind].by is not By.SUBJECT
-    seen = not e.store_is_steady(o) or found.executor in u.live_members(o)
-    for_long = o.waited(o.missed_since.get(found.executor, o.now), HANG_SECONDS)
-    return with_broker and not seen and for_long and e.is_gone(o, found.executor)
+    needs_broker = KINDS[operation.kind].by is not By.SUBJECT
+    may_be_alive = not evidence.store_is_steady(o) or operation.executor in upkeep.live_members(o)
+    is_missed_for_long = o.waited(o.missed_since.get(operation.executor, o.now), HANG_SECONDS)
+    return needs_broker and not may_be_alive and is_missed_for_long and evidence.is_gone(o, operation.executor)
 
 
 def executor_lost_its_disk(o: Observation) -> bool:
-    """Whatever it had begun ended with its broker; only a join can go on with a blank disk."""
-    found = e.operation(o)
-    if found is None or found.ready or (KINDS[found.kind].joins and KINDS[found.kind].by_subject):
+    """Tell whether the executor of the current operation announces that its broker is down and its data is gone.
+
+    Whatever it had begun ended with its broker. Only a join or an `accept` can go on with such a disk.
+    """
+    operation = evidence.operation(o)
+    if operation is None or operation.ready or (KINDS[operation.kind].joins and KINDS[operation.kind].by_subject):
         return False
-    if found.kind is OperationKind.ACCEPT:  # it is meant for a disk that counts as lost
+    if operation.kind is OperationKind.ACCEPT:  # This operation is meant for a disk that counts as lost.
         return False
-    said = e.others(o).get(found.executor)
-    return said is not None and said.broker is BrokerPhase.DOWN and said.disk in WITHOUT_DATA
+    announced = evidence.others(o).get(operation.executor)
+    return announced is not None and announced.broker is BrokerPhase.DOWN and announced.disk in WITHOUT_DATA
 
 
 def joiner_is_listed(o: Observation) -> bool:
-    """The joiner is down with a blank disk, and the last inspection found replicas on it: it would vote for them.
+    """Tell whether the node that asks to join is wiped, so that the cluster or its queues still list it.
 
-    A joiner that was admitted boots by now, whatever Redis still says, unless it has joined and lost its disk since: my
-    broker then misses it for longer than the TTL of an announcement.
+    It would vote for replicas that it no longer has. A joiner that was admitted is booting by now, whatever its last
+    announcement says. It counts as wiped only if this broker has missed it for longer than an announcement lasts, which
+    means that it has joined and lost its disk again.
     """
-    found = e.operation(o)
-    if found is None or found.kind not in (OperationKind.JOIN, OperationKind.REJOIN) or not e.store_is_steady(o):
+    operation = evidence.operation(o)
+    if (
+        operation is None
+        or operation.kind not in (OperationKind.JOIN, OperationKind.REJOIN)
+        or not evidence.store_is_steady(o)
+    ):
         return False
-    missed_at, patience = o.missed_since.get(found.subject, o.now), o.policy.ttl_seconds + o.policy.heartbeat_seconds
-    return found.subject in u.wiped(o) and (not found.ready or o.waited(missed_at, patience))
+    missed_at = o.missed_since.get(operation.subject, o.now)
+    patience_seconds = o.policy.ttl_seconds + o.policy.heartbeat_seconds
+    return operation.subject in upkeep.wiped(o) and (not operation.ready or o.waited(missed_at, patience_seconds))
 
 
 def joiner_to_admit(o: Observation) -> bool:
-    """A node requests to join under a name, and it was not read yet whether a queue still lists that name."""
-    found = e.operation(o)
-    asks = found is not None and found.kind in (OperationKind.JOIN, OperationKind.REJOIN) and not found.ready
-    idle = o.busy is None and not u.failed_just_now(o)
-    return found is not None and asks and found.id not in o.handled and idle
+    """Tell whether a node asks to join, and the lease holder has yet to check that no queue still lists its name."""
+    operation = evidence.operation(o)
+    asks_to_join = (
+        operation is not None and operation.kind in (OperationKind.JOIN, OperationKind.REJOIN) and not operation.ready
+    )
+    is_idle = o.busy is None and not upkeep.failed_just_now(o)
+    return operation is not None and asks_to_join and operation.id not in o.handled and is_idle
 
 
 def join_under_way(o: Observation) -> bool:
-    found = e.operation(o)
-    return found is not None and KINDS[found.kind].joins
+    """Tell whether the current operation is a join, a rejoin or a replacement."""
+    operation = evidence.operation(o)
+    return operation is not None and KINDS[operation.kind].joins
 
 
 def joiner_lacks_replicas(o: Observation) -> bool:
-    """The subject of a join is a running member, and the last inspection found missing replicas."""
-    found = e.operation(o)
-    subject = found.subject if found is not None and join_under_way(o) else None
-    arrived = o.view is not None and subject in u.live_members(o) & o.view.running
-    return arrived and o.busy is None and replicas_missing(o)
+    """Tell whether the subject of a join is now a running member, and the last inspection found missing replicas."""
+    operation = evidence.operation(o)
+    subject = operation.subject if operation is not None and join_under_way(o) else None
+    has_arrived = o.view is not None and subject in upkeep.live_members(o) & o.view.running
+    return has_arrived and o.busy is None and replicas_missing(o)
 
 
 def join_is_complete(o: Observation) -> bool:
-    """Also if only a repair can bring the remaining replicas, since that waits for the join's record."""
-    return u.arrived_subject(o) is not None or (join_under_way(o) and repairs.is_awaited_by_join(o))
+    """Tell whether the subject of a join is a registered member, and all queues are fully replicated.
+
+    A join also counts as complete if only a repair can bring the remaining replicas, because that repair cannot start
+    while the join holds the operation record.
+    """
+    return upkeep.arrived_subject(o) is not None or (join_under_way(o) and repairs.is_awaited_by_join(o))
 
 
 def subject_has_retired(o: Observation) -> bool:
-    """My broker no longer lists the member that retires, and its supervisor cannot report the end any more."""
-    found = e.operation(o)
-    if found is None or found.kind is not OperationKind.RETIRE or o.view is None or found.subject in o.view.members:
+    """Tell whether the retiring member has left the cluster, and its supervisor can no longer end the operation."""
+    operation = evidence.operation(o)
+    if (
+        operation is None
+        or operation.kind is not OperationKind.RETIRE
+        or o.view is None
+        or operation.subject in o.view.members
+    ):
         return False
-    said = e.others(o).get(found.subject)
-    return said is None or said.broker is BrokerPhase.DOWN
+    announced = evidence.others(o).get(operation.subject)
+    return announced is None or announced.broker is BrokerPhase.DOWN
 
 
 def conversion_to_inspect(o: Observation) -> bool:
-    """One has just ended, as may the step of a migration, or has left helper queues.
+    """Tell whether the queues should be inspected because of a conversion.
 
-    In a pause, a new lease holder cannot know without looking.
+    That is due when a conversion or a step of a migration has just ended, and regularly while a conversion's helper
+    queues remain. It is also due in a pause if there is no inspection yet, because a new lease holder cannot know
+    otherwise.
     """
-    is_under_way = (operation := e.operation(o)) is not None and KINDS[operation.kind].by is By.COMMAND
-    if is_under_way or o.busy is not None or u.failed_lately(o, u.INSPECT_SECONDS_MAX):
+    is_under_way = (operation := evidence.operation(o)) is not None and KINDS[operation.kind].by is By.COMMAND
+    if is_under_way or o.busy is not None or upkeep.failed_lately(o, upkeep.INSPECT_SECONDS_MAX):
         return False
     if o.queues is None:
         return paused(o)
-    is_left = bool(helpers(o.queues)) and o.waited(o.queues_at, UNFINISHED_SECONDS)
-    return is_left or o.converting_at > o.queues_at
+    has_helpers_to_check = bool(helpers(o.queues)) and o.waited(o.queues_at, UNFINISHED_SECONDS)
+    return has_helpers_to_check or o.converting_at > o.queues_at
 
 
 def epoch_not_on_disk(o: Observation) -> bool:
+    """Tell whether this member holds a lease whose epoch is higher than any that its disk has recorded."""
     lease = store(o).lease
-    return lease is not None and u.holds_lease(o) and lease.epoch > o.disk.epoch_high
+    return lease is not None and upkeep.holds_lease(o) and lease.epoch > o.disk.epoch_high
 
 
 def release(o: Observation) -> Outcome:
+    """Release the lease, and say why this member can no longer act for the cluster."""
     if disk_unusable(o):
         return Outcome((ReleaseLease(str(o.disk_health)),), str(o.disk_health))
-    stopping = o.stop_asked_at is not None
-    why = "this member stops" if stopping else "my broker does not see a majority, or I am not a proven member"
-    return Outcome((ReleaseLease(why, minority=not stopping),), why)
+    is_stopping = o.stop_asked_at is not None
+    reason = "this member stops" if is_stopping else "my broker does not see a majority, or I am not a proven member"
+    return Outcome((ReleaseLease(reason, minority=not is_stopping),), reason)
 
 
 def wait_while_paused(o: Observation) -> Outcome:
@@ -196,77 +242,91 @@ def wait_while_paused(o: Observation) -> Outcome:
 
 
 def take_lease(o: Observation) -> Outcome:
-    seen = [o.disk.epoch_high, *(a.epoch_high for a in store(o).announcements.values())]
-    return Outcome((TakeLease(max(seen)),))
+    """Take the free lease, with an epoch above every one that this disk or any announcement knows."""
+    epochs = [o.disk.epoch_high, *(announced.epoch_high for announced in store(o).announcements.values())]
+    return Outcome((TakeLease(max(epochs)),))
 
 
 def remember_epoch(o: Observation) -> Outcome:
+    """Record the epoch of the lease on this member's disk."""
     return Outcome((RaiseEpoch(lease_epoch(o)),))
 
 
 def fail_over(o: Observation) -> Outcome:
-    """Move the label because the operator requested it; this ends the operation."""
-    operation, old = under_way(o), store(o).master
-    if operation.target is not None and operation.target == old:
-        text = f"master {old}, asked by {operation.by}"
+    """Move the master label as the operator has requested, or refuse if no member fits. Both end the operation."""
+    operation = under_way(o)
+    old_master = store(o).master
+    if operation.target is not None and operation.target == old_master:
+        text = f"master {old_master}, asked by {operation.by}"
         return Outcome((EndOperation(operation, "done", text),), text)
-    chosen = [n for n in candidates(o) if n == (operation.target or n) and n != old]
-    if not chosen:
-        wanted = operation.target or "another member"
-        text = f"{wanted} is not a registered, confirmed and running member other than {old}: the label stays"
+    eligible = [node for node in candidates(o) if node == (operation.target or node) and node != old_master]
+    if not eligible:
+        requested = operation.target or "another member"
+        text = f"{requested} is not a registered, confirmed and running member other than {old_master}: the label stays"
         return Outcome((EndOperation(operation, "refused", text),), text)
-    text = f"master {chosen[0]} (was {old}), asked by {operation.by}"
-    return Outcome((SetMaster(chosen[0], old, lease_epoch(o), text, operation),), text)
+    text = f"master {eligible[0]} (was {old_master}), asked by {operation.by}"
+    return Outcome((SetMaster(eligible[0], old_master, lease_epoch(o), text, operation),), text)
 
 
 def perform(o: Observation) -> Outcome:
+    """Carry out the current operation under this member's lease."""
     operation = under_way(o)
     return Outcome((Perform(operation, lease_epoch(o)),), in_words(operation), "busy")
 
 
 def end_abandoned(o: Observation) -> Outcome:
+    """End an operation as failed, because this member began it and cannot continue it."""
     text = f"{o.me} had begun it, and was restarted or lost the lease: unfinished work is evaluated again"
     return Outcome((EndOperation(under_way(o), "failed", text),), text)
 
 
 def refuse_late(o: Observation) -> Outcome:
+    """Refuse an operation that may have been carried out already."""
     return Outcome((EndOperation(under_way(o), "refused", LATE, code=Code.LATE),), LATE)
 
 
 def end_for_gone_executor(o: Observation) -> Outcome:
+    """End the operation as failed, because its executor is gone."""
     operation = under_way(o)
     text = f"{operation.executor}, who carried it out, is gone with its broker: unfinished work is evaluated again"
     return Outcome((EndOperation(operation, "failed", text),), text)
 
 
 def end_for_lost_disk(o: Observation) -> Outcome:
+    """End the operation as failed, because its executor has lost its disk."""
     operation = under_way(o)
     text = f"{operation.executor} lost its disk, and cannot carry it out"
     return Outcome((EndOperation(operation, "failed", text),), text)
 
 
 def refuse_join(o: Observation) -> Outcome:
+    """Refuse the join of a wiped member, which has to be replaced instead."""
     operation = under_way(o)
     text = f"{operation.subject} has no data on its disk and is still listed: its old membership is removed first"
     return Outcome((EndOperation(operation, "refused", text),), text)
 
 
 def admit(o: Observation) -> Outcome:
+    """Run the first part of a join: check that no queue lists the joiner, and then allow it to boot."""
     operation = under_way(o)
     text = f"{operation.subject} may join: no queue lists a replica on it"
     return Outcome((Perform(operation, lease_epoch(o)),), text)
 
 
 def grow_for_join(o: Observation) -> Outcome:
+    """Run the second part of a join: add the missing replicas."""
     operation = under_way(o)
-    text = f"{operation.subject} has joined: {u.missing_replicas(o)} replicas are grown"
+    text = f"{operation.subject} has joined: {upkeep.missing_replicas(o)} replicas are grown"
     return Outcome((Perform(operation, lease_epoch(o), part=2),), text)
 
 
 def complete_join(o: Observation) -> Outcome:
+    """End the join as done, and say whether any replicas are still missing."""
     operation = under_way(o)
-    replicas = "some replicas are withheld: see status" if u.withholds_replicas(o) else "every queue has its replicas"
-    if not u.is_fully_replicated(o):
+    replicas = (
+        "some replicas are withheld: see status" if upkeep.withholds_replicas(o) else "every queue has its replicas"
+    )
+    if not upkeep.is_fully_replicated(o):
         replicas = "some replicas wait for a repair: see status"
     text = f"{operation.subject} is a member and {replicas}"
     if is_repair(operation):
@@ -275,6 +335,7 @@ def complete_join(o: Observation) -> Outcome:
 
 
 def complete_retirement(o: Observation) -> Outcome:
+    """End the retirement as done, on behalf of the member that has left."""
     operation = under_way(o)
     text = f"{operation.subject} is no longer a member"
     return Outcome((EndOperation(operation, "done", text),), text)

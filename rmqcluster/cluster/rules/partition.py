@@ -1,37 +1,48 @@
-"""A broker that is connected to its peers again, and whose Mnesia is still partitioned from theirs.
+"""Rules for a broker that is connected to its peers again, but whose Mnesia is still partitioned from theirs.
 
 Peers give up a broker that hangs for longer than `net_ticktime`. When it continues, the connections are back within
-milliseconds: `pause_minority` sees a majority and does nothing, and Mnesia stays partitioned until one side boots
-again (measured on 3.10.8). Khepri has no such state.
+milliseconds. `pause_minority` then sees a majority and does nothing, and Mnesia stays partitioned until one side boots
+again (measured on 3.10.8). So these rules restart the smaller side. Khepri has no such state.
 
-After a split into three, both smaller sides restart together, although they are a majority. A broker that boots
-beside two sides joins them without making either reload its tables, and takes each of its own from either side.
-The members then see each other, and their metadata differs for good (measured on Mnesia alone, with three nodes).
+After a split into three, both smaller sides restart together, although they are a majority. A broker that boots beside
+two sides would join them without making either reload its tables, and take each of its own tables from either side. The
+members would then see each other, but their metadata would differ for good (measured on Mnesia alone, with three
+nodes).
+
+Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
+all files, and the matching row with the lowest number decides.
 """
 
-from rmqcluster.cluster.core import evidence as e
+from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.actions import LoadTables, StopBroker
 from rmqcluster.cluster.core.mnesia import PARTITIONED
 from rmqcluster.cluster.core.model import Observation, View
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
 from rmqcluster.cluster.rules.shared import broker_ready, found_for, membership_confirmed, tables_checked_lately
 
-RECONNECTED_SECONDS = 10.0  # brokers that connect again see each other well before
+RECONNECTED_SECONDS = 10.0  # brokers that reconnect normally see each other well within this time
 
 
 def side_looks_smaller(o: Observation) -> bool:
-    """My broker and a running peer do not see each other, and the peer's side is larger, or the first by name."""
+    """Tell whether this broker and a running peer do not see each other, and the peer's side is the larger one.
+
+    Of two sides of equal size, the first by node name counts as larger.
+    """
     if o.view is None:
         return False
-    views, missed = e.peer_views(o), o.view.members - o.view.running
-    other_sides = [views[n] for n in missed & views.keys() if n in views[n].running and o.me not in views[n].running]
-    return any(_rank(theirs) < _rank(o.view) for theirs in other_sides)
+    views = evidence.peer_views(o)
+    missed = o.view.members - o.view.running
+    other_sides = [
+        views[node] for node in missed & views.keys() if node in views[node].running and o.me not in views[node].running
+    ]
+    return any(_rank(side) < _rank(o.view) for side in other_sides)
 
 
 def on_smaller_side(o: Observation) -> bool:
-    """My side has looked the smaller one for the grace period, and longer than a reconnection or a report lasts.
+    """Tell whether this side has looked smaller for long enough to believe it.
 
-    The views that are compared differ in age. While a member comes or goes, each side can look smaller to itself.
+    The views that are compared differ in age, so while a member comes or goes, each side can look smaller to itself.
+    The wait therefore covers the grace period, a reconnection, and the lifetime of an announcement.
     """
     if o.smaller_side_since is None or not side_looks_smaller(o):
         return False
@@ -40,23 +51,28 @@ def on_smaller_side(o: Observation) -> bool:
 
 
 def mnesia_partitioned(o: Observation) -> bool:
+    """Tell whether the last check of this broker's Mnesia found it partitioned."""
     return found_for(o, PARTITIONED, 0.0)
 
 
 def not_checked_lately(o: Observation) -> bool:
+    """Tell whether another check of Mnesia is due, and no long action is running."""
     return o.busy is None and not tables_checked_lately(o)
 
 
 def restart_partitioned(o: Observation) -> Outcome:
+    """Stop the broker cleanly. Other rules then boot it again with its data."""
     text = "the broker is connected to its peers, but its Mnesia is partitioned from theirs: it is restarted"
     return Outcome((StopBroker(text),), text, "member")
 
 
 def check_mnesia(o: Observation) -> Outcome:
+    """Check the state of this broker's Mnesia. With an empty mapping, `LoadTables` only checks and loads nothing."""
     return Outcome((LoadTables({}),), "running peers and this broker do not see each other", "member")
 
 
 def _rank(side: View) -> tuple[int, list[str]]:
+    """Return a sort key that puts the larger side first, and sides of equal size in the order of their names."""
     return -len(side.running), sorted(side.running)
 
 

@@ -1,6 +1,13 @@
-"""A member's broker that boots or runs: it serves while both sides list each other."""
+"""Rules for a member whose broker boots or runs. It serves while it and a majority of the members list each other.
 
-from rmqcluster.cluster.core import evidence as e
+These rules also help a boot that is stuck, stop a broker that the cluster has forgotten, and mark data that rmqcluster
+did not create. A volume is *foreign* if it belongs to another cluster.
+
+Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
+all files, and the matching row with the lowest number decides.
+"""
+
+from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.actions import EndOperation, KillBroker, LoadTables, RaiseEpoch, StopBroker, WriteMarker
 from rmqcluster.cluster.core.mnesia import APART, STANDING, have_waited, missed_with_joiners, patience_seconds
 from rmqcluster.cluster.core.model import Observation, Purpose, Stage
@@ -34,90 +41,109 @@ APART_SECONDS = 60.0  # how long a booting broker may need to reach the metadata
 
 
 def forgotten_confirmed(o: Observation) -> bool:
-    """Forgotten while it was down or paused: the peers' brokers confirm it directly."""
-    return e.membership_confirmed(o) is not True and e.forgotten_by_brokers(o)
+    """Tell whether the peers' brokers, asked directly, confirm that they no longer list this member.
+
+    That happens if it was forgotten while it was down or suspended.
+    """
+    return evidence.membership_confirmed(o) is not True and evidence.forgotten_by_brokers(o)
 
 
 def may_wait_for_ever(o: Observation) -> bool:
-    """My broker may wait forever: it has been booting with its data for long, or has stopped its application."""
-    stopped = o.broker.was_ready and o.waited(o.broker.since, STANDING_SECONDS)
-    with_data = o.broker.purpose is Purpose.DATA and o.waited(o.broker.since, patience_seconds(o))
-    return (stopped or with_data) and not tables_checked_lately(o) and o.busy is None
+    """Tell whether a starting broker may be stuck, and a check of its Mnesia tables is due.
+
+    It may be stuck if it has been booting with its data for a long time, or has stopped its application.
+    """
+    has_stopped = o.broker.was_ready and o.waited(o.broker.since, STANDING_SECONDS)
+    boots_for_long = o.broker.purpose is Purpose.DATA and o.waited(o.broker.since, patience_seconds(o))
+    return (has_stopped or boots_for_long) and not tables_checked_lately(o) and o.busy is None
 
 
 def application_stopped(o: Observation) -> bool:
-    """My broker was up, has stopped its application, and nothing in it would start it again.
+    """Tell whether the broker was up, has stopped its RabbitMQ application, and will not start it again by itself.
 
-    `pause_minority` stops it like that and starts it again when the peers are back; on 3.10.8 that start was seen
-    to fail for good (`incompatible_feature_flags`), with the VM alive and silent, and the peers waiting for it.
+    `pause_minority` stops the application, and starts it again when the peers are back. On 3.10.8 that start was seen
+    to fail for good (`incompatible_feature_flags`), which left the VM alive and silent, and the peers waiting for it.
     """
     return o.broker.was_ready and found_for(o, STANDING, 0.0)
 
 
 def cut_off_from_peers(o: Observation) -> bool:
-    """My broker boots with its data, or resumes, and its Mnesia does not connect to running peers.
+    """Tell whether the broker boots with its data or resumes, but its Mnesia does not connect to peers that run.
 
-    Two that merge their schemas while a third one dies may wait for each other forever (seen once on 3.10.8, where a
-    broker was killed as another one had just come back).
+    Two brokers that merge their schemas while a third one dies may wait for each other forever. This was seen once on
+    3.10.8, when a broker was killed just after another had come back.
     """
-    with_data = o.broker.purpose is Purpose.DATA or o.broker.was_ready
-    return with_data and found_for(o, APART, APART_SECONDS) and _peers_run(o)
+    has_data = o.broker.purpose is Purpose.DATA or o.broker.was_ready
+    return has_data and found_for(o, APART, APART_SECONDS) and _peers_run(o)
 
 
 def _peers_run(o: Observation) -> bool:
-    return any(view.sees_majority() for view in e.peer_views(o).values())
+    """Tell whether any peer's broker sees a majority."""
+    return any(view.sees_majority() for view in evidence.peer_views(o).values())
 
 
 def adoptable(o: Observation) -> bool:
+    """Tell whether RabbitMQ's own id of the cluster has been read, which `adopt` needs for the marker."""
     return o.broker.broker_cluster_id is not None
 
 
 def not_all_heard(o: Observation) -> bool:
-    return e.membership_confirmed(o) is None
+    """Tell whether too few brokers have answered to decide whether this node is a member."""
+    return evidence.membership_confirmed(o) is None
 
 
 def maintenance_requested_late(o: Observation) -> bool:
-    return maintenance_requested(o) and e.operation_read_late(o)
+    """Tell whether the requested maintenance was already old when it was first read, so it may have been done."""
+    return maintenance_requested(o) and evidence.operation_read_late(o)
 
 
 def maintenance_requested(o: Observation) -> bool:
-    found = e.operation_on_me(o, *ON_A_SERVING_BROKER)
-    return found is not None and found.id not in o.handled and o.busy is None
+    """Tell whether a drain, revive or retirement of this member is requested, and it can begin now."""
+    operation = evidence.operation_on_me(o, *ON_A_SERVING_BROKER)
+    return operation is not None and operation.id not in o.handled and o.busy is None
 
 
 def retires(o: Observation) -> bool:
+    """Tell whether this supervisor is carrying out its member's retirement."""
     return o.busy == OperationKind.RETIRE
 
 
 def wait_to_be_forgotten(o: Observation) -> Outcome:
+    """Unregister this retiring member, and wait while the others forget it."""
     return Outcome(unregister(o), "it retires: its application has stopped, and the members forget it", "stopping")
 
 
 def refuse_late(o: Observation) -> Outcome:
+    """Refuse an operation that may have been carried out already."""
     return Outcome((EndOperation(under_way(o), "refused", LATE, code=Code.LATE),), LATE, "member")
 
 
 def restart_stopped(o: Observation) -> Outcome:
+    """Kill a broker whose application has stopped for good, so that it boots again."""
     text = "the broker stopped its application and will not start it again: it is restarted"
     return Outcome((KillBroker(text),), text, "booting")
 
 
 def restart_cut_off(o: Observation) -> Outcome:
+    """Kill a broker that does not reach its peers' metadata, so that it boots again."""
     text = "the broker boots without reaching the metadata of its running peers: it is restarted"
     return Outcome((KillBroker(text),), text, "booting")
 
 
 def stop_foreign(o: Observation) -> Outcome:
-    held = hold_foreign(o)
-    return Outcome((StopBroker(held.text),), held.text, held.state, held.held)
+    """Stop the broker and hold the node, because its volume belongs to another cluster."""
+    hold = hold_foreign(o)
+    return Outcome((StopBroker(hold.text),), hold.text, hold.state, hold.held)
 
 
 def stop_forgotten(o: Observation) -> Outcome:
-    held = hold_forgotten(o)
-    return Outcome((StopBroker(held.text),), held.text, held.state, held.held)
+    """Stop the broker and hold the node, because its cluster has forgotten it."""
+    hold = hold_forgotten(o)
+    return Outcome((StopBroker(hold.text),), hold.text, hold.state, hold.held)
 
 
 def report_duplicate(o: Observation) -> Outcome:
+    """Report that another supervisor uses this node name. The broker keeps running."""
     return Outcome(
         text=f"another instance sends heartbeats under the name {o.me}: this one sends none; stop the other one",
         state="twin",
@@ -125,60 +151,79 @@ def report_duplicate(o: Observation) -> Outcome:
 
 
 def load_tables(o: Observation) -> Outcome:
-    """Check the tables, and load those that have waited for a minute."""
-    waits = wait_for_boot(o)
-    return Outcome((LoadTables(missed_with_joiners(o) if have_waited(o) else {}),), waits.text, waits.state)
+    """Check the Mnesia tables. If they have waited long enough, also load them from this disk where that is safe."""
+    waiting = wait_for_boot(o)
+    return Outcome((LoadTables(missed_with_joiners(o) if have_waited(o) else {}),), waiting.text, waiting.state)
 
 
 def wait_for_boot(o: Observation) -> Outcome:
-    said = f"; it reports: {o.broker.waits_for}" if o.broker.waits_for else ""
-    if o.broker.purpose is Purpose.DATA or e.stage(o) is Stage.MEMBER:
-        missing = sorted(set(o.disk.marker.members if o.disk.marker else ()) - {o.me} - set(e.peer_views(o)))
-        whom = f"; it needs a majority, not heard: {', '.join(missing)}" if missing else ""
+    """Wait for a starting or paused broker, and say what it is waiting for."""
+    broker_report = f"; it reports: {o.broker.waits_for}" if o.broker.waits_for else ""
+    if o.broker.purpose is Purpose.DATA or evidence.stage(o) is Stage.MEMBER:
+        missing = sorted(set(o.disk.marker.members if o.disk.marker else ()) - {o.me} - set(evidence.peer_views(o)))
+        missing_report = f"; it needs a majority, not heard: {', '.join(missing)}" if missing else ""
         if o.broker.was_ready:
             text = "the broker paused because it sees no majority; it resumes when it sees one"
-            return Outcome(text=f"{text}{whom}{said}", state=NO_MAJORITY)
-        return Outcome(text=f"the broker boots with its own data{whom}{said}", state="booting")
+            return Outcome(text=f"{text}{missing_report}{broker_report}", state=NO_MAJORITY)
+        return Outcome(text=f"the broker boots with its own data{missing_report}{broker_report}", state="booting")
     state = "joining" if o.broker.target else "founding"
-    return Outcome(text=f"the broker boots ({o.broker.purpose}){said}", state=state)
+    return Outcome(text=f"the broker boots ({o.broker.purpose}){broker_report}", state=state)
 
 
 def adopt(o: Observation) -> Outcome:
-    theirs = sorted({a.cluster_id for n, a in e.others(o).items() if a.cluster_id and o.view and n in o.view.members})
-    cluster_id = theirs[0] if theirs else o.broker.broker_cluster_id
+    """Write a marker for data that has none, which records that its adoption is pending.
+
+    The cluster id is the one that other members already announce, or else RabbitMQ's own.
+    """
+    announced_ids = sorted(
+        {
+            peer.cluster_id
+            for node, peer in evidence.others(o).items()
+            if peer.cluster_id and o.view and node in o.view.members
+        }
+    )
+    cluster_id = announced_ids[0] if announced_ids else o.broker.broker_cluster_id
     assert cluster_id is not None, "guarded by adoptable"
     text = f"data without our marker: a member of cluster {cluster_name(cluster_id)}, which is left as it is"
     return Outcome((WriteMarker(cluster_id, Stage.MEMBER, 0, adopting=True),), text, "member")
 
 
 def report_unmarked(o: Observation) -> Outcome:
+    """Report that data without a marker is not confirmed as a member's yet, and say what would help."""
     listed = sorted(o.view.members) if o.view is not None else []
-    do, code = "start the other members, with the same Erlang cookie", None
+    advice = "start the other members, with the same Erlang cookie"
+    code = None
     if 0 < len(listed) < o.policy.majority:
-        do, code = f"set RMQCLUSTER_SIZE={len(listed)}, if these are all", Code.FIXABLE
+        advice = f"set RMQCLUSTER_SIZE={len(listed)}, if these are all"
+        code = Code.FIXABLE
     return Outcome(
         text=f"data that rmqcluster did not create: its broker lists {', '.join(listed) or 'unknown'}. It is ready "
-        f"once a majority of {max(o.policy.size, len(listed))} list each other: {do}",
+        f"once a majority of {max(o.policy.size, len(listed))} list each other: {advice}",
         state="unproven",
         code=code,
     )
 
 
 def ask_peers(o: Observation) -> Outcome:
-    whom = "my own broker" if o.view is None else ", ".join(sorted(o.view.members - {o.me} - set(e.peer_views(o))))
-    return Outcome(text=f"the broker runs; its membership is not confirmed yet, not heard: {whom}", state="unproven")
+    """Wait until the membership can be decided, and name the brokers that have not answered."""
+    unheard = (
+        "my own broker" if o.view is None else ", ".join(sorted(o.view.members - {o.me} - set(evidence.peer_views(o))))
+    )
+    return Outcome(text=f"the broker runs; its membership is not confirmed yet, not heard: {unheard}", state="unproven")
 
 
 def unproven(o: Observation) -> Outcome:
+    """Report that the broker runs, but is not a confirmed member."""
     return Outcome(
         text="the broker runs, but it and a majority of the members do not list each other", state="unproven"
     )
 
 
 def steady(o: Observation) -> Outcome:
-    behind = o.store is not None and o.store.epoch > o.disk.epoch_high
+    """Keep serving as a member, and record the epoch from Redis on the disk if it has risen."""
+    disk_is_behind = o.store is not None and o.store.epoch > o.disk.epoch_high
     state = "drained" if o.drained else "member"
-    return Outcome((RaiseEpoch(o.store.epoch),) if behind and o.store is not None else (), state=state)
+    return Outcome((RaiseEpoch(o.store.epoch),) if disk_is_behind and o.store is not None else (), state=state)
 
 
 # fmt: off

@@ -1,10 +1,17 @@
-"""Continue alone, because an operator gave up the others: silence alone never proves that a majority is dead.
+"""Rules that carry out `rmqcluster recover`: this member continues alone, because the operator gave up the others.
 
-It counts once the operator named each lost member and none of them answered direct requests for a minute. A member
-that announces a blank disk has lost its data as well: only its broker has to be silent.
+Silence alone never proves that a majority is dead. So the operator has to name each lost member, and none of them may
+answer direct requests for a minute. A member that announces a blank disk has lost its data too, so only its broker has
+to be silent.
+
+A recovery has three steps. It *prepares* the next boot while the broker is down, *releases* the booting broker from its
+wait for the others, and *settles* the cluster, by forgetting the lost members and taking a new cluster id.
+
+Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
+all files, and the matching row with the lowest number decides.
 """
 
-from rmqcluster.cluster.core import evidence as e
+from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.actions import EndOperation, KillBroker, Perform
 from rmqcluster.cluster.core.mnesia import has_blank_disk
 from rmqcluster.cluster.core.model import BrokerPhase, Observation
@@ -21,49 +28,56 @@ from rmqcluster.cluster.rules.shared import (
     was_a_member,
 )
 
-SILENT_SECONDS = 60.0
+SILENT_SECONDS = 60.0  # how long the lost members must leave direct requests unanswered
 ASKED_SECONDS_MAX = 8.0  # how long ago the last round of requests may have begun
 
 
 def recovering(o: Observation) -> bool:
-    """The operator asked this member to continue alone."""
-    return e.operation_on_me(o, OperationKind.RECOVER) is not None
+    """Tell whether the operator has asked this member to continue alone."""
+    return evidence.operation_on_me(o, OperationKind.RECOVER) is not None
 
 
 def recovered_already(o: Observation) -> bool:
-    """Redis may be restored with an old copy of the record: my cluster already has the id from it."""
-    found = e.operation_on_me(o, OperationKind.RECOVER)
-    return found is not None and o.disk.cluster_id == recovered_id(found)
+    """Tell whether this disk already has the cluster id that this recovery would give it.
+
+    That happens if Redis is restored from a copy that still has the operation's record.
+    """
+    operation = evidence.operation_on_me(o, OperationKind.RECOVER)
+    return operation is not None and o.disk.cluster_id == recovered_id(operation)
 
 
 def _step_is_due(o: Observation, part: int) -> bool:
-    found = e.operation_on_me(o, OperationKind.RECOVER)
-    again = o.act_failed_at is None or o.waited(o.act_failed_at, AGAIN_SECONDS)
-    return found is not None and step(found, part) not in o.handled and again
+    """Tell whether step `part` of the recovery is still to be done, and no action has failed just now."""
+    operation = evidence.operation_on_me(o, OperationKind.RECOVER)
+    attempt_is_due = o.act_failed_at is None or o.waited(o.act_failed_at, AGAIN_SECONDS)
+    return operation is not None and step(operation, part) not in o.handled and attempt_is_due
 
 
 def unprepared(o: Observation) -> bool:
+    """Tell whether step 1 is due, which prepares the boot."""
     return _step_is_due(o, 1)
 
 
 def unreleased(o: Observation) -> bool:
+    """Tell whether step 2 is due, which lets the waiting broker finish its boot."""
     return _step_is_due(o, 2)
 
 
 def unsettled(o: Observation) -> bool:
+    """Tell whether step 3 is due, which forgets the lost members."""
     return _step_is_due(o, 3)
 
 
 def lost(o: Observation) -> frozenset[str]:
-    """Whom the operator named as lost for good."""
-    found = e.operation_on_me(o, OperationKind.RECOVER)
-    return found.lost or frozenset() if found is not None else frozenset()
+    """Return the members that the operator has named as lost for good."""
+    operation = evidence.operation_on_me(o, OperationKind.RECOVER)
+    return (operation.lost or frozenset()) if operation is not None else frozenset()
 
 
 def objections(o: Observation) -> tuple[str, ...]:
-    """Why this member may not continue alone."""
-    asked = e.operation_on_me(o, OperationKind.RECOVER)
-    if not was_a_member(o) or asked is None or not asked.consent:
+    """Return the reasons why this member may not continue alone."""
+    operation = evidence.operation_on_me(o, OperationKind.RECOVER)
+    if not was_a_member(o) or operation is None or not operation.consent:
         return ("it has no member's data, or the loss of the other members' data was not accepted",)
     listed = frozenset(o.disk.marker.members if o.disk.marker is not None else ())
     listed |= o.view.members if o.view is not None else frozenset()
@@ -71,12 +85,18 @@ def objections(o: Observation) -> tuple[str, ...]:
         return ("its disk does not say who the other members are",)
     if listed | lost(o) <= {o.me}:
         return ("it is the only member: there is none to give up",)
-    views = [*e.peer_views(o).values(), *([o.view] if o.view is not None else [])]
-    serving = e.membership_confirmed(o) is True or any(v.sees_majority() and len(v.members) > 1 for v in views)
-    unnamed = [f"{n} was not named as lost (--lost {n})" for n in sorted(listed - lost(o) - {o.me})]
-    heard = [f"{n} announces itself" for n in sorted(lost(o) & e.others(o).keys()) if not has_blank_disk(o, n)]
+    views = [*evidence.peer_views(o).values(), *([o.view] if o.view is not None else [])]
+    majority_serves = evidence.membership_confirmed(o) is True or any(
+        view.sees_majority() and len(view.members) > 1 for view in views
+    )
+    unnamed = [f"{node} was not named as lost (--lost {node})" for node in sorted(listed - lost(o) - {o.me})]
+    announcing = [
+        f"{node} announces itself"
+        for node in sorted(lost(o) & evidence.others(o).keys())
+        if not has_blank_disk(o, node)
+    ]
     answers = o.silence.answers if o.silence is not None else ()
-    return (*(["a majority of the members is serving"] if serving else []), *unnamed, *answers, *heard)
+    return (*(["a majority of the members is serving"] if majority_serves else []), *unnamed, *answers, *announcing)
 
 
 def has_objections(o: Observation) -> bool:
@@ -84,11 +104,15 @@ def has_objections(o: Observation) -> bool:
 
 
 def silence_unconfirmed(o: Observation) -> bool:
-    """The lost members were not asked for long enough or recently, or my own broker does not report whom it sees."""
-    seen = o.silence
-    if seen is None or not lost(o) <= seen.asked or (o.broker.phase is BrokerPhase.READY and o.view is None):
+    """Tell whether it is still unproven that the lost members are silent.
+
+    All of them must have been asked for long enough, and recently. If this member's broker is up, it must also report
+    whom it sees.
+    """
+    silence = o.silence
+    if silence is None or not lost(o) <= silence.asked or (o.broker.phase is BrokerPhase.READY and o.view is None):
         return True
-    return seen.at - seen.since < SILENT_SECONDS or o.waited(seen.at, ASKED_SECONDS_MAX)
+    return silence.at - silence.since < SILENT_SECONDS or o.waited(silence.at, ASKED_SECONDS_MAX)
 
 
 def refuse_recovery(o: Observation) -> Outcome:
@@ -97,21 +121,25 @@ def refuse_recovery(o: Observation) -> Outcome:
 
 
 def end_recovery(o: Observation) -> Outcome:
+    """End a recovery that has been carried out before."""
     text = f"{o.me} already continues alone"
     return Outcome((EndOperation(under_way(o), "done", text),), text, "recovering")
 
 
 def confirm_silence(o: Observation) -> Outcome:
+    """Wait while the lost members are asked directly."""
     text = f"asks {', '.join(sorted(lost(o)))} directly for a minute: a member that answers is not lost"
     return Outcome(text=text, state="recovering")
 
 
 def kill_to_recover(o: Observation) -> Outcome:
+    """Kill the broker, because step 1 needs it to be down."""
     text = "restarted to continue alone: the operator gave up the disks of the others"
     return Outcome((KillBroker(text),), text, "recovering")
 
 
 def prepare_recovery(o: Observation) -> Outcome:
+    """Run step 1: prepare a boot that does not wait for the lost members."""
     return Outcome((Perform(under_way(o), part=1),), state="recovering")
 
 
@@ -120,10 +148,12 @@ def wait_to_recover(o: Observation) -> Outcome:
 
 
 def release_broker(o: Observation) -> Outcome:
+    """Run step 2: let the broker finish its boot without a majority."""
     return Outcome((Perform(under_way(o), part=2),), state="recovering")
 
 
 def finish_recovery(o: Observation) -> Outcome:
+    """Run step 3: forget the lost members, and give the cluster a new id."""
     return Outcome((Perform(under_way(o), part=3),), state="recovering")
 
 

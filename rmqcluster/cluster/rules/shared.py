@@ -1,9 +1,12 @@
-"""Conditions, outcomes and texts that several sections of the rule tables share."""
+"""Conditions, outcomes and helpers that several files of rules share.
+
+A condition takes an observation and returns a bool. An outcome returns the `Outcome` of a rule that has matched, and
+may rely on that rule's conditions, which is what the assertions here refer to.
+"""
 
 from rmqcluster.base.commands import Advice, Command
 from rmqcluster.base.steps import steps
-from rmqcluster.cluster.core import evidence as e
-from rmqcluster.cluster.core import upkeep as u
+from rmqcluster.cluster.core import evidence, upkeep
 from rmqcluster.cluster.core.actions import Inspect, Leave, Perform, StartBroker, StartOperation, TakeOwnership
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Observation, Purpose, StoreView
 from rmqcluster.cluster.core.operations import JOINS, Operation, OperationKind, deadline_seconds, executor_of, in_words
@@ -28,23 +31,36 @@ def broker_ready(o: Observation) -> bool:
 
 
 def was_a_member(o: Observation) -> bool:
+    """Tell whether this disk has a member's data, or data without a marker, which may be a member's."""
     return o.disk.kind in (DiskKind.DATA, DiskKind.UNMARKED)
 
 
 def name_taken(o: Observation) -> bool:
+    """Tell whether Redis records another run of a supervisor as the owner of this node name."""
     owner = o.store.owner if o.store else None
     return owner is not None and owner.instance != o.instance
 
 
 def owner_proven_dead(o: Observation) -> bool:
+    """Tell whether the owner of this node name is dead.
+
+    It is dead if it held this volume's lock before this process, or has been silent for two heartbeat intervals.
+    """
     owner = o.store.owner if o.store else None
-    still = o.waited(o.owner_moved_at, 2 * o.policy.heartbeat_seconds)
-    return owner is not None and (owner.instance == o.predecessor or still)
+    is_silent = o.waited(o.owner_moved_at, 2 * o.policy.heartbeat_seconds)
+    return owner is not None and (owner.instance == o.predecessor or is_silent)
 
 
 def not_listed(o: Observation) -> bool:
-    """A confirmed member is heard, and no member with data lists my name any more: all have reported."""
-    return not e.listed_by(o) and any(a.mutual for a in e.others(o).values()) and e.all_said_whom_they_list(o)
+    """Tell whether it is certain that no member lists this node.
+
+    That needs at least one confirmed member, and all members with data must have reported whom they list.
+    """
+    return (
+        not evidence.listed_by(o)
+        and any(peer.mutual for peer in evidence.others(o).values())
+        and evidence.all_said_whom_they_list(o)
+    )
 
 
 def has_member_data(o: Observation) -> bool:
@@ -52,17 +68,22 @@ def has_member_data(o: Observation) -> bool:
 
 
 def foreign(o: Observation) -> bool:
-    outranking = e.majority_cluster_id(o)
+    """Tell whether this disk belongs to another cluster than the one that most of the other members announce."""
+    outranking = evidence.majority_cluster_id(o)
     return outranking is not None and outranking != o.disk.cluster_id
 
 
 def forgotten(o: Observation) -> bool:
-    """Confirmed members of my cluster do not list me, and no other member does: all that run have reported."""
-    mine = [n for n in e.listed_by(o) if e.same_cluster(o, n)]
-    return bool(e.unlisted_by(o)) and not mine and e.all_said_whom_they_list(o)
+    """Tell whether this node's own cluster has forgotten it.
+
+    Some confirmed member does not list it, no member of the cluster does, and all that run have reported.
+    """
+    listed_by_own_cluster = [node for node in evidence.listed_by(o) if evidence.same_cluster(o, node)]
+    return bool(evidence.unlisted_by(o)) and not listed_by_own_cluster and evidence.all_said_whom_they_list(o)
 
 
 def not_busy(o: Observation) -> bool:
+    """Tell whether no long action of this supervisor is running."""
     return o.busy is None
 
 
@@ -71,44 +92,53 @@ def broker_up(o: Observation) -> bool:
 
 
 def unmarked(o: Observation) -> bool:
+    """Tell whether this disk has broker data without a marker, which rmqcluster did not create."""
     return o.disk.kind is DiskKind.UNMARKED
 
 
 def target_known(o: Observation) -> bool:
-    return e.join_target(o) is not None
+    """Tell whether there is a master or a founder through which this node could join."""
+    return evidence.join_target(o) is not None
 
 
 def no_place_left(o: Observation) -> bool:
-    """Do others fill the expected size of the cluster that I would join?"""
-    taken = e.places(o)
+    """Tell whether other nodes already fill the expected size of the cluster that this node would join."""
+    taken = evidence.places(o)
     return o.me not in taken and len(taken) >= o.policy.size
 
 
 def makes_progress(o: Observation) -> bool:
-    """Has my starting broker got further lately?"""
+    """Tell whether the starting broker has lately logged a new kind of line."""
     has_advanced = o.broker.progressed_at > o.broker.since
     return has_advanced and not o.waited(o.broker.progressed_at, o.policy.master_wait_seconds)
 
 
 def too_slow(o: Observation) -> bool:
+    """Tell whether the broker has been in its current phase for longer than even a slow boot may take."""
     return o.waited(o.broker.since, o.policy.slow_boot_seconds)
 
 
 def unproven_for_long(o: Observation) -> bool:
-    """Has my broker been in its phase for as long as a master may be waited for?"""
+    """Tell whether the broker has been in its current phase for as long as a master is waited for."""
     return o.waited(o.broker.since, o.policy.master_wait_seconds)
 
 
 def membership_confirmed(o: Observation) -> bool:
-    return e.membership_confirmed(o) is True
+    """Tell whether this node and a majority of the members are known to list each other."""
+    return evidence.membership_confirmed(o) is True
 
 
 def tables_checked_lately(o: Observation) -> bool:
+    """Tell whether the broker's Mnesia tables were checked too recently to check them again."""
     return o.tables_asked_at is not None and not o.waited(o.tables_asked_at, TABLES_AGAIN_SECONDS)
 
 
 def found_for(o: Observation, why_not: str, seconds: float) -> bool:
-    """Have all checks of the tables since my broker entered its phase found the same for that long?"""
+    """Tell whether the checks of the Mnesia tables have all had the result `why_not` for at least `seconds`.
+
+    `why_not` is a reason from `core/mnesia.py` why the tables may not be loaded. Only checks since the broker entered
+    its current phase count, and the answer is False while a long action is running.
+    """
     tables_check = o.tables_check
     if tables_check is None or tables_check.why_not != why_not or tables_check.since < o.broker.since:
         return False
@@ -116,48 +146,52 @@ def found_for(o: Observation, why_not: str, seconds: float) -> bool:
 
 
 def no_operation(o: Observation) -> bool:
+    """Tell whether Redis is readable, and has no operation record."""
     return o.store is not None and o.store.operation is None
 
 
 def join_is_granted(o: Observation) -> bool:
-    """A join under my name is recorded, and the lease holder has read that no queue lists my old self any more."""
-    found = e.operation_on_me(o, *JOINS)
-    return found is not None and found.ready
+    """Tell whether the lease holder has admitted this node, after checking that no queue still lists its name."""
+    operation = evidence.operation_on_me(o, *JOINS)
+    return operation is not None and operation.ready
 
 
 def cluster_name(cluster_id: str | None) -> str:
-    """The first eight characters: enough to tell two clusters apart."""
+    """Shorten a cluster id to its first eight characters, which is enough to tell two clusters apart."""
     return cluster_id[:8] if cluster_id else "unknown"
 
 
 def holding(what: str, do: str, kind: HoldKind = HoldKind.OTHER) -> Outcome:
-    """Hold the node for the operator: what happened, and one thing to do."""
+    """Return an outcome that holds the node for the operator. `what` says what happened, and `do` is the advice."""
     return Outcome((), what, "held", Hold(what, do, kind))
 
 
 def ask(o: Observation, kind: OperationKind) -> StartOperation:
-    """My own request for the operation record, about myself."""
+    """Return the action with which this member requests an operation on itself."""
     return StartOperation(kind, o.me, deadline_seconds(kind, o.policy), o.me, executor_of(kind, o.me))
 
 
 def under_way(o: Observation) -> Operation:
-    """The operation that a condition has found."""
-    found = e.operation(o)
-    assert found is not None, "guarded by a condition on the operation"
-    return found
+    """Return the current operation. A condition of the rule must have checked that there is one."""
+    operation = evidence.operation(o)
+    assert operation is not None, "guarded by a condition on the operation"
+    return operation
 
 
 def perform(o: Observation) -> Outcome:
+    """Carry out the current operation, whose subject is this member."""
     operation = under_way(o)
-    stopping = operation.kind is OperationKind.STOP
-    return Outcome((Perform(operation),), in_words(operation), "stopping" if stopping else "member")
+    is_stop = operation.kind is OperationKind.STOP
+    return Outcome((Perform(operation),), in_words(operation), "stopping" if is_stop else "member")
 
 
 def request_join(o: Observation) -> Outcome:
+    """Request the operation under which this node may join."""
     return Outcome((ask(o, OperationKind.JOIN),), "requests its turn to join", "waiting")
 
 
 def wait_for_operation(o: Observation) -> Outcome:
+    """Wait for another operation to end, or for the lease holder to admit this node."""
     operation = under_way(o)
     text = f"its turn to join comes after {in_words(operation)}"
     if operation.subject == o.me:
@@ -166,35 +200,41 @@ def wait_for_operation(o: Observation) -> Outcome:
 
 
 def unregister(o: Observation) -> tuple[Leave, ...]:
-    """A dead broker keeps no label: remove at once what Redis still has under my name."""
-    labelled = o.store is not None and (o.me in o.store.members or o.store.master == o.me)
-    return (Leave(final=False),) if labelled else ()
+    """Return the action that removes this member's registration and master label, if Redis still has either.
+
+    A member whose broker is dead gives them up at once, rather than waiting for its heartbeat to expire.
+    """
+    has_label = o.store is not None and (o.me in o.store.members or o.store.master == o.me)
+    return (Leave(final=False),) if has_label else ()
 
 
 def take_name(o: Observation) -> Outcome:
+    """Make this supervisor the owner of its node name, in place of the dead one."""
     owner = o.store.owner if o.store else None
     return Outcome((TakeOwnership(owner.instance if owner else None),), state="starting")
 
 
 def hold_foreign(o: Observation) -> Outcome:
-    do: str = f"mount the volume of {o.me} that belongs to this cluster, or give this one to the stack it came from"
+    """Hold a node whose volume belongs to another cluster."""
+    advice: str = f"mount the volume of {o.me} that belongs to this cluster, or give this one to the stack it came from"
     if no_place_left(o):
-        do = steps(*_stop_or_grow(o))
+        advice = steps(*_stop_or_grow(o))
     elif broker_down(o):
-        given_up = "if `recover` gave this volume up, or the right one is gone for good, rebuild the member"
-        do = steps(do, Advice(f"{given_up} (its data is kept aside): ", Command(f"replace {o.me}")))
+        rebuild = "if `recover` gave this volume up, or the right one is gone for good, rebuild the member"
+        advice = steps(advice, Advice(f"{rebuild} (its data is kept aside): ", Command(f"replace {o.me}")))
     return holding(
         f"FOREIGN VOLUME: it belongs to cluster {cluster_name(o.disk.cluster_id)}, "
-        f"the members here are cluster {cluster_name(e.majority_cluster_id(o))}. Nothing was done.",
-        do,
+        f"the members here are cluster {cluster_name(evidence.majority_cluster_id(o))}. Nothing was done.",
+        advice,
         HoldKind.FOREIGN,
     )
 
 
 def hold_forgotten(o: Observation) -> Outcome:
+    """Hold a node that still has its data, although its cluster has forgotten it."""
     rejoin = "let it join as a new member (the old directory is kept beside the new one): "
     return holding(
-        f"FORGOTTEN: {', '.join(e.unlisted_by(o))} no longer list {o.me}, but its disk has data. "
+        f"FORGOTTEN: {', '.join(evidence.unlisted_by(o))} no longer list {o.me}, but its disk has data. "
         "Nothing was reset, client ports stay closed.",
         steps(*_stop_or_grow(o)) if no_place_left(o) else Advice(rejoin, Command(f"rejoin {o.me}")),
         HoldKind.FORGOTTEN,
@@ -202,74 +242,93 @@ def hold_forgotten(o: Observation) -> Outcome:
 
 
 def hold_surplus(o: Observation) -> Outcome:
-    taken = sorted(e.places(o))
-    silent = [n for n in taken if o.store is not None and n not in o.store.heartbeats]
-    replaces = Advice(f"if it is to replace {silent[0]}: ", Command(f"forget {silent[0]}")) if silent else ""
+    """Hold a node for which the cluster has no place left."""
+    members = sorted(evidence.places(o))
+    silent = [node for node in members if o.store is not None and node not in o.store.heartbeats]
+    forget_silent = Advice(f"if it is to replace {silent[0]}: ", Command(f"forget {silent[0]}")) if silent else ""
     return holding(
-        f"NO PLACE: {o.me} is not one of the {len(taken)} members ({', '.join(taken)}), and RMQCLUSTER_SIZE is "
+        f"NO PLACE: {o.me} is not one of the {len(members)} members ({', '.join(members)}), and RMQCLUSTER_SIZE is "
         f"{o.policy.size}. Nothing was done.",
-        steps(replaces, *_stop_or_grow(o)),
+        steps(forget_silent, *_stop_or_grow(o)),
         HoldKind.NO_PLACE,
     )
 
 
 def _stop_or_grow(o: Observation) -> tuple[str, str]:
-    taken = len(e.places(o))
-    grow = f"to grow the cluster, start it with RMQCLUSTER_SIZE={taken + 1 + taken % 2}"
+    """Return two steps of advice for a surplus node: stop it, or grow the cluster to the next odd size."""
+    member_count = len(evidence.places(o))
+    grow = f"to grow the cluster, start it with RMQCLUSTER_SIZE={member_count + 1 + member_count % 2}"
     return "stop it if it is not needed", grow
 
 
 def boot_with_data(o: Observation) -> Outcome:
+    """Boot the broker with the data on its disk, after removing what is left of its registration."""
     return Outcome((*unregister(o), StartBroker(Purpose.DATA, cluster_id=o.disk.cluster_id)), state="booting")
 
 
 def join(o: Observation) -> Outcome:
-    target = e.join_target(o)
+    """Boot the broker on an emptied disk, so that it joins through the master or the founder."""
+    target = evidence.join_target(o)
     assert target is not None, "guarded by target_known"
-    boot = StartBroker(Purpose.JOIN, e.target_cluster_id(o), target.node, o.store.epoch if o.store else 0, fresh=True)
+    boot = StartBroker(
+        Purpose.JOIN, evidence.target_cluster_id(o), target.node, o.store.epoch if o.store else 0, fresh=True
+    )
     return Outcome((boot,), f"joining {cluster_name(boot.cluster_id)} through {target.node}", "joining")
 
 
 def store(o: Observation) -> StoreView:
+    """Return the current reading of Redis. An earlier rule must have ruled out that there is none."""
     assert o.store is not None, "guarded by cannot_act"
     return o.store
 
 
 def lease_is_mine(o: Observation) -> bool:
-    return u.holds_lease(o)
+    return upkeep.holds_lease(o)
 
 
 def candidates(o: Observation) -> list[str]:
-    """Possible join targets: registered, alive, confirmed, and seen running by my broker."""
-    seen = store(o)
-    found = []
-    for node in seen.members & seen.heartbeats.keys():
-        a = seen.announcements.get(node)
-        proven = node == o.me or (a is not None and a.mutual is True and a.broker is BrokerPhase.READY)
-        if proven and o.view is not None and node in u.usable(o):
-            found.append(node)
-    return sorted(found)
+    """Return the members that could be the master, sorted by name.
+
+    A candidate is registered, has a heartbeat, is confirmed and not drained, and this broker sees it running.
+    """
+    reading = store(o)
+    nodes = []
+    for node in reading.members & reading.heartbeats.keys():
+        announced = reading.announcements.get(node)
+        is_proven = node == o.me or (
+            announced is not None and announced.mutual is True and announced.broker is BrokerPhase.READY
+        )
+        if is_proven and o.view is not None and node in upkeep.usable(o):
+            nodes.append(node)
+    return sorted(nodes)
 
 
 def joiner_inspection_due(o: Observation) -> bool:
-    """A join is inspected even before anything was provisioned: provisioning may wait for its end."""
-    if o.busy is not None or u.failed_lately(o, u.INSPECT_SECONDS_MAX):
+    """Tell whether the last queue inspection is out of date, and another one can start now.
+
+    Unlike the monitor's `inspection_due`, this also holds before anything was provisioned. A join needs that, because
+    provisioning may be waiting for the join to end.
+    """
+    if o.busy is not None or upkeep.failed_lately(o, upkeep.INSPECT_SECONDS_MAX):
         return False
-    again = u.inspect_again_seconds(o) if u.is_unfinished(o) else u.INSPECT_SECONDS_MAX
-    return not u.is_current(o) or o.waited(o.queues_at, again)
+    interval_seconds = upkeep.inspect_again_seconds(o) if upkeep.is_unfinished(o) else upkeep.INSPECT_SECONDS_MAX
+    return not upkeep.is_current(o) or o.waited(o.queues_at, interval_seconds)
 
 
 def replicas_missing(o: Observation) -> bool:
+    """Tell whether a current inspection found replicas to add, and there is neither an alarm nor a recent failure."""
     alarms = o.view.alarms if o.view is not None else ()
-    due = u.is_current(o) and u.missing_replicas(o) > 0
-    return due and not alarms and not u.failed_lately(o)
+    are_missing = upkeep.is_current(o) and upkeep.missing_replicas(o) > 0
+    return are_missing and not alarms and not upkeep.failed_lately(o)
 
 
 def idle(o: Observation) -> Outcome:
+    """Return an outcome without actions, so that the rule's own reason is shown."""
     return Outcome()
 
 
 def lease_epoch(o: Observation) -> int:
+    """Return the epoch of the lease. Earlier rules must have ensured that this member holds it."""
     lease = store(o).lease
     assert lease is not None, "guarded by lease_free and lease_of_another"
     return lease.epoch

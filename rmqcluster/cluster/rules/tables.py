@@ -1,4 +1,7 @@
-"""The two rule tables. First match wins; the number of a row is its place, whichever section it is written in."""
+"""The two tables of rules: one for every member, and one for the monitor, which acts for the whole cluster.
+
+The first rule that matches decides. A rule's number gives its place in the table, whichever file it is written in.
+"""
 
 from rmqcluster.cluster.rules import (
     accepting,
@@ -24,6 +27,7 @@ from rmqcluster.cluster.rules.engine import Rule, render
 
 
 def _in_order(*sections: tuple[Rule, ...]) -> tuple[Rule, ...]:
+    """Merge the rules of several files into one table, sorted by number."""
     return tuple(sorted((rule for section in sections for rule in section), key=lambda rule: rule.number))
 
 
@@ -49,6 +53,6 @@ MONITOR_RULES = _in_order(monitor_operations.RULES, monitor_labels_and_queues.RU
 
 
 def render_tables() -> str:
-    """Both tables, as `explain` prints them."""
+    """Format both tables, as `explain` prints them."""
     member = render("What a member does with its own broker", MEMBER_RULES)
     return f"{member}\n\n{render('What the lease holder does for the cluster', MONITOR_RULES)}"

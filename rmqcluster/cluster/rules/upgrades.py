@@ -1,8 +1,11 @@
-"""Before a broker starts: its version has to suit its disk and the members that run."""
+"""Rules that keep a broker from starting if its RabbitMQ version does not suit its disk or the running members.
+
+Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
+all files, and the matching row with the lowest number decides.
+"""
 
 from rmqcluster.base.commands import Advice, commands_in
-from rmqcluster.cluster.core import evidence as e
-from rmqcluster.cluster.core import versions as v
+from rmqcluster.cluster.core import evidence, versions
 from rmqcluster.cluster.core.model import Observation
 from rmqcluster.cluster.core.remarks import HoldKind
 from rmqcluster.cluster.rules.boot_with_data import join_may_have_succeeded
@@ -11,15 +14,20 @@ from rmqcluster.cluster.rules.lost_disks import blank_under_known_name, data_los
 from rmqcluster.cluster.rules.shared import broker_down, holding, target_known, was_a_member
 
 
-def _refusal(o: Observation) -> v.Refusal | None:
-    members = [said for said in e.others(o).values() if v.is_running_member(said)]
+def _refusal(o: Observation) -> versions.Refusal | None:
+    """Return why this version of RabbitMQ may not start here, or None if it may.
+
+    A member is compared with its own disk and with its running peers. Any other node is compared with those that it
+    would join.
+    """
+    members = [peer for peer in evidence.others(o).values() if versions.is_running_member(peer)]
     if was_a_member(o):
         last_version = o.disk.marker.version if o.disk.marker is not None else None
-        peers = [said for said in members if e.same_cluster(o, said.node)]
-        own = v.disk_refusal(o.broker.version, last_version, o.disk.flags)
-        return own or v.peer_refusal(o.broker.version, peers, joins=False)
-    target = e.join_target(o)  # a founder is no member yet
-    return v.peer_refusal(o.broker.version, [*members, *([target] if target else [])], joins=True)
+        peers = [peer for peer in members if evidence.same_cluster(o, peer.node)]
+        disk_refusal = versions.disk_refusal(o.broker.version, last_version, o.disk.flags)
+        return disk_refusal or versions.peer_refusal(o.broker.version, peers, joins=False)
+    target = evidence.join_target(o)  # This may be a founder, which does not count as a running member yet.
+    return versions.peer_refusal(o.broker.version, [*members, *([target] if target else [])], joins=True)
 
 
 def version_unsupported(o: Observation) -> bool:
@@ -27,18 +35,21 @@ def version_unsupported(o: Observation) -> bool:
 
 
 def awaits_replacement(o: Observation) -> bool:
+    """Tell whether this node has lost its data, so that it has to be replaced before it can join."""
     return data_lost(o) or blank_under_known_name(o)
 
 
 def boots_its_data(o: Observation) -> bool:
+    """Tell whether this node would boot with the data on its disk, rather than start afresh."""
     return was_a_member(o) or join_may_have_succeeded(o)
 
 
 def hold_version(o: Observation) -> Outcome:
+    """Hold this node, and say why its version is not supported and what to do."""
     refusal = _refusal(o)
     assert refusal is not None, "guarded by version_unsupported"
-    do = Advice.restored(refusal.fix, commands_in(refusal.fix))
-    return holding(f"UNSUPPORTED VERSION: {refusal.why}. Its broker was not started.", do, HoldKind.VERSION)
+    advice = Advice.restored(refusal.fix, commands_in(refusal.fix))
+    return holding(f"UNSUPPORTED VERSION: {refusal.why}. Its broker was not started.", advice, HoldKind.VERSION)
 
 
 # fmt: off
