@@ -1,4 +1,10 @@
-"""Members that are absent: lost, stopped, joining, held; and what it means when a majority is."""
+"""Status checks for members that do not serve, because they are lost, stopped, failed, frozen, held or joining.
+
+If a majority is absent, `majority` gives the advice once for all of them.
+
+A *check* takes a `Picture` of the cluster and yields `Note`s (both in `picture.py`). A note has a fact, what happens
+next by itself, and what the operator should do. `summary.py` runs the checks.
+"""
 
 from collections.abc import Iterator
 
@@ -14,8 +20,8 @@ from rmqcluster.cluster.status.members import known_views
 from rmqcluster.cluster.status.model import MemberStatus
 from rmqcluster.cluster.status.picture import Note, Picture
 
-TWIN = "twin"
-_STATE_WORDS = {  # of members that have announced themselves, and send no heartbeat yet
+TWIN = "twin"  # the state of a supervisor whose node name another instance is using
+_STATE_WORDS = {  # Descriptions of the states of members that have announced themselves, but send no heartbeat yet.
     "starting": "the supervisor is starting",
     "waiting": "waiting to start the broker",
     "booting": "the broker is booting",
@@ -29,27 +35,34 @@ STRANGER_SECONDS = 600.0  # how long the failed start of a node that is not a me
 
 
 def held(picture: Picture) -> Iterator[Note]:
-    """Advice that several members share is given once."""
+    """Report each held member. Advice that several of them share is given only once."""
     holds = _holds(picture)
     for node, hold in holds.items():
         if picture.change is not None and node not in picture.listed and hold.kind is HoldKind.FORGOTTEN:
             yield Note(f"{node} is not a member: expected while a change removes or adds it", harmless=True)
             continue
-        alike = [other for other in holds if holds[other].do == hold.do]
+        same_advice = [other for other in holds if holds[other].do == hold.do]
         yield Note(
             f"{node} HELD: {hold.what}",
             f"{node} stays held (out of service) until an operator decides; its data is not touched",
-            Advice(f"{', '.join(alike)}: ", hold.do or "decide as its HELD line says") if node == alike[0] else "",
+            Advice(f"{', '.join(same_advice)}: ", hold.do or "decide as its HELD line says")
+            if node == same_advice[0]
+            else "",
             essential=True,
         )
 
 
 def _holds(picture: Picture) -> dict[str, Hold]:
-    return {row.node: said.held for row in picture.members if (said := picture.said(row.node)) and said.held}
+    """Return the hold of each held member, by node name."""
+    return {
+        member.node: announced.held
+        for member in picture.members
+        if (announced := picture.said(member.node)) and announced.held
+    }
 
 
 def failed(picture: Picture) -> Iterator[Note]:
-    """Supervisors that exited with an error, also while their container is started over and over."""
+    """Report the supervisors that have exited with an error, even while their containers keep restarting."""
     members = {member.node: member for member in picture.members}
     for node, (age, cause) in sorted(picture.sources.past.failed.items()):
         member = members.get(node)
@@ -66,29 +79,37 @@ def failed(picture: Picture) -> Iterator[Note]:
 
 
 def _retries(picture: Picture, node: str) -> bool:
-    said = picture.said(node)
-    if said is None or said.trouble:  # a present trouble replaces the cause of the last attempt
+    """Tell whether a supervisor that had failed is starting again, and has no new trouble so far."""
+    announced = picture.said(node)
+    if announced is None or announced.trouble:  # A current trouble is reported in place of the last attempt's cause.
         return False
-    boots = said.state in ("starting", "waiting", "booting", "joining", "founding")
-    return boots and node in picture.sources.past.retrying
+    is_starting = announced.state in ("starting", "waiting", "booting", "joining", "founding")
+    return is_starting and node in picture.sources.past.retrying
 
 
 def unresponsive(picture: Picture) -> Iterator[Note]:
-    """Brokers that have booted and no longer answer their own supervisor."""
+    """Report the brokers that have booted, but no longer answer their own supervisor."""
     for member in picture.members:
-        node, said = member.node, picture.said(member.node)
-        if said is None or member.held is not None or member.has_failed_disk:
+        node = member.node
+        announced = picture.said(member.node)
+        if announced is None or member.held is not None or member.has_failed_disk:
             continue
-        if said.state == FROZEN:
-            due = said.restart_seconds
-            restart = "restart it yourself, as no restart is due" if due is None else "to save the wait, restart it"
+        if announced.state == FROZEN:
+            restart_seconds = announced.restart_seconds
+            restart = (
+                "restart it yourself, as no restart is due"
+                if restart_seconds is None
+                else "to save the wait, restart it"
+            )
             yield Note(
-                f"{node} FROZEN{picture.place(node)}: {in_full(said.trouble) or 'its broker does not answer'}",
-                "" if due is None else f"the supervisor of {node} restarts its broker within {duration(due)}",
+                f"{node} FROZEN{picture.place(node)}: {in_full(announced.trouble) or 'its broker does not answer'}",
+                ""
+                if restart_seconds is None
+                else f"the supervisor of {node} restarts its broker within {duration(restart_seconds)}",
                 steps(f"check the load and the disk of {node}", restart),
                 essential=True,
             )
-        elif said.answers is False or (seems_silent(said) and member.heartbeat_age_seconds is not None):
+        elif announced.answers is False or (seems_silent(announced) and member.heartbeat_age_seconds is not None):
             yield Note(
                 f"{node} UNRESPONSIVE{picture.place(node)}: its broker runs, but does not answer its supervisor",
                 do=steps(
@@ -101,100 +122,108 @@ def unresponsive(picture: Picture) -> Iterator[Note]:
 
 
 def startable(picture: Picture) -> Iterator[Note]:
-    """Members that the platform knows not to run, each with the command that starts it."""
+    """Report the members that the platform knows are not running, each with the command that starts it."""
     commands = picture.sources.start_commands
     for node, command in sorted(commands.items()):
         if picture.is_restarted(node) and not picture.is_overdue(node):
             continue
+        # Another check reports such a member as lost or stopped, so only the command is added here.
         is_reported = picture.said(node) is None and any(member.node == node for member in picture.members)
         reason = "" if is_reported else f"{node} does not run"
-        started = ", ".join(other for other in sorted(commands) if commands[other] == command)
-        yield Note(reason, do=Advice(f"start {started}: ", command), harmless=is_reported, essential=True)
+        same_command = ", ".join(other for other in sorted(commands) if commands[other] == command)
+        yield Note(reason, do=Advice(f"start {same_command}: ", command), harmless=is_reported, essential=True)
 
 
 def majority(picture: Picture) -> Iterator[Note]:
-    """The members that the survivors wait for, and the one command for the case that none returns.
+    """Report a lost majority: whom the survivors wait for, and how to recover if none of them returns.
 
-    Without Redis no recovery is suggested: a node that hears neither Redis nor the others may itself be cut off.
+    No recovery is suggested without Redis, since a node that hears neither Redis nor its peers may itself be cut off.
     """
     if not picture.majority_lost:
         return
-    wanted = picture.needed - len(picture.up)
+    shortfall = picture.needed - len(picture.up)
     absent = [node for node in sorted(picture.listed) if node not in picture.up]
-    gone = [node for node in absent if _without_disk(picture, node)]
-    useful = [node for node in absent if node not in gone]
+    wiped = [node for node in absent if _without_disk(picture, node)]
+    may_return = [node for node in absent if node not in wiped]
     survivor = picture.up[0] if picture.up else None
-    asked = Command(f"recover --from {survivor or 'NODE'}")
-    lasts = picture.sources.store is not None and all(picture.may_be_gone(node) for node in useful)
-    recover = Advice(f"only if the disks of {names(absent)} are all gone for good: ", asked) if lasts else ""
-    places = [name(node) + picture.place(node) for node in useful]
-    choosing = {node for node, hold in _holds(picture).items() if hold.kind is HoldKind.ROLLBACK}
-    damaged = [node for node in absent if (disk := picture.said(node)) is not None and disk.damage]
-    if len(useful) < wanted and choosing >= set(gone):  # their holds name both ways out
-        yield Note(f"{len(gone)} of {len(picture.listed)} volumes are old copies ({names(gone)})")
-    elif damaged and len(set(useful) - set(damaged)) < wanted:  # their holds name the way that loses least
+    command = Command(f"recover --from {survivor or 'NODE'}")
+    may_recover = picture.sources.store is not None and all(picture.may_be_gone(node) for node in may_return)
+    recover = Advice(f"only if the disks of {names(absent)} are all gone for good: ", command) if may_recover else ""
+    places = [name(node) + picture.place(node) for node in may_return]
+    held_for_rollback = {node for node, hold in _holds(picture).items() if hold.kind is HoldKind.ROLLBACK}
+    damaged = [node for node in absent if (member := picture.said(node)) is not None and member.damage]
+    if len(may_return) < shortfall and held_for_rollback >= set(wiped):
+        # No advice is needed here, because the holds of these members name both ways out.
+        yield Note(f"{len(wiped)} of {len(picture.listed)} volumes are old copies ({names(wiped)})")
+    elif damaged and len(set(may_return) - set(damaged)) < shortfall:
+        # The holds of the damaged members name the way out that loses least.
         yield Note(f"{len(damaged)} of {len(picture.listed)} members have damaged files ({names(damaged)})")
-    elif len(useful) < wanted:
+    elif len(may_return) < shortfall:
         yield Note(
-            f"{len(gone)} of {len(picture.listed)} disks are gone ({names(gone)}): a majority of the disks is lost",
+            f"{len(wiped)} of {len(picture.listed)} disks are gone ({names(wiped)}): a majority of the disks is lost",
             "nothing happens by itself; the remaining disks are kept as they are",
-            steps(f"mount the original disks of {names(gone)}", recover),
+            steps(f"mount the original disks of {names(wiped)}", recover),
         )
     else:
-        whom = _some(wanted, places)
-        silent = [node for node in useful if not (picture.said(node) or picture.failure(node))]
+        awaited = _some(shortfall, places)
+        silent = [node for node in may_return if not (picture.said(node) or picture.failure(node))]
         unexplained = [node for node in silent if not picture.is_restarted(node) or picture.is_overdue(node)]
-        off = [name(node) + picture.place(node) for node in unexplained]
-        power = f"power on {' OR '.join(off) if wanted == 1 else _some(wanted, off)}, or fix the network there"
+        offline = [name(node) + picture.place(node) for node in unexplained]
+        hosts = " OR ".join(offline) if shortfall == 1 else _some(shortfall, offline)
+        power_on = f"power on {hosts}, or fix the network there"
         for node in picture.up:
-            yield Note(f"{node} WAITING for {whom}")
-        returning = "one missing member" if wanted == 1 else f"{wanted} missing members"
-        said = [picture.said(node) for node in picture.up]
-        boots = any(one is not None and one.broker is BrokerPhase.STARTING for one in said)
-        soon = "two minutes" if boots else "seconds"  # after a simultaneous loss the newest disk is determined first
+            yield Note(f"{node} WAITING for {awaited}")
+        returning = "one missing member" if shortfall == 1 else f"{shortfall} missing members"
+        announcements = [picture.said(node) for node in picture.up]
+        some_boot = any(member is not None and member.broker is BrokerPhase.STARTING for member in announcements)
+        # Booting takes longer, because after a simultaneous loss the members first have to find the newest disk.
+        delay = "two minutes" if some_boot else "seconds"
         yield Note(
-            "" if picture.up else f"WAITING for {whom}",
-            f"the cluster serves within {soon} of {returning} returning. Running brokers are kept running",
-            # A member that announces itself is powered on: its own line says what it needs.
-            steps(power, recover) if off else "",
+            "" if picture.up else f"WAITING for {awaited}",
+            f"the cluster serves within {delay} of {returning} returning. Running brokers are kept running",
+            # A member that announces itself is powered on already, and its own line says what it needs.
+            steps(power_on, recover) if offline else "",
         )
     yield Note("", dont="delete volumes or give up members (docker volume rm, clean, forget)")
 
 
-def _some(wanted: int, places: list[str]) -> str:
-    return ("" if len(places) <= wanted else f"any {wanted} of: ") + ", ".join(places)
+def _some(needed: int, places: list[str]) -> str:
+    """List the members in `places`, preceded by "any N of: " if only some of them are needed."""
+    return ("" if len(places) <= needed else f"any {needed} of: ") + ", ".join(places)
 
 
 def _without_disk(picture: Picture, node: str) -> bool:
-    said = picture.said(node)
-    return said is not None and said.disk in (DiskKind.AMNESIC, DiskKind.BLANK)
+    """Tell whether `node` announces that its disk is blank, or has lost its data."""
+    announced = picture.said(node)
+    return announced is not None and announced.disk in (DiskKind.AMNESIC, DiskKind.BLANK)
 
 
 def absent(picture: Picture) -> Iterator[Note]:
-    """Members without a heartbeat, and members that are joining."""
+    """Report the members that have no heartbeat or are stopping, unless another check explains why."""
     store = picture.sources.store
     if store is None:
         return
-    on_the_way: dict[tuple[str, bool], list[str]] = {}  # by state, and whether they have no trouble
+    # The members that are not ready yet, grouped by their state and by whether they are free of trouble.
+    not_ready: dict[tuple[str, bool], list[str]] = {}
     for member in picture.members:
-        expected = picture.is_restarted(member.node) and member.state not in (NO_MAJORITY, TWIN)
-        expected = expected and not picture.is_overdue(member.node)
-        if member.held is not None or expected or member.node in picture.unconverted:
+        is_expected = picture.is_restarted(member.node) and member.state not in (NO_MAJORITY, TWIN)
+        is_expected = is_expected and not picture.is_overdue(member.node)
+        if member.held is not None or is_expected or member.node in picture.unconverted:
             continue
         if member.heartbeat_age_seconds is not None and member.state != STOPPING:
             continue
         if picture.is_wiped(member.node) or picture.is_replaced(member.node):
-            continue  # reported as a blank disk
-        said = picture.said(member.node)
-        if said is not None and (said.state in (FROZEN, DISK_FAILED) or said.answers is False):
+            continue  # `operations.blank` reports it
+        announced = picture.said(member.node)
+        if announced is not None and (announced.state in (FROZEN, DISK_FAILED) or announced.answers is False):
             continue
         if not member.running and (picture.failure(member.node) or _retries(picture, member.node)):
-            continue  # reported with its cause
-        leaving = _leaving(member, said.broker) if said is not None else None
+            continue  # `failed` reports it, with the cause
+        leaving = _leaving(member, announced.broker) if announced is not None else None
         if leaving is not None:
             yield leaving
-        elif said is not None:
-            on_the_way.setdefault((member.state or "state unknown", not said.trouble), []).append(member.node)
+        elif announced is not None:
+            not_ready.setdefault((member.state or "state unknown", not announced.trouble), []).append(member.node)
         elif member.running:
             yield Note(
                 f"{member.node} has no heartbeat, but its broker runs: its supervisor hangs or cannot reach Redis",
@@ -206,17 +235,20 @@ def absent(picture: Picture) -> Iterator[Note]:
             )
         else:
             yield _lost(picture, member)
-    for (state, free), nodes in on_the_way.items():
+    for (state, is_untroubled), nodes in not_ready.items():
         subject = names(nodes) if len(nodes) == 1 else f"each of {names(nodes)}"
         yield Note(
             f"{names(nodes)} {'are' if len(nodes) > 1 else 'is'} not ready yet: {_STATE_WORDS.get(state, state)}",
-            f"{subject} is ready as soon as a majority of the brokers confirms its membership" if free else "",
-            harmless=free and picture.change is not None and picture.listed.isdisjoint(nodes),
+            f"{subject} is ready as soon as a majority of the brokers confirms its membership" if is_untroubled else "",
+            harmless=is_untroubled and picture.change is not None and picture.listed.isdisjoint(nodes),
         )
 
 
 def _leaving(member: MemberStatus, broker: BrokerPhase) -> Note | None:
-    """Announced members that will not register now; None for those that will."""
+    """Return the note for a member that is stopping, has paused or has a twin, and so will not register now.
+
+    Returns None for any other member.
+    """
     if member.state == STOPPING or (broker is BrokerPhase.STOPPING and member.state != EXITING):
         return Note(
             f"{member.node} is STOPPING on request",
@@ -238,27 +270,29 @@ def _leaving(member: MemberStatus, broker: BrokerPhase) -> Note | None:
 
 
 def _lost(picture: Picture, member: MemberStatus) -> Note:
+    """Return the note for a member without a supervisor or a running broker, which was either stopped or lost."""
     node = member.node
-    stopped = picture.sources.past.stopped_seconds.get(node)
-    if stopped is not None:
-        reason = f"{node} STOPPED {duration(stopped)} ago{picture.place(node)} on request"
+    stopped_seconds = picture.sources.past.stopped_seconds.get(node)
+    if stopped_seconds is not None:
+        reason = f"{node} STOPPED {duration(stopped_seconds)} ago{picture.place(node)} on request"
         if picture.majority_lost:
             return Note(reason)
-        then = f"once started again, {node} rejoins by itself with its disk"
-        return Note(reason, then, f"start {node} when it is needed")
-    peers = {other: view for other, view in known_views(picture.sources).items() if other != node}
-    blind = sum(1 for view in peers.values() if node not in view.running)
-    since = picture.lost_seconds(node)
-    lost = "LOST" if since is None else f"LOST {duration(since)}"
-    seen = f", {blind} of {len(peers)} peers do not see it" if peers else ""
-    reason = f"{node} {lost}{picture.place(node)}: no heartbeat{seen}"
+        outlook = f"once started again, {node} rejoins by itself with its disk"
+        return Note(reason, outlook, f"start {node} when it is needed")
+    peer_views = {other: view for other, view in known_views(picture.sources).items() if other != node}
+    blind_count = sum(1 for view in peer_views.values() if node not in view.running)
+    lost_seconds = picture.lost_seconds(node)
+    lost = "LOST" if lost_seconds is None else f"LOST {duration(lost_seconds)}"
+    peer_report = f", {blind_count} of {len(peer_views)} peers do not see it" if peer_views else ""
+    reason = f"{node} {lost}{picture.place(node)}: no heartbeat{peer_report}"
     if picture.majority_lost:
-        return Note(reason)  # what to do is reported once for all of them
-    then = f"{node} is not removed automatically: it keeps its place until it returns with its disk"
-    return Note(reason, then, _advice_for_lost(picture, node))
+        return Note(reason)  # `majority` gives the advice, once for all absent members
+    outlook = f"{node} is not removed automatically: it keeps its place until it returns with its disk"
+    return Note(reason, outlook, _advice_for_lost(picture, node))
 
 
 def _advice_for_lost(picture: Picture, node: str) -> Advice:
+    """Advise on a lost member. Replacing or forgetting it is offered only if it may be gone and a majority serves."""
     actions: list[str] = []
     if node not in picture.sources.start_commands:  # otherwise `startable` has the command
         actions += [
@@ -266,9 +300,9 @@ def _advice_for_lost(picture: Picture, node: str) -> Advice:
             Advice("if it runs or keeps exiting, check its network and read its log: ", Command(f"logs {node}")),
         ]
     if picture.serving >= picture.needed and picture.may_be_gone(node) and not picture.is_adopting:
-        blank = f"if its disk is gone for good, start {node} with an empty one. If status then shows it as HELD: "
+        start_blank = f"if its disk is gone for good, start {node} with an empty one. If status then shows it as HELD: "
         actions += [
-            Advice(blank, Command(f"replace {node}")),
+            Advice(start_blank, Command(f"replace {node}")),
             Advice("if it is never to return, remove it from the cluster: ", Command(f"forget {node}")),
         ]
     return steps(*actions)

@@ -1,9 +1,9 @@
-"""Fixes for known causes, found by the text in which a supervisor, a broker or the kernel reports them."""
+"""Advice for known causes of failure, which are recognised by the text of a supervisor, a broker or the kernel."""
 
 import re
 
 SEE_LOG = "see its log for the cause, as the cluster knows no fix for this error"
-FIXES = {  # the first match wins
+FIXES = {  # Each key is a regular expression, and the first one that matches wins.
     "broker configuration: ": "correct its configuration",
     "requires the feature flag": "run its previous RabbitMQ version, enable all feature flags, then upgrade",
     "feature flags are incompatible": "run the same RabbitMQ version as the other members",
@@ -25,5 +25,8 @@ FIXES = {  # the first match wins
 
 
 def fix_of(cause: str) -> str:
-    """One thing to do, with `its` and `it` for the member that reports the cause; "" for an unknown cause."""
-    return next((fix for words, fix in FIXES.items() if re.search(words, cause, re.IGNORECASE)), "")
+    """Return what to do about an error text, or "" if its cause is unknown.
+
+    In the advice, "it" and "its" refer to the member that reports the error.
+    """
+    return next((fix for pattern, fix in FIXES.items() if re.search(pattern, cause, re.IGNORECASE)), "")

@@ -1,6 +1,7 @@
-"""What may be wrong with Redis, the cluster as a whole, its network, its configuration, and its labels.
+"""Status checks for Redis, the other services, and the cluster as a whole: its network, settings, master and size.
 
-Each check covers one kind of trouble and yields notes: fact, what happens by itself, what the operator should type.
+A *check* takes a `Picture` of the cluster and yields `Note`s (both in `picture.py`). A note has a fact, what happens
+next by itself, and what the operator should do. `summary.py` runs the checks.
 """
 
 from collections.abc import Iterator
@@ -21,6 +22,7 @@ SHOW_POSTGRES = Advice("Swarm restarts PostgreSQL if it exits; if this lasts, se
 
 
 def redis(picture: Picture) -> Iterator[Note]:
+    """Report that Redis cannot be read, and what still works without it."""
     if picture.sources.store is not None:
         return
     address = shown(picture.sources.store_address, 120)
@@ -40,12 +42,13 @@ def redis(picture: Picture) -> Iterator[Note]:
 
 
 def postgres(picture: Picture) -> Iterator[Note]:
+    """Report that PostgreSQL is down, or has started empty in place of a task database."""
     health = picture.sources.tasks
-    if trouble := health.postgres if health.is_postgres_down else picture.sources.postgres:
-        then = "the cluster serves without it; applications that need it wait"
+    if trouble := (health.postgres if health.is_postgres_down else picture.sources.postgres):
+        outlook = "the cluster serves without it; applications that need it wait"
         is_service = picture.cluster_kind is ClusterKind.SWARM
-        do = SHOW_POSTGRES if is_service else "see the log of PostgreSQL, as the cluster does not repair a database"
-        yield Note(f"postgres: {shown(trouble)}", then, do, restarts_fix=True)
+        advice = SHOW_POSTGRES if is_service else "see the log of PostgreSQL, as the cluster does not repair a database"
+        yield Note(f"postgres: {shown(trouble)}", outlook, advice, restarts_fix=True)
     if lost_at := health.lost_at or picture.sources.tasks_lost:
         yield Note(
             f"postgres: started EMPTY at {shown(lost_at)}; earlier tasks and definitions are gone",
@@ -60,6 +63,7 @@ def postgres(picture: Picture) -> Iterator[Note]:
 
 
 def proxies(picture: Picture) -> Iterator[Note]:
+    """Report the proxies that should run, but do not."""
     count = picture.sources.proxies
     if count is not None and count.running < count.wanted:
         is_service = picture.cluster_kind is ClusterKind.SWARM
@@ -75,6 +79,7 @@ def proxies(picture: Picture) -> Iterator[Note]:
 
 
 def task_services(picture: Picture) -> Iterator[Note]:
+    """Report task services that do not run or cannot be checked, and a development project that does not load."""
     if stopped := picture.sources.stopped_services:
         is_service = picture.cluster_kind is ClusterKind.SWARM
         yield Note(
@@ -96,87 +101,98 @@ def task_services(picture: Picture) -> Iterator[Note]:
 
 
 def went_back(picture: Picture) -> Iterator[Note]:
-    """Degraded until a member may act for the cluster again; then shown for a while as information."""
+    """Report that Redis has gone back to an older copy of its data.
+
+    This degrades the cluster until a member has taken a new lease, and is then shown for a while as information.
+    """
     store = picture.sources.store
     if store is None or store.went_back_epoch is None:
         return
-    settled = store.epoch > store.went_back_epoch
+    is_settled = store.epoch > store.went_back_epoch
     yield Note(
         "Redis WENT BACK to an older copy: operations recorded in it are not carried out again",
-        "" if settled else "all members register again; no operation begins until a majority has done so",
-        harmless=settled,
+        "" if is_settled else "all members register again; no operation begins until a majority has done so",
+        harmless=is_settled,
     )
 
 
 def store_trouble(picture: Picture) -> str:
-    """The trouble, with the address named exactly once."""
-    address, trouble = picture.sources.store_address, picture.sources.store_trouble or "does not answer"
+    """Describe why Redis cannot be read, naming its address exactly once."""
+    address = picture.sources.store_address
+    trouble = picture.sources.store_trouble or "does not answer"
     return shown(trouble if address in trouble else f"Redis at {address}: {trouble}").rstrip(".")
 
 
 def alarm(picture: Picture) -> Iterator[Note]:
-    for one in picture.alarms:
-        kind, _, node = one.partition(" ")
-        more = "free space on" if kind == "disk" else "give more memory to"
+    """Report each disk or memory alarm of a broker."""
+    for alarm_text in picture.alarms:
+        kind, _, node = alarm_text.partition(" ")
+        remedy = "free space on" if kind == "disk" else "give more memory to"
         yield Note(
             f"{kind} alarm on {node}{picture.place(node)}",
             "nothing happens by itself: no restart, failover or rebalance while the alarm lasts",
-            steps("start the consumers of the longest queues", f"or {more} {node}. Restarting brokers frees nothing"),
+            steps("start the consumers of the longest queues", f"or {remedy} {node}. Restarting brokers frees nothing"),
         )
 
 
 def troubled(picture: Picture) -> Iterator[Note]:
-    """Supervisors that cannot do their work. A restart, or another version, is usually the fix."""
+    """Report the supervisors that cannot do their work. A restart or another version is usually the fix."""
     for member in picture.members:
-        said = picture.said(member.node)
-        if said is not None and said.trouble and said.state != FROZEN:
-            if said.cannot_boot and said.state == REPLACING:
-                continue  # it does not retry, and its replacement is reported
+        announced = picture.said(member.node)
+        if announced is not None and announced.trouble and announced.state != FROZEN:
+            if announced.cannot_boot and announced.state == REPLACING:
+                continue  # It has stopped retrying, and `operations.blank` reports its replacement.
             yield Note(
-                f"{member.node} has trouble: {picture.quoted(said.trouble)}",
+                f"{member.node} has trouble: {picture.quoted(announced.trouble)}",
                 f"running brokers are not touched; {member.node} retries",
-                Advice(f"{member.node}: ", fix_of(said.trouble) or _for_unknown_cause(picture, said)),
+                Advice(f"{member.node}: ", fix_of(announced.trouble) or _for_unknown_cause(picture, announced)),
                 restarts_fix=True,
                 essential=True,
             )
 
 
-def _for_unknown_cause(picture: Picture, said: Announcement) -> str:
-    """Offers a replacement only while the others can rebuild the member, and no change may be the cause."""
+def _for_unknown_cause(picture: Picture, announced: Announcement) -> str:
+    """Advise on a trouble that has no known fix: read the log, and perhaps rebuild a member that cannot boot.
+
+    The rebuild is offered only while the others can provide the data, and no planned change may be the cause.
+    """
     can_be_rebuilt = picture.serving >= picture.needed and not picture.is_adopting and picture.change is None
-    see_log = Advice(f"{SEE_LOG}: ", Command(f"logs {said.node}"))
-    if not (said.cannot_boot and can_be_rebuilt) or said.held or picture.is_replaced(said.node):
+    see_log = Advice(f"{SEE_LOG}: ", Command(f"logs {announced.node}"))
+    if not (announced.cannot_boot and can_be_rebuilt) or announced.held or picture.is_replaced(announced.node):
         return see_log
     rebuild = "if its files are damaged, delete none, but rebuild it from the other members: "
-    return steps(see_log, Advice(rebuild, Command(f"replace {said.node}")))
+    return steps(see_log, Advice(rebuild, Command(f"replace {announced.node}")))
 
 
 def founding_again(picture: Picture) -> Iterator[Note]:
+    """Report that the founding has begun several times without creating a cluster."""
     store = picture.sources.store
     past = picture.sources.past
     if store is not None and store.record is None and past.foundings > 1:
-        why = shown(past.founding_end, 200) or "its founder went silent, or lost contact with Redis"
+        cause = shown(past.founding_end, 200) or "its founder went silent, or lost contact with Redis"
         yield Note(
-            f"the founding has begun {past.foundings} times; an attempt ended because {why}",
+            f"the founding has begun {past.foundings} times; an attempt ended because {cause}",
             do=Advice("check the load on its hosts and on Redis, and see: ", Command("history")),
             essential=True,
         )
 
 
 def forming(picture: Picture) -> Iterator[Note]:
-    store, policy = picture.sources.store, picture.sources.policy
+    """Report that Redis has no record of the cluster, because it is not founded yet or the record was lost."""
+    store = picture.sources.store
+    policy = picture.sources.policy
     if store is None or store.record is not None or picture.is_adopting:
         return
     if picture.listed and store.members:
-        then = "the record is restored from a majority of the disks"
-        yield Note("the cluster record is missing in Redis", then, by_monitor=True)
+        outlook = "the record is restored from a majority of the disks"
+        yield Note("the cluster record is missing in Redis", outlook, by_monitor=True)
         return
-    there = len(store.announcements)
-    reason = f"the cluster is not formed yet: {there} of {policy.size} nodes have announced themselves"
+    node_count = len(store.announcements)
+    reason = f"the cluster is not formed yet: {node_count} of {policy.size} nodes have announced themselves"
     if store.claim is not None:
         yield Note(reason, f"{name(store.claim.node)} is founding the cluster, which needs {policy.majority} members")
-    elif there < policy.majority:
-        missing = policy.majority - there
+    elif node_count < policy.majority:
+        missing = policy.majority - node_count
         yield Note(
             reason,
             f"the cluster is founded when {policy.majority} nodes have announced themselves",
@@ -185,14 +201,19 @@ def forming(picture: Picture) -> Iterator[Note]:
                 "if they run already, check that they use the same Redis and prefix",
             ),
         )
-    else:  # no node founds beside data, or while it waits for an older cluster
-        free = [one for one in store.announcements.values() if not (one.held or one.trouble or one.has_identity)]
-        data = any(one.has_identity for one in store.announcements.values())
-        founding = "one of the nodes founds the cluster" if len(free) >= policy.majority else ""
-        yield Note(reason, "the record is restored from a majority of the disks" if data else founding)
+    else:  # Enough nodes are here, but none founds beside existing data, or while it waits for an earlier cluster.
+        may_found = [
+            announced
+            for announced in store.announcements.values()
+            if not (announced.held or announced.trouble or announced.has_identity)
+        ]
+        any_has_data = any(announced.has_identity for announced in store.announcements.values())
+        outlook_if_blank = "one of the nodes founds the cluster" if len(may_found) >= policy.majority else ""
+        yield Note(reason, "the record is restored from a majority of the disks" if any_has_data else outlook_if_blank)
 
 
 def strays(picture: Picture) -> Iterator[Note]:
+    """Report the members that have a heartbeat, but are not confirmed or not registered."""
     for member in picture.members:
         if picture.is_restarted(member.node):
             continue
@@ -210,7 +231,7 @@ def strays(picture: Picture) -> Iterator[Note]:
 
 
 def unseen(picture: Picture) -> Iterator[Note]:
-    """Brokers that run and do not see each other: a network partition."""
+    """Report running brokers that do not see each other, as in a network partition."""
     views = known_views(picture.sources)
     for node, view in sorted(views.items()):
         for other in sorted(view.members - view.running - {node}):
@@ -225,35 +246,38 @@ def unseen(picture: Picture) -> Iterator[Note]:
 
 
 def identity(picture: Picture) -> Iterator[Note]:
-    """Announcements whose id is not the recorded one, and configuration that differs."""
+    """Report members that disagree about the cluster's id, its configuration or its Erlang cookie.
+
+    If they agree on the configuration, this also reports that it has not been provisioned yet.
+    """
     store = picture.sources.store
     if store is None:
         return
-    said = sorted(store.announcements.values(), key=lambda one: one.node)
-    for one in said:
-        proven = one.disk is DiskKind.DATA or one.disk is DiskKind.AMNESIC
-        if proven and store.record is not None and one.cluster_id not in (None, store.record.cluster_id):
+    announcements = sorted(store.announcements.values(), key=lambda announced: announced.node)
+    for announced in announcements:
+        was_member = announced.disk is DiskKind.DATA or announced.disk is DiskKind.AMNESIC
+        if was_member and store.record is not None and announced.cluster_id not in (None, store.record.cluster_id):
             yield Note(
-                f"{name(one.node)} carries cluster id {shown(one.cluster_id or '', 60)}, Redis says "
+                f"{name(announced.node)} carries cluster id {shown(announced.cluster_id or '', 60)}, Redis says "
                 f"{shown(store.record.cluster_id, 60)}",
                 "a majority of the disks decides which id is right",
             )
-    if differing := differences(said):
-        then = "provisioning continues when all live members are configured alike"
-        for what, fix, _ in differing:
+    if differing := differences(announcements):
+        outlook = "provisioning continues when all live members are configured alike"
+        for difference, fix, _ in differing:
             if picture.change is not None:
-                yield Note(f"{what}: expected during the change", harmless=True)
+                yield Note(f"{difference}: expected during the change", harmless=True)
             else:
-                yield Note(f"{what}: nothing is provisioned", then, fix, restarts_fix=True)
+                yield Note(f"{difference}: nothing is provisioned", outlook, fix, restarts_fix=True)
     elif (
         (coordinator := picture.coordinator)
         and not picture.is_adopting
         and coordinator.stamp is not None
         and coordinator.wanted not in (None, coordinator.stamp)
     ):
-        kept = "the existing ones differ from the configured ones" if coordinator.stamp else "none exist yet"
+        detail = "the existing ones differ from the configured ones" if coordinator.stamp else "none exist yet"
         yield Note(
-            f"accounts, permissions and queues wait to be provisioned: {kept}",
+            f"accounts, permissions and queues wait to be provisioned: {detail}",
             f"{name(coordinator.node)} provisions them, and retries on failure (its log says why)",
             harmless=picture.change is not None and bool(coordinator.stamp),
             by_monitor=True,
@@ -267,6 +291,7 @@ def identity(picture: Picture) -> Iterator[Note]:
 
 
 def labels(picture: Picture) -> Iterator[Note]:
+    """Report that Redis names no master, or names one that is not a live member."""
     store = picture.sources.store
     if store is None or store.record is None or picture.majority_lost or picture.unconverted:
         return
@@ -279,33 +304,36 @@ def labels(picture: Picture) -> Iterator[Note]:
 
 
 def count(picture: Picture) -> Iterator[Note]:
-    """Checked last: there may be too few or too many members without any other trouble."""
+    """Report that there are too few or too many members, which can happen without any other trouble."""
     size = picture.sources.policy.size
-    known = len(picture.members)
-    placed = sum(1 for member in picture.members if member.held is None or member.node in picture.listed)
-    proven = sum(1 for member in picture.members if member.proven) + len(picture.unconverted)
+    known_count = len(picture.members)
+    placed_count = sum(1 for member in picture.members if member.held is None or member.node in picture.listed)
+    ready_count = sum(1 for member in picture.members if member.proven) + len(picture.unconverted)
     store = picture.sources.store
     if store is None or picture.majority_lost:
         return
-    if picture.change is not None:  # the size may be ahead of the members, or behind them
+    # During a change the configured size may differ from the membership, so only the listed members count.
+    if picture.change is not None:
         expected = [member for member in picture.members if member.node in picture.listed]
         if any(not (member.proven or picture.is_restarted(member.node)) for member in expected):
-            yield Note(f"{proven} of {picture.total} members are ready (confirmed by peers, registered in Redis)")
-    elif store.record is not None and known < size:
-        missing = size - known
+            yield Note(f"{ready_count} of {picture.total} members are ready (confirmed by peers, registered in Redis)")
+    elif store.record is not None and known_count < size:
+        missing = size - known_count
         yield Note(
-            f"{proven} of {size} members are ready, and only {known} are known",
+            f"{ready_count} of {size} members are ready, and only {known_count} are known",
             f"a node with a blank disk joins by itself when it is started with RMQCLUSTER_SIZE={size}",
-            steps(f"start {missing} more node{'s' * (missing > 1)}", f"or set RMQCLUSTER_SIZE={known} on every node"),
+            steps(
+                f"start {missing} more node{'s' * (missing > 1)}", f"or set RMQCLUSTER_SIZE={known_count} on every node"
+            ),
         )
-    elif proven < size:
-        yield Note(f"{proven} of {size} members are ready (confirmed by peers, registered in Redis)")
-    elif placed > size:
+    elif ready_count < size:
+        yield Note(f"{ready_count} of {size} members are ready (confirmed by peers, registered in Redis)")
+    elif placed_count > size:
         shrink = Command("retire NODE" if picture.cluster_kind is ClusterKind.HOSTS else f"scale {size}")
         yield Note(
-            f"{placed} members are known, RMQCLUSTER_SIZE is {size}",
+            f"{placed_count} members are known, RMQCLUSTER_SIZE is {size}",
             "",
-            steps(f"to keep them all, set RMQCLUSTER_SIZE={placed} on every node", Advice("to shrink: ", shrink)),
+            steps(f"to keep them all, set RMQCLUSTER_SIZE={placed_count} on every node", Advice("to shrink: ", shrink)),
         )
     if size % 2 == 0:
         yield Note(f"RMQCLUSTER_SIZE is {size}: an even size tolerates no more losses than {size - 1}", harmless=True)

@@ -1,4 +1,8 @@
-"""Disks that hang, fail or are slow, as their members' probes find them."""
+"""The status check for disks that hang, fail, are slow or are full, as the members' own probes find them.
+
+A *check* takes a `Picture` of the cluster and yields `Note`s (both in `picture.py`). A note has a fact, what happens
+next by itself, and what the operator should do. `summary.py` runs the checks.
+"""
 
 from collections.abc import Iterator
 
@@ -16,33 +20,36 @@ _REMEDIES: dict[str, str] = {
 
 
 def notes(picture: Picture) -> Iterator[Note]:
+    """Report each member whose disk is not in order. A slow disk is only a warning."""
     for member in picture.members:
         node = member.node
-        said = picture.said(node)
-        health = said.disk_health if said is not None else None
-        if said is None or health is None or health.state == DiskState.OK:
+        announced = picture.said(node)
+        health = announced.disk_health if announced is not None else None
+        if announced is None or health is None or health.state == DiskState.OK:
             continue
-        place = f"{node}{picture.place(node)}"
+        location = f"{node}{picture.place(node)}"
         if remedy := _REMEDIES.get(health.shortage or ""):
-            do: str = steps(remedy.format(place), "restart that member if it does not recover then")
-            yield Note(in_full(f"{place}: {health}"), do=do, essential=True)
+            advice: str = steps(remedy.format(location), "restart that member if it does not recover then")
+            yield Note(in_full(f"{location}: {health}"), do=advice, essential=True)
             continue
         if health.state == DiskState.UNKNOWN:
-            do = f"check that the volume of {place} is mounted, has space and quota, and belongs to the broker's user"
-            if said.broker is BrokerPhase.READY:  # one that is down has its own reason
-                yield Note(in_full(f"{place}: {health}"), do=do, essential=True)
+            advice = (
+                f"check that the volume of {location} is mounted, has space and quota, and belongs to the broker's user"
+            )
+            if announced.broker is BrokerPhase.READY:  # For a broker that is not up, another check reports the reason.
+                yield Note(in_full(f"{location}: {health}"), do=advice, essential=True)
             continue
         if not health.is_unusable:
-            do = f"check the load on the disk of {node}: it delays confirms whenever another member is away"
-            yield Note(in_full(f"WARN {place}: {health}"), do=do, harmless=True, essential=True, is_warning=True)
+            advice = f"check the load on the disk of {node}: it delays confirms whenever another member is away"
+            yield Note(in_full(f"WARN {location}: {health}"), do=advice, harmless=True, essential=True, is_warning=True)
             continue
-        if said.broker in (BrokerPhase.STARTING, BrokerPhase.READY):
-            then = f"the broker of {node} is stopped only if a majority serves on sound disks"
+        if announced.broker in (BrokerPhase.STARTING, BrokerPhase.READY):
+            outlook = f"the broker of {node} is stopped only if a majority serves on sound disks"
         else:
-            then = f"the broker of {node} stays down, and boots by itself when its disk works again"
+            outlook = f"the broker of {node} stays down, and boots by itself when its disk works again"
         yield Note(
             in_full(f"{node} DISK FAILED{picture.place(node)}: {health}"),
-            then,
-            f"repair the storage of {place}; dmesg there may say why it fails. See docs/disks.md",
+            outlook,
+            f"repair the storage of {location}; dmesg there may say why it fails. See docs/disks.md",
             essential=True,
         )

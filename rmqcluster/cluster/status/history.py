@@ -1,6 +1,6 @@
-"""What the history adds to a status: since when a member is lost or stopped, and where the master label came from.
+"""What the cluster's history of events adds to a status, such as since when a member has been lost or stopped.
 
-The times are those of Redis and of this machine: good enough for people, never for a decision.
+The ages compare the clock of Redis with that of this machine. That is good enough to show, but never to decide by.
 """
 
 from collections.abc import Iterable, Sequence
@@ -8,39 +8,52 @@ from collections.abc import Iterable, Sequence
 from rmqcluster.cluster.core.records import Event, Moved, Past
 from rmqcluster.cluster.core.remarks import Code
 
-EVENTS_READ = 200  # how far back to look
-REMOVED_SECONDS = 60.0  # a member that is removed later than this has outlived the failure
+EVENTS_READ = 200  # how many of the newest events are read
+# If a member is reported lost this long after its failure, it has run in between, and the failure is dropped.
+REMOVED_SECONDS = 60.0
 
 
 def read_past(events: Iterable[Event], unix_seconds: float) -> Past:
-    """`events` oldest first, as the store gives them; what cannot be understood is left out."""
+    """Summarise the events, which are given oldest first. `unix_seconds` is the current time.
+
+    Events that cannot be understood are ignored.
+    """
     events = tuple(events)
-    lost: dict[str, float] = {}
-    stopped: dict[str, float] = {}
-    restored: dict[str, float] = {}
-    minority: float | None = None
+    lost_ages: dict[str, float] = {}
+    stopped_ages: dict[str, float] = {}
+    restored_ages: dict[str, float] = {}
+    minority_age: float | None = None
     moved: Moved | None = None
     for event in events:
         age = max(0.0, unix_seconds - event.at)
-        if event.actor in lost:
-            lost[event.actor] = age  # it has been back since
+        if event.actor in lost_ages:
+            # A lost member that writes an event was back then, so any present absence is no older than this.
+            lost_ages[event.actor] = age
         if node := lost_by(event):
-            lost[node] = age
+            lost_ages[node] = age
         elif event.code == Code.MOVED and len(event.values) > 1:
             moved = Moved(event.values[1], event.values[0], event.at, event.epoch)
         elif event.code == Code.STOP_REQUESTED:
-            stopped[event.actor] = age
-        elif event.kind == "stopped":  # the only trace of a stop while the broker was down
-            stopped.setdefault(event.actor, age)
+            stopped_ages[event.actor] = age
+        elif event.kind == "stopped":  # This is the only trace of a stop that was requested while the broker was down.
+            stopped_ages.setdefault(event.actor, age)
         elif event.kind in ("start", "boot"):
-            stopped.pop(event.actor, None)
+            stopped_ages.pop(event.actor, None)
             if event.code == Code.RESTORED:
-                restored[event.actor] = age
+                restored_ages[event.actor] = age
         elif event.code == Code.MINORITY:
-            minority = age
+            minority_age = age
         elif event.kind == "TakeLease":
-            minority = None
-    return Past(lost, stopped, restored, minority, moved, *_failures(events, unix_seconds), *_foundings(events))
+            minority_age = None
+    return Past(
+        lost_ages,
+        stopped_ages,
+        restored_ages,
+        minority_age,
+        moved,
+        *_failures(events, unix_seconds),
+        *_foundings(events),
+    )
 
 
 def _foundings(events: Sequence[Event]) -> tuple[int, str]:
@@ -59,13 +72,16 @@ def _foundings(events: Sequence[Event]) -> tuple[int, str]:
 
 
 def lost_by(event: Event) -> str:
-    """The member whose loss it reports, if any."""
+    """Return the member whose loss this event reports, or "" if it is another kind of event."""
     return event.values[0] if event.code == Code.LOST and event.values else ""
 
 
 def _failures(events: Sequence[Event], unix_seconds: float) -> tuple[dict[str, tuple[float, str]], frozenset[str]]:
-    """Why supervisors exited, and which were started again. A failure counts until the next attempt is over."""
-    failed: dict[str, tuple[Event, set[str]]] = {}  # with the steps of the next attempt
+    """Return the age and cause of each supervisor's failure, and the nodes that have been started again since.
+
+    A failure counts until the next attempt is over, which shows in a stop, or in a second start or boot.
+    """
+    failed: dict[str, tuple[Event, set[str]]] = {}  # by node: the exit, and the steps that its next attempt has taken
     for event in events:
         removed = lost_by(event)
         node = removed or event.actor

@@ -1,9 +1,8 @@
-"""The state of the cluster as seen from here: one record made from everything that could be read.
+"""The records of a status: `Sources` is what could be read, and `Status` is what follows from it. Pure.
 
-Pure: the callers bring what they read (Redis, brokers asked directly, supervisors asked directly) and get a
-verdict with its reasons, what happens by itself (`next`) and what the operator should type (`do`). The rows are made
-in `members.py`, the sentences in `summary.py` and the checks that it calls, the text for a terminal in `text.py`.
-Unknown is `None` and counts as neither good nor bad.
+The callers read Redis, and may ask brokers and supervisors directly. They get a verdict with its reasons, what happens
+by itself (`next`) and what the operator should do (`do`). `members.py` makes the rows, `summary.py` and its checks make
+the sentences, and `text.py` formats them for a terminal. None means unknown, and counts as neither good nor bad.
 """
 
 from collections.abc import Mapping
@@ -24,7 +23,7 @@ from rmqcluster.cluster.core.workload.report import WorkloadReport
 from rmqcluster.cluster.status.warnings import warnings_json
 from rmqcluster.errors import ExitCode
 
-DONT = "DON'T "  # begins an item of `do` that must not be typed
+DONT = "DON'T "  # the prefix of an item in `do` that warns against an action
 
 
 class Verdict(StrEnum):
@@ -35,7 +34,7 @@ class Verdict(StrEnum):
 
     @property
     def exit_code(self) -> ExitCode:
-        """0 healthy, 1 degraded, 2 unavailable or unknown."""
+        """The exit code of `status`: 0 if healthy, 1 if degraded, and 2 if unavailable or unknown."""
         if self is Verdict.HEALTHY:
             return ExitCode.OK
         return ExitCode.DEGRADED if self is Verdict.DEGRADED else ExitCode.UNAVAILABLE
@@ -43,7 +42,7 @@ class Verdict(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ProxyCount:
-    """The proxies of a stack or a demo, which the members do not know."""
+    """How many proxies of a stack or a demo run, and how many should. The members do not know that."""
 
     running: int
     wanted: int
@@ -51,58 +50,62 @@ class ProxyCount:
 
 @dataclass(frozen=True, slots=True)
 class Sources:
-    """Everything that could be read. All ages are seconds; None is unknown."""
+    """Everything that could be read about the cluster, from which a status is made. None means unknown."""
 
     policy: Policy
     store: StoreView | None = None
-    store_age_seconds: float = 0.0  # of `store`
+    store_age_seconds: float = 0.0  # how long ago `store` was read
     store_address: str = "redis"
     store_trouble: str = ""  # why `store` is None
     store_fix: str = ""  # what to do about that, if it is known
-    store_lost_seconds: float | None = None  # how long it has been None
+    store_lost_seconds: float | None = None  # how long Redis has been unreadable
     last_contact_seconds: float | None = None  # since the last timely reply of Redis
-    views: Mapping[str, View] = field(default_factory=dict)  # brokers asked directly: newer than Redis' copies
-    reports: Mapping[str, Announcement] = field(default_factory=dict)  # supervisors asked directly
-    management: Mapping[str, str] = field(default_factory=dict)  # addresses from other sources than Redis
+    # The answers of brokers that were asked directly, which are newer than the copies in Redis.
+    views: Mapping[str, View] = field(default_factory=dict)
+    reports: Mapping[str, Announcement] = field(default_factory=dict)  # from supervisors that were asked directly
+    # Management addresses by node name, known from elsewhere than Redis.
+    management: Mapping[str, str] = field(default_factory=dict)
     named: frozenset[str] = frozenset()  # further members known to a supervisor
-    past: Past = field(default_factory=Past)
-    cluster_id: str | None = None  # from another source than Redis
-    postgres: str = ""  # the released form of `tasks.postgres`, if something is wrong
-    tasks_lost: str = ""  # that of `tasks.lost_at`
-    start_commands: Mapping[str, str | Command] = field(default_factory=dict)  # of members that are known not to run
-    operator_shell: Shell = field(default_factory=lambda: Here.shell)  # for which the advice is written
+    past: Past = field(default_factory=Past)  # a summary of the history
+    cluster_id: str | None = None  # if it is known from elsewhere than Redis
+    postgres: str = ""  # what is wrong with PostgreSQL; earlier releases had this in place of `tasks.postgres`
+    tasks_lost: str = ""  # when PostgreSQL started empty; earlier releases had this in place of `tasks.lost_at`
+    # For each member that is known not to run, the command that starts it.
+    start_commands: Mapping[str, str | Command] = field(default_factory=dict)
+    # The shell for which the commands in the advice are written.
+    operator_shell: Shell = field(default_factory=lambda: Here.shell)
     workload: WorkloadReport | None = None
     stopped_services: tuple[str, ...] = ()  # workers and other services for tasks that should run, and do not
-    has_unloaded_project: bool = False  # the development worker waits for a correction
+    has_unloaded_project: bool = False  # the development worker cannot load the project, and waits for a fix
     swarm_error: str = ""  # why it is unknown which services have stopped
     proxies: ProxyCount | None = None
     tasks: TaskHealth = field(default_factory=TaskHealth)
     is_plain_container: bool = False  # Compose or a plain stack file runs the members
-    ignores_logins: bool = False  # for a rollout, which has to be able to restart members that refuse them
+    ignores_logins: bool = False  # set by a rollout, which must be able to restart members that refuse logins
 
 
 @dataclass(frozen=True, slots=True)
 class MemberStatus:
-    """One member as it is shown. None is unknown."""
+    """One member's row in the status. None means unknown."""
 
     node: str
-    role: str = "member"
+    role: str = "member"  # or "master"
     registered: bool | None = None
     heartbeat_age_seconds: float | None = None
     running: bool | None = None
-    mutual: bool | None = None
+    mutual: bool | None = None  # it and a majority of the members list each other
     state: str | None = None
-    version: str | None = None
-    http: str | None = None
-    management: str | None = None
-    held: str | None = None
-    held_kind: str | None = None
+    version: str | None = None  # of RabbitMQ
+    http: str | None = None  # the address of its supervisor
+    management: str | None = None  # the address of its broker's management API
+    held: str | None = None  # why it is held, and what to do about that
+    held_kind: str | None = None  # a `HoldKind`
     drained: bool | None = None  # shown as its state, and not in the JSON
-    tls: str | None = None  # `both` or `only`
+    tls: str | None = None  # its TLS mode, `both` or `only`
     certificate_days: int | None = None  # whole days left
     ca_days: int | None = None
     public_certificate_days: int | None = None
-    expiring: tuple[str, ...] | None = None  # which of those three are near their end, each a `RiskKind`
+    expiring: tuple[str, ...] | None = None  # which of these three certificates expire soon, each as a `RiskKind`
     disk_state: str | None = None  # a `DiskState`
     disk_path: str | None = None
     host: str | None = None
@@ -114,17 +117,17 @@ class MemberStatus:
 
     @property
     def serves(self) -> bool:
-        """Its broker runs, and is not known to run outside the cluster or without its disk."""
+        """Whether its broker runs, and is not known to be outside the cluster or to have a failed disk."""
         return self.running is True and self.mutual is not False and not self.has_failed_disk
 
     @property
     def takes_clients(self) -> bool:
-        """It is neither in maintenance nor stopping."""
+        """Whether it is neither drained nor stopping."""
         return not self.drained and self.state != STOPPING
 
     @property
     def proven(self) -> bool:
-        """Confirmed, registered and with a heartbeat: what `healthy` and `wait` count."""
+        """Whether it is confirmed, is registered and has a heartbeat. These are the members that `wait` counts."""
         return self.mutual is True and self.registered is True and self.heartbeat_age_seconds is not None
 
     def as_json(self) -> dict[str, object]:
@@ -133,11 +136,11 @@ class MemberStatus:
 
 @dataclass(frozen=True, slots=True)
 class OperationStatus:
-    """The operation under way, as it is in the JSON. `since` is Unix seconds by the clock of Redis."""
+    """The current operation, as the JSON shows it. `since` is in Unix seconds, by the clock of Redis."""
 
     kind: OperationKind
     subject: str  # "" for the whole cluster
-    by: str
+    by: str  # who requested it
     since: float
     seconds_left: float
     epoch: int
@@ -145,16 +148,16 @@ class OperationStatus:
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """The contract of `status --json` and `/status`, with a headline for people.
+    """The verdict on a cluster, with its reasons and advice.
 
-    `notes` are facts that degrade nothing; only the text shows them.
+    `as_json` gives what `status --json` and `/status` print.
     """
 
     verdict: Verdict
     headline: str
-    reasons: tuple[str, ...]
-    next: tuple[str, ...]
-    do: tuple[str, ...]  # each is an `Advice`
+    reasons: tuple[str, ...]  # why the cluster is not healthy
+    next: tuple[str, ...]  # what happens by itself
+    do: tuple[str, ...]  # what the operator should do, each as an `Advice`
     cluster_id: str | None
     size: int
     epoch: int | None
@@ -165,30 +168,32 @@ class Status:
     redis_last_contact_seconds: float | None
     redis_warnings: tuple[str, ...] = ()
     operation: OperationStatus | None = None
-    moved: Moved | None = None
-    notes: tuple[str, ...] = ()
-    findings: tuple[tuple[str, str], ...] = ()  # each reason with its command
+    moved: Moved | None = None  # the move that brought the master label to where it is
+    notes: tuple[str, ...] = ()  # facts that do not affect the verdict, and are left out of the JSON
+    findings: tuple[tuple[str, str], ...] = ()  # each reason, paired with its advice
     inspected_seconds: float | None = None  # since the queues were last inspected
-    alarms: tuple[str, ...] = ()  # "disk rabbit@a"
+    alarms: tuple[str, ...] = ()  # such as "disk rabbit@a"
     lacking: str = ""  # why no member may be stopped now; "" when all serve and all replicas have caught up
-    not_whole: str = ""  # what `wait --whole` waits for: also health, except what restarts fix
+    # What `wait --whole` still waits for. That is full replication, and the end of all problems but those that a
+    # restart may fix.
+    not_whole: str = ""
     change: str | None = None  # the planned change that is under way, and its progress
     versions: frozenset[str] = frozenset()  # of RabbitMQ, among the members
     pending_flags: frozenset[str] | None = None  # feature flags that `finalize` would enable
-    essential: frozenset[str] = frozenset()  # reasons and commands that the text never leaves out
+    essential: frozenset[str] = frozenset()  # the facts and advice that the text never leaves out
     unconverted: frozenset[str] = frozenset()  # members that serve without a supervisor while adoption is pending
-    dont: tuple[str, ...] = ()  # what must not be typed; `do` has these too, behind DONT
+    dont: tuple[str, ...] = ()  # what must not be done; `do` has these too, each with the prefix DONT
     queue_notes: tuple[QueueNote, ...] = ()
     redis_trouble: str = ""  # why Redis is not reachable
     redis_fix: str = ""
     single_copies: SingleCopies | None = None
-    operator_shell: Shell = PLAIN  # for which its commands are written
+    operator_shell: Shell = PLAIN  # the shell for which the commands in the advice are written
     workload: WorkloadReport | None = None  # its warnings change neither the verdict nor the exit code
     risks: Mapping[RiskKind, Risk | None] = field(default_factory=dict)  # as `risks.judged` returns them
     warning_notes: tuple[tuple[str, str], ...] = ()  # those of `notes` that need action, each with its remedy
     proxies: ProxyCount | None = None
     tasks: TaskHealth = field(default_factory=TaskHealth)
-    affects_only_tasks: bool = False  # nothing is wrong but with tasks or their database
+    affects_only_tasks: bool = False  # all that is wrong concerns tasks or their database
     missing_services: tuple[str, ...] = ()
 
     @property
@@ -197,18 +202,18 @@ class Status:
 
     @property
     def proven(self) -> tuple[str, ...]:
-        """Node names of the members that are confirmed, registered and have a heartbeat."""
+        """The names of the members that are confirmed, are registered and have a heartbeat."""
         return tuple(member.node for member in self.members if member.proven)
 
     @property
     def to_do(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
-        """`do` in two parts: what to type, and what not to."""
+        """The items of `do` in two groups: what to do, and what not to do."""
         forbidden = {DONT + item for item in self.dont}
         return tuple(item for item in self.do if item not in forbidden), self.dont
 
     def as_json(self) -> dict[str, object]:
-        """The contract's JSON: these keys, this order, unknown as null."""
-        single = self.single_copies
+        """Return the status as JSON. Users rely on these keys and their order, and on null for what is unknown."""
+        copies = self.single_copies
         return {
             "verdict": self.verdict.value,
             "reasons": list(self.reasons),
@@ -230,7 +235,7 @@ class Status:
             "operation": asdict(self.operation) if self.operation else None,
             "change": self.change,
             "lacking": self.lacking,
-            "single_copies": single and asdict(single) | {"largest": list(single.largest)},
+            "single_copies": copies and asdict(copies) | {"largest": list(copies.largest)},
             **warnings_json(self.workload, self.operator_shell),
             "proxies": self.proxies and asdict(self.proxies),
             "tasks": self.tasks.report and self.tasks.report.state.value,

@@ -1,4 +1,8 @@
-"""What degrades nothing, but asks for attention: a planned change, an upgrade, an adoption."""
+"""Status checks for what is not a fault, but needs attention: a planned change, an upgrade or an adoption.
+
+A *check* takes a `Picture` of the cluster and yields `Note`s (both in `picture.py`). A note has a fact, what happens
+next by itself, and what the operator should do. `summary.py` runs the checks.
+"""
 
 from collections.abc import Iterator
 
@@ -15,7 +19,10 @@ from rmqcluster.cluster.status.picture import Note, Picture
 
 
 def change(picture: Picture) -> Iterator[Note]:
-    """The member that it restarts is expected to be away, but the redundancy is lost all the same."""
+    """Report the planned change that is under way, and the member that it has taken out of service.
+
+    That member is expected to be away, but it still degrades the cluster, because its redundancy is missing.
+    """
     if picture.change is None:
         return
     yield Note(f"CHANGE {shown(picture.change.text)}", "the change continues", harmless=True, essential=True)
@@ -26,24 +33,25 @@ def change(picture: Picture) -> Iterator[Note]:
 
 
 def versions(picture: Picture) -> Iterator[Note]:
+    """Report mixed RabbitMQ versions, protections that a version turns off, and feature flags still to be enabled."""
     store = picture.sources.store
     reported = differences(store.announcements.values() if store else ())
-    if len(set(picture.versions.values())) > 1 and not any(one.of_versions for one in reported):
-        do = "" if picture.change else "finish the upgrade, so that all members run the same RabbitMQ"
-        yield Note(shown(f"{VERSIONS_DIFFER} ({by_node(picture.versions)})"), do=do, harmless=True)
+    if len(set(picture.versions.values())) > 1 and not any(difference.of_versions for difference in reported):
+        advice = "" if picture.change else "finish the upgrade, so that all members run the same RabbitMQ"
+        yield Note(shown(f"{VERSIONS_DIFFER} ({by_node(picture.versions)})"), do=advice, harmless=True)
     for protections in sorted(set(map(turned_off, picture.versions.values())) - {""}):
-        do = "update rmqcluster: see docs/versions.md"
-        yield Note(f"WARN {protections}", do=do, harmless=True, essential=True, is_warning=True)
-    if pending := picture.pending_flags:
-        ready = picture.change is None and all(member.proven and member.takes_clients for member in picture.members)
-        do = _finalizing(pending, picture.plugin_data) if ready and not picture.is_adopting else ""
-        yield Note(f"feature flags not enabled yet: {', '.join(sorted(pending))}", do=do, harmless=True)
-        if KHEPRI in pending and picture.plugin_data and any(table.rows for table in picture.plugin_data.unmigrated):
+        advice = "update rmqcluster: see docs/versions.md"
+        yield Note(f"WARN {protections}", do=advice, harmless=True, essential=True, is_warning=True)
+    if flags := picture.pending_flags:
+        all_serve = picture.change is None and all(member.proven and member.takes_clients for member in picture.members)
+        advice = _finalizing(flags, picture.plugin_data) if all_serve and not picture.is_adopting else ""
+        yield Note(f"feature flags not enabled yet: {', '.join(sorted(flags))}", do=advice, harmless=True)
+        if KHEPRI in flags and picture.plugin_data and any(table.rows for table in picture.plugin_data.unmigrated):
             yield Note(in_full(why_not_migrate(picture.plugin_data)), harmless=True)
 
 
 def _finalizing(flags: frozenset[str], data: PluginData | None) -> str:
-    """The move to Khepri is advised only where it is known to lose nothing."""
+    """Advise how to enable the pending flags. The move to Khepri is advised only if it is known to lose nothing."""
     if KHEPRI not in flags or (data is not None and not why_not_migrate(data)):
         return Advice("to end the upgrade: ", FINALIZE)
     if data is None or not any(table.rows for table in data.unmigrated):
@@ -54,17 +62,21 @@ def _finalizing(flags: frozenset[str], data: PluginData | None) -> str:
 
 
 def pending(picture: Picture) -> Iterator[Note]:
+    """Report that the cluster's adoption is pending, and which members still run without a supervisor."""
     if not picture.is_adopting:
         return
-    do = Advice("see what would change, and confirm it: ", ADOPT)
-    if left := sorted(picture.unconverted):
-        do = steps(Advice(f"convert {names(left, ', then ')}. Before each of them, run: ", Command("wait --whole")), do)
-        yield Note(f"not converted yet: {names(left)}", harmless=True, essential=True)
+    advice = Advice("see what would change, and confirm it: ", ADOPT)
+    if unconverted := sorted(picture.unconverted):
+        advice = steps(
+            Advice(f"convert {names(unconverted, ', then ')}. Before each of them, run: ", Command("wait --whole")),
+            advice,
+        )
+        yield Note(f"not converted yet: {names(unconverted)}", harmless=True, essential=True)
     reason = "ADOPTION PENDING: rmqcluster did not found this cluster, and changes no account, queue or replica"
-    yield Note(reason, do=do, harmless=True, essential=True)
+    yield Note(reason, do=advice, harmless=True, essential=True)
 
 
-# Released names.
+# Earlier releases offered these names here.
 expiring = risks.notes
 WARNING_DAYS = certificates.WARNING_DAYS[RiskKind.CERTIFICATE]
 PUBLIC_WARNING_DAYS = certificates.WARNING_DAYS[RiskKind.PUBLIC_CERTIFICATE]

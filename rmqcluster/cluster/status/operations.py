@@ -1,4 +1,8 @@
-"""Operations under way, the replacement of blank disks, maintenance, pauses, and the state of the queues."""
+"""Status checks for operations, pauses, restores, replaced disks, drained members and the state of the queues.
+
+A *check* takes a `Picture` of the cluster and yields `Note`s (both in `picture.py`). A note has a fact, what happens
+next by itself, and what the operator should do. `summary.py` runs the checks.
+"""
 
 from collections.abc import Iterator
 
@@ -15,13 +19,15 @@ from rmqcluster.cluster.status.model import MemberStatus
 from rmqcluster.cluster.status.picture import Note, Picture
 
 REPLACING_STEPS = 5
-RESTORED_SHOWN_SECONDS = 86400.0
-INSPECTED_SECONDS = 60.0  # how long an inspection of the queues counts
-# A container has the definitions that it was started with. Only `up` reads those in the stack's directory.
+RESTORED_SHOWN_SECONDS = 86400.0  # how long the status mentions a restore
+INSPECTED_SECONDS = 60.0  # how long an inspection of the queues counts as recent
+# On Swarm, the advice names `up` in place of these commands. A container only has the definitions that it was
+# started with, and only `up` reads the current ones in the stack's directory.
 ON_SWARM = {PROVISION: UP, REMOVE_LEFTOVERS: DeployCommand("up --remove-leftovers")}
 
 
 def paused(picture: Picture) -> Iterator[Note]:
+    """Report that the operator has paused automatic actions."""
     store = picture.sources.store
     if store is not None and store.paused:
         yield Note(
@@ -32,88 +38,98 @@ def paused(picture: Picture) -> Iterator[Note]:
 
 
 def operation(picture: Picture) -> Iterator[Note]:
-    """An operation under way is not a trouble by itself, unless it keeps clients out."""
-    found = picture.operation
-    if found is None:
+    """Report the current operation. Only a conversion degrades the cluster, because it keeps clients out."""
+    current = picture.operation
+    if current is None:
         return
-    is_renewed = KINDS[found.kind].by is By.COMMAND
-    left = "" if is_renewed else f"; at most {duration(picture.operation_left_seconds)} left"
+    # A command keeps renewing the record of its operation, so that deadline would say nothing.
+    is_renewed = KINDS[current.kind].by is By.COMMAND
+    limit = "" if is_renewed else f"; at most {duration(picture.operation_left_seconds)} left"
     yield Note(
-        f"OPERATION {shown(in_words(found), 200)} since {clock(found.since)}: {KINDS[found.kind].words}{left}",
-        f"the {found.kind} operation ends by itself; other operations wait for it",
-        harmless=found.kind is not OperationKind.CONVERT,
+        f"OPERATION {shown(in_words(current), 200)} since {clock(current.since)}: {KINDS[current.kind].words}{limit}",
+        f"the {current.kind} operation ends by itself; other operations wait for it",
+        harmless=current.kind is not OperationKind.CONVERT,
     )
 
 
 def restored(picture: Picture) -> Iterator[Note]:
-    """Old copies of all volumes are a deliberate restore: it serves, and the status says what was lost."""
-    lately = {node: age for node, age in picture.sources.past.restored_seconds.items() if age < RESTORED_SHOWN_SECONDS}
-    if lately:
+    """Report that members have recently booted from old copies of their volumes, and what was lost by that.
+
+    This happens only after a deliberate restore of all volumes, so it does not degrade the cluster.
+    """
+    ages = {node: age for node, age in picture.sources.past.restored_seconds.items() if age < RESTORED_SHOWN_SECONDS}
+    if ages:
         yield Note(
-            f"RESTORED {duration(max(lately.values()))} ago: {names(sorted(lately))} started from older copies of "
+            f"RESTORED {duration(max(ages.values()))} ago: {names(sorted(ages))} started from older copies of "
             "their volumes; messages confirmed after those copies are lost",
             harmless=True,
         )
 
 
 def blank(picture: Picture) -> Iterator[Note]:
-    """A member whose disk is gone: a new node with an old name."""
+    """Report the members whose data is gone, old or damaged, and how far their replacement has come."""
     for member in picture.members:
-        said = picture.said(member.node)
+        announced = picture.said(member.node)
         if picture.is_replaced(member.node):
-            yield _progress(picture, member, said)
+            yield _progress(picture, member, announced)
         elif picture.is_wiped(member.node) and member.held is None:
             kind = "OLD" if member.state == OLD_DISK else "BLANK"
-            disk = f"{kind} DISK under a known name{picture.place(member.node)}"
-            if said is not None and said.damage:
-                disk = f"DAMAGED FILES{picture.place(member.node)}: {shown(said.damage)}"
+            problem = f"{kind} DISK under a known name{picture.place(member.node)}"
+            if announced is not None and announced.damage:
+                problem = f"DAMAGED FILES{picture.place(member.node)}: {shown(announced.damage)}"
             if picture.majority_lost:
-                yield Note(f"{member.node} {disk}")
+                yield Note(f"{member.node} {problem}")
                 continue
-            why_not, passes = _blocker(picture, member.node)
-            then = f"{member.node} is replaced automatically as soon as every queue keeps its majority without it"
+            obstacle, is_temporary = _blocker(picture, member.node)
+            outlook = f"{member.node} is replaced automatically as soon as every queue keeps its majority without it"
             yield Note(
-                f"{member.node} {disk}; client ports CLOSED: {why_not}",
-                then if passes else "",
+                f"{member.node} {problem}; client ports CLOSED: {obstacle}",
+                outlook if is_temporary else "",
                 dont="restart the other members: queues may have their only other replicas there",
                 by_monitor=True,
             )
 
 
-def _progress(picture: Picture, member: MemberStatus, said: Announcement | None) -> Note:
-    """Which of the five steps is under way, from what the brokers list."""
+def _progress(picture: Picture, member: MemberStatus, announced: Announcement | None) -> Note:
+    """Return a note on which of the five steps a replacement has reached, judged by what the brokers report."""
     node = member.node
     views = known_views(picture.sources)
-    listing = any(node in view.members for other, view in views.items() if other != node)
-    phase = said.broker if said is not None else BrokerPhase.DOWN
-    if phase is BrokerPhase.DOWN and listing:
-        step, now = 1, "its old membership is being removed; client ports CLOSED"
+    is_still_listed = any(node in view.members for other, view in views.items() if other != node)
+    phase = announced.broker if announced is not None else BrokerPhase.DOWN
+    if phase is BrokerPhase.DOWN and is_still_listed:
+        step = 1
+        progress = "its old membership is being removed; client ports CLOSED"
     elif phase is BrokerPhase.DOWN:
-        step, now = 2, "old membership removed, it boots next; client ports CLOSED"
+        step = 2
+        progress = "old membership removed, it boots next; client ports CLOSED"
     elif phase is BrokerPhase.STARTING or not member.proven:
-        step, now = 3, "old membership removed, it boots and joins; client ports CLOSED"
+        step = 3
+        progress = "old membership removed, it boots and joins; client ports CLOSED"
     elif not picture.is_fully_replicated:
-        step, now = 4, "old membership removed, joined, its replicas are being added"
+        step = 4
+        progress = "old membership removed, joined, its replicas are being added"
     else:
-        step, now = 5, "old membership removed, joined, replicas are there"
-    others = [one.node for one in picture.members if one.node != node and one.serves]
+        step = 5
+        progress = "old membership removed, joined, replicas are there"
+    others = [other.node for other in picture.members if other.node != node and other.serves]
     return Note(
-        f"{node} REPLACING {step}/{REPLACING_STEPS}: the others have a majority, {now}",
+        f"{node} REPLACING {step}/{REPLACING_STEPS}: the others have a majority, {progress}",
         f"{node} gets its queue replicas back, then the operation ends",
         dont=f"restart {names(others, ' or ')}: queues may have their only replicas there" if others else "",
     )
 
 
 def _blocker(picture: Picture, node: str) -> tuple[str, bool]:
-    """Why it is not replaced yet, as the lease holder announces it, and whether that passes by itself."""
+    """Return why the lease holder has not replaced `node` yet, and whether that obstacle goes away by itself."""
     for blocker in picture.coordinator.findings if picture.coordinator else ():
         if blocker.node == node:
-            what = picture.quoted(shown(blocker.what))
-            return what or "nothing blocks its replacement", not blocker.kind.holds
+            obstacle = picture.quoted(shown(blocker.what))
+            return obstacle or "nothing blocks its replacement", not blocker.kind.holds
     return "its queues have not been inspected yet", True
 
 
 def maintenance(picture: Picture) -> Iterator[Note]:
+    """Report the drained members, except the one that a planned change is restarting."""
     for member in picture.members:
         if member.drained and not picture.is_restarted(member.node):
             yield Note(
@@ -124,22 +140,29 @@ def maintenance(picture: Picture) -> Iterator[Note]:
 
 
 def uninspected(picture: Picture) -> Iterator[Note]:
-    """Checked last, when nothing else is wrong: without a recent queue inspection no cluster is healthy."""
+    """Report that the queues have not been inspected recently, without which no cluster counts as healthy.
+
+    This becomes a reason for the verdict only if nothing else is wrong.
+    """
     age = picture.inspected_seconds
     if age is None or age > INSPECTED_SECONDS:
-        since = "have not been inspected yet" if age is None else f"were last inspected {duration(age)} ago"
-        holder = picture.coordinator if age is not None and picture.operation is None else None
-        do = ""
-        if holder is not None:
-            overdue = f"see the log of {holder.node}: its inspection is overdue, from overload or a fault: "
-            do = Advice(overdue, Command(f"logs {holder.node}"))
-        yield Note(f"the queues {since}", "the monitor inspects the queues as soon as it is free", do)
+        finding = "have not been inspected yet" if age is None else f"were last inspected {duration(age)} ago"
+        lease_holder = picture.coordinator if age is not None and picture.operation is None else None
+        advice = ""
+        if lease_holder is not None:
+            overdue = f"see the log of {lease_holder.node}: its inspection is overdue, from overload or a fault: "
+            advice = Advice(overdue, Command(f"logs {lease_holder.node}"))
+        yield Note(f"the queues {finding}", "the monitor inspects the queues as soon as it is free", advice)
 
 
 def queues(picture: Picture) -> Iterator[Note]:
-    """The result of the last queue inspection."""
-    everybody = all(member.proven for member in picture.members)
-    by_itself = picture.operation is None and everybody and not picture.alarms
+    """Report what the lease holder's last inspection of the queues has found.
+
+    Disruptive advice is given only while all members are ready and the inspection is recent. An automatic fix is
+    promised only if nothing stands in its way.
+    """
+    all_ready = all(member.proven for member in picture.members)
+    monitor_is_free = picture.operation is None and all_ready and not picture.alarms
     notes = picture.coordinator.notes if picture.coordinator is not None else ()
     age = picture.inspected_seconds
     is_fresh = age is not None and age <= INSPECTED_SECONDS
@@ -149,16 +172,17 @@ def queues(picture: Picture) -> Iterator[Note]:
         if is_converting and note.kind in PASSING_NOTES:
             continue
         if note.kind is NoteKind.SINGLE_REPLICA and picture.single_copies is not None:
-            continue  # it is for older releases; `single_copies` says more
-        command = _on_swarm(note.do) if picture.cluster_kind is ClusterKind.SWARM else note.do
-        if note.kind.disruptive and not (everybody and is_fresh):
-            command = "check these queues again once all members are back" if is_fresh else ""
-        then = note.kind.follows if note.kind is NoteKind.REPAIR_DUE or (by_itself and not is_stuck) else ""
+            continue  # This note is meant for older releases, and `single_copies.py` says more.
+        advice = _on_swarm(note.do) if picture.cluster_kind is ClusterKind.SWARM else note.do
+        if note.kind.disruptive and not (all_ready and is_fresh):
+            advice = "check these queues again once all members are back" if is_fresh else ""
+        outlook = note.kind.follows if note.kind is NoteKind.REPAIR_DUE or (monitor_is_free and not is_stuck) else ""
         if note.kind is NoteKind.SHORT and any(member.drained for member in picture.members):
-            then = ""  # its replicas are only stopped, and start when it is revived
-        what = picture.quoted(shown(note.what)) if note.kind is NoteKind.LINK_DOWN else shown(note.what)
-        yield Note(what, then, command, harmless=note.kind.harmless, by_monitor=True)
+            outlook = ""  # A drained member's replicas are only stopped, and start again when it is revived.
+        fact = picture.quoted(shown(note.what)) if note.kind is NoteKind.LINK_DOWN else shown(note.what)
+        yield Note(fact, outlook, advice, harmless=note.kind.harmless, by_monitor=True)
 
 
-def _on_swarm(do: str) -> str:
-    return Advice(*(ON_SWARM.get(part, part) if isinstance(part, Command) else part for part in Advice(do).parts))
+def _on_swarm(advice: str) -> str:
+    """Return the advice with each command replaced by its equivalent in `ON_SWARM`, if it has one."""
+    return Advice(*(ON_SWARM.get(part, part) if isinstance(part, Command) else part for part in Advice(advice).parts))

@@ -1,4 +1,7 @@
-"""What the status checks share: the note that each yields, and the counts that several need."""
+"""What all status checks share: the `Picture` of the cluster that they read, and the `Note`s that they yield.
+
+`summary.py` runs the checks, and combines their notes into the status.
+"""
 
 from dataclasses import dataclass
 
@@ -18,115 +21,120 @@ from rmqcluster.cluster.status.model import MemberStatus, Sources
 
 @dataclass(frozen=True, slots=True)
 class Note:
-    """One thing to report. A `harmless` one is shown and degrades nothing.
+    """One finding of a check: a fact, what happens next by itself, and what the operator should do."""
 
-    `restarts_fix` it: no reason against restarting members one after another. `by_monitor`: what comes next is an
-    automatic action, which happens only while a majority serves and automatic actions are not paused. An
-    `essential` one is a cause that the operator has to act on: it is never left out for brevity.
-    """
-
-    reason: str
+    reason: str  # the fact; "" for a note that only adds advice
     next: str = ""
     do: str = ""  # an `Advice` if it names a command
-    harmless: bool = False
-    restarts_fix: bool = False
+    harmless: bool = False  # it is shown, but does not degrade the verdict
+    restarts_fix: bool = False  # a restart may fix it, so it is no reason against restarting the members in turn
+    # `next` is an action of the monitor, so it is shown only while a majority serves and the monitor may act.
     by_monitor: bool = False
-    essential: bool = False
-    dont: str = ""  # in place of `do`
-    is_warning: bool = False  # harmless today, but not if it is left alone
+    essential: bool = False  # the operator has to see it, so it is never left out for brevity
+    dont: str = ""  # what the operator must not do; given in place of `do`
+    is_warning: bool = False  # it is harmless today, but will not stay so if it is left alone
 
 
 @dataclass(frozen=True, slots=True)
 class Picture:
-    """The rows, and the union of what the brokers list."""
+    """Everything that was read about the cluster, with the counts and questions that several checks need."""
 
     sources: Sources
-    members: tuple[MemberStatus, ...]
-    listed: frozenset[str]
+    members: tuple[MemberStatus, ...]  # a row for every known node, whether or not it has joined
+    listed: frozenset[str]  # the nodes that any broker lists as members
 
     @property
     def total(self) -> int:
-        """How many members there should be. The size may be ahead of a change, or behind it."""
+        """How many members there should be.
+
+        During a change the configured size may differ from the membership, so only the listed members count then.
+        """
         if self.change is not None and self.listed:
             return len(self.listed)
         return max(self.sources.policy.size, len(self.listed))
 
     @property
     def change(self) -> ChangeNote | None:
+        """The planned change, such as a rollout, that is under way."""
         return self.sources.store.change if self.sources.store else None
 
     @property
     def is_adopting(self) -> bool:
-        """Does the cluster wait for the operator's consent?"""
+        """Whether the cluster is waiting for the operator's consent to its adoption."""
         announced = self.sources.store.announcements if self.sources.store else {}
         return is_pending({**self.sources.reports, **announced}.values())
 
     @property
     def unconverted(self) -> frozenset[str]:
-        """Members that serve without a supervisor, as they may until the cluster is adopted."""
+        """The members that serve without a supervisor, as they may until the cluster is adopted."""
         if self.sources.store is None or not self.is_adopting:
             return frozenset()
-        return frozenset(one.node for one in self.members if one.serves and self.said(one.node) is None)
+        return frozenset(member.node for member in self.members if member.serves and self.said(member.node) is None)
 
     def is_restarted(self, node: str) -> bool:
-        """Does the running change restart this member now?"""
+        """Tell whether the planned change is restarting this member now."""
         return self.change is not None and self.change.node in (node, short_name(node))
 
     @property
     def versions(self) -> dict[str, str]:
-        """The RabbitMQ of each listed member that reports one and is not kept from starting it."""
+        """The RabbitMQ version of each listed member that reports one and is not held."""
         members = (member for member in self.members if member.node in self.listed and member.held is None)
         return {member.node: member.version for member in members if member.version}
 
     @property
     def pending_flags(self) -> frozenset[str] | None:
-        """Feature flags that can be enabled. Unknown unless all members report the same version."""
+        """The feature flags that could be enabled now, or None unless all members report the same version."""
         versions = self.versions
         if versions.keys() != self.listed or len(set(versions.values())) != 1:
             return None
-        known = [said.flags for node in versions if (said := self.said(node)) and said.flags is not None]
-        return pending_flags(min(versions.values()), frozenset().union(*known) if known else None)
+        enabled = [
+            announced.flags for node in versions if (announced := self.said(node)) and announced.flags is not None
+        ]
+        return pending_flags(min(versions.values()), frozenset().union(*enabled) if enabled else None)
 
     @property
     def serving(self) -> int:
+        """How many members serve."""
         return sum(1 for member in self.members if member.serves)
 
     @property
     def undecided(self) -> int:
+        """How many members there are of which it is unknown whether their broker runs."""
         return sum(1 for member in self.members if member.running is None)
 
     @property
     def needed(self) -> int:
-        """A majority of what the brokers list; of the expected size while nothing is listed."""
+        """How many members make a majority: of those that are listed, or of the expected size while none is."""
         return (len(self.listed) or self.sources.policy.size) // 2 + 1
 
     @property
     def up(self) -> tuple[str, ...]:
-        """Members whose broker serves, or boots with its data and waits for others."""
-        found = []
+        """The members that are not held, and whose broker serves, or boots with its data and waits for the others."""
+        nodes = []
         for member in self.members:
-            said = self.said(member.node)
-            blank = said is not None and said.disk in (DiskKind.BLANK, DiskKind.AMNESIC)
-            waits = said is not None and said.broker in (BrokerPhase.STARTING, BrokerPhase.READY)
-            waits = waits and member.node not in self.unresponsive
-            if member.held is None and (member.serves or (waits and not blank)):
-                found.append(member.node)
-        return tuple(found)
+            announced = self.said(member.node)
+            is_blank = announced is not None and announced.disk in (DiskKind.BLANK, DiskKind.AMNESIC)
+            is_waiting = announced is not None and announced.broker in (BrokerPhase.STARTING, BrokerPhase.READY)
+            is_waiting = is_waiting and member.node not in self.unresponsive
+            if member.held is None and (member.serves or (is_waiting and not is_blank)):
+                nodes.append(member.node)
+        return tuple(nodes)
 
     @property
     def unresponsive(self) -> tuple[str, ...]:
-        """Members whose broker has booted, and does not answer its supervisor."""
-        announced = ((member.node, self.said(member.node)) for member in self.members)
-        return tuple(node for node, said in announced if said is not None and said.answers is False)
+        """The members whose broker has booted, but does not answer its supervisor."""
+        announcements = ((member.node, self.said(member.node)) for member in self.members)
+        return tuple(node for node, announced in announcements if announced is not None and announced.answers is False)
 
     @property
     def majority_lost(self) -> bool:
-        """A cluster exists, and fewer of its members are known to be up than it needs."""
+        """Whether a cluster exists and has too few members up, even if those whose state is unknown are counted."""
         may_serve = max(self.serving, len(self.up)) + self.undecided
         return bool(self.listed) and may_serve < self.needed
 
     @property
     def alarms(self) -> tuple[str, ...]:
+        """The alarms that any broker reports, such as "disk rabbit@a"."""
         views = known_views(self.sources).values()
         return tuple(sorted({shown(alarm, 120) for view in views for alarm in view.alarms}))
 
@@ -136,112 +144,131 @@ class Picture:
 
     @property
     def operation_left_seconds(self) -> float:
+        """The time from now until the deadline of the current operation."""
         store = self.sources.store
         return max(0.0, store.operation_left_seconds - self.sources.store_age_seconds) if store else 0.0
 
     def said(self, node: str) -> Announcement | None:
-        """The announcement of this member's supervisor."""
+        """Return the announcement of this member's supervisor. A direct answer outranks the copy in Redis."""
         store = self.sources.store
         return self.sources.reports.get(node) or (store.announcements.get(node) if store else None)
 
     def lost_seconds(self, node: str) -> float | None:
-        """How long its present absence has lasted. The history may only know of an earlier one."""
-        store, recorded = self.sources.store, self.sources.past.lost_seconds.get(node)
+        """Return how long this member has been absent, or None if that is unknown.
+
+        The history may only know of an earlier absence. So this also compares the member's last write to Redis with the
+        newest write of a live member, and takes the shorter time.
+        """
+        store = self.sources.store
+        recorded = self.sources.past.lost_seconds.get(node)
         if store is None or node not in store.written:
             return recorded
         ages = [] if recorded is None or node in store.members else [recorded]
-        newest = max((at for other, at in store.written.items() if other in store.announcements), default=None)
-        if newest is not None and node not in store.announcements:
-            ages.append(max(0.0, newest - store.written[node]))
+        newest_write = max((at for other, at in store.written.items() if other in store.announcements), default=None)
+        if newest_write is not None and node not in store.announcements:
+            ages.append(max(0.0, newest_write - store.written[node]))
         return min(ages, default=None)
 
     def is_overdue(self, node: str) -> bool:
-        """Has its supervisor been away for longer than a restart takes?"""
+        """Tell whether this member's supervisor has been away for longer than a restart takes."""
         return self.said(node) is None and (self.lost_seconds(node) or 0.0) >= LASTING_SECONDS
 
     def may_be_gone(self, node: str) -> bool:
-        """May giving it up be mentioned? Not while a restart or a failed start explains its absence."""
+        """Tell whether the advice may mention giving this member up.
+
+        It may not while the absence is recent, or a restart or a failed start explains it.
+        """
         seconds = self.lost_seconds(node)
         if self.is_restarted(node):
             return False
         return self.failure(node) is None and (seconds is None or seconds >= LASTING_SECONDS)
 
     def failure(self, node: str) -> tuple[float, str] | None:
-        """Age and cause of its supervisor's failure, unless it has been started again."""
+        """Return the age and cause of the failure of this member's supervisor, unless it has been started again."""
         past = self.sources.past
         return None if node in past.retrying else past.failed.get(node)
 
     def is_wiped(self, node: str) -> bool:
-        """Is it present without the data that the cluster expects, and not merely joining?"""
-        said, store = self.said(node), self.sources.store
-        if said is None or said.broker is not BrokerPhase.DOWN:
+        """Tell whether this member is present without the data that the cluster expects, and is not merely joining."""
+        announced = self.said(node)
+        store = self.sources.store
+        if announced is None or announced.broker is not BrokerPhase.DOWN:
             return False
-        committed = store.record.cluster_id if store and store.record else None
-        joins = said.cluster_id is not None and said.cluster_id == committed
-        listing = any(node in view.members for other, view in known_views(self.sources).items() if other != node)
-        return said.disk is DiskKind.AMNESIC or (said.disk is DiskKind.BLANK and listing and not joins)
+        committed_id = store.record.cluster_id if store and store.record else None
+        is_joining = announced.cluster_id is not None and announced.cluster_id == committed_id
+        is_listed = any(node in view.members for other, view in known_views(self.sources).items() if other != node)
+        return announced.disk is DiskKind.AMNESIC or (announced.disk is DiskKind.BLANK and is_listed and not is_joining)
 
     def is_replaced(self, node: str) -> bool:
-        """Is an operation under way that replaces this member?"""
-        found = self.operation
-        return found is not None and found.kind is OperationKind.REPLACE and name(found.subject) == node
+        """Tell whether the current operation is replacing this member."""
+        operation = self.operation
+        return operation is not None and operation.kind is OperationKind.REPLACE and name(operation.subject) == node
 
     @property
     def coordinator(self) -> Announcement | None:
-        """The member whose inspection of the queues counts: the lease holder."""
+        """The announcement of the lease holder, which carries the results of the queue inspection."""
         store = self.sources.store
         return store.announcements.get(store.lease.node) if store is not None and store.lease is not None else None
 
     @property
     def single_copies(self) -> SingleCopies | None:
-        """None before the first inspection, and while a member of an older release holds the lease."""
+        """The durable queues that have only one copy.
+
+        This is None before the first inspection, and while a member of an older release holds the lease.
+        """
         return self.coordinator.single_copies if self.coordinator is not None else None
 
     @property
     def plugin_data(self) -> PluginData | None:
-        """None whenever `single_copies` is."""
+        """What the inspection found out about the data of plugins. This is None whenever `single_copies` is."""
         return self.coordinator.plugin_data if self.coordinator is not None else None
 
     @property
     def inspected_seconds(self) -> float | None:
-        """Since the last queue inspection; None if none is announced."""
-        said = self.coordinator.inspected_seconds if self.coordinator is not None else None
-        return None if said is None else said + self.sources.store_age_seconds
+        """The age of the last queue inspection, or None if none is announced."""
+        announced_age = self.coordinator.inspected_seconds if self.coordinator is not None else None
+        return None if announced_age is None else announced_age + self.sources.store_age_seconds
 
     @property
     def is_fully_replicated(self) -> bool | None:
-        """Were all replicas seen caught up with the instances that run now? None if not announced."""
+        """Whether all replicas were seen caught up while the present supervisors ran. None without a lease holder."""
         store = self.sources.store
         if store is None or self.coordinator is None:
             return None
-        return {said.instance for said in store.announcements.values()} <= self.coordinator.whole
+        return {announced.instance for announced in store.announcements.values()} <= self.coordinator.whole
 
     @property
     def cluster_kind(self) -> ClusterKind:
-        announced = self.sources.store.announcements if self.sources.store else {}
+        """What runs the members: the demo, Swarm or plain hosts. The advice depends on it."""
+        announcements = self.sources.store.announcements if self.sources.store else {}
         return cluster_kind_of(
-            *((node, said.host) for node, said in (*self.sources.reports.items(), *announced.items())),
+            *((node, announced.host) for node, announced in (*self.sources.reports.items(), *announcements.items())),
             is_plain_container=self.sources.is_plain_container,
         )
 
     def quoted(self, text: str) -> str:
-        """A member's error or trouble, which may name a command."""
+        """Make a member's error text safe to show, and rewrite the commands in it for the operator's shell."""
         return from_member(in_full(text), self.sources.operator_shell)
 
     def place(self, node: str) -> str:
-        """` (host manager2)`: where its supervisor runs, else where its good disk was last seen; or nothing."""
-        said, store = self.said(node), self.sources.store
-        announced = [*self.sources.reports.values(), *(store.announcements if store else {}).values()]
-        seen = dict(pair.split(" ", 1) for one in announced for pair in one.hosts if " " in pair)
-        host = (said.host if said else None) or seen.get(node)
+        """Return a suffix such as ` (host manager2)` for a member's name, or "" if its host is unknown.
+
+        That is the host on which its supervisor runs, or else the one on which its good disk was last seen.
+        """
+        announced = self.said(node)
+        store = self.sources.store
+        announcements = [*self.sources.reports.values(), *(store.announcements if store else {}).values()]
+        last_hosts = dict(pair.split(" ", 1) for peer in announcements for pair in peer.hosts if " " in pair)
+        host = (announced.host if announced else None) or last_hosts.get(node)
         return f" (host {shown(host_name(host), 60)})" if host else ""
 
 
 def picture_of(sources: Sources) -> Picture:
+    """Build the picture of the cluster. If no broker answers, the members are those that the disks remember."""
     listed: frozenset[str] = frozenset()
     for view in known_views(sources).values():
         listed |= view.members
     if not listed and sources.store is not None:
-        for said in sources.store.announcements.values():
-            listed |= said.listed
+        for announced in sources.store.announcements.values():
+            listed |= announced.listed
     return Picture(sources, describe_members(sources), listed)

@@ -1,4 +1,7 @@
-"""The queues as a broker's management API counts them, and what is wrong with each. Pure."""
+"""The queues as a broker's management API reports them, and what is wrong with each. Pure.
+
+The caller fetches `PATH` from the API, and passes the decoded answer to `queues_of`.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
@@ -15,11 +18,11 @@ COLUMNS = (
     *("arguments", "effective_policy_definition", "auto_delete", "synchronised_slave_nodes"),
 )
 PATH = f"/api/queues?columns={','.join(COLUMNS)}"
-NAMED_MAX = 5
+NAMED_MAX = 5  # how many absent nodes a description names
 
 
 class Problem(StrEnum):
-    """Worst first."""
+    """What can be wrong with a queue, the worst first."""
 
     LEADERLESS = "leaderless"
     UNDER_REPLICATED = "under_replicated"
@@ -30,31 +33,34 @@ class Problem(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Queue:
-    """One queue as it was counted in the last seconds; None where the broker does not say."""
+    """One queue, with the broker's counts of the last few seconds. A value is None if the broker does not report it."""
 
     vhost: str
     name: str
     type: str
     durable: bool
-    leader: str | None  # of a classic queue: the node it lives on
+    leader: str | None  # for a classic queue, the node that it lives on
     replicas: tuple[str, ...]
-    online: tuple[str, ...]
-    ready: int | None
+    online: tuple[str, ...]  # the nodes whose replica runs
+    ready: int | None  # messages that wait for delivery
     unacknowledged: int | None
     consumers: int | None
     growth_per_second: float | None
     ring_buffer: bool = False  # declared to keep only its newest messages, so it needs no consumer
     auto_delete: bool = False
-    mirrors: tuple[str, ...] = ()  # of a classic queue of RabbitMQ 3: those that are synchronised
-    on_purpose: bool = False  # marked as needing no second copy
+    mirrors: tuple[str, ...] = ()  # the synchronised mirrors of a classic queue, in RabbitMQ 3
+    on_purpose: bool = False  # the operator has marked it as needing no second copy
 
     @property
     def problem(self) -> str:
-        """The worst that is wrong with it, and what ends it; "" if nothing is."""
-        return next((words for _, words in self.problems()), "")
+        """The description of its worst problem, or "" if it has none."""
+        return next((description for _, description in self.problems()), "")
 
     def problems(self) -> Iterator[tuple[Problem, str]]:
-        """All that is wrong with it, worst first. Replicas that are not reported are unknown, not missing."""
+        """Yield each problem of this queue with a description, the worst first.
+
+        If the broker reports no replicas, they count as unknown rather than missing.
+        """
         away = listed(tuple(short_name(node) for node in self.replicas if node not in self.online), NAMED_MAX)
         if self.replicas and len(self.online) * 2 <= len(self.replicas):
             yield Problem.LEADERLESS, f"no majority of its replicas runs: it stands still. Away: {away}"
@@ -63,8 +69,8 @@ class Queue:
         if away:
             yield Problem.UNDER_REPLICATED, f"no replica runs on {away}"
         if self.durable and len(self.replicas) == 1 and not (self.auto_delete or self.mirrors or self.on_purpose):
-            where = short_name(self.replicas[0])
-            yield Problem.SINGLE_REPLICA, f"one copy only: it stands still, or is lost, with {where}"
+            only_node = short_name(self.replicas[0])
+            yield Problem.SINGLE_REPLICA, f"one copy only: it stands still, or is lost, with {only_node}"
         if self.consumers == 0 and self.unacknowledged:
             yield Problem.UNACKNOWLEDGED, "messages were handed out, and no consumer is connected"
         if self.consumers == 0 and (self.growth_per_second or 0.0) > 0.0 and not self.ring_buffer:
@@ -72,41 +78,44 @@ class Queue:
 
 
 def queues_of(answer: object, mark: object = None) -> list[Queue]:
-    """In the order of their names. Exclusive ones end with their connection and are left out.
+    """Parse the API's answer into queues, sorted by virtual host and name.
 
-    `mark` is that of `is_classic_on_purpose`. Raises BrokerUnavailable for what is not a list of queues.
+    Exclusive queues are left out, because they end with their connection. `mark` is the value of the runtime parameter
+    that says which queues are classic on purpose. Raises BrokerUnavailable if the answer is not a list of queues.
     """
-    found = [_queue(row, mark) for row in queue_rows(answer) if row.get("exclusive") is not True]
-    return sorted(found, key=lambda queue: (queue.vhost, queue.name))
+    queues = [_queue(row, mark) for row in queue_rows(answer) if row.get("exclusive") is not True]
+    return sorted(queues, key=lambda queue: (queue.vhost, queue.name))
 
 
 def by_member(queues: Iterable[Queue]) -> dict[str, dict[str, int]]:
-    """How many queues each node leads, and how many replicas that it should run do not run."""
-    found: dict[str, dict[str, int]] = {}
+    """Count, for each node, the queues that it leads and those of its replicas that do not run."""
+    by_node: dict[str, dict[str, int]] = {}
     for queue in queues:
         for node in queue.replicas:
-            mine = found.setdefault(node, {"leaders": 0, "replicas_away": 0})
-            mine["leaders"] += node == queue.leader and node in queue.online
-            mine["replicas_away"] += node not in queue.online
-    return found
+            counts = by_node.setdefault(node, {"leaders": 0, "replicas_away": 0})
+            counts["leaders"] += node == queue.leader and node in queue.online
+            counts["replicas_away"] += node not in queue.online
+    return by_node
 
 
 def queue_rows(answer: object) -> Iterable[Mapping[str, object]]:
-    """What the management API listed. Raises BrokerUnavailable for anything that is not a list of queues."""
+    """Yield the rows of the API's answer. Raises BrokerUnavailable if it is not a list of queues."""
     if not isinstance(answer, list):
         raise BrokerUnavailable("the broker's list of queues is not a list")
     for row in answer:
-        if not isinstance(row, Mapping) or not all(isinstance(row.get(part), str) for part in ("name", "vhost")):
+        if not isinstance(row, Mapping) or not all(isinstance(row.get(key), str) for key in ("name", "vhost")):
             raise BrokerUnavailable("the broker's list of queues holds something that is not a queue")
         yield row
 
 
 def _queue(row: Mapping[str, object], mark: object) -> Queue:
-    """Whatever has another type than expected is unknown."""
+    """Parse one row. A value of an unexpected type is treated as missing."""
     leader = row.get("leader", row.get("node"))
-    nodes = (str(leader),) if isinstance(leader, str) else ()
-    members, online = row.get("members"), row.get("online")
-    details, mirrors = row.get("messages_details"), row.get("synchronised_slave_nodes")
+    leader_only = (str(leader),) if isinstance(leader, str) else ()
+    members = row.get("members")
+    online = row.get("online")
+    details = row.get("messages_details")
+    mirrors = row.get("synchronised_slave_nodes")
     rate = details.get("rate") if isinstance(details, Mapping) else None
     return Queue(
         vhost=str(row["vhost"]),
@@ -114,8 +123,8 @@ def _queue(row: Mapping[str, object], mark: object) -> Queue:
         type=str(row.get("type", "classic")),
         durable=row.get("durable") is not False,
         leader=leader if isinstance(leader, str) else None,
-        replicas=tuple(sorted(map(str, members))) if isinstance(members, list) else nodes,
-        online=tuple(sorted(map(str, online))) if isinstance(online, list) else nodes,
+        replicas=tuple(sorted(map(str, members))) if isinstance(members, list) else leader_only,
+        online=tuple(sorted(map(str, online))) if isinstance(online, list) else leader_only,
         ready=_count(row.get("messages_ready")),
         unacknowledged=_count(row.get("messages_unacknowledged")),
         consumers=_count(row.get("consumers")),
@@ -128,11 +137,20 @@ def _queue(row: Mapping[str, object], mark: object) -> Queue:
 
 
 def _is_ring_buffer(row: Mapping[str, object]) -> bool:
-    """A stream with retention, or a bounded queue that asks for `drop-head`: a limit alone may be a safety net."""
-    parts = (row.get("effective_policy_definition"), row.get("arguments"))
-    given = {key.removeprefix("x-"): one for part in parts if isinstance(part, Mapping) for key, one in part.items()}
-    bounded = bool(given.keys() & {"max-length", "max-length-bytes", "max-age"})
-    return bounded and (row.get("type") == "stream" or given.get("overflow") == "drop-head")
+    """Tell whether a queue is meant to drop its oldest messages.
+
+    That is a stream with a retention limit, or a bounded queue that explicitly asks for `drop-head`. A limit alone may
+    be just a safety net.
+    """
+    sources = (row.get("effective_policy_definition"), row.get("arguments"))
+    settings = {
+        key.removeprefix("x-"): value
+        for source in sources
+        if isinstance(source, Mapping)
+        for key, value in source.items()
+    }
+    bounded = bool(settings.keys() & {"max-length", "max-length-bytes", "max-age"})
+    return bounded and (row.get("type") == "stream" or settings.get("overflow") == "drop-head")
 
 
 def _count(value: object) -> int | None:

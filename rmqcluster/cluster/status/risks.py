@@ -1,4 +1,8 @@
-"""Certificates near their end, and an overdue backup. They never change the verdict."""
+"""The status check for risks: certificates that expire soon, and an overdue backup. They never change the verdict.
+
+A *check* takes a `Picture` of the cluster and yields `Note`s (both in `picture.py`). A note has a fact, what happens
+next by itself, and what the operator should do. `summary.py` runs the checks.
+"""
 
 from collections.abc import Iterator
 
@@ -9,6 +13,7 @@ from rmqcluster.cluster.status.format import duration, short_name
 from rmqcluster.cluster.status.picture import Note, Picture
 
 WEEK_DAYS = 7
+# For each kind of certificate, what it is called and how to renew it.
 _WORDS = {
     RiskKind.CERTIFICATE: ("the certificate", "renew the certificates: see docs/tls.md"),
     RiskKind.CA: ("the CA", "replace the CA: see docs/tls.md"),
@@ -17,44 +22,61 @@ _WORDS = {
 
 
 def notes(picture: Picture) -> Iterator[Note]:
+    """Report each current risk as a warning."""
     for risk in filter(None, judged(picture).values()):
         yield Note(f"WARN {risk.text}", do=risk.do, harmless=True, essential=True, is_warning=True)
 
 
 def judged(picture: Picture) -> dict[RiskKind, Risk | None]:
-    """None where it is known that there is no risk. A kind that cannot be judged now is left out."""
+    """Return each kind's risk, or None for a kind that is known to be fine.
+
+    A kind that cannot be judged now is left out.
+    """
     return dict((*_certificates(picture), *_backup(picture)))
 
 
 def _certificates(picture: Picture) -> Iterator[tuple[RiskKind, Risk | None]]:
-    announced = {member.node: picture.said(member.node) for member in picture.members}
-    states = {node: said.tls for node, said in announced.items() if said and said.tls}
-    have_all_spoken = bool(announced) and all(announced.values())
+    """Yield each kind of certificate with its risk if it expires soon on any member, or None if it does on none.
+
+    A kind counts as fine only if all members have announced themselves. In the last week, the reminder is daily.
+    """
+    announcements = {member.node: picture.said(member.node) for member in picture.members}
+    tls_states = {node: announced.tls for node, announced in announcements.items() if announced and announced.tls}
+    all_announced = bool(announcements) and all(announcements.values())
     for kind in WARNING_DAYS:
-        days_left = {node: tls.days_left(kind) or 0 for node, tls in states.items() if tls.is_expiring(kind)}
+        days_left = {node: tls.days_left(kind) or 0 for node, tls in tls_states.items() if tls.is_expiring(kind)}
         if days_left:
-            what, do = _WORDS[kind]
+            label, advice = _WORDS[kind]
             days = min(days_left.values())
-            when = f"expires in {days} day{'s' * (days > 1)}" if days else "has expired, or does within a day"
-            text = f"{what} of {' '.join(map(short_name, days_left))} {when}"
-            yield kind, Risk(text, do, 1 if days < WEEK_DAYS else WEEK_DAYS)
-        elif have_all_spoken and all(tls.is_expiring(kind) is False for tls in states.values()):
+            expiry = f"expires in {days} day{'s' * (days > 1)}" if days else "has expired, or does within a day"
+            text = f"{label} of {' '.join(map(short_name, days_left))} {expiry}"
+            yield kind, Risk(text, advice, 1 if days < WEEK_DAYS else WEEK_DAYS)
+        elif all_announced and all(tls.is_expiring(kind) is False for tls in tls_states.values()):
             yield kind, None
 
 
 def _backup(picture: Picture) -> Iterator[tuple[RiskKind, Risk | None]]:
+    """Yield the risk of an overdue backup, or None if it is not overdue. Yields nothing if no backup is known.
+
+    The lease holder's last write to Redis stands in for the current time. In the first week, the reminder is daily.
+    """
     store = picture.sources.store
-    holder = picture.coordinator
-    if store is None or holder is None or holder.last_backup is None or holder.node not in store.written:
+    lease_holder = picture.coordinator
+    if (
+        store is None
+        or lease_holder is None
+        or lease_holder.last_backup is None
+        or lease_holder.node not in store.written
+    ):
         return
-    age_seconds = store.written[holder.node] - holder.last_backup.at
-    late_seconds = age_seconds - holder.last_backup.overdue_hours * 3600
-    if late_seconds <= 0 or not holder.last_backup.overdue_hours:
+    age_seconds = store.written[lease_holder.node] - lease_holder.last_backup.at
+    late_seconds = age_seconds - lease_holder.last_backup.overdue_hours * 3600
+    if late_seconds <= 0 or not lease_holder.last_backup.overdue_hours:
         yield RiskKind.BACKUP, None
         return
-    do = Advice(
+    advice = Advice(
         "unless backups are meant to be rarer (RMQCLUSTER_BACKUP_OVERDUE_HOURS), see why they fail: ",
         Command("backup FILE"),
     )
     reminder_days = 1 if late_seconds < WEEK_DAYS * DAY_SECONDS else WEEK_DAYS
-    yield RiskKind.BACKUP, Risk(f"the last backup is {duration(age_seconds)} old", do, reminder_days)
+    yield RiskKind.BACKUP, Risk(f"the last backup is {duration(age_seconds)} old", advice, reminder_days)

@@ -1,4 +1,8 @@
-"""The lines about durable queues and plugins' data with one copy. They never change the verdict."""
+"""The status check for durable queues and plugins' data that have only one copy. It never changes the verdict.
+
+A *check* takes a `Picture` of the cluster and yields `Note`s (both in `picture.py`). A note has a fact, what happens
+next by itself, and what the operator should do. `summary.py` runs the checks.
+"""
 
 from collections.abc import Iterator
 
@@ -17,33 +21,40 @@ ADD_REPLICAS = steps(
 
 
 def notes(picture: Picture, is_healthy: bool) -> Iterator[Note]:
-    """The advice waits until nothing else is wrong or under way. With one member, no command makes a second copy."""
+    """Report what has only one copy, and how to replicate it.
+
+    The advice is given only when nothing else is wrong or under way, and never for a cluster of one member, where no
+    command can make a second copy.
+    """
     if picture.plugin_data is not None and (tables := picture.plugin_data.single_copies):
         yield Note(in_full(f"data of plugins has one copy only: {plugin_data.in_words(tables)}"), harmless=True)
-    counted = picture.single_copies
-    if counted is None or not counted.queues:
+    copies = picture.single_copies
+    if copies is None or not copies.queues:
         return
     is_alone = picture.total == 1
-    yield Note(_in_words(counted, is_alone), harmless=True)
+    yield Note(_in_words(copies, is_alone), harmless=True)
     if is_healthy and not is_alone and picture.operation is None and picture.change is None:
-        if counted.classic:
+        if copies.classic:
             yield Note("", do=CONVERT, harmless=True)
-        if counted.queues > counted.classic:
+        if copies.queues > copies.classic:
             yield Note("", do=ADD_REPLICAS, harmless=True)
 
 
-def _in_words(counted: SingleCopies, is_alone: bool) -> str:
-    queues = "1 durable queue has" if counted.queues == 1 else f"{counted.queues} durable queues have"
-    messages = f"{'at least ' * bool(counted.uncounted)}{counted.messages} message{'s' * (counted.messages != 1)}"
-    why = "the cluster has one member" if is_alone else _kinds(counted)
-    return f"{queues} one copy only ({why}), with {messages}: {largest_in_words(counted)}"
+def _in_words(copies: SingleCopies, is_alone: bool) -> str:
+    """Say how many queues have only one copy, why, how many messages they hold, and which are the largest."""
+    queues = "1 durable queue has" if copies.queues == 1 else f"{copies.queues} durable queues have"
+    messages = f"{'at least ' * bool(copies.uncounted)}{copies.messages} message{'s' * (copies.messages != 1)}"
+    cause = "the cluster has one member" if is_alone else _kinds(copies)
+    return f"{queues} one copy only ({cause}), with {messages}: {largest_in_words(copies)}"
 
 
 def largest_in_words(counted: SingleCopies) -> str:
+    """Name the largest queues with only one copy, and say how many more there are."""
     unnamed = counted.queues - len(counted.largest)
     return ", ".join(map(shown, counted.largest)) + (f" and {unnamed} more" if unnamed else "")
 
 
-def _kinds(counted: SingleCopies) -> str:
-    counts = {"classic": counted.classic, "single-replica": counted.queues - counted.classic}
+def _kinds(copies: SingleCopies) -> str:
+    """Count the queues by kind, as in `2 classic, 1 single-replica`."""
+    counts = {"classic": copies.classic, "single-replica": copies.queues - copies.classic}
     return ", ".join(f"{count} {kind}" for kind, count in counts.items() if count)

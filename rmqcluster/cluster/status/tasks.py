@@ -1,4 +1,10 @@
-"""Says whether tasks can run. No note here holds up a restart or `wait`: a rollout may be the cure."""
+"""The status check for whether tasks can run, and the words for that in `health`.
+
+No note here holds up a restart or `wait`, because a rollout may be the cure.
+
+A *check* takes a `Picture` of the cluster and yields `Note`s (both in `picture.py`). A note has a fact, what happens
+next by itself, and what the operator should do. `summary.py` runs the checks.
+"""
 
 from collections.abc import Iterator
 
@@ -26,6 +32,7 @@ _TO_CHECK = {
 
 
 def notes(picture: Picture) -> Iterator[Note]:
+    """Report a lasting fault that keeps tasks from running, and workers that are stopped."""
     health = picture.sources.tasks
     report = health.report
     if report is None:
@@ -34,37 +41,38 @@ def notes(picture: Picture) -> Iterator[Note]:
         yield Note(f"tasks: {tasks_word(health)}", harmless=True)
     if not (report.state.is_fault and report.has_lasted) or _has_known_cause(picture, report.state):
         return
-    check = _TO_CHECK.get(report.state, "check the schedulers")
-    advice = {
-        ClusterKind.SWARM: Advice(f"{check}: ", Command("logs")),
-        ClusterKind.DEMO: Advice(f"{check}; this starts what is missing: ", UP),
+    what_to_check = _TO_CHECK.get(report.state, "check the schedulers")
+    advice_by_kind = {
+        ClusterKind.SWARM: Advice(f"{what_to_check}: ", Command("logs")),
+        ClusterKind.DEMO: Advice(f"{what_to_check}; this starts what is missing: ", UP),
     }
     yield Note(
         f"tasks: {tasks_word(health)}",
         "the brokers serve; submitted tasks wait",
-        advice.get(picture.cluster_kind, check),
+        advice_by_kind.get(picture.cluster_kind, what_to_check),
         restarts_fix=True,
         essential=True,
     )
 
 
 def _has_known_cause(picture: Picture, state: TaskState) -> bool:
-    """Another check reports it, with better advice."""
+    """Tell whether another check reports the cause of this state, with better advice."""
     if state is TaskState.NO_DATABASE and picture.sources.tasks.is_postgres_down:
         return True
     return picture.serving < picture.needed or bool(picture.alarms)
 
 
 def tasks_word(health: TaskHealth) -> str:
-    """Empty for a cluster without tasks."""
+    """Describe the state of the tasks in a few words, or return "" for a cluster without tasks."""
     report = health.report
     if report is None:
         return ""
-    words = WORDS[report.state] + (f": {shown(report.detail, 300)}" if report.detail else "")
-    return f"settling ({words})" if report.state.is_fault and not report.has_lasted else words
+    description = WORDS[report.state] + (f": {shown(report.detail, 300)}" if report.detail else "")
+    return f"settling ({description})" if report.state.is_fault and not report.has_lasted else description
 
 
 def database_word(health: TaskHealth) -> str:
+    """Describe the state of PostgreSQL in a few words, including whether the scheduler can use it."""
     report = health.report
     if health.is_postgres_down:
         return health.postgres

@@ -1,4 +1,4 @@
-"""A status as text: the screen and the table for `status`, and the fixed lines of `health`."""
+"""Format a status as text: the screen and the table of `status`, and the fixed lines of `health`."""
 
 from collections.abc import Sequence
 
@@ -10,16 +10,17 @@ from rmqcluster.cluster.status.tasks import tasks_word
 from rmqcluster.cluster.status.warnings import summary_line
 
 UP_STATES = ("running", "member", "drained")  # states that contradict a broker that is down
-LINES_MAX = 9  # before the table; NEXT, DO and DON'T count as one each
-SENTENCES_SHOWN = 3
-MOVED_SHOWN_SECONDS = 86400.0  # an older move of the master is history
+LINES_MAX = 9  # the lines above the table, where NEXT, DO and DON'T count as one each
+SENTENCES_SHOWN = 3  # under each of NEXT, DO and DON'T
+MOVED_SHOWN_SECONDS = 86400.0  # an older move of the master is not mentioned
 COLUMNS = ("MEMBER", "ROLE", "STATE", "RUNNING", "MUTUAL", "REGISTERED", "HEARTBEAT", "VERSION", "MANAGEMENT")
 
 
 def status_text(status: Status, unix_seconds: float | None = None) -> str:
-    """Return the headline, the facts, the master, NEXT, DO and DON'T. Only essential facts may make it long.
+    """Return the screen of `status`: the headline, the facts, the master, NEXT, DO and DON'T.
 
-    `unix_seconds` is when it was read; shown in UTC. No line is wrapped.
+    Only essential facts can make it longer than `LINES_MAX`, and no line is wrapped. `unix_seconds` is when the status
+    was read, which is shown in UTC.
     """
     blocks = [[_identity_line(status, unix_seconds)]]
     if status.redis_warnings:
@@ -35,12 +36,12 @@ def status_text(status: Status, unix_seconds: float | None = None) -> str:
 
 
 def member_table(status: Status) -> list[tuple[str, ...]]:
-    """The headings, and a row for each member."""
+    """Return the headings of the table, and a row for each member."""
     return [COLUMNS, *map(member_cells, status.members)]
 
 
 def health_text(status: Status, postgres: str) -> str:
-    """The health report; `postgres` is its state, for instance `healthy` or `not configured`."""
+    """Return the report of `health`. `postgres` is the database's state, such as `healthy` or `not configured`."""
     registered = [member.node for member in status.members if member.registered]
     lines = ["Service Health"]
     lines += [f"{short_name(member.node)}: {member_word(member)}" for member in status.members]
@@ -59,7 +60,7 @@ def health_text(status: Status, postgres: str) -> str:
 
 
 def member_word(member: MemberStatus) -> str:
-    """`healthy`, or what is wrong with this broker."""
+    """Return `healthy`, or a few words on what is wrong with this member."""
     if member.held is not None:
         return f"held: {member.held}"
     if member.running is None:
@@ -82,14 +83,14 @@ def member_word(member: MemberStatus) -> str:
 
 
 def redis_word(status: Status) -> str:
-    """Redis counts as healthy while it answers; warnings follow in parentheses."""
+    """Return the state of Redis. It is healthy while it answers, and any warnings follow in parentheses."""
     if status.redis_reachable:
         return "healthy" if not status.redis_warnings else f"healthy ({'; '.join(status.redis_warnings)})"
     return "unknown" if status.redis_reachable is None else "unreachable"
 
 
 def member_cells(member: MemberStatus) -> tuple[str, ...]:
-    """A cell for each of `COLUMNS`; unknown is `?`, nothing is `-`."""
+    """Return a member's cell for each of `COLUMNS`. `?` stands for unknown, and `-` for none."""
     age = member.heartbeat_age_seconds
     return (
         member.node,
@@ -105,27 +106,38 @@ def member_cells(member: MemberStatus) -> tuple[str, ...]:
 
 
 def _yes(value: bool | None) -> str:
-    return "?" if value is None else "yes" if value else "no"
+    if value is None:
+        return "?"
+    return "yes" if value else "no"
 
 
 def _identity_line(status: Status, unix_seconds: float | None) -> str:
+    """Return the line with the master, the cluster's id and epoch, a few details of its state, and the time."""
     master = status.master or ("none" if status.redis_reachable else "unknown")
     cluster = status.cluster_id[:8] if status.cluster_id else "unknown"
     epoch = "unknown" if status.epoch is None else str(status.epoch)
-    contact = status.redis_last_contact_seconds
-    silent = "" if status.redis_reachable or contact is None else f", Redis last heard {duration(contact)} ago"
-    age = status.inspected_seconds
-    silent += "" if age is None else f", queues inspected {duration(age)} ago"
-    days = [left for one in status.members for left in (one.certificate_days, one.ca_days) if left is not None]
-    silent += f", certificates valid {min(days)} d" if days else ""
-    public_days = [row.public_certificate_days for row in status.members if row.public_certificate_days is not None]
-    silent += f", public certificate valid {min(public_days)} d" if public_days else ""
-    silent += f", proxies {status.proxies.running} of {status.proxies.wanted}" if status.proxies else ""
-    when = "" if unix_seconds is None else f", {utc(unix_seconds)}"
-    return f"master {master}{_move(status, unix_seconds)}, cluster {cluster}, epoch {epoch}{silent}{when}"
+    contact_age = status.redis_last_contact_seconds
+    details = "" if status.redis_reachable or contact_age is None else f", Redis last heard {duration(contact_age)} ago"
+    inspection_age = status.inspected_seconds
+    details += "" if inspection_age is None else f", queues inspected {duration(inspection_age)} ago"
+    days = [
+        days_left
+        for member in status.members
+        for days_left in (member.certificate_days, member.ca_days)
+        if days_left is not None
+    ]
+    details += f", certificates valid {min(days)} d" if days else ""
+    public_days = [
+        member.public_certificate_days for member in status.members if member.public_certificate_days is not None
+    ]
+    details += f", public certificate valid {min(public_days)} d" if public_days else ""
+    details += f", proxies {status.proxies.running} of {status.proxies.wanted}" if status.proxies else ""
+    time_read = "" if unix_seconds is None else f", {utc(unix_seconds)}"
+    return f"master {master}{_move(status, unix_seconds)}, cluster {cluster}, epoch {epoch}{details}{time_read}"
 
 
 def _move(status: Status, unix_seconds: float | None) -> str:
+    """Return a remark on where the master label came from, if it has moved within the last day."""
     moved = status.moved
     if moved is None or unix_seconds is None or unix_seconds - moved.at > MOVED_SHOWN_SECONDS:
         return ""
@@ -133,17 +145,21 @@ def _move(status: Status, unix_seconds: float | None) -> str:
 
 
 def _leading(sentences: Sequence[str], essential: frozenset[str] = frozenset()) -> list[str]:
+    """Return the sentences to show under NEXT, DO or DON'T: the first few and all essential ones, or `nothing`."""
     return _first(sentences, SENTENCES_SHOWN, "items, see --json", essential) or ["nothing"]
 
 
-def _first(texts: Sequence[str], count: int, rest: str, essential: frozenset[str]) -> list[str]:
-    """All essential texts, and as many of the others as fit into `count` with a remark on the rest."""
+def _first(texts: Sequence[str], count: int, rest_label: str, essential: frozenset[str]) -> list[str]:
+    """Shorten `texts` to about `count` lines, of which the last says "and N more", followed by `rest_label`.
+
+    Essential texts are always kept. A single text is never dropped, because the remark would take its line anyway.
+    """
     others = [text for text in texts if text not in essential]
     room = max(0, count - 1 - (len(texts) - len(others)))
     dropped = set(others[room:])
     if len(dropped) <= 1:
         return list(texts)
-    return [*(text for text in texts if text not in dropped), f"and {len(dropped)} more {rest}"]
+    return [*(text for text in texts if text not in dropped), f"and {len(dropped)} more {rest_label}"]
 
 
 def _members_word(status: Status, registered: Sequence[str]) -> str:

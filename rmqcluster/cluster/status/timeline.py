@@ -1,6 +1,7 @@
-"""What can be seen on a time line: when members were away, and what the cluster did. Pure; made from the history.
+"""The data of the status page's timeline: when members were away, and what the cluster did. Pure.
 
-Times are Unix seconds by the clock of Redis: good enough for people, never for a decision.
+It is made from the history of events. Times are Unix seconds by the clock of Redis, which is good enough to show, but
+never to decide by.
 """
 
 from collections.abc import Iterable, Mapping
@@ -12,11 +13,13 @@ from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.status.format import shown
 from rmqcluster.cluster.status.history import lost_by
 
-CLUSTER = ""  # its row, beside those of the members
+CLUSTER = ""  # the key of the cluster's own row; the other rows have the members' names
 PAUSE = "pause"
 
 
 class Mark(StrEnum):
+    """What a span on the timeline stands for."""
+
     AWAY = "away"
     ELECTION = "election"  # a new master, or a new lease holder
     OPERATION = "operation"
@@ -25,41 +28,43 @@ class Mark(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Span:
-    """`end` is `begin` for what took no time, and None for what lasts."""
+    """A period on the timeline. `end` equals `begin` for a single moment, and is None while the period lasts."""
 
     mark: Mark
     begin: float
     end: float | None
-    words: str
+    words: str  # its description
     values: tuple[str, ...] = field(default=(), compare=False)  # of the event that began it
 
 
 def timeline(events: Iterable[Event], running: Mapping[str, bool | None], now: float) -> dict[str, list[Span]]:
-    """The spans of `CLUSTER` and of each member in `running`; `events` oldest first, `now` Unix seconds.
+    """Return the spans of each row: that of `CLUSTER`, and those of the members.
 
-    Whether its broker runs now outranks the history, which may not tell it yet.
+    `events` are given oldest first. `running` says whether each member's broker runs now, which outranks the history,
+    as that may lag behind.
     """
     rows: dict[str, list[Span]] = {CLUSTER: [], **{node: [] for node in running}}
-    lasting: dict[str, tuple[str, Span]] = {}  # by what ends it: its row, and what is known so far
+    # The spans that have not ended yet, each with its row. The key is a node name, an operation's id, or PAUSE.
+    open_spans: dict[str, tuple[str, Span]] = {}
     for event in events:
-        if (ended := lasting.pop(_ended_by(event), None)) is not None:
+        if (ended := open_spans.pop(_ended_by(event), None)) is not None:
             row, span = ended
             rows.setdefault(row, []).append(_by_itself(replace(span, end=event.at), None, event.at))
         if (begun := _begun_by(event)) is not None:
-            until, row, mark = begun
-            lasting.setdefault(until, (row, Span(mark, event.at, None, shown(event.text), event.values)))
+            key, row, mark = begun
+            open_spans.setdefault(key, (row, Span(mark, event.at, None, shown(event.text), event.values)))
         if event.kind in ("SetMaster", "TakeLease"):
-            words = f"{shown(event.text)} ({shown(event.actor)})"
-            rows[CLUSTER].append(Span(Mark.ELECTION, event.at, event.at, words))
+            description = f"{shown(event.text)} ({shown(event.actor)})"
+            rows[CLUSTER].append(Span(Mark.ELECTION, event.at, event.at, description))
     for node in (node for node, runs in running.items() if runs is False):
-        lasting.setdefault(node, (node, Span(Mark.AWAY, now, None, "its broker does not run")))
-    for row, span in lasting.values():
+        open_spans.setdefault(node, (node, Span(Mark.AWAY, now, None, "its broker does not run")))
+    for row, span in open_spans.values():
         rows.setdefault(row, []).append(_by_itself(span, running.get(row), now))
     return rows
 
 
 def _begun_by(event: Event) -> tuple[str, str, Mark] | None:
-    """What will end it, its row, and its mark."""
+    """Return the key, the row and the mark of the span that this event begins, or None if it begins none."""
     if lost := lost_by(event):
         return lost, lost, Mark.AWAY
     if event.kind in ("crash", "kill", "stop"):
@@ -70,7 +75,7 @@ def _begun_by(event: Event) -> tuple[str, str, Mark] | None:
 
 
 def _ended_by(event: Event) -> str:
-    """What this event is the end of: a member's absence, a pause, or an operation."""
+    """Return the key of the span that this event ends. For other events, it is a key that no span has."""
     if event.kind == "boot":
         return event.actor
     if event.kind in (PAUSE, "resume"):
@@ -79,7 +84,11 @@ def _ended_by(event: Event) -> str:
 
 
 def _by_itself(span: Span, runs: bool | None, now: float) -> Span:
-    """A loss may be reported after the member is back. A pause says when it ends."""
+    """Return the span with its end corrected, if it has ended without an event that says so.
+
+    A pause ends when it expires. An absence shrinks to a moment if the broker `runs`, because a loss may be reported
+    after its member is back.
+    """
     if span.mark is Mark.AWAY and runs:
         return replace(span, end=span.begin)
     if span.mark is Mark.PAUSE:

@@ -1,4 +1,7 @@
-"""What `top` shows: each member's room, and the busiest queues and accounts. Unknown is `?`."""
+"""What `top` shows: how close each member is to its limits, and the busiest queues and accounts.
+
+In the tables, `?` stands for unknown, and `-` for none.
+"""
 
 from dataclasses import asdict
 
@@ -26,10 +29,11 @@ NAME_CHARACTERS = 60
 MEMBER_COLUMNS = ("MEMBER", "DISK FREE/LIMIT", "MEMORY/LIMIT", "FILES", "PROCESSES", "ALARM IN")
 QUEUE_COLUMNS = ("QUEUE", "READY", "UNACKED", "CONSUMERS", "IN/S", "OUT/S", "ACK/S", "AGAIN/S", "WARNING")
 ACCOUNT_COLUMNS = ("ACCOUNT", "ADDRESS", "CONNECTIONS", "CHANNELS", "CONNECTS/S", "IN/S", "OUT/S")
-Table = list[tuple[str, ...]]  # the headings first
+Table = list[tuple[str, ...]]  # the first row has the headings
 
 
 def top_parts(report: WorkloadReport | None, age_seconds: float, shell: Shell) -> list[str | Table]:
+    """Return the lines and tables of the screen, in order. `age_seconds` is the age of the report."""
     parts: list[str | Table] = [gap_line(gap) for gap in gaps(report)]
     if report is None:
         return parts
@@ -38,7 +42,8 @@ def top_parts(report: WorkloadReport | None, age_seconds: float, shell: Shell) -
     tables: list[Table] = [
         [MEMBER_COLUMNS, *map(_member_cells, report.members)],
         [ACCOUNT_COLUMNS, *map(_account_cells, report.accounts)],
-        [QUEUE_COLUMNS, *(_queue_cells(queue, report) for queue in report.queues)],  # the longest, so it is cut first
+        # This table is the longest, so it comes last and is the first to be cut off.
+        [QUEUE_COLUMNS, *(_queue_cells(queue, report) for queue in report.queues)],
     ]
     for table in tables:
         if table[1:]:
@@ -47,29 +52,32 @@ def top_parts(report: WorkloadReport | None, age_seconds: float, shell: Shell) -
 
 
 def top_json(report: WorkloadReport | None, age_seconds: float, shell: Shell) -> dict[str, object]:
+    """Return what `top --json` prints. Without a report, the measured values are null."""
     return {
         "at": report and report.at,
         "age_seconds": report and round(age_seconds, 1),
         "author": report and report.author,
-        "members": report and [asdict(room) for room in report.members],
+        "members": report and [asdict(gauges) for gauges in report.members],
         "queues": report and [asdict(queue) for queue in report.queues],
         "accounts": report and [asdict(account) for account in report.accounts],
         **warnings_json(report, shell),
     }
 
 
-def _member_cells(room: MemberGauges) -> tuple[str, ...]:
+def _member_cells(gauges: MemberGauges) -> tuple[str, ...]:
+    """Return a member's cells. The last one says which alarms are on, or how soon they are expected."""
     alarms = []
-    for resource, gauge, towards_limit in (("disk", room.disk, -1), ("memory", room.memory, 1)):
+    # Free disk space falls towards its limit, whereas used memory rises towards it.
+    for resource, gauge, towards_limit in (("disk", gauges.disk, -1), ("memory", gauges.memory, 1)):
         if gauge and (gauge.value - gauge.limit) * towards_limit >= 0:
             alarms.append(f"now ({resource})")
         elif gauge and gauge.alarm_seconds is not None:
             alarms.append(f"{duration(gauge.alarm_seconds)} ({resource})")
     return (
-        short_name(name(room.node)),
-        *map(_against_limit, (room.disk, room.memory)),
-        *map(_share, (room.descriptors, room.processes)),
-        ", ".join(alarms) or ("-" if room.disk and room.memory else "?"),
+        short_name(name(gauges.node)),
+        *map(_against_limit, (gauges.disk, gauges.memory)),
+        *map(_share, (gauges.descriptors, gauges.processes)),
+        ", ".join(alarms) or ("-" if gauges.disk and gauges.memory else "?"),
     )
 
 
@@ -101,6 +109,7 @@ def _share(usage: LimitUsage | None) -> str:
 
 
 def _rate(per_second: float | None) -> str:
+    """Format a rate per second, with one decimal if it is below 10."""
     if per_second is None:
         return "?"
     return f"{per_second:.1f}" if 0 < per_second < 10 else f"{per_second:.0f}"
