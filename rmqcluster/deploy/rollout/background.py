@@ -1,4 +1,4 @@
-"""Keeps something alive while the main thread is busy."""
+"""Renews something that would expire, such as a lock or a note in the status, while the main thread is busy."""
 
 import threading
 from collections.abc import Callable, Iterator
@@ -11,15 +11,18 @@ JOIN_SECONDS = 10.0
 
 @contextmanager
 def repeating(seconds: float, renew: Callable[[], object]) -> Iterator[None]:
-    """Call `renew` at this interval. An expected error only skips one turn."""
+    """Call `renew` in a background thread, at intervals of `seconds`, until the `with` block ends.
+
+    An RmqclusterError from `renew` is ignored, and the next call is made as usual.
+    """
     ended = threading.Event()
 
-    def keep() -> None:
+    def renew_until_ended() -> None:
         while not ended.wait(seconds):
             with suppress(RmqclusterError):
                 renew()
 
-    thread = threading.Thread(target=keep, name="renewal", daemon=True)
+    thread = threading.Thread(target=renew_until_ended, name="renewal", daemon=True)
     thread.start()
     try:
         yield

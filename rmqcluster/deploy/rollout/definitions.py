@@ -1,4 +1,7 @@
-"""The definitions as a step of a rollout: the cluster takes them while it runs. Pure."""
+"""Plans the step of a rollout that applies the definitions file, which needs no restart. Pure.
+
+The parameter `o` holds the reports of the platform and of the cluster. A *seat* is the place of one possible member.
+"""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import fields, replace
@@ -6,37 +9,49 @@ from typing import Any
 
 from rmqcluster.deploy.rollout.model import Consent, DefinitionsPlan, Observed, RolloutPlan, Seat, Step, StepKind
 
-PLAN = ("--plan", "--json")
+PLAN = ("--plan", "--json")  # the options with which `provision` only compares
 
 
 def settled(o: Observed) -> Observed:
-    """Other definitions are a reason to restart a member only if nothing else can bring them, or they may cure it."""
+    """Decide for each member whether changed definitions need its restart, and return `o` adjusted to that.
 
-    def seat(one: Seat) -> Seat:
-        is_failing = not one.runs or bool(one.failure or o.survey.member(one.node).failure)
+    They do only if they cannot be applied to the running cluster, or if the member is failing, because they may fix it.
+    Its `definitions` are then moved into its `differences`.
+    """
+
+    def adjusted(seat: Seat) -> Seat:
+        is_failing = not seat.runs or bool(seat.failure or o.survey.member(seat.node).failure)
         if o.deployment.can_define and o.survey.takes_definitions is not False and not is_failing:
-            return one
-        return replace(one, differences=(*one.differences, *one.definitions), definitions=())
+            return seat
+        return replace(seat, differences=(*seat.differences, *seat.definitions), definitions=())
 
-    return replace(o, deployment=replace(o.deployment, seats=tuple(map(seat, o.deployment.seats))))
+    return replace(o, deployment=replace(o.deployment, seats=tuple(map(adjusted, o.deployment.seats))))
 
 
 def step(o: Observed) -> Step | None:
-    """While the cluster has not been asked, only the members' own files tell that there may be something to do."""
+    """Return the step that applies the definitions, or None if there is nothing to apply.
+
+    Until the cluster has compared them, the only sign of a change is that members were started with other files.
+    """
     if o.definitions is None:
-        return _step(DefinitionsPlan()) if any(one.definitions for one in o.deployment.seats) else None
+        return _step(DefinitionsPlan()) if any(seat.definitions for seat in o.deployment.seats) else None
     return _step(o.definitions) if o.definitions.is_due or o.definitions.refusals else None
 
 
 def differences(o: Observed) -> Iterator[str]:
+    """Yield a line for each definition that differs.
+
+    If the cluster has not compared them, or has something to apply but names no row, yield how the members' files
+    differ.
+    """
     plan = o.definitions
     if plan is None or (plan.is_due and not plan.rows):
-        yield from dict.fromkeys(line for one in o.deployment.seats for line in one.definitions)
+        yield from dict.fromkeys(line for seat in o.deployment.seats for line in seat.definitions)
     yield from (row["text"] for row in (plan.rows if plan else ()))
 
 
 def advice(plan: DefinitionsPlan) -> Iterator[str]:
-    """About what is named and stays."""
+    """Yield advice on the drift and the leftovers, which the plan lists but leaves as they are."""
     if plan.can_correct:
         yield "The drift stays, unless you agree to its correction (--yes, with up or provision)."
         yield from plan.correction
@@ -45,33 +60,48 @@ def advice(plan: DefinitionsPlan) -> Iterator[str]:
 
 
 def with_correction(plan: RolloutPlan) -> RolloutPlan:
-    """The operator has agreed to correct the drift."""
+    """Return the plan as it is once the operator has agreed to correct the drift."""
     assert plan.definitions is not None
-    agreed = replace(plan.definitions, is_due=True, corrects=True)
-    steps = plan.steps if plan.definitions.is_due else (*plan.steps, _step(agreed))
-    return replace(plan, definitions=agreed, steps=steps)
+    correcting_plan = replace(plan.definitions, is_due=True, corrects=True)
+    steps = plan.steps if plan.definitions.is_due else (*plan.steps, _step(correcting_plan))
+    return replace(plan, definitions=correcting_plan, steps=steps)
 
 
 def arguments(plan: DefinitionsPlan) -> tuple[str, ...]:
-    """Of `provision`, which may find more by then than was agreed to."""
+    """Return the options for `provision` that limit it to what the operator has agreed to.
+
+    The limits are needed because it may find more differences by the time that it runs.
+    """
     options = {"--edits-only": not plan.corrects, "--remove-leftovers": plan.removes}
     options["--no-conversion"] = not (plan.conversion or plan.corrects)
     return (*(option for option, is_given in options.items() if is_given), "--yes", "--json")
 
 
 def from_json(document: Mapping[str, Any]) -> DefinitionsPlan:
-    """The output of `provision --plan --json`, which may be of a later release. Raises KeyError or TypeError."""
-    given = {field.name: document["definitions"][field.name] for field in fields(DefinitionsPlan)}
-    parts: dict[str, Any] = {name: tuple(part) if isinstance(part, list) else part for name, part in given.items()}
-    return DefinitionsPlan(**parts)
+    """Read the output of `provision --plan --json`, and ignore the fields that a later release may have added.
+
+    Raises KeyError or TypeError if it is malformed.
+    """
+    json_values = {field.name: document["definitions"][field.name] for field in fields(DefinitionsPlan)}
+    values: dict[str, Any] = {
+        name: tuple(value) if isinstance(value, list) else value for name, value in json_values.items()
+    }
+    return DefinitionsPlan(**values)
 
 
 def _step(plan: DefinitionsPlan) -> Step:
-    more = {
+    """Build the step for this plan. It needs consent if it converts queues or removes leftovers."""
+    extra_actions = {
         "convert queues": bool(plan.conversion),
         "correct the drift": plan.corrects,
         "remove leftovers": plan.removes,
     }
-    words = ", ".join(["apply the definitions without a restart", *(what for what, is_due in more.items() if is_due)])
-    consent = Consent.CONVERSION if plan.conversion else Consent.REMOVAL if plan.removes else None
-    return Step(StepKind.DEFINE, (), words, consent)
+    description = ", ".join(
+        ["apply the definitions without a restart", *(action for action, is_due in extra_actions.items() if is_due)]
+    )
+    consent: Consent | None = None
+    if plan.conversion:
+        consent = Consent.CONVERSION
+    elif plan.removes:
+        consent = Consent.REMOVAL
+    return Step(StepKind.DEFINE, (), description, consent)

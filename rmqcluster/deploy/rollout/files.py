@@ -1,4 +1,7 @@
-"""What a plan has to know of configuration files: what changed, without a secret, and what they permit. Pure."""
+"""Compares configuration files and settings for the plan of a rollout. Pure.
+
+It describes what has changed without showing a secret, and finds the deprecated features that a configuration permits.
+"""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -12,7 +15,8 @@ from rmqcluster.deploy.rollout.model import PluginChange
 from rmqcluster.errors import ConfigurationError
 
 _PERMIT = "deprecated_features.permit."
-# A denial is a feature flag, which a starting broker takes from its peers. From 4.3.2 on, it lifts theirs instead.
+# RabbitMQ records a denied feature as a feature flag, which a starting broker copies from its peers. From 4.3.2
+# on, a broker that permits the feature lifts its peers' denial instead.
 _STAYS_DENIED = "before RabbitMQ 4.3.2, a denied feature stays denied until all members are stopped together"
 _GRACE_PERIOD = (
     "clients of a lost host now wait that long, and a shorter stall costs nothing. Up to rmqcluster 0.15.0 "
@@ -21,20 +25,25 @@ _GRACE_PERIOD = (
 
 
 def file_differences(name: str, before: bytes | None, after: bytes) -> list[str]:
-    """Never empty: the caller knows that it has changed."""
+    """Return the lines that describe how a file has changed. `before` is None for a new file.
+
+    The caller knows that the file has changed, so there is always at least one line. Only `.conf` files and
+    `enabled_plugins` are described in detail.
+    """
     if before is None:
         return [f"{name}: added"]
-    found: list[str] = []
-    with suppress(ConfigurationError):  # in a file that cannot be parsed, any line may be part of a secret
+    details: list[str] = []
+    # Give no details of a file that cannot be parsed, because any of its lines may be part of a secret.
+    with suppress(ConfigurationError):
         if name.endswith(".conf"):
-            found = _changed_settings(_settings(name, before), _settings(name, after))
+            details = _changed_settings(_settings(name, before), _settings(name, after))
         elif name == "enabled_plugins":
-            found = _changed_plugins(_plugins(name, before), _plugins(name, after))
-    return [f"{name}: {line}" for line in found or ["changed"]]
+            details = _changed_plugins(_plugins(name, before), _plugins(name, after))
+    return [f"{name}: {line}" for line in details or ["changed"]]
 
 
 def setting_notes(name: str, wanted: str) -> list[str]:
-    """What a plan adds to the line of a variable that changes to this value."""
+    """Return the explanations that a plan adds when the variable `name` changes to the value `wanted`."""
     if (name, wanted) == (table.PEER_TIMEOUT.name, table.PEER_TIMEOUT.default):
         return [f"{name}: {_GRACE_PERIOD}"]
     if name != table.TRANSIENT_QUEUES.name:
@@ -44,47 +53,65 @@ def setting_notes(name: str, wanted: str) -> list[str]:
 
 
 def plugin_change(before: bytes | None, after: bytes) -> PluginChange:
-    """Between two versions of `enabled_plugins`. Their mistakes are left to validation."""
+    """Compare two versions of `enabled_plugins`.
+
+    If one cannot be parsed, return no change, because validation reports that mistake.
+    """
     try:
-        was, now = (frozenset(_plugins("enabled_plugins", content)) for content in (before or b"", after))
+        old_plugins, new_plugins = (
+            frozenset(_plugins("enabled_plugins", content)) for content in (before or b"", after)
+        )
     except ConfigurationError:
         return PluginChange()
-    return PluginChange(was - now, now)
+    return PluginChange(old_plugins - new_plugins, new_plugins)
 
 
 def permitted_features(conf: str | bytes, variables: Mapping[str, str] | None = None) -> frozenset[str]:
-    """The deprecated features that this `rabbitmq.conf` and these settings permit. Mistakes are left to validation."""
+    """Return the deprecated features that this `rabbitmq.conf` and these variables permit.
+
+    If the file cannot be parsed, return none, because validation reports that mistake.
+    """
     try:
-        found = _settings("rabbitmq.conf", conf.encode() if isinstance(conf, str) else conf)
+        settings = _settings("rabbitmq.conf", conf.encode() if isinstance(conf, str) else conf)
     except ConfigurationError:
         return frozenset()
-    allowed = [key for key, one in found.items() if one.value == "true"]
-    is_set = Reader(variables or {}, None, lenient=False).optional(table.TRANSIENT_QUEUES)
-    if is_set and overrides.TRANSIENT_QUEUES not in found:
-        allowed.append(overrides.TRANSIENT_QUEUES)
-    return frozenset(key.removeprefix(_PERMIT) for key in allowed if key.startswith(_PERMIT))
+    true_keys = [key for key, setting in settings.items() if setting.value == "true"]
+    wants_transient_queues = Reader(variables or {}, None, lenient=False).optional(table.TRANSIENT_QUEUES)
+    if wants_transient_queues and overrides.TRANSIENT_QUEUES not in settings:
+        true_keys.append(overrides.TRANSIENT_QUEUES)
+    return frozenset(key.removeprefix(_PERMIT) for key in true_keys if key.startswith(_PERMIT))
 
 
 def _settings(name: str, content: bytes) -> dict[str, ConfSetting]:
-    found = operator_conf.written_in(Path(name), content)
-    if unclosed := next((one for one in found if one.value.startswith("'")), None):  # its further lines look like keys
+    """Parse a `.conf` file into its settings by key. Raises ConfigurationError if it is malformed."""
+    settings = operator_conf.written_in(Path(name), content)
+    # After an unclosed quote, the value's further lines would be taken for keys, and shown in the plan.
+    if unclosed := next((setting for setting in settings if setting.value.startswith("'")), None):
         raise ConfigurationError(f"{unclosed.place}: the quotes are not closed. Correct it.")
-    return {one.key: one for one in found}
+    return {setting.key: setting for setting in settings}
 
 
 def _changed_settings(old: dict[str, ConfSetting], new: dict[str, ConfSetting]) -> list[str]:
-    found = []
+    """Return a line for each setting that differs, without the values if it is a secret."""
+    lines = []
     for key in sorted(old.keys() | new.keys()):
-        both = old.get(key), new.get(key)
-        was, now = (_value(setting) if setting else overrides.unset_in_words(key) for setting in both)
-        if was != now:
-            found.append(f"{key} changed" if any(one.is_secret for one in both if one) else f"{key} {was} -> {now}")
-            if key.startswith(_PERMIT) and now != "false" and was != "true":
-                found.append(_STAYS_DENIED)
-    return found
+        old_and_new = old.get(key), new.get(key)
+        old_value, new_value = (
+            _value(setting) if setting else overrides.unset_in_words(key) for setting in old_and_new
+        )
+        if old_value != new_value:
+            lines.append(
+                f"{key} changed"
+                if any(setting.is_secret for setting in old_and_new if setting)
+                else f"{key} {old_value} -> {new_value}"
+            )
+            if key.startswith(_PERMIT) and new_value != "false" and old_value != "true":
+                lines.append(_STAYS_DENIED)
+    return lines
 
 
 def _value(setting: ConfSetting) -> str:
+    """Return a setting's value for display, decoded as UTF-8."""
     return setting.value.encode(operator_conf.ENCODING).decode("utf-8", "replace")
 
 
@@ -92,5 +119,8 @@ def _plugins(name: str, content: bytes) -> set[str]:
     return set(plugins.listed_in(operator_conf.cleaned(Path(name), content)))
 
 
-def _changed_plugins(was: set[str], now: set[str]) -> list[str]:
-    return [*(f"{one} enabled" for one in sorted(now - was)), *(f"{one} disabled" for one in sorted(was - now))]
+def _changed_plugins(old: set[str], new: set[str]) -> list[str]:
+    return [
+        *(f"{plugin} enabled" for plugin in sorted(new - old)),
+        *(f"{plugin} disabled" for plugin in sorted(old - new)),
+    ]

@@ -1,6 +1,9 @@
-"""The logins that a rollout makes itself: through the proxy, and to members whose release has no login check.
+"""The test logins that a rollout makes itself: through the proxy, and to members whose release has no login check.
 
-Each counts only if it has once succeeded, so an address or a certificate that this command cannot use stops nothing.
+A failed login counts only if the same login has succeeded before. So an address or a certificate that this command
+cannot use does not stop the rollout.
+
+The parameter `o` holds the reports of the platform and of the cluster.
 """
 
 from collections.abc import Mapping
@@ -12,21 +15,29 @@ from rmqcluster.deploy.rollout.questions import ANSWER_SECONDS
 from rmqcluster.deploy.rollout.results import document
 from rmqcluster.deploy.rollout.survey import logins_in
 
-# Any other outcome is a broker's answer. The members' own checks judge those, as they know the current passwords.
+# The outcomes in which no broker was reached. Any other outcome is a broker's answer, and is left to the members'
+# own checks, because they know the current passwords.
 _UNREACHED = (LoginOutcome.CLOSED, LoginOutcome.DROPPED, LoginOutcome.SILENT)
 _RESTARTS = (StepKind.RESTART, StepKind.REPAIR, StepKind.FULL_STOP)
 
 
 class LoginProbe:
-    """Its methods raise PlatformUnavailable."""
+    """Makes the test logins of one rollout, and remembers which of them have worked.
+
+    Its methods raise PlatformUnavailable if the platform cannot run the login.
+    """
 
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
-        self._of_supervisors: dict[str, tuple[LoginCheck, ...]] = {}  # by instance
-        self._of_proxy: tuple[LoginCheck, ...] | None = None
+        self._of_supervisors: dict[str, tuple[LoginCheck, ...]] = {}  # by the supervisor's instance
+        self._of_proxy: tuple[LoginCheck, ...] | None = None  # None until the proxy has been tried
 
     def completed(self, o: Observed, step: Step) -> Observed:
-        """Before a restart, find out what works, and add the result for members that have none of their own."""
+        """Return `o` with a login check added for each serving member that makes none itself.
+
+        The first time that the cluster is fully replicated, also find out whether a login through the proxy works.
+        Nothing is done unless `step` restarts members.
+        """
         if step.kind not in _RESTARTS:
             return o
         if self._of_proxy is None and o.deployment.proxy and not o.survey.lacking:
@@ -41,11 +52,11 @@ class LoginProbe:
         return replace(o, survey=replace(o.survey, members=members))
 
     def proxy_trouble(self, o: Observed, step: Step) -> str:
-        """After a restart, say why a login through the proxy no longer reaches a broker; "" if it does."""
+        """Say why a login through the proxy no longer reaches a broker after a restart, or return "" if it does."""
         if any(o.survey.member(o.deployment.seat(name).node).logins == () for name in step.names):
             return ""  # the operator has turned the check off
-        for before in self._of_proxy or ():
-            check = self._log_in(o.deployment.proxy, before.listener)
+        for earlier_check in self._of_proxy or ():
+            check = self._log_in(o.deployment.proxy, earlier_check.listener)
             if check is not None and check.outcome in _UNREACHED:
                 return f"no client can log in through the proxy. {check.finding}"
         return ""
@@ -59,7 +70,10 @@ class LoginProbe:
         return ()
 
     def _log_in(self, addresses: Mapping[str, str], listener: str) -> LoginCheck | None:
-        """Return None without such an address, or from the image of an earlier release."""
+        """Try to log in at one listener, and return the result.
+
+        Return None if there is no such listener, or the image is of a release that cannot make the check.
+        """
         if listener not in addresses:
             return None
         answer = self._platform.invoke(("survey", "--login", listener, addresses[listener]), ANSWER_SECONDS)

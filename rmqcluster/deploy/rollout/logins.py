@@ -1,6 +1,9 @@
-"""Whether a restart has locked clients out of a member. Pure.
+"""Decides whether a restart has locked clients out of a member, from the login checks before and after. Pure.
 
-Only a turn for the worse counts, so a change can pass over members that refused logins before, and can cure them.
+In a login check, a supervisor logs in to one listener of its own broker as a client would. Only a turn for the worse
+counts. So a rollout can pass over members that refused logins before, and its change can fix them.
+
+The parameter `o` holds the reports of the platform and of the cluster, and a *seat* is the place of one member.
 """
 
 from collections.abc import Sequence
@@ -14,7 +17,10 @@ _WITHOUT_RESULT = (LoginOutcome.PENDING, LoginOutcome.UNKNOWN)
 
 
 def baseline(o: Observed, seat: Seat) -> tuple[LoginCheck, ...]:
-    """Return how logins work before this member's restart: by its own check, or else by that of another member."""
+    """Return the login checks with which those after this member's restart will be compared.
+
+    They are its own if they all have a result, or else those of another member. There may be none.
+    """
     for node in (seat.node, *sorted(o.survey.members)):
         checks = o.survey.member(node).logins or ()
         if checks and not any(check.outcome in _WITHOUT_RESULT for check in checks):
@@ -23,42 +29,54 @@ def baseline(o: Observed, seat: Seat) -> tuple[LoginCheck, ...]:
 
 
 def changes(seat: Seat) -> tuple[str, ...]:
-    """Return the differences to name if the restart locks clients out, short enough for a label of Swarm."""
+    """Return the differences to name if the restart locks clients out, shortened to fit into a Swarm label."""
     lines = [line[:CHANGE_CHARACTERS_MAX] for line in seat.differences[:CHANGES_MAX]]
-    more = len(seat.differences) - len(lines)
-    return (*lines, f"and {more} more") if more else tuple(lines)
+    omitted_count = len(seat.differences) - len(lines)
+    return (*lines, f"and {omitted_count} more") if omitted_count else tuple(lines)
 
 
 def is_pending(checks: Sequence[LoginCheck] | None) -> bool:
+    """Tell whether one of these checks has not tried to log in yet."""
     return any(check.outcome == LoginOutcome.PENDING for check in checks or ())
 
 
 def undecided(before: Sequence[LoginCheck], now: Sequence[LoginCheck] | None) -> str:
-    """Say why the comparison has to wait. A member that stays silent may only be busy, and is not rolled back."""
+    """Say why the checks cannot be compared yet, or return "" if there is nothing to wait for.
+
+    A member that stays silent may only be busy, so it is waited for and not rolled back.
+    """
     if not any(map(_rank, before)):
         return ""
-    waiting = (check for check in now or () if check.outcome in (*_WITHOUT_RESULT, LoginOutcome.SILENT))
-    return next((check.finding for check in waiting), "")
+    inconclusive = (check for check in now or () if check.outcome in (*_WITHOUT_RESULT, LoginOutcome.SILENT))
+    return next((check.finding for check in inconclusive), "")
 
 
 def lockout(before: Sequence[LoginCheck], now: Sequence[LoginCheck] | None) -> str:
-    """Say what no longer works. A listener that opens or closes with RMQCLUSTER_TLS has nothing to be compared with."""
+    """Say which login worked before the restart and no longer does, or return "" if there is none.
+
+    A listener that opens or closes with RMQCLUSTER_TLS has no counterpart, so the best results of all listeners are
+    compared too.
+    """
     if not now or not any(map(_rank, before)):
         return ""
-    earlier = {check.listener: check for check in before}
+    before_by_listener = {check.listener: check for check in before}
     for check in now:
-        old = earlier.get(check.listener)
-        if old is None:
+        old_check = before_by_listener.get(check.listener)
+        if old_check is None:
             continue
-        if _rank(check) < _rank(old):
+        if _rank(check) < _rank(old_check):
             return check.finding
-        if check.is_moved and _rank(old) > _rank(LoginCheck(LoginOutcome.DISABLED)) and check.port != old.port:
+        if (
+            check.is_moved
+            and _rank(old_check) > _rank(LoginCheck(LoginOutcome.DISABLED))
+            and check.port != old_check.port
+        ):
             return f"{check.listener.upper()}: the listener has moved to port {check.port}"
     return now[0].finding if max(map(_rank, now)) < max(map(_rank, before)) else ""
 
 
 def explanation(begun: Underway, finding: str) -> str:
-    """Word the failure of a member, with the settings that it was restarted for."""
+    """Describe the failure of a member that locks clients out, with the changes for which it was restarted."""
     lines = [f"it locks out clients that could log in before its restart. {finding}"]
     if begun.changes:
         lines += ["What changed:", *(f"  {line}" for line in begun.changes)]
@@ -67,7 +85,7 @@ def explanation(begun: Underway, finding: str) -> str:
 
 
 def _rank(check: LoginCheck) -> int:
-    """Order outcomes by how many clients get in."""
+    """Rank a check by how many clients get in: 3 for all, 2 for some, 1 if it cannot be tested, and otherwise 0."""
     if check.outcome in WORKING:
         return 3
     if check.outcome == LoginOutcome.APPLICATION_DENIED:

@@ -1,4 +1,9 @@
-"""Applies a plan: observes, makes one move, and observes again, until nothing is left to do."""
+"""Carries out a rollout: observes the cluster, makes one move, and observes again, until nothing is left to do.
+
+The steps are planned anew from each observation. The plan that the operator saw only limits what may be done without
+asking again. The *note* is a line about the rollout's progress, which `status` shows for a minute after it was last
+sent.
+"""
 
 import time
 from collections import Counter
@@ -31,37 +36,43 @@ from rmqcluster.deploy.rollout.results import document, last_words, refusal_code
 from rmqcluster.deploy.rollout.text import definitions_text
 from rmqcluster.errors import ExitCode, NotRunning, OperationRefused, PlatformUnavailable, RmqclusterError
 
-WAIT_SECONDS = 600.0  # for one move; long enough for replicas with a backlog to catch up
-COMMAND_SECONDS = 3600.0  # moving replicas copies their data
-FAILING_SECONDS = 15.0
-NOTE_SECONDS = 15.0
+WAIT_SECONDS = 600.0  # how long one move may wait; enough for replicas with a backlog to catch up
+COMMAND_SECONDS = 3600.0  # the time limit of a command; long, because moving replicas copies their data
+FAILING_SECONDS = 15.0  # how long a member's failure has to last, unless it is certain
+NOTE_SECONDS = 15.0  # how often the note is renewed while a command runs
 POLL_SECONDS = 1.0
-EAGER_POLL_SECONDS = 0.1  # right after the definitions, when only one inspection is missing
-DEPLOYMENTS_MAX = 3  # of one service in one run
-NO_NOTE = ("--end-note",)
+EAGER_POLL_SECONDS = 0.1  # used right after the definitions were applied, when only a queue inspection is missing
+DEPLOYMENTS_MAX = 3  # how often one run may deploy the same service
+NO_NOTE = ("--end-note",)  # the option of `survey` that removes the note
 
 
 class NotReplicated(RmqclusterError):
-    """The cluster did not become whole in time; nothing further was changed."""
+    """The rollout waited in vain, usually for the cluster to be fully replicated. Nothing further was changed."""
 
     exit_code = ExitCode.DEGRADED
 
 
 @dataclass(frozen=True, slots=True)
 class Timer:
+    """The clock of a rollout, which tests replace."""
+
     sleep: Callable[[float], Any] = time.sleep
     monotonic: Callable[[], float] = time.monotonic
 
 
 def request_restart(platform: Platform) -> None:
-    """Order a restart of all members, unless one that was ordered earlier is unfinished."""
-    found = platform.observe()
-    if (intent := restart_intent(found)) is not found.intent:
+    """Record in the platform's intent that all members are to be restarted, unless such a restart is unfinished."""
+    deployment = platform.observe()
+    if (intent := restart_intent(deployment)) is not deployment.intent:
         platform.remember(intent)
 
 
 class Rollout:
-    """One run of `command`, for a plan that the operator has seen and agreed to."""
+    """One run of a plan that the operator has seen and agreed to.
+
+    `command` is what the operator has to type to continue after a failure or an interruption. `say` prints the
+    progress.
+    """
 
     def __init__(
         self,
@@ -71,37 +82,44 @@ class Rollout:
         say: Callable[[str], None],
         timer: Timer | None = None,
     ) -> None:
-        self._platform, self._plan, self._command, self._say = platform, plan, command, say
+        self._platform = platform
+        self._plan = plan
+        self._command = command
+        self._say = say
         self._timer = timer or Timer()
         self._observer = Observer(platform, plan.definitions)
         self._logins = LoginProbe(platform)
-        self._tell = changes(lambda words: say(f"  {words}"))
-        self._done: list[NextMove] = []
-        self._deployments = Counter[str]()
-        self._begun: list[Step] = []
-        self._note: tuple[str, ...] = NO_NOTE  # that of a run that was killed ends as well
-        self._failing_since: dict[str, float] = {}
+        self._tell = changes(lambda text: say(f"  {text}"))  # prints a text unless it repeats the last one
+        self._done: list[NextMove] = []  # the moves that have succeeded
+        self._deployments = Counter[str]()  # how often each service was deployed
+        self._begun: list[Step] = []  # the steps that were announced
+        # The options of `survey` that set the note. At first they remove any that a killed run has left.
+        self._note: tuple[str, ...] = NO_NOTE
+        self._failing_since: dict[str, float] = {}  # by member
         self._is_finished = self._yes = False
 
     def run(self, *, yes: bool = False) -> None:
-        """Raises NotRunning for a member that fails, NotReplicated at a deadline, and OperationRefused.
+        """Make moves until no step is left and the cluster is healthy.
 
-        `yes`: the operator has also agreed to steps that the plan did not foresee.
+        `yes` means that the operator has also agreed to steps that the plan did not foresee.
+
+        Raises NotRunning if a member fails, NotReplicated if there is no progress for `WAIT_SECONDS`, and
+        OperationRefused if a step may not be taken.
         """
         self._yes = yes
-        waiting = Retry(WAIT_SECONDS, POLL_SECONDS, (), self._timer.sleep, self._timer.monotonic)
-        eager = Retry(POLL_SECONDS, EAGER_POLL_SECONDS, (), self._timer.sleep, self._timer.monotonic)
+        normal_polling = Retry(WAIT_SECONDS, POLL_SECONDS, (), self._timer.sleep, self._timer.monotonic)
+        eager_polling = Retry(POLL_SECONDS, EAGER_POLL_SECONDS, (), self._timer.sleep, self._timer.monotonic)
         try:
             while not self._is_finished:
                 has_just_defined = bool(self._done) and isinstance(self._done[-1], Define)
-                if has_just_defined and not eager.until_gone(self._turn):
+                if has_just_defined and not eager_polling.until_gone(self._turn):
                     continue
-                if why := waiting.until_gone(lambda: self._tell(self._turn())):
+                if blocker := normal_polling.until_gone(lambda: self._tell(self._turn())):
                     raise NotReplicated(
-                        f"no progress for {WAIT_SECONDS:g} s: {why}. Nothing further was changed. "
+                        f"no progress for {WAIT_SECONDS:g} s: {blocker}. Nothing further was changed. "
                         f"See: {STATUS} and then type again: {self._command}"
                     )
-        except (RmqclusterError, KeyboardInterrupt, SystemExit) as error:  # the last one for SIGTERM and SIGHUP
+        except (RmqclusterError, KeyboardInterrupt, SystemExit) as error:  # SIGTERM and SIGHUP raise SystemExit
             if not isinstance(error, RmqclusterError):
                 with suppress(OSError):  # the terminal may be gone
                     self._say(f"interrupted: the change is unfinished. To continue it, type: {self._command}")
@@ -110,60 +128,68 @@ class Rollout:
             raise
 
     def _turn(self) -> str:
-        """What is waited for; "" after progress."""
+        """Observe once, and make the next move. Return what the rollout has to wait for, or "" after progress."""
         try:
-            found = self._observer.observe(*self._note)
-            steps = planner.steps(found)
+            observed = self._observer.observe(*self._note)
+            steps = planner.steps(observed)
             if steps:
-                self._begin(found, steps)
-                found = self._logins.completed(found, steps[0])
-                next_move = moves.next_move(found, steps[0], self._done)
+                self._begin(observed, steps)
+                observed = self._logins.completed(observed, steps[0])
+                next_move = moves.next_move(observed, steps[0], self._done)
                 ends_restart = isinstance(next_move, Remember) and next_move.ends_restart
-                if ends_restart and (why := self._logins.proxy_trouble(found, steps[0])):
-                    return why
+                if ends_restart and (proxy_trouble := self._logins.proxy_trouble(observed, steps[0])):
+                    return proxy_trouble
                 return self._make(next_move)
-            if self._note != NO_NOTE:  # while it stands, status calls differences expected
+            # Remove the note before the final check of health: while it is there, `status` treats differences
+            # between the members as expected.
+            if self._note != NO_NOTE:
                 self._note = NO_NOTE
                 return ""
-            move = moves.last_move(found)
-            self._is_finished = move is None
-            return self._make(move) if move else ""
+            last_move = moves.last_move(observed)
+            self._is_finished = last_move is None
+            return self._make(last_move) if last_move else ""
         except PlatformUnavailable as error:  # Swarm's managers may be electing; the deadline still applies
             return str(error)
 
-    def _begin(self, found: Observed, steps: tuple[Step, ...]) -> None:
+    def _begin(self, observed: Observed, steps: tuple[Step, ...]) -> None:
+        """Check that the first of `steps` may be taken. If it is a new step, print it and make it the note.
+
+        Raises OperationRefused if the upgrade is refused, or the step needs a consent that was not given.
+        """
         step = steps[0]
-        # The plan that was agreed to may have been made while the cluster could not be asked.
-        if step.kind in (StepKind.FLAGS, StepKind.RESTART, StepKind.ADD) and (refusals := upgrade.refusals(found)):
+        # Check the upgrade again, because the agreed plan may have been made while the cluster did not answer.
+        if step.kind in (StepKind.FLAGS, StepKind.RESTART, StepKind.ADD) and (refusals := upgrade.refusals(observed)):
             raise OperationRefused(f"{refusals[0]}. Nothing further was changed")
-        if not self._yes and step.consent not in (None, *(one.consent for one in self._plan.steps)):
+        if not self._yes and step.consent not in (None, *(planned.consent for planned in self._plan.steps)):
             raise OperationRefused(
                 f"the next step ({step.words}: {step.consent}) was not in the plan. Type again: {self._command}"
             )
-        if step.kind is StepKind.DEFINE and found.definitions and found.definitions is not self._plan.definitions:
-            self._plan = replace(self._plan, definitions=found.definitions)  # it was not known when the plan was shown
-            self._say(definitions_text(found.definitions))
-        last = self._begun[-1] if self._begun else None
-        if last and set(step.names) <= set(last.names) and step.kind in (last.kind, StepKind.CATCH_UP):
-            return
+        if step.kind is StepKind.DEFINE and observed.definitions and observed.definitions is not self._plan.definitions:
+            # The definitions had not been compared when the plan was shown, so show them now.
+            self._plan = replace(self._plan, definitions=observed.definitions)
+            self._say(definitions_text(observed.definitions))
+        last_step = self._begun[-1] if self._begun else None
+        if last_step and set(step.names) <= set(last_step.names) and step.kind in (last_step.kind, StepKind.CATCH_UP):
+            return  # this only continues the step that was announced last
         self._begun.append(step)
         progress = f"step {len(self._begun)} of {len(self._begun) + len(steps) - 1}: {step.words}"
         self._say(progress)
-        what = next(iter(self._plan.differences), "")
-        self._note = ("--note", ": ".join(filter(None, (self._command, what, progress))))
+        first_difference = next(iter(self._plan.differences), "")
+        self._note = ("--note", ": ".join(filter(None, (self._command, first_difference, progress))))
         if step.kind in (StepKind.RESTART, StepKind.ADD):
-            self._note += ("--node", found.deployment.seat(step.names[0]).node)
+            self._note += ("--node", observed.deployment.seat(step.names[0]).node)
 
     def _make(self, move: NextMove) -> str:
+        """Make one move. Return what the rollout has to wait for, or "" after progress."""
         if isinstance(move, Failing):
-            return self._bear(move)
+            return self._handle_failure(move)
         self._failing_since.clear()
         match move:
-            case Await(why):
-                return why
-            case Remember(intent, words):
+            case Await(blocker):
+                return blocker
+            case Remember(intent, message):
                 self._platform.remember(intent)
-                self._tell(words)
+                self._tell(message)
             case Deploy(names):
                 self._deploy(names)
             case Undeploy(names):
@@ -175,54 +201,68 @@ class Rollout:
                 return refusal
             case Invoke(arguments) if refusal := self._invoke(arguments):
                 return refusal
-        if move in self._done:  # no progress, so the deadline keeps running
+        if move in self._done:  # a repeated move is no progress, so the deadline keeps running
             return "the last action has not taken effect yet"
         self._done.append(move)
         return ""
 
     def _deploy(self, names: tuple[str, ...]) -> None:
-        if again := [name for name in names if self._deployments[name] >= DEPLOYMENTS_MAX]:
-            raise OperationRefused(f"{', '.join(again)} differs again after each deployment: is something undoing it?")
+        """Deploy these services. Raises OperationRefused if one of them was already deployed too often in this run."""
+        if deployed_too_often := [name for name in names if self._deployments[name] >= DEPLOYMENTS_MAX]:
+            raise OperationRefused(
+                f"{', '.join(deployed_too_often)} differs again after each deployment: is something undoing it?"
+            )
         self._platform.deploy(names)
         self._deployments.update(names)
 
     def _invoke(self, arguments: tuple[str, ...]) -> str:
-        """Why it has to be tried again; "" if it is done."""
+        """Run a command in the cluster. Return why it has to be tried again, or "" if the rollout can go on.
+
+        Raises OperationRefused if `retire` fails for a reason that waiting does not cure.
+        """
         with repeating(NOTE_SECONDS, lambda: self._observer.survey(*self._note)):
-            said = self._platform.invoke(arguments, COMMAND_SECONDS)
-        command, words = arguments[0], last_words(said)
+            result = self._platform.invoke(arguments, COMMAND_SECONDS)
+        command = arguments[0]
+        message = last_words(result)
         if command == "finalize":
             self._observer.forget_features()
-        if said.code == ExitCode.OK:
+        if result.code == ExitCode.OK:
             return ""
-        if said.code == ExitCode.TRY_AGAIN:
-            # Its own words count the seconds, and would be told anew at each attempt.
+        if result.code == ExitCode.TRY_AGAIN:
+            # Name the running operation if there is one. The command's own message includes a number of seconds,
+            # so it would be printed anew at each attempt.
             operation = self._observer.survey(*self._note).operation
-            return f"{command} has to wait: {f'busy: {operation}' if operation else words}"
-        if command == "drain" and refusal_code(said) == TOO_FEW_REPLICAS:
-            self._tell(f"not drained, and these queues pause until it is back: {words}")
+            return f"{command} has to wait: {f'busy: {operation}' if operation else message}"
+        if command == "drain" and refusal_code(result) == TOO_FEW_REPLICAS:
+            self._tell(f"not drained, and these queues pause until it is back: {message}")
             return ""
         if command == "retire" and (refusals := self._observer.retire_refusals(arguments[1:-1], unknown=False)):
             raise OperationRefused("\n".join([*refusals, f"Then type again: {self._command}"]))
-        return f"{command}: {words}"
+        return f"{command}: {message}"
 
     def _define(self, arguments: tuple[str, ...]) -> str:
-        """Why it has to be tried again; "" if it is done. Raises OperationRefused."""
+        """Apply the definitions. Return why that has to be tried again, or "" if it is done.
+
+        Raises OperationRefused if it fails for any other reason than a busy or unreachable cluster.
+        """
         with repeating(NOTE_SECONDS, lambda: self._observer.survey(*self._note)):
-            said = self._platform.define(arguments, lambda words: self._say(f"  {words}"))
-        if said.code in (ExitCode.TRY_AGAIN, ExitCode.UNREACHABLE):
-            return f"provision has to wait: {last_words(said)}"
-        if said.code != ExitCode.OK:
+            result = self._platform.define(arguments, lambda progress: self._say(f"  {progress}"))
+        if result.code in (ExitCode.TRY_AGAIN, ExitCode.UNREACHABLE):
+            return f"provision has to wait: {last_words(result)}"
+        if result.code != ExitCode.OK:
             raise OperationRefused(
-                f"the definitions are not applied: {last_words(said)}\nFix it, then type: {self._command}"
+                f"the definitions are not applied: {last_words(result)}\nFix it, then type: {self._command}"
             )
-        if "text" in document(said):
-            self._tell(last_words(said))
+        if "text" in document(result):
+            self._tell(last_words(result))
         self._observer.definitions = DefinitionsPlan()
         return ""
 
-    def _bear(self, failing: Failing) -> str:
-        """Raises NotRunning once the failure is certain, or has lasted."""
+    def _handle_failure(self, failing: Failing) -> str:
+        """Return a member's failure as a reason to wait, or end the rollout if it is certain or has lasted.
+
+        In that case, roll the member back if that is safe, and raise NotRunning.
+        """
         since = self._failing_since.setdefault(failing.name, self._timer.monotonic())
         if not failing.is_certain and self._timer.monotonic() - since < FAILING_SECONDS:
             return f"{failing.name}: {failing.why}"
@@ -231,25 +271,30 @@ class Rollout:
         raise NotRunning("\n".join([*lines, f"No further member was changed. Fix it, then type: {self._command}"]))
 
     def _roll_back(self, failing: Failing) -> str:
+        """Restart a failed member as it was before, wait until it serves, and return a sentence on the outcome."""
         name = failing.name
         reason, _, _ = failing.why.partition("\n")
         self._say(f"rolling {name} back: {reason}")
         self._platform.roll_back(name)
 
         def outcome() -> str:
+            """Once the member is back, remove it from the intent and describe its state. Return "" until then."""
             with suppress(PlatformUnavailable):
-                found = self._observer.observe(*self._note)
-                seat, intent = found.deployment.seat(name), found.deployment.intent
-                member = found.survey.member(seat.node)
-                is_new = not failing.supervisor or member.instance != failing.supervisor
-                if seat.runs and member.ready and is_new and not logins.is_pending(member.logins):
-                    underway = {other: one for other, one in intent.underway.items() if other != name}
+                observed = self._observer.observe(*self._note)
+                seat = observed.deployment.seat(name)
+                intent = observed.deployment.intent
+                member = observed.survey.member(seat.node)
+                has_new_supervisor = not failing.supervisor or member.instance != failing.supervisor
+                if seat.runs and member.ready and has_new_supervisor and not logins.is_pending(member.logins):
+                    underway = {other: record for other, record in intent.underway.items() if other != name}
                     self._platform.remember(replace(intent, underway=underway))
                     if keeps_clients_out(member.logins):
                         return f"{name} was rolled back, but clients still cannot log in to it. See: {STATUS}"
                     return f"{name} was rolled back, and serves again."
             return ""
 
-        if words := Retry(WAIT_SECONDS, POLL_SECONDS, (), self._timer.sleep, self._timer.monotonic).until(outcome):
-            return words
+        if outcome_text := Retry(WAIT_SECONDS, POLL_SECONDS, (), self._timer.sleep, self._timer.monotonic).until(
+            outcome
+        ):
+            return outcome_text
         return f"{name} was rolled back, but does not serve after {WAIT_SECONDS:g} s. See: {STATUS}"

@@ -1,4 +1,9 @@
-"""What a platform reports and does, and the plan that follows from it."""
+"""The records that a rollout works with, and the `Platform` interface through which it acts.
+
+A platform is Docker Swarm or the demo. It reports a `Deployment`, which compares what is deployed with what is
+*wanted*, that is, with the operator's present files and settings. Together with the cluster's own report (a `Survey`),
+that makes an `Observed`, from which `planner.py` derives a `RolloutPlan`.
+"""
 
 import json
 from collections.abc import Mapping, Sequence
@@ -12,14 +17,14 @@ from rmqcluster.base.text import Say
 from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.deploy.rollout.survey import Survey, logins_in
 
-SIZES = (1, 3, 5, 7)
-SILENCE_SECONDS = 3600.0  # of a command that reports its progress
+SIZES = (1, 3, 5, 7)  # the supported numbers of members
+SILENCE_SECONDS = 3600.0  # how long a command that reports its progress may print nothing
 COOKIE = "RABBITMQ_ERLANG_COOKIE"
 
 
 @dataclass(frozen=True, slots=True)
 class PluginChange:
-    """A member's `enabled_plugins`: what is taken out, and what it lists then."""
+    """A change of a member's `enabled_plugins`: the plugins that it removes, and all that are listed afterwards."""
 
     disabled: frozenset[str] = frozenset()
     enabled: frozenset[str] = frozenset()
@@ -27,139 +32,171 @@ class PluginChange:
 
 @dataclass(frozen=True, slots=True)
 class Seat:
-    """One possible member, as it is deployed and as it is wanted. A platform reports all of them, in order."""
+    """The place of one possible member: how it is deployed, and how that differs from what is wanted.
 
-    name: str
-    node: str
-    wanted: bool
+    A platform reports a seat for every possible member, in order, also for those that are neither deployed nor wanted.
+    """
+
+    name: str  # the platform's name for the member
+    node: str  # its RabbitMQ node name
+    wanted: bool  # it belongs to the cluster at the wanted size
     deployed: bool = False
-    runs: bool = False  # its container or process, whatever its broker does
+    runs: bool = False  # its container or process runs, whether or not its broker does
     revision: str = ""  # changes as soon as a restart has been ordered
     instance: str = ""  # changes when the restart has happened
-    # Of the RabbitMQ that is deployed. If none is, of the last one on its volume: "" for a blank one. None unknown.
+    # The version of RabbitMQ that is deployed, or else the last one that used its volume. It is "" for a blank
+    # volume, and None if it is unknown.
     version: str | None = None
     size: int | None = None  # its RMQCLUSTER_SIZE
-    differences: tuple[str, ...] = ()  # to what is wanted, the size apart
-    progress: str = ""  # the platform's words on it, while it does not run
+    differences: tuple[str, ...] = ()  # a line for each difference from what is wanted, except the size
+    progress: str = ""  # what the platform reports about it while it does not run
     failure: str = ""  # why the platform cannot keep it running
-    secrets: tuple[str, ...] = ()  # those among its differences that get another value
-    together: str = ""  # why it cannot talk to members with the wanted description, so that all restart at once
-    definitions: tuple[str, ...] = ()  # how those that it was started with differ; not among its `differences`
+    secrets: tuple[str, ...] = ()  # the names of its secrets that get a new value
+    # Why it cannot talk to members that are already as wanted, so that all have to restart at once; "" if it can.
+    together: str = ""
+    # How the definitions that it was started with differ from the wanted ones. That usually needs no restart, so
+    # these lines are not among its `differences`.
+    definitions: tuple[str, ...] = ()
     plugins: PluginChange = field(default_factory=PluginChange)
-    addresses: Mapping[str, str] = field(default_factory=dict)  # of its AMQP listeners, for a command in the cluster
+    # "host:port" of each of its AMQP listeners, as a command that runs inside the cluster reaches it.
+    addresses: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
 class Credential:
-    """A new secret that its server has to accept before any client uses it. Installing it again does no harm."""
+    """A new secret that its server has to accept before any client uses it. Installing it twice does no harm."""
 
-    name: str
-    words: str
-    early: bool = False  # the members are its clients; the server keeps accepting the old one for them
+    name: str  # the secret's variable
+    words: str  # describes the installation in a plan
+    # The members use this secret, so it is installed before they restart. Until then, the server accepts the old
+    # one too.
+    early: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Companion:
-    """A service beside the members that has to be deployed or removed."""
+    """A service other than a member, such as Redis or a worker, that has to be deployed or removed."""
 
     name: str
-    differences: tuple[str, ...]
-    wanted: bool = True
-    early: bool = False  # comes before the members; all others are their clients
+    differences: tuple[str, ...]  # lines for the plan, which say why
+    wanted: bool = True  # False if it is to be removed
+    early: bool = False  # it is deployed before the members; the others are their clients, and come last
     awaits_account: bool = False  # it is new, and logs in to the brokers as soon as it starts
 
 
 @dataclass(frozen=True, slots=True)
 class Underway:
-    """A member that is being restarted, added or retired, as it was before."""
+    """The record of a member that is being restarted, added or retired, with its state before that began."""
 
-    revision: str = ""
-    instance: str = ""
-    supervisor: str = ""
-    reversible: bool = False  # it worked before, and its disk meets no other RabbitMQ
-    joins: bool = False  # if it is wanted and its volume turns out to be a former member's, that is set aside
-    leaves: bool = False
-    logins: tuple[LoginCheck, ...] = ()
-    changes: tuple[str, ...] = ()  # that it is restarted for
+    revision: str = ""  # its `Seat.revision`
+    instance: str = ""  # its `Seat.instance`
+    supervisor: str = ""  # the instance that its supervisor announced
+    reversible: bool = False  # it may be rolled back: it worked before, and it keeps its version of RabbitMQ
+    # It may have to join the cluster. If it is wanted, and its volume turns out to hold the data of a former
+    # member, that data is set aside.
+    joins: bool = False
+    leaves: bool = False  # it is being retired
+    logins: tuple[LoginCheck, ...] = ()  # the login checks with which those after the restart are compared
+    changes: tuple[str, ...] = ()  # the differences for which it is restarted
 
     @classmethod
     def from_json(cls, record: Mapping[str, Any]) -> "Underway":
-        """Raises KeyError or TypeError. Earlier releases record neither logins nor changes."""
+        """Build the record from its JSON object. Raises KeyError or TypeError if that is malformed.
+
+        `logins` and `changes` are optional, because earlier releases do not write them.
+        """
         required = (record[key] for key in ("revision", "instance", "supervisor", "reversible", "joins", "leaves"))
         return replace(cls(*required), logins=logins_in(record) or (), changes=tuple(record.get("changes", ())))
 
 
 @dataclass(frozen=True, slots=True)
 class Intent:
-    """What cannot be observed. The platform keeps it, so that any manager can continue."""
+    """The part of an unfinished change that cannot be observed in the cluster.
 
-    restart: Mapping[str, str] = field(default_factory=dict)  # member -> the revision that has to go
-    underway: Mapping[str, Underway] = field(default_factory=dict)
+    The platform stores it, so that a later command can continue the change, also on another of Swarm's managers.
+    """
+
+    # The restarts that the operator has requested: member -> its revision at that time. A member that still has
+    # this revision has not been restarted yet.
+    restart: Mapping[str, str] = field(default_factory=dict)
+    underway: Mapping[str, Underway] = field(default_factory=dict)  # by the member's name
     spread: bool = False  # members were added, and replicas have not moved onto them yet
-    # Secret -> fingerprint of its new value: `rotate` continues with those instead of making others.
+    # The secrets that are being rotated, each with the fingerprint of its new value. An interrupted `rotate`
+    # continues with these values instead of generating others.
     rotating: Mapping[str, str] = field(default_factory=dict)
 
     def as_text(self) -> str:
-        """Empty if there is nothing to keep."""
+        """Return the intent as JSON, or "" if there is nothing to store."""
         return "" if self == Intent() else json.dumps(asdict(self), sort_keys=True)
 
     @classmethod
     def from_text(cls, text: str) -> "Intent":
-        """An unreadable record counts as none: every step checks the cluster itself before it acts."""
+        """Parse what `as_text` returned, and return an empty intent if that is unreadable.
+
+        That is safe, because every step checks the cluster itself before it acts.
+        """
         try:
-            found = parse_json(text)
-            underway = {name: Underway.from_json(record) for name, record in found["underway"].items()}
-            return cls(dict(found["restart"]), underway, bool(found["spread"]), dict(found.get("rotating", {})))
+            stored = parse_json(text)
+            underway = {name: Underway.from_json(record) for name, record in stored["underway"].items()}
+            return cls(dict(stored["restart"]), underway, bool(stored["spread"]), dict(stored.get("rotating", {})))
         except (ValueError, KeyError, TypeError, AttributeError):
             return cls()
 
 
 @dataclass(frozen=True, slots=True)
 class Deployment:
-    """A platform's answer. Without a `size`, the members are wanted as they are."""
+    """What a platform reports: what is deployed, what is wanted, and the stored intent.
+
+    If `size` is None, the members are wanted as they are, as for a plain restart.
+    """
 
     seats: tuple[Seat, ...]
     size: int | None = None
-    version: str | None = None  # of the wanted RabbitMQ; None unknown
+    version: str | None = None  # the wanted version of RabbitMQ; None if it is unknown
     companions: tuple[Companion, ...] = ()
     intent: Intent = field(default_factory=Intent)
     permitted: frozenset[str] = frozenset()  # deprecated features that the wanted configuration allows
-    credentials: tuple[Credential, ...] = ()  # that this command has not installed yet
-    fingerprints: Mapping[str, str] = field(default_factory=dict)  # of the wanted secrets, where they can be edited
-    can_define: bool = False  # the wanted definitions are at hand, for `Platform.define`
-    proxy: Mapping[str, str] = field(default_factory=dict)  # as a seat's `addresses`; empty while it is to be replaced
+    credentials: tuple[Credential, ...] = ()  # the new secrets that this command has not installed yet
+    # Secret -> fingerprint of its wanted value, on a platform where the operator can edit the secrets.
+    fingerprints: Mapping[str, str] = field(default_factory=dict)
+    can_define: bool = False  # the platform has the wanted definitions, so `Platform.define` can be called
+    # The proxy's listeners, in the form of `Seat.addresses`. It is empty while the proxy is due to be replaced.
+    proxy: Mapping[str, str] = field(default_factory=dict)
 
     def seat(self, name: str) -> Seat:
-        return next(one for one in self.seats if one.name == name)
+        """Return the seat of this name, which has to exist."""
+        return next(seat for seat in self.seats if seat.name == name)
 
 
 @dataclass(frozen=True, slots=True)
 class FeatureFacts:
-    """The cluster's feature flags, and the deprecated features that it uses. None is unknown."""
+    """The cluster's feature flags, and the deprecated features that it uses. A field is None if it is unknown."""
 
     enabled: frozenset[str] | None = None
-    pending: frozenset[str] | None = None
+    pending: frozenset[str] | None = None  # the flags that are not enabled yet
     deprecated: frozenset[str] | None = None
-    has_unmigrated_data: bool | None = None  # of plugins, which the move to Khepri would delete
+    has_unmigrated_data: bool | None = None  # a plugin has data in Mnesia that the move to Khepri would delete
 
 
 @dataclass(frozen=True, slots=True)
 class DefinitionsPlan:
-    """The wanted definitions against the brokers'. `conversion` and `correction` are lines of a conversion's plan."""
+    """How the wanted definitions differ from those in the brokers, and what applying them would do."""
 
-    rows: tuple[Mapping[str, str], ...] = ()  # action, cause, section, name and text of each that differs
-    is_due: bool = False
-    conversion: tuple[str, ...] = ()  # that edits ask for
-    removes: bool = False  # leftovers
-    can_correct: bool = False  # drift
-    correction: tuple[str, ...] = ()  # the conversion that includes the drift
-    corrects: bool = False  # the operator has agreed to that
+    rows: tuple[Mapping[str, str], ...] = ()  # for each difference: its action, cause, section, name and text
+    is_due: bool = False  # there is something to apply
+    conversion: tuple[str, ...] = ()  # the lines that describe the conversion of queues which the edits require
+    removes: bool = False  # leftovers will be removed
+    can_correct: bool = False  # there is drift, which the operator may choose to correct
+    correction: tuple[str, ...] = ()  # like `conversion`, for the case that the drift is corrected too
+    corrects: bool = False  # the operator has agreed to correct the drift
     refusals: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Observed:
+    """All that a rollout knows at one moment: what the platform reports, and what the cluster reports."""
+
     deployment: Deployment
     survey: Survey
     features: FeatureFacts = field(default_factory=FeatureFacts)  # read only for an upgrade
@@ -167,17 +204,19 @@ class Observed:
 
 
 class StepKind(StrEnum):
-    DEPLOY = "deploy"  # companions, and members that need not wait for anything
-    REPAIR = "repair"  # members that do not serve get the wanted description together
+    """What a step of a plan does."""
+
+    DEPLOY = "deploy"  # deploy companions, and members that need not wait for anything
+    REPAIR = "repair"  # restart the members that do not serve, all at once
     INSTALL = "install-secret"
-    FULL_STOP = "full-stop"
+    FULL_STOP = "full-stop"  # restart members at once, because changed and unchanged ones cannot talk to each other
     FLAGS = "enable-flags"
-    RESTART = "restart"
+    RESTART = "restart"  # restart one member, after draining it if the others can serve alone
     ADD = "add"
-    CATCH_UP = "catch-up"
-    RETIRE = "retire"
-    REMOVE = "remove"
-    SPREAD = "spread"
+    CATCH_UP = "catch-up"  # wait until a restarted or added member is back
+    RETIRE = "retire"  # move all replicas off members, and take those out of the cluster
+    REMOVE = "remove"  # stop members or companions for good, and keep their volumes
+    SPREAD = "spread"  # move replicas and leaders onto the members that were added
     DEFINE = "apply-definitions"
 
 
@@ -209,54 +248,67 @@ CONSENT_WORDS = {
 
 @dataclass(frozen=True, slots=True)
 class Step:
+    """One numbered line of a plan. It may take several moves to carry out."""
+
     kind: StepKind
-    names: tuple[str, ...]
-    words: str
-    consent: Consent | None = None
+    names: tuple[str, ...]  # the members, companions or secrets that it acts on
+    words: str  # its description for the operator
+    consent: Consent | None = None  # None if it needs no consent
 
 
 @dataclass(frozen=True, slots=True)
 class RolloutPlan:
-    """Nothing is done while there are `refusals`."""
+    """What a change would do, as it is shown to the operator. Nothing is done while there are `refusals`."""
 
     differences: tuple[str, ...] = ()
     steps: tuple[Step, ...] = ()
     effects: tuple[str, ...] = ()  # what clients will notice
-    afterwards: tuple[str, ...] = ()
+    afterwards: tuple[str, ...] = ()  # what the operator should know or do once the steps are done
     refusals: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
     definitions: DefinitionsPlan | None = None
 
     def as_json(self) -> dict[str, object]:
+        """Return the plan as `--json` prints it. A refused plan has no `steps`, `effects` or `afterwards` there."""
         plan = replace(self, steps=(), effects=(), afterwards=()) if self.refusals else self
         return asdict(plan) | {"steps": [asdict(step) | {"consent": str(step.consent or "")} for step in plan.steps]}
 
 
 class Platform(Protocol):
-    """Knows what is deployed and what is wanted. Any method may raise PlatformUnavailable, and is then tried again."""
+    """What runs the members: Docker Swarm or the demo. It knows what is deployed and what is wanted.
 
-    def observe(self) -> Deployment: ...
+    Any method may raise PlatformUnavailable, and is then tried again.
+    """
+
+    def observe(self) -> Deployment:
+        """Report what is deployed now, and how that differs from what is wanted."""
 
     def invoke(self, arguments: Sequence[str], seconds: float) -> Completed:
-        """Run a command of rmqcluster with the cluster's settings and the wanted size."""
+        """Run a command of rmqcluster for up to `seconds`, with the cluster's settings and the wanted size."""
 
     def define(self, arguments: Sequence[str], say: Say) -> Completed:
-        """Run `provision` on the wanted definitions, for as long as it reports progress. `say` gets that."""
+        """Run `provision` on the wanted definitions, and pass its progress to `say`.
+
+        It may run for as long as it keeps reporting progress.
+        """
 
     def remember(self, intent: Intent) -> None:
-        """Keep it, so that `observe` returns it from now on, on any machine."""
+        """Store the intent, so that `observe` returns it from now on, on any machine."""
 
     def deploy(self, names: Sequence[str]) -> None:
-        """Give these members and companions the wanted description. Members that run are restarted in any case.
+        """Deploy these members and companions as they are wanted. A member that runs is restarted in any case.
 
         When it returns, their `revision` has changed, and early companions run.
         """
 
     def install(self, credential: str) -> None:
-        """Let its server accept it. `observe` leaves it out from then on, unless the server may have lost it."""
+        """Make the server of this credential accept its new value.
+
+        `observe` no longer lists the credential afterwards, unless the server may have lost it.
+        """
 
     def roll_back(self, name: str) -> None:
         """Restart a member as it was before its last `deploy`."""
 
     def remove(self, names: Sequence[str]) -> None:
-        """Stop them for good, and keep their data."""
+        """Stop these members and companions for good, and keep their data."""

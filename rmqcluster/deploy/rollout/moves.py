@@ -1,6 +1,13 @@
-"""The next move within the first step of a plan. Pure.
+"""Chooses the next move within the first step of a rollout's plan. Pure: `loop.py` makes the move.
 
 Each move either changes what is observed or can be repeated, so a rollout may be killed between any two of them.
+
+The parameter `o` holds the reports of the platform and of the cluster (`o.survey`). A *seat* is the place of one
+possible member, and a *companion* is any other service. The *intent* is what the platform stores about an unfinished
+change, such as the members that are `underway`.
+
+`_MOVES` has a function for each kind of step. Most of these join their conditions with `or`: each helper returns the
+move that has to come first, or None if nothing stands in the way.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -12,54 +19,70 @@ from rmqcluster.deploy.rollout.model import COOKIE, Consent, Intent, Observed, S
 
 @dataclass(frozen=True, slots=True)
 class Await:
+    """Do nothing for now, and observe again. `why` is shown to the operator."""
+
     why: str
 
 
 @dataclass(frozen=True, slots=True)
 class Failing:
-    """A member that will not come up. The cluster's word on it may be out of date, so it has to last."""
+    """Report a member that will not come up, which ends the rollout.
+
+    The cluster's report of a failure may be out of date. So unless the failure `is_certain`, it has to last for a while
+    before it counts.
+    """
 
     name: str
     why: str
     is_certain: bool
-    reversible: bool
-    supervisor: str = ""  # its instance, if that stays ready although it has failed
+    reversible: bool  # the member may be rolled back
+    # The instance of its supervisor, if the member still looks ready although it has failed. A rollback then
+    # waits for another instance.
+    supervisor: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Remember:
+    """Store a new intent on the platform."""
+
     intent: Intent
-    words: str = ""
-    ends_restart: bool = False
+    words: str = ""  # a message for the operator
+    ends_restart: bool = False  # it records that a restarted member is back
 
 
 @dataclass(frozen=True, slots=True)
 class Deploy:
-    """Create or update these; a member that runs is restarted."""
+    """Create or update these members or companions. A member that runs is restarted."""
 
     names: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Undeploy:
+    """Stop these members or companions for good, and keep their data."""
+
     names: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Invoke:
-    """A command of rmqcluster, inside the cluster."""
+    """Run a command of rmqcluster inside the cluster."""
 
     arguments: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Install:
+    """Make a server accept the new value of this secret."""
+
     credential: str
 
 
 @dataclass(frozen=True, slots=True)
 class Define:
-    arguments: tuple[str, ...]  # of `provision`
+    """Apply the definitions."""
+
+    arguments: tuple[str, ...]  # the options for `provision`
 
 
 NextMove = Await | Failing | Remember | Deploy | Undeploy | Invoke | Install | Define
@@ -68,141 +91,185 @@ ENABLE_FLAGS = Invoke(("finalize", "--keep-mnesia", "--yes"))
 
 
 def next_move(o: Observed, step: Step, done: Iterable[NextMove] = ()) -> NextMove:
-    """`done`: the moves of this run that succeeded. Forgetting them only repeats a command."""
-    intent, known = o.deployment.intent, o.deployment.fingerprints
-    if new := {name: known.get(name, "") for name in rotation.changing(o.deployment) if name not in intent.rotating}:
-        return Remember(replace(intent, rotating={**intent.rotating, **new}))
+    """Return the next move of `step`. Secrets that are about to change are first recorded in the intent.
+
+    `done` has the moves that have succeeded in this run. If they are lost, a command is merely repeated.
+    """
+    intent = o.deployment.intent
+    fingerprints = o.deployment.fingerprints
+    if unrecorded := {
+        name: fingerprints.get(name, "") for name in rotation.changing(o.deployment) if name not in intent.rotating
+    }:
+        return Remember(replace(intent, rotating={**intent.rotating, **unrecorded}))
     return _MOVES[step.kind](o, step, list(done))
 
 
 def last_move(o: Observed) -> NextMove | None:
-    """When no step is left: None once the cluster is healthy."""
-    if o.survey.unsettled or not all(one.runs for one in o.deployment.seats if one.deployed):
+    """Return the next move when no step is left, or None if the rollout is finished.
+
+    It waits until the cluster is healthy, and then clears the restarts and the members underway from the intent.
+    """
+    if o.survey.unsettled or not all(seat.runs for seat in o.deployment.seats if seat.deployed):
         return _failing(o) or Await(_progress(o.deployment.seats) or o.survey.unsettled)
-    left = Intent(spread=o.deployment.intent.spread, rotating=o.deployment.intent.rotating)
-    return None if o.deployment.intent == left else Remember(left)
+    remaining_intent = Intent(spread=o.deployment.intent.spread, rotating=o.deployment.intent.rotating)
+    return None if o.deployment.intent == remaining_intent else Remember(remaining_intent)
 
 
 def drain(seat: Seat) -> Invoke:
+    """Return the move that drains this member."""
     return Invoke(("drain", seat.node, "--yes", "--json"))
 
 
 def _deploy(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
-    are_clients = any(one.name in step.names and not one.early for one in o.deployment.companions)
+    """Deploy the step's services, but hold back clients of the brokers until their accounts are provisioned."""
+    are_clients = any(companion.name in step.names and not companion.early for companion in o.deployment.companions)
     if are_clients and (waiting := _unprovisioned(o)):
         return waiting
     if o.survey.provisioned or o.survey.adopting:
         return Deploy(step.names)
-    # Each refused login is an error in a broker's log. The operator's own services go ahead: members may need them.
+    # Hold back new services that would log in at once, because each refused login is an error in a broker's log.
+    # The operator's own services go ahead, because the members may need them.
     held_back = {companion.name for companion in o.deployment.companions if companion.awaits_account}
-    if others := tuple(name for name in step.names if name not in held_back):
-        return Deploy(others)
-    why = _progress(o.deployment.seats) or o.survey.unsettled or "the brokers do not have the accounts yet"
-    return _failing(o) or Await(why)
+    if deployable := tuple(name for name in step.names if name not in held_back):
+        return Deploy(deployable)
+    blocker = _progress(o.deployment.seats) or o.survey.unsettled or "the brokers do not have the accounts yet"
+    return _failing(o) or Await(blocker)
 
 
 def _install(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
-    is_early = any(one.name in step.names and one.early for one in o.deployment.credentials)
-    return (None if is_early else _unprovisioned(o)) or Install(step.names[0])
+    """Install the step's secret. Unless the members use it, wait first until the brokers have the new passwords."""
+    is_early = any(credential.name in step.names and credential.early for credential in o.deployment.credentials)
+    if not is_early and (waiting := _unprovisioned(o)):
+        return waiting
+    return Install(step.names[0])
 
 
 def _unprovisioned(o: Observed) -> Await | None:
-    """The clients of the brokers keep their old passwords for as long as those are valid."""
-    if not o.deployment.intent.rotating or o.survey.provisioned or o.survey.adopting:  # no accounts before consent
+    """Wait while a rotation is under way and the brokers do not have the new passwords yet.
+
+    The brokers' clients have to keep their old passwords for as long as those are the valid ones.
+    """
+    # A cluster that is being adopted gets no accounts until the operator agrees, so waiting would not help.
+    if not o.deployment.intent.rotating or o.survey.provisioned or o.survey.adopting:
         return None
     return Await(o.survey.lacking or "the brokers have not confirmed the new passwords yet")
 
 
 def _repair(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
+    """Record the state of the step's members, and then restart them all at once, without draining them."""
     return _begin(o, [o.deployment.seat(name) for name in step.names]) or Deploy(step.names)
 
 
 def _flags(o: Observed, _step: Step, _done: list[NextMove]) -> NextMove:
+    """Enable the feature flags once the cluster is fully replicated."""
     return _not_whole(o) or ENABLE_FLAGS
 
 
 def _restart(o: Observed, step: Step, done: list[NextMove]) -> NextMove:
+    """Restart one member: wait until it can be spared, record its state, drain it, and deploy it."""
     seat = o.deployment.seat(step.names[0])
-    if o.survey.member(seat.node).drained:  # its replicas are behind by now, so only the others count
-        away = [node for node in o.survey.listed or () if not o.survey.member(node).ready and node != seat.node]
-        blocked = (_failing(o) or Await(f"{away[0]} does not serve")) if away else None
-        return blocked or _begin(o, [seat]) or Deploy(step.names)
-    is_drainable = step.consent is not Consent.OUTAGE and drain(seat) not in done
+    # A drained member's replicas are behind by now, so require only that the other members serve.
+    if o.survey.member(seat.node).drained:
+        unready_nodes = [
+            node for node in o.survey.listed or () if not o.survey.member(node).ready and node != seat.node
+        ]
+        obstacle = (_failing(o) or Await(f"{unready_nodes[0]} does not serve")) if unready_nodes else None
+        return obstacle or _begin(o, [seat]) or Deploy(step.names)
+    needs_drain = step.consent is not Consent.OUTAGE and drain(seat) not in done
     waiting = _not_whole(o) or _unchecked(o, seat)
-    return waiting or _begin(o, [seat]) or (drain(seat) if is_drainable else Deploy(step.names))
+    return waiting or _begin(o, [seat]) or (drain(seat) if needs_drain else Deploy(step.names))
 
 
 def _unchecked(o: Observed, seat: Seat) -> Await | None:
-    """Wait for the login check that the one after the restart is compared with."""
-    is_missing = seat.name not in o.deployment.intent.underway and not logins.baseline(o, seat)
-    is_coming = logins.is_pending(o.survey.member(seat.node).logins)
-    return Await(f"{seat.name}: no login was tried yet") if is_missing and is_coming else None
+    """Wait for a pending login check if there is no other with which to compare the check after the restart."""
+    lacks_baseline = seat.name not in o.deployment.intent.underway and not logins.baseline(o, seat)
+    is_check_pending = logins.is_pending(o.survey.member(seat.node).logins)
+    return Await(f"{seat.name}: no login was tried yet") if lacks_baseline and is_check_pending else None
 
 
 def _add(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
+    """Add one member: wait until the cluster is fully replicated, record that the member joins, and deploy it."""
     intent = o.deployment.intent
-    joining = replace(intent, underway={**intent.underway, step.names[0]: Underway(joins=True)}, spread=True)
-    return _not_whole(o) or (Deploy(step.names) if intent == joining else Remember(joining))
+    joining_intent = replace(intent, underway={**intent.underway, step.names[0]: Underway(joins=True)}, spread=True)
+    return _not_whole(o) or (Deploy(step.names) if intent == joining_intent else Remember(joining_intent))
 
 
 def _catch_up(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
-    intent, seats = o.deployment.intent, [o.deployment.seat(name) for name in step.names]
+    """Wait for members that were restarted or added, and remove each from the intent once it is back."""
+    intent = o.deployment.intent
+    seats = [o.deployment.seat(name) for name in step.names]
     for seat in seats:
-        before, now = intent.underway[seat.name], o.survey.member(seat.node)
-        is_new = seat.runs and seat.instance != before.instance
-        if now.is_forgotten and before.joins and not seat.failure:  # a volume from when it was a member before
-            why = o.survey.operation or ("" if is_new else f"{seat.name}: {seat.progress or 'starting'}")
-            return Await(why) if why else Invoke(("rejoin", seat.node, "--yes"))
-        if is_new and now.ready and not now.drained and (not now.instance or now.instance != before.supervisor):
+        before = intent.underway[seat.name]
+        member = o.survey.member(seat.node)
+        has_new_process = seat.runs and seat.instance != before.instance
+        # Its volume is from an earlier membership, so it has to set that data aside and join anew.
+        if member.is_forgotten and before.joins and not seat.failure:
+            blocker = o.survey.operation or ("" if has_new_process else f"{seat.name}: {seat.progress or 'starting'}")
+            return Await(blocker) if blocker else Invoke(("rejoin", seat.node, "--yes"))
+        # The cluster may still report the supervisor from before the restart as ready.
+        has_new_supervisor = not member.instance or member.instance != before.supervisor
+        if has_new_process and member.ready and not member.drained and has_new_supervisor:
             if obstacle := _login_obstacle(o, seat, before):
                 return obstacle
-            rest = {name: one for name, one in intent.underway.items() if name != seat.name}
-            words = f"{seat.name}: {'joined' if before.joins else 'restarted'}"
-            return Remember(
-                replace(intent, underway=rest, spread=intent.spread or before.joins), words, not before.joins
-            )
-    states = (f"{one.name}: {o.survey.member(one.node).state or 'starting'}" for one in seats)
+            still_underway = {name: record for name, record in intent.underway.items() if name != seat.name}
+            message = f"{seat.name}: {'joined' if before.joins else 'restarted'}"
+            new_intent = replace(intent, underway=still_underway, spread=intent.spread or before.joins)
+            return Remember(new_intent, message, ends_restart=not before.joins)
+    states = (f"{seat.name}: {o.survey.member(seat.node).state or 'starting'}" for seat in seats)
     return _failing(o, seats) or Await(_progress(seats) or ", ".join(states))
 
 
 def _login_obstacle(o: Observed, seat: Seat, before: Underway) -> Await | Failing | None:
-    """A member that refuses logins still counts for the majority, so it goes back only while the others serve."""
+    """Compare a restarted member's login checks with those before. Return None if clients get in as before.
+
+    A member that refuses logins still counts for the majority, so it is rolled back only while all others serve.
+    """
     member = o.survey.member(seat.node)
-    if why := logins.undecided(before.logins, member.logins):
-        return Await(f"{seat.name}: {why}")
+    if reason := logins.undecided(before.logins, member.logins):
+        return Await(f"{seat.name}: {reason}")
     if finding := logins.lockout(before.logins, member.logins):
         others_serve = all(o.survey.member(node).ready for node in o.survey.listed or ())
-        why = logins.explanation(before, finding)
-        return Failing(seat.name, why, True, before.reversible and others_serve, member.instance)
+        reason = logins.explanation(before, finding)
+        return Failing(seat.name, reason, True, before.reversible and others_serve, member.instance)
     return None
 
 
 def _retire(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
+    """Retire the step's members: wait until those that stay serve, record who leaves, and run `retire`."""
     seats = [o.deployment.seat(name) for name in step.names]
-    # A retirement that was interrupted has left the cluster less than whole, and only its end repairs that.
-    staying = [one for one in o.deployment.seats if one.wanted and not o.survey.member(one.node).ready]
-    if staying or o.survey.operation:
-        return _failing(o, staying) or Await(o.survey.operation or f"{staying[0].name} does not serve")
-    intent = o.deployment.intent  # so that they come back if the operator changes their mind halfway
-    leaving = replace(
+    # Do not wait for full replication: an interrupted retirement leaves queues short of replicas, and only
+    # finishing it repairs that.
+    unready_stayers = [seat for seat in o.deployment.seats if seat.wanted and not o.survey.member(seat.node).ready]
+    if unready_stayers or o.survey.operation:
+        return _failing(o, unready_stayers) or Await(o.survey.operation or f"{unready_stayers[0].name} does not serve")
+    # Record them as joining too, so that they come back if the operator changes their mind halfway.
+    intent = o.deployment.intent
+    leaving_intent = replace(
         intent, underway={**intent.underway, **dict.fromkeys(step.names, Underway(joins=True, leaves=True))}
     )
-    return Invoke(("retire", *(one.node for one in seats), "--yes")) if intent == leaving else Remember(leaving)
+    if intent == leaving_intent:
+        return Invoke(("retire", *(seat.node for seat in seats), "--yes"))
+    return Remember(leaving_intent)
 
 
 def _remove(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
-    """A node that is joining just now would be a member a moment later."""
-    has_member = any(one.name in step.names for one in o.deployment.seats)
+    """Undeploy the step's services. If a member is among them, wait first until no operation runs.
+
+    The operation may be that node's join, which would make it a member a moment later.
+    """
+    has_member = any(seat.name in step.names for seat in o.deployment.seats)
     return Await(o.survey.operation) if has_member and o.survey.operation else Undeploy(step.names)
 
 
 def _spread(o: Observed, _step: Step, done: list[NextMove]) -> NextMove:
+    """Spread the replicas once the cluster is fully replicated, and then record that this is done."""
     if SPREAD in done:
         return Remember(replace(o.deployment.intent, spread=False))
     return _not_whole(o) or SPREAD
 
 
 def _define(o: Observed, _step: Step, _done: list[NextMove]) -> NextMove:
+    """Apply the definitions, once the cluster has compared them and no operation runs."""
     if o.definitions is None:
         return _failing(o) or Await(o.survey.lacking or "the cluster is not provisioned yet")
     return Await(o.survey.operation) if o.survey.operation else Define(definitions.arguments(o.definitions))
@@ -225,38 +292,49 @@ _MOVES: Mapping[StepKind, Callable[[Observed, Step, list[NextMove]], NextMove]] 
 
 
 def _begin(o: Observed, seats: list[Seat]) -> Remember | None:
-    """Record how these members are now, unless that is recorded."""
+    """Return the move that records these members' state before their restart, or None if it is recorded."""
     intent = o.deployment.intent
     underway = dict(intent.underway)
     for seat in seats:
-        before, now = underway.get(seat.name, Underway()), o.survey.member(seat.node)
+        before = underway.get(seat.name, Underway())
+        member = o.survey.member(seat.node)
         if before.revision != seat.revision:
-            changes = bool(seat.differences) or o.deployment.size not in (None, seat.size)
-            same = seat.version is not None and seat.version == o.deployment.version
-            fits = same and COOKIE not in seat.secrets and not seat.together  # its volume and its peers, as it was
-            reversible = changes and fits and (now.ready or before.reversible)
-            begun = Underway(seat.revision, seat.instance, now.instance, reversible, before.joins)
+            is_changed = bool(seat.differences) or o.deployment.size not in (None, seat.size)
+            keeps_version = seat.version is not None and seat.version == o.deployment.version
+            # After a rollback, it must still be able to open its volume and to talk to its peers.
+            is_compatible = keeps_version and COOKIE not in seat.secrets and not seat.together
+            reversible = is_changed and is_compatible and (member.ready or before.reversible)
+            record = Underway(seat.revision, seat.instance, member.instance, reversible, before.joins)
             baseline = before.logins or logins.baseline(o, seat)  # a second attempt is held to the same standard
-            underway[seat.name] = replace(begun, logins=baseline, changes=logins.changes(seat))
+            underway[seat.name] = replace(record, logins=baseline, changes=logins.changes(seat))
     return None if underway == intent.underway else Remember(replace(intent, underway=underway))
 
 
 def _not_whole(o: Observed) -> Await | Failing | None:
-    """Why nothing disruptive may begin."""
-    members = [one for one in o.deployment.seats if one.deployed and (one.wanted or o.survey.lists(one.node))]
-    why = _progress(members) or o.survey.lacking or o.survey.operation
-    return (_failing(o, members) or Await(why)) if why else None
+    """Wait, or report a failed member, unless all members run, all is replicated, and no operation is running."""
+    members = [seat for seat in o.deployment.seats if seat.deployed and (seat.wanted or o.survey.lists(seat.node))]
+    blocker = _progress(members) or o.survey.lacking or o.survey.operation
+    return (_failing(o, members) or Await(blocker)) if blocker else None
 
 
 def _progress(seats: Iterable[Seat]) -> str:
-    return ", ".join(f"{one.name}: {one.progress or 'not running'}" for one in seats if one.deployed and not one.runs)
+    """Describe the members among these that are deployed but do not run. Return "" if there are none."""
+    return ", ".join(
+        f"{seat.name}: {seat.progress or 'not running'}" for seat in seats if seat.deployed and not seat.runs
+    )
 
 
 def _failing(o: Observed, seats: Iterable[Seat] | None = None) -> Failing | None:
+    """Return the failure of the first of these members that has one, or None. By default, look at all members.
+
+    A failure that the platform reports is certain. One that the cluster reports is ignored while the member has not
+    been restarted yet, because the restart may fix it.
+    """
     for seat in o.deployment.seats if seats is None else seats:
-        begun, told = o.deployment.intent.underway.get(seat.name), o.survey.member(seat.node).failure
-        is_old = begun is not None and seat.instance == begun.instance
-        if seat.deployed and (seat.failure or (told and not is_old)):
-            why = "\n".join(filter(None, (told, seat.failure)))
-            return Failing(seat.name, why, bool(seat.failure), begun is not None and begun.reversible)
+        underway = o.deployment.intent.underway.get(seat.name)
+        reported_failure = o.survey.member(seat.node).failure
+        is_old_process = underway is not None and seat.instance == underway.instance
+        if seat.deployed and (seat.failure or (reported_failure and not is_old_process)):
+            reason = "\n".join(filter(None, (reported_failure, seat.failure)))
+            return Failing(seat.name, reason, bool(seat.failure), underway is not None and underway.reversible)
     return None

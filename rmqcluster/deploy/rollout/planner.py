@@ -1,8 +1,12 @@
-"""From what is observed to the steps that remain. Pure.
+"""Derives the remaining steps of a rollout from what is observed. Pure.
 
-No step is recorded as done: it is done when it no longer follows from the observation. Several changes at once come in
-this order: what members depend on, their new secrets, members that are down, feature flags, restarts, the
-size, the definitions, everything else.
+No step is recorded as done: it is done when it no longer follows from the observation. If several things change at
+once, they come in this order: the services that members depend on, the members' new secrets, members that are down,
+feature flags, restarts, the cluster's size, the definitions, and everything else.
+
+The parameter `o` holds the reports of the platform and of the cluster (`o.survey`). A *seat* is the place of one
+possible member, and a *companion* is any other service. A member is *stale* if it has to be restarted, and *underway*
+if its restart, addition or retirement has begun.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -21,181 +25,237 @@ from rmqcluster.deploy.rollout.model import (
     StepKind,
 )
 
-REDUNDANT = 3  # members, so that a majority serves without one of them
+REDUNDANT = 3  # the fewest members of which a majority still serves while one is away
 
 
 def plan(o: Observed) -> RolloutPlan:
-    found, of_definitions = steps(o), o.definitions or DefinitionsPlan()
+    """Return the whole plan for the operator: the differences, the steps, their effects, refusals and warnings."""
+    remaining_steps = steps(o)
+    definitions_plan = o.definitions or DefinitionsPlan()
     return RolloutPlan(
         differences=(*_differences(o), *definitions.differences(o)),
-        steps=found,
-        effects=(*_effects(found, o.survey.single_copies), *of_definitions.conversion),
-        afterwards=(*upgrade.afterwards(o), *definitions.advice(of_definitions)),
-        refusals=(*upgrade.refusals(o), *rotation.refusals(o), *of_definitions.refusals),
-        warnings=(*upgrade.warnings(o), *of_definitions.warnings),
+        steps=remaining_steps,
+        effects=(*_effects(remaining_steps, o.survey.single_copies), *definitions_plan.conversion),
+        afterwards=(*upgrade.afterwards(o), *definitions.advice(definitions_plan)),
+        refusals=(*upgrade.refusals(o), *rotation.refusals(o), *definitions_plan.refusals),
+        warnings=(*upgrade.warnings(o), *definitions_plan.warnings),
         definitions=o.definitions,
     )
 
 
 def steps(o: Observed) -> tuple[Step, ...]:
-    seats, companions = o.deployment.seats, o.deployment.companions
-    started, added, leaving = _started(o), _added(o), leavers(o)
-    stale = sorted((one for one in seats if is_stale(o, one)), key=lambda one: _restart_order(o, one))
-    together = [one for one in seats if one in stale] if any(one.together for one in stale) else []
-    down = [one for one in stale if is_down(o, one) and not together]
-    rolled = [one for one in stale if one not in down and not together]
-    # New members join a cluster of one version and configuration. A new size alone waits for them, since more members
-    # make its restarts safer.
-    first = [one for one in rolled if one.differences or one.name in o.deployment.intent.underway]
-    early = [one for one in companions if one.wanted and one.early]
-    late = [one for one in companions if one.wanted and one not in early]
-    surplus = [one for one in seats if one not in leaving and one.deployed and not one.wanted]
-    members, installs = _members(o), _installs(o, early=True)
-    found = (
-        _step(StepKind.DEPLOY, early if installs else (), "deploy {}"),
-        *installs,
-        _step(StepKind.DEPLOY, [*started, *(() if installs else early)], "deploy {}", upgrade.consent(o, started)),
-        _full_stop(together),
+    """Return the steps that remain, in the order in which they are carried out."""
+    seats = o.deployment.seats
+    companions = o.deployment.companions
+    started = _started(o)
+    added = _added(o)
+    leaving = leavers(o)
+    stale = sorted((seat for seat in seats if is_stale(o, seat)), key=lambda seat: _restart_order(o, seat))
+    stopped_together = [seat for seat in seats if seat in stale] if any(seat.together for seat in stale) else []
+    down = [seat for seat in stale if is_down(o, seat) and not stopped_together]
+    one_at_a_time = [seat for seat in stale if seat not in down and not stopped_together]
+    # New members have to join a cluster of one version and configuration, so most restarts come before they are
+    # added. A restart that only changes the size comes afterwards, because more members make it safer.
+    before_adding = [seat for seat in one_at_a_time if seat.differences or seat.name in o.deployment.intent.underway]
+    early_companions = [companion for companion in companions if companion.wanted and companion.early]
+    late_companions = [companion for companion in companions if companion.wanted and companion not in early_companions]
+    # These are deployed but not wanted, and are no longer members, so they need not be retired.
+    surplus = [seat for seat in seats if seat not in leaving and seat.deployed and not seat.wanted]
+    member_count = _members(o)
+    early_installs = _installs(o, early=True)
+    # A secret can be installed only on a server that runs. So if there is one to install, the early companions get a
+    # step of their own before that. Otherwise they are deployed together with the members that are started.
+    before_installs = early_companions if early_installs else []
+    with_started = [] if early_installs else early_companions
+    unwanted_companions = [companion for companion in companions if not companion.wanted]
+    # A step with nothing to do is None.
+    possible_steps = (
+        _step(StepKind.DEPLOY, before_installs, "deploy {}"),
+        *early_installs,
+        _step(StepKind.DEPLOY, [*started, *with_started], "deploy {}", upgrade.consent(o, started)),
+        _full_stop(stopped_together),
         _step(StepKind.REPAIR, down, "restart {}: not serving now", upgrade.consent(o, down)),
         _step(StepKind.CATCH_UP, _catching_up(o, stale), "wait for {} to catch up"),
         _flags(o),
-        *(_restart(o, one, members) for one in first),
-        *(_step(StepKind.ADD, [one], "add {}") for one in added),
-        *(_restart(o, one, members + len(added)) for one in rolled if one not in first),
+        *(_restart(o, seat, member_count) for seat in before_adding),
+        *(_step(StepKind.ADD, [seat], "add {}") for seat in added),
+        *(_restart(o, seat, member_count + len(added)) for seat in one_at_a_time if seat not in before_adding),
         _step(StepKind.RETIRE, leaving, "move all replicas off {}, which leave the cluster", Consent.SHRINKS),
         _step(StepKind.REMOVE, [*leaving, *surplus], "remove {}; volumes stay"),
         _spread(o, added),
         definitions.step(o),
         *_installs(o, early=False),
-        _step(StepKind.DEPLOY, late, "deploy {}"),
-        _step(StepKind.REMOVE, [one for one in companions if not one.wanted], "remove {}; volumes stay"),
+        _step(StepKind.DEPLOY, late_companions, "deploy {}"),
+        _step(StepKind.REMOVE, unwanted_companions, "remove {}; volumes stay"),
     )
-    return tuple(filter(None, found))
+    return tuple(filter(None, possible_steps))
 
 
 def leavers(o: Observed) -> list[Seat]:
-    """Members beyond the wanted size, the last one first. While nobody lists members, each may be one."""
+    """Return the members beyond the wanted size, the last one first.
+
+    While the cluster does not report who its members are, every deployed seat is assumed to be one.
+    """
     if o.deployment.size is None:
         return []
-    unwanted = [one for one in reversed(o.deployment.seats) if not one.wanted]
-    return [one for one in unwanted if (one.deployed if o.survey.listed is None else o.survey.lists(one.node))]
+    unwanted = [seat for seat in reversed(o.deployment.seats) if not seat.wanted]
+    return [seat for seat in unwanted if (seat.deployed if o.survey.listed is None else o.survey.lists(seat.node))]
 
 
 def is_stale(o: Observed, seat: Seat) -> bool:
-    """Does it have to be restarted? One that leaves keeps its size, and one that has left keeps everything."""
+    """Tell whether this member has to be restarted, because it differs from what is wanted or a restart was ordered.
+
+    A member that is leaving is not restarted for a new size alone, and one that has left is not restarted at all.
+    """
     if not seat.deployed or not (seat.wanted or seat in leavers(o)):
         return False
-    intent, size = o.deployment.intent, o.deployment.size
-    begun = intent.underway.get(seat.name)
-    ordered = seat.revision in (intent.restart.get(seat.name), begun.revision if begun else None)
-    return ordered or bool(seat.differences) or (seat.wanted and size not in (None, seat.size))
+    intent = o.deployment.intent
+    size = o.deployment.size
+    underway = intent.underway.get(seat.name)
+    is_restart_ordered = seat.revision in (intent.restart.get(seat.name), underway.revision if underway else None)
+    return is_restart_ordered or bool(seat.differences) or (seat.wanted and size not in (None, seat.size))
 
 
 def is_down(o: Observed, seat: Seat) -> bool:
-    """Is it known not to serve? Stopping it then costs nothing, and the wanted description may be its cure."""
+    """Tell whether this member is known not to serve.
+
+    Stopping it then costs nothing, and the change may be what fixes it.
+    """
     serves = o.survey.member(seat.node).serves
     return serves is False or (serves is None and not seat.runs)
 
 
 def _members(o: Observed) -> int:
-    return len(o.survey.listed or [one for one in o.deployment.seats if one.deployed])
+    """Count the members that the cluster lists, or the deployed ones if it lists none."""
+    return len(o.survey.listed or [seat for seat in o.deployment.seats if seat.deployed])
 
 
 def _started(o: Observed) -> list[Seat]:
-    """All members of a new cluster, and known members that are missing: those have to run even to leave."""
-    missing = [one for one in o.deployment.seats if not one.deployed]
+    """Return the undeployed members that are simply started, instead of being added one at a time.
+
+    Those are all wanted members of a new cluster, or else the missing members that the cluster still lists. These have
+    to run even in order to leave.
+    """
+    missing = [seat for seat in o.deployment.seats if not seat.deployed]
     if o.deployment.size is None:
-        return [one for one in missing if one.wanted]
+        return [seat for seat in missing if seat.wanted]
     is_new = o.survey.listed == () or len(missing) == len(o.deployment.seats)
-    return [one for one in missing if (one.wanted if is_new else o.survey.lists(one.node))]
+    return [seat for seat in missing if (seat.wanted if is_new else o.survey.lists(seat.node))]
 
 
 def _added(o: Observed) -> list[Seat]:
+    """Return the wanted members that have yet to join the existing cluster."""
     started = _started(o)
-    return [one for one in o.deployment.seats if one.wanted and not one.deployed and one not in started]
+    return [seat for seat in o.deployment.seats if seat.wanted and not seat.deployed and seat not in started]
 
 
 def _catching_up(o: Observed, stale: Sequence[Seat]) -> list[Seat]:
+    """Return the members that were restarted or added, and whose return has not been recorded yet."""
     underway = o.deployment.intent.underway
-    begun = [one for one in o.deployment.seats if one.name in underway and one.deployed and one not in stale]
-    return [one for one in begun if one.wanted or (one in leavers(o) and not underway[one.name].leaves)]
+    redeployed = [seat for seat in o.deployment.seats if seat.name in underway and seat.deployed and seat not in stale]
+    return [seat for seat in redeployed if seat.wanted or (seat in leavers(o) and not underway[seat.name].leaves)]
 
 
 def _restart_order(o: Observed, seat: Seat) -> tuple[bool, ...]:
-    """One that is out of service already comes first, and the master last, so that its label moves only once."""
-    begun = seat.name in o.deployment.intent.underway
+    """Return the key by which restarts are sorted.
+
+    A member that is already out of service comes first. The master comes last, so that its label moves only once.
+    """
+    is_underway = seat.name in o.deployment.intent.underway
     member = o.survey.member(seat.node)
-    return not begun, not member.drained, not keeps_clients_out(member.logins), seat.node == o.survey.master
+    return not is_underway, not member.drained, not keeps_clients_out(member.logins), seat.node == o.survey.master
 
 
-def _restart(o: Observed, seat: Seat, members: int) -> Step:
-    name = f"{seat.name} (the master)" if seat.node == o.survey.master and members > 1 else seat.name
-    if members < REDUNDANT:
+def _restart(o: Observed, seat: Seat, member_count: int) -> Step:
+    """Return the step that restarts this member. In a cluster that is too small, it is an outage and needs consent."""
+    name = f"{seat.name} (the master)" if seat.node == o.survey.master and member_count > 1 else seat.name
+    if member_count < REDUNDANT:
         return Step(StepKind.RESTART, (seat.name,), f"restart {name}", Consent.OUTAGE)
     return Step(StepKind.RESTART, (seat.name,), f"drain, restart and catch up {name}")
 
 
 def _full_stop(seats: Sequence[Seat]) -> Step | None:
-    names, why = tuple(one.name for one in seats), next((one.together for one in seats if one.together), "")
+    """Return the step that restarts these members at once, or None if there are none."""
+    names = tuple(seat.name for seat in seats)
+    reason = next((seat.together for seat in seats if seat.together), "")
     return (
-        Step(StepKind.FULL_STOP, names, f"restart {', '.join(names)} together: {why}", Consent.OUTAGE)
+        Step(StepKind.FULL_STOP, names, f"restart {', '.join(names)} together: {reason}", Consent.OUTAGE)
         if seats
         else None
     )
 
 
 def _installs(o: Observed, *, early: bool) -> list[Step]:
-    """They need consent, as an outdated copy of the settings would bring back the secrets that were rotated out."""
-    found = o.deployment
-    new = {name for name, begun in found.intent.rotating.items() if found.fingerprints.get(name, "") == begun}
-    due = [one for one in found.credentials if one.early == early]
+    """Return the steps that install new secrets: those that members use if `early`, and otherwise the rest.
+
+    A step needs consent unless it continues a recorded rotation, because an outdated copy of the settings would bring
+    back the secrets that were rotated out.
+    """
+    deployment = o.deployment
+    being_rotated = {
+        name
+        for name, fingerprint in deployment.intent.rotating.items()
+        if deployment.fingerprints.get(name, "") == fingerprint
+    }
+    due = [credential for credential in deployment.credentials if credential.early == early]
     return [
-        Step(StepKind.INSTALL, (one.name,), one.words, None if one.name in new else Consent.NEW_SECRET) for one in due
+        Step(
+            StepKind.INSTALL,
+            (credential.name,),
+            credential.words,
+            None if credential.name in being_rotated else Consent.NEW_SECRET,
+        )
+        for credential in due
     ]
 
 
 def _flags(o: Observed) -> Step | None:
+    """Return the step that enables feature flags before an upgrade, or None if there are none to enable."""
     flags = upgrade.flags_to_enable(o)
-    words = f"enable the feature flags of the running RabbitMQ: {', '.join(flags)}"
-    return Step(StepKind.FLAGS, (), words, Consent.IRREVERSIBLE) if flags else None
+    description = f"enable the feature flags of the running RabbitMQ: {', '.join(flags)}"
+    return Step(StepKind.FLAGS, (), description, Consent.IRREVERSIBLE) if flags else None
 
 
 def _spread(o: Observed, added: Sequence[Seat]) -> Step | None:
+    """Return the step that moves replicas onto new members, or None if there are no new members."""
     is_due = o.deployment.size is not None and (added or o.deployment.intent.spread)
     return Step(StepKind.SPREAD, (), "spread replicas and leaders over all members") if is_due else None
 
 
 def _step(
-    kind: StepKind, things: Iterable[Seat | Companion], words: str, consent: Consent | None = None
+    kind: StepKind, services: Iterable[Seat | Companion], template: str, consent: Consent | None = None
 ) -> Step | None:
-    names = tuple(one.name for one in things)
-    return Step(kind, names, words.format(", ".join(names)), consent) if names else None
+    """Return a step for these members or companions, or None if there are none. Their names fill in `template`."""
+    names = tuple(service.name for service in services)
+    return Step(kind, names, template.format(", ".join(names)), consent) if names else None
 
 
 def _differences(o: Observed) -> Iterator[str]:
-    """What all members have in common is said once."""
-    deployed = [one for one in o.deployment.seats if one.deployed]
-    size, members = o.deployment.size, _members(o)
-    if change := upgrade.change(o):
-        yield change
-    if deployed and size not in (None, members):
-        yield f"members: {members} -> {size}"
-    stale = [one for one in deployed if is_stale(o, one)]
-    if size == members and (behind := [one.name for one in stale if one.wanted and one.size != size]):
-        yield f"{', '.join(behind)}: RMQCLUSTER_SIZE becomes {size}"
-    for line in dict.fromkeys(chain.from_iterable(one.differences for one in stale)):
-        names = [one.name for one in stale if line in one.differences]
+    """Yield a line for each thing that changes. A difference that all members have is given once, without names."""
+    deployed = [seat for seat in o.deployment.seats if seat.deployed]
+    size = o.deployment.size
+    member_count = _members(o)
+    if version_change := upgrade.change(o):
+        yield version_change
+    if deployed and size not in (None, member_count):
+        yield f"members: {member_count} -> {size}"
+    stale = [seat for seat in deployed if is_stale(o, seat)]
+    if size == member_count and (with_old_size := [seat.name for seat in stale if seat.wanted and seat.size != size]):
+        yield f"{', '.join(with_old_size)}: RMQCLUSTER_SIZE becomes {size}"
+    for line in dict.fromkeys(chain.from_iterable(seat.differences for seat in stale)):
+        names = [seat.name for seat in stale if line in seat.differences]
         yield line if len(names) == len(deployed) else f"{', '.join(names)}: {line}"
     for companion in o.deployment.companions if deployed else ():
         yield from (f"{companion.name}: {line}" for line in companion.differences)
 
 
-def _effects(found: Sequence[Step], single_copies: str) -> Iterator[str]:
-    kinds = {step.kind for step in found}
-    drains = any(step.kind is StepKind.RESTART and step.consent is not Consent.OUTAGE for step in found)
+def _effects(planned_steps: Sequence[Step], single_copies: str) -> Iterator[str]:
+    """Yield what clients will notice of these steps. `single_copies` names the queues that have only one copy."""
+    kinds = {step.kind for step in planned_steps}
+    drains = any(step.kind is StepKind.RESTART and step.consent is not Consent.OUTAGE for step in planned_steps)
     if StepKind.FULL_STOP in kinds:
         yield "No client is served until the members are back. Confirmed messages stay."
-    elif any(step.consent is Consent.OUTAGE for step in found):
+    elif any(step.consent is Consent.OUTAGE for step in planned_steps):
         yield "No client is served while a member restarts: the cluster has too few members for a majority without it."
     elif StepKind.RESTART in kinds:
         yield "Clients of each restarted member reconnect. One member is away at a time, and so are its classic queues."

@@ -1,4 +1,8 @@
-"""Asks the cluster, by commands that the platform runs inside it. Changes nothing."""
+"""Observes the cluster for a rollout, through commands of rmqcluster that the platform runs inside it.
+
+It changes nothing, apart from the note about the rollout's progress that `status` shows. A *seat* is the place of one
+possible member, and the *intent* is what the platform stores about an unfinished change.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -26,110 +30,148 @@ OLD_IMAGE = "the image has an older rmqcluster, which cannot {}. Type:  {}"
 
 
 def restart_intent(deployment: Deployment) -> Intent:
-    """With a restart of all members; the deployment's own intent if one that was ordered earlier is unfinished."""
+    """Return the deployment's intent with a restart of all members added.
+
+    If a restart that was ordered earlier is unfinished, return the deployment's own intent, so that it is continued.
+    """
     revisions = {seat.name: seat.revision for seat in deployment.seats if seat.deployed}
     intent = deployment.intent
     return intent if intent.restart.items() & revisions.items() else replace(intent, restart=revisions)
 
 
 class Observer:
-    """Feature flags and definitions are read once, as only the rollout itself changes them."""
+    """Collects what the platform and the cluster report, and makes plans from that.
+
+    Feature flags and definitions are read only once, because only the rollout itself changes them. `known` is an
+    earlier comparison of the definitions, if there is one.
+    """
 
     def __init__(
         self, platform: Platform, known: DefinitionsPlan | None = None, *, remove_leftovers: bool = False
     ) -> None:
-        self._platform, self.definitions, self._remove_leftovers = platform, known, remove_leftovers
+        self._platform = platform
+        self.definitions = known
+        self._remove_leftovers = remove_leftovers
         self._features: FeatureFacts | None = None
-        self._is_old = False
+        self._is_old = False  # the image is of a release that has no `survey` command
 
     def observe(self, *note: str) -> Observed:
-        """`note`: further options of `survey`. Raises PlatformUnavailable."""
+        """Return what the platform and the cluster report now. Raises PlatformUnavailable if the platform fails.
+
+        `note` has the options of `survey` that set or remove the note in the status. Feature flags are read only for an
+        upgrade to another series.
+        """
         deployment = self._platform.observe()
-        if not any(one.deployed for one in deployment.seats):
+        if not any(seat.deployed for seat in deployment.seats):
             return Observed(deployment, survey.unanswered("no member is deployed"))
-        found = definitions.settled(Observed(deployment, self.survey(*note)))
-        if self.definitions is None and deployment.can_define and found.survey.takes_definitions:
-            self.definitions = self._compare_definitions(found)
-        if upgrade.is_hop(found) and (self._features is None or self._features.pending is None):
+        observed = definitions.settled(Observed(deployment, self.survey(*note)))
+        if self.definitions is None and deployment.can_define and observed.survey.takes_definitions:
+            self.definitions = self._compare_definitions(observed)
+        if upgrade.is_hop(observed) and (self._features is None or self._features.pending is None):
             self._features = self._read_features()
-        return replace(found, features=self._features or FeatureFacts(), definitions=self.definitions)
+        return replace(observed, features=self._features or FeatureFacts(), definitions=self.definitions)
 
     def forget_features(self) -> None:
+        """Discard the cached feature flags, so that they are read again."""
         self._features = None
 
     def restart_plan(self) -> RolloutPlan:
-        """What a restart would do, without ordering one. Raises PlatformUnavailable."""
+        """Return the plan for a restart of all members, without ordering one. Raises PlatformUnavailable."""
         observed = self.observe()
         deployment = replace(observed.deployment, intent=restart_intent(observed.deployment))
         return planner.plan(replace(observed, deployment=deployment))
 
     def plan(self) -> RolloutPlan:
-        """With the refusals that only the cluster knows. Raises PlatformUnavailable."""
-        found = self.observe()
-        plan = planner.plan(found)
-        kinds = {step.kind for step in plan.steps}
-        if self._is_old and (upgrade.begins(found) or kinds & {StepKind.ADD, StepKind.RETIRE}):
-            return replace(plan, refusals=(OLD_IMAGE.format("upgrade or scale the cluster", BUILD),))
-        if not plan.refusals and any(one.name == COOKIE for one in found.deployment.credentials):
-            plan = replace(plan, refusals=self._cookie_refusals(found))
-        if plugins.disabled(found):
-            in_use = self._read_finalize_plan().get("plugins")
-            refusals, warnings = plugins.refusals(found, in_use), plugins.warnings(found, in_use)
-            plan = replace(plan, refusals=(*plan.refusals, *refusals), warnings=(*plan.warnings, *warnings))
-        leaving = [one.node for one in planner.leavers(found) if one.deployed]
-        return replace(plan, refusals=(*plan.refusals, *(self.retire_refusals(leaving) if leaving else ())))
+        """Observe the cluster and return the plan, including the refusals for which it has to be asked further.
 
-    def _cookie_refusals(self, found: Observed) -> tuple[str, ...]:
-        if COOKIE in found.deployment.intent.rotating:
+        Those concern a new cookie, disabled plugins and members that leave. Raises PlatformUnavailable.
+        """
+        observed = self.observe()
+        plan = planner.plan(observed)
+        kinds = {step.kind for step in plan.steps}
+        if self._is_old and (upgrade.begins(observed) or kinds & {StepKind.ADD, StepKind.RETIRE}):
+            return replace(plan, refusals=(OLD_IMAGE.format("upgrade or scale the cluster", BUILD),))
+        if not plan.refusals and any(credential.name == COOKIE for credential in observed.deployment.credentials):
+            plan = replace(plan, refusals=self._cookie_refusals(observed))
+        if plugins.disabled(observed):
+            in_use = self._read_finalize_plan().get("plugins")
+            refusals = plugins.refusals(observed, in_use)
+            warnings = plugins.warnings(observed, in_use)
+            plan = replace(plan, refusals=(*plan.refusals, *refusals), warnings=(*plan.warnings, *warnings))
+        leaving_nodes = [seat.node for seat in planner.leavers(observed) if seat.deployed]
+        return replace(plan, refusals=(*plan.refusals, *(self.retire_refusals(leaving_nodes) if leaving_nodes else ())))
+
+    def _cookie_refusals(self, observed: Observed) -> tuple[str, ...]:
+        """Return why the cookie cannot be switched. A switch that has already begun is never refused."""
+        if COOKIE in observed.deployment.intent.rotating:
             return ()
-        said = self._platform.invoke(("switch-cookie", "--plan"), ANSWER_SECONDS)
-        if said.code == ExitCode.USAGE:
+        result = self._platform.invoke(("switch-cookie", "--plan"), ANSWER_SECONDS)
+        if result.code == ExitCode.USAGE:
             return (OLD_IMAGE.format("change the cookie", BUILD_UP) + ", with the old cookie in .env",)
-        return () if said.code == ExitCode.OK else (last_words(said),)
+        return () if result.code == ExitCode.OK else (last_words(result),)
 
     def retire_refusals(self, nodes: Sequence[str], *, unknown: bool = True) -> list[str]:
-        """What no waiting cures. With `unknown`, a question that is not answered refuses as well."""
-        said = self._platform.invoke(("retire", "--plan", "--json", *nodes), ANSWER_SECONDS)
-        found = document(said).get("refusals")
-        if isinstance(found, list):
-            return [str(one) for one in found]
-        return [f"the queues on {', '.join(nodes)} cannot be read: {last_words(said)}"] if unknown else []
+        """Return the reasons why these nodes cannot be retired, however long the rollout waits.
+
+        If the cluster does not answer, that is a reason too, unless `unknown` is False.
+        """
+        result = self._platform.invoke(("retire", "--plan", "--json", *nodes), ANSWER_SECONDS)
+        refusals = document(result).get("refusals")
+        if isinstance(refusals, list):
+            return [str(refusal) for refusal in refusals]
+        return [f"the queues on {', '.join(nodes)} cannot be read: {last_words(result)}"] if unknown else []
 
     def survey(self, *note: str) -> Survey:
-        """Never raises: a cluster that cannot be asked is one of which nothing is known."""
+        """Ask the cluster about its members. `note` has further options for the `survey` command.
+
+        If the cluster cannot be asked, return a survey that knows nothing but the reason. An image without that command
+        is asked with `wait` and `status` instead.
+        """
         try:
             if not self._is_old:
-                said = self._platform.invoke(("survey", *note), ANSWER_SECONDS)
-                self._is_old = said.code == ExitCode.USAGE
+                result = self._platform.invoke(("survey", *note), ANSWER_SECONDS)
+                self._is_old = result.code == ExitCode.USAGE
             if self._is_old:
-                whole = self._platform.invoke(("wait", "--whole", "--timeout", "0"), ANSWER_SECONDS)
-                lacking = "" if whole.code == ExitCode.OK else whole.err.partition("\n")[0] or last_words(whole)
-                said = self._platform.invoke(("status", "--json"), ANSWER_SECONDS)
-                return survey.from_status(document(said), lacking)
-            return survey.from_json(document(said))
+                wait_result = self._platform.invoke(("wait", "--whole", "--timeout", "0"), ANSWER_SECONDS)
+                lacking = (
+                    ""
+                    if wait_result.code == ExitCode.OK
+                    else wait_result.err.partition("\n")[0] or last_words(wait_result)
+                )
+                result = self._platform.invoke(("status", "--json"), ANSWER_SECONDS)
+                return survey.from_status(document(result), lacking)
+            return survey.from_json(document(result))
         except PlatformUnavailable as error:
             return survey.unanswered(str(error))
         except (KeyError, TypeError, AttributeError):
-            return survey.unanswered(f"the cluster cannot be asked: {last_words(said)}")
+            return survey.unanswered(f"the cluster cannot be asked: {last_words(result)}")
 
-    def _compare_definitions(self, found: Observed) -> DefinitionsPlan | None:
-        """None if it is to be asked again. Where it fails, the step is due if the members have other files."""
+    def _compare_definitions(self, observed: Observed) -> DefinitionsPlan | None:
+        """Have the cluster compare the wanted definitions with its own. Return None if it has to be asked again.
+
+        If the comparison fails, the plan has a warning, and is due if members were started with other definitions.
+        """
         options = (*definitions.PLAN, *(["--remove-leftovers"] if self._remove_leftovers else []))
-        said = self._platform.define(options, lambda _: None)
-        if said.code == ExitCode.TRY_AGAIN:
+        result = self._platform.define(options, lambda _: None)
+        if result.code == ExitCode.TRY_AGAIN:
             return None
         try:
-            return definitions.from_json(document(said))
+            return definitions.from_json(document(result))
         except (KeyError, TypeError):
-            is_due = any(one.definitions for one in found.deployment.seats)
-            return DefinitionsPlan(is_due=is_due, warnings=(f"the definitions were not compared: {last_words(said)}",))
+            is_due = any(seat.definitions for seat in observed.deployment.seats)
+            return DefinitionsPlan(
+                is_due=is_due, warnings=(f"the definitions were not compared: {last_words(result)}",)
+            )
 
     def _read_features(self) -> FeatureFacts:
-        found = self._read_finalize_plan()
-        lists = (found.get(name) for name in ("enabled", "pending", "deprecated"))
-        enabled, pending, deprecated = (frozenset(one) if isinstance(one, list) else None for one in lists)
-        tables = found.get("unmigrated")
-        return FeatureFacts(enabled, pending, deprecated, bool(tables) if isinstance(tables, list) else None)
+        """Ask the cluster for its feature flags, the deprecated features in use, and plugins' data in Mnesia."""
+        finalize_plan = self._read_finalize_plan()
+        lists = (finalize_plan.get(name) for name in ("enabled", "pending", "deprecated"))
+        enabled, pending, deprecated = (frozenset(names) if isinstance(names, list) else None for names in lists)
+        unmigrated_tables = finalize_plan.get("unmigrated")
+        return FeatureFacts(
+            enabled, pending, deprecated, bool(unmigrated_tables) if isinstance(unmigrated_tables, list) else None
+        )
 
     def _read_finalize_plan(self) -> Mapping[str, Any]:
         return document(self._platform.invoke(("finalize", "--plan", "--json"), ANSWER_SECONDS))

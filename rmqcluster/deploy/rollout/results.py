@@ -1,4 +1,8 @@
-"""What a command of rmqcluster has answered. Pure. Decisions read its exit code and its JSON; people read its words."""
+"""Reads the result of a command of rmqcluster that a rollout has run. Pure.
+
+Decisions use the command's exit code and JSON, and its text is only shown to people. The parameter `said` is the
+finished command, with its exit code and output.
+"""
 
 from collections.abc import Mapping
 from typing import Any
@@ -9,12 +13,13 @@ from rmqcluster.base.strict_json import parse_json
 from rmqcluster.cluster.core.operations import NO_KEYRING, TOO_FEW_REPLICAS
 from rmqcluster.errors import ExitCode, OperationRefused, PlatformUnavailable
 
-# Images and members of 444c79a and 3e90991c send no code. These are their words, whatever ours become.
+# Early releases send no code with these refusals, so they are recognised by their text. The phrases here have to
+# stay as those releases print them, even if the present messages change.
 _OLDER_REFUSALS = {"too few replicas": TOO_FEW_REPLICAS, "cannot follow a change of the cookie": NO_KEYRING}
 
 
 def document(said: Completed) -> Mapping[str, Any]:
-    """Empty if it printed no JSON object."""
+    """Return the JSON object that the command printed, or an empty one if it printed none."""
     try:
         parsed = parse_json(said.out)
     except ValueError:
@@ -23,6 +28,10 @@ def document(said: Completed) -> Mapping[str, Any]:
 
 
 def last_words(said: Completed) -> str:
+    """Return the command's final message: the outcome and text in its JSON, or else the last line that it printed.
+
+    Commands that the message names are rewritten so that the operator can paste them.
+    """
     if (answer := document(said)).keys() >= {"outcome", "text"}:
         return from_member(f"{answer['outcome']}: {answer['text']}")
     lines = (said.err.strip() or said.out.strip()).splitlines()
@@ -30,13 +39,16 @@ def last_words(said: Completed) -> str:
 
 
 def refusal_code(said: Completed) -> str | None:
-    """Of a command that was given `--json`."""
-    older = (code for phrase, code in _OLDER_REFUSALS.items() if phrase in last_words(said))
-    return document(said).get("code") or next(older, None)
+    """Return the code that says why a command with `--json` refused, or None if there is none."""
+    codes_from_text = (code for phrase, code in _OLDER_REFUSALS.items() if phrase in last_words(said))
+    return document(said).get("code") or next(codes_from_text, None)
 
 
 def check_switched(said: Completed) -> None:
-    """Of `switch-cookie`. Raises OperationRefused, or PlatformUnavailable if it is to be tried again."""
+    """Check that `switch-cookie` has succeeded.
+
+    Raises OperationRefused if it cannot succeed, and PlatformUnavailable if it should be tried again.
+    """
     if said.code in (ExitCode.USAGE, ExitCode.CONFIGURATION) or refusal_code(said) == NO_KEYRING:
         raise OperationRefused(f"the cookie was not changed: {last_words(said)}")
     if said.code != ExitCode.OK:

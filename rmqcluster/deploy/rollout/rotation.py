@@ -1,6 +1,9 @@
-"""When secrets may change. Pure, except `end_rotation`.
+"""Decides which secrets a `rotate` command means, and when secrets may change. Pure, except `end_rotation`.
 
 A server learns a new secret before its clients use it, and forgets the old one after the last of them has restarted.
+
+The parameter `o` holds the reports of the platform and of the cluster. A *seat* is the place of one possible member.
+The *intent* is what the platform stores about an unfinished change; its `rotating` has the secrets that are changing.
 """
 
 import re
@@ -12,9 +15,15 @@ from rmqcluster.base.text import printable
 from rmqcluster.deploy.rollout.model import COOKIE, Credential, Deployment, Observed, Platform
 from rmqcluster.errors import OperationRefused, WrongArgument
 
-REDIS_PASS, REDIS_ADMIN_PASS, POSTGRES_PASS = "REDIS_PASS", "REDIS_ADMIN_PASS", "POSTGRES_PASS"
-CERTIFICATES, AUTHORITY = "certificates", "ca"  # files, not variables
-UNRECORDED = {REDIS_ADMIN_PASS, "POSTGRES_APP_PASS"}  # no member has them, so they may be missing from the intent
+REDIS_PASS = "REDIS_PASS"  # noqa: S105 - the name of a variable
+REDIS_ADMIN_PASS = "REDIS_ADMIN_PASS"  # noqa: S105 - the name of a variable
+POSTGRES_PASS = "POSTGRES_PASS"  # noqa: S105 - the name of a variable
+# These two stand for files, but are treated like the names of variables.
+CERTIFICATES = "certificates"
+AUTHORITY = "ca"
+# No member uses these secrets, so the intent may not list them while they are being rotated.
+UNRECORDED = {REDIS_ADMIN_PASS, "POSTGRES_APP_PASS"}
+# The names that `rotate` accepts, each with a regular expression for the variables that it stands for.
 GROUPS = {
     "cookie": COOKIE,
     "accounts": r"MQ_\w+_PASS",
@@ -24,9 +33,10 @@ GROUPS = {
     CERTIFICATES: CERTIFICATES,
     AUTHORITY: AUTHORITY,
 }
+# The secrets that have to be installed on a server, in a step of their own.
 CREDENTIALS = {
-    one.name: one
-    for one in (
+    credential.name: credential
+    for credential in (
         Credential(REDIS_PASS, "let Redis accept the new password beside the old one", early=True),
         Credential(COOKIE, "switch the running members to the new cookie", early=True),
         Credential(POSTGRES_PASS, "set the new password in PostgreSQL"),
@@ -35,72 +45,99 @@ CREDENTIALS = {
 
 
 def changing(found: Deployment) -> list[str]:
-    names = (*(name for one in found.seats for name in one.secrets), *(one.name for one in found.credentials))
+    """Return the names of the secrets that get a new value in this deployment, on a member or on a server."""
+    names = (
+        *(name for seat in found.seats for name in seat.secrets),
+        *(credential.name for credential in found.credentials),
+    )
     return list(dict.fromkeys(names))
 
 
 def down(o: Observed) -> list[str]:
-    """Members that do not serve, or of which that is unknown."""
-    members = [one for one in o.deployment.seats if one.deployed or o.survey.lists(one.node)]
-    return [one.name for one in members if not (one.runs and o.survey.member(one.node).ready)]
+    """Return the names of the members that are not known to serve."""
+    members = [seat for seat in o.deployment.seats if seat.deployed or o.survey.lists(seat.node)]
+    return [seat.name for seat in members if not (seat.runs and o.survey.member(seat.node).ready)]
 
 
 def blocked(o: Observed) -> tuple[str, ...]:
-    """Why no rotation may begin: a member that misses it could not come back by itself."""
+    """Return why no rotation may begin now, or nothing if one may.
+
+    All members have to serve, because a member that misses a rotation could not come back by itself.
+    """
     names = down(o)
     fix = "Bring it back with the secrets that it has, or forget it if it is gone for good"
     return (f"secrets change only while all members serve, and {', '.join(names)} does not. {fix}",) if names else ()
 
 
 def refusals(o: Observed) -> tuple[str, ...]:
-    found = o.deployment
-    early = [one.name for one in found.credentials if one.early]
-    if early and any(one.together for one in found.seats):
-        return (f"{' and '.join(early)} cannot change while all members restart together. Make one change at a time",)
-    return blocked(o) if set(early) - set(found.intent.rotating) else ()
+    """Return why the plan may not change the secrets that members use, such as the cookie.
+
+    A rotation that has already begun may continue although a member is down.
+    """
+    deployment = o.deployment
+    names = [credential.name for credential in deployment.credentials if credential.early]  # those that members use
+    if names and any(seat.together for seat in deployment.seats):
+        return (f"{' and '.join(names)} cannot change while all members restart together. Make one change at a time",)
+    return blocked(o) if set(names) - set(deployment.intent.rotating) else ()
 
 
 def group_of(variable: str) -> str | None:
+    """Return the name of the group in `GROUPS` to which this variable belongs, or None."""
     return next((name for name, pattern in GROUPS.items() if re.fullmatch(pattern, variable)), None)
 
 
 def chosen(names: Collection[str], variables: Collection[str], *, everything: bool) -> list[str]:
-    """The variables that these names stand for, of those that the platform can rotate. Raises WrongArgument."""
-    groups = {name: [one for one in variables if group_of(one) == name] for name in GROUPS}
-    groups = {name: found for name, found in groups.items() if found}
+    """Return the variables that the arguments of `rotate` stand for.
+
+    `names` are groups or variables, and `variables` are all that the platform can rotate. `everything` (`--all`)
+    chooses all but the CA. Raises WrongArgument if a name is unknown, if the CA is not given alone, or unless exactly
+    one of `names` and `everything` is given.
+    """
+    groups = {name: [variable for variable in variables if group_of(variable) == name] for name in GROUPS}
+    groups = {name: group_variables for name, group_variables in groups.items() if group_variables}
     if everything == bool(names):
         raise WrongArgument(f"give either --all or names: {', '.join(groups)}, or a variable such as MQ_APP1_PASS")
     if AUTHORITY in names and len(set(names)) > 1:
         raise WrongArgument(f"{AUTHORITY} takes three changes of its own: give it alone")
     if everything:
-        return [one for one in variables if one != AUTHORITY]
-    found = {name: groups.get(name) or [one for one in variables if one == name] for name in names}
-    for name in (name for name, some in found.items() if not some):
+        return [variable for variable in variables if variable != AUTHORITY]
+    variables_by_name = {
+        name: groups.get(name) or [variable for variable in variables if variable == name] for name in names
+    }
+    for name in (name for name, matches in variables_by_name.items() if not matches):
         raise WrongArgument(
             f'"{printable(name, 60)}" is no secret that can be rotated here. Give {", ".join(groups)}, or one of '
-            f"{', '.join(one for one in variables if one not in GROUPS)}"
+            f"{', '.join(variable for variable in variables if variable not in GROUPS)}"
         )
-    return list(dict.fromkeys(one for some in found.values() for one in some))
+    return list(dict.fromkeys(variable for matches in variables_by_name.values() for variable in matches))
 
 
 def is_continued(variables: Collection[str], o: Observed, command: str, fingerprints: Mapping[str, str]) -> bool:
-    """Is this the rotation that was interrupted? Raises OperationRefused if it is not, and a new one may not begin."""
+    """Tell whether rotating `variables` continues an interrupted rotation. False means that a new one may begin.
+
+    `fingerprints` are those of the secrets in the local files, and `command` is what the operator can type to finish
+    the interrupted rotation. Raises OperationRefused if neither is possible.
+    """
     rotating = o.deployment.intent.rotating
     if o.survey.adopting:
         raise OperationRefused(f"the brokers take no new password before `{ADOPT}`. Nothing was changed")
-    if not rotating and (refused := blocked(o)):
-        raise OperationRefused(f"{refused[0]}. Nothing was changed")
-    if other := sorted(name for name, begun in rotating.items() if fingerprints.get(name, "") != begun):
+    if not rotating and (blockers := blocked(o)):
+        raise OperationRefused(f"{blockers[0]}. Nothing was changed")
+    if mismatched := sorted(name for name, recorded in rotating.items() if fingerprints.get(name, "") != recorded):
         raise OperationRefused(
-            f"the unfinished rotation has other values for {', '.join(other)} than the files here. Copy them from the "
-            f"manager that began it; or, to go on with these values instead, type: {command}"
+            f"the unfinished rotation has other values for {', '.join(mismatched)} than the files here. "
+            f"Copy them from the manager that began it; or, to go on with these values instead, type: {command}"
         )
+    # Every requested variable must be part of that rotation. Unrecorded ones count only if no other is requested.
     if rotating and not (set(variables) - UNRECORDED or set(variables)) <= rotating.keys():
         raise OperationRefused(f"the rotation of {', '.join(sorted(rotating))} is unfinished. First type: {command}")
     return bool(rotating)
 
 
 def end_rotation(platform: Platform) -> None:
-    """Last of all, when the old secrets are gone: until then `rotate` must not make new ones."""
+    """Remove the rotation from the stored intent.
+
+    Call this last, when the old secrets are gone. Until then, the record keeps `rotate` from generating new ones.
+    """
     if (intent := platform.observe().intent).rotating:
         platform.remember(replace(intent, rotating={}))

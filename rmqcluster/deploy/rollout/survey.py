@@ -1,4 +1,8 @@
-"""The cluster's own view of its members, reduced to what a rollout decides by. Pure."""
+"""The cluster's own report on its members, reduced to what a rollout needs for its decisions. Pure.
+
+The `survey` command runs inside the cluster, and prints the result of `survey_of` as JSON. The rollout reads that with
+`from_json`. The two may be of different releases.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
@@ -22,47 +26,62 @@ from rmqcluster.cluster.store.fields import Malformed, login_checks
 
 @dataclass(frozen=True, slots=True)
 class SurveyedMember:
-    serves: bool | None = False  # None: unknown
-    ready: bool = False  # it also has a heartbeat, and is registered
+    """What the cluster reports about one member."""
+
+    serves: bool | None = False  # its broker runs as part of the cluster; None if that is unknown
+    ready: bool = False  # it serves, has a heartbeat, and is registered
     drained: bool = False
     version: str | None = None
     instance: str = ""  # unique to one run of its supervisor
-    state: str = ""
+    state: str = ""  # for display, with its trouble if it has any
     failure: str = ""  # why it will not come up by itself
-    is_forgotten: bool = False
+    is_forgotten: bool = False  # it is held because the cluster has removed it
     logins: tuple[LoginCheck, ...] | None = None  # empty if its check is off; None if its release has none
 
 
 @dataclass(frozen=True, slots=True)
 class Survey:
-    """`listed` is empty before a cluster is founded, and None while nobody tells who its members are."""
+    """What the cluster reports about itself."""
 
-    members: Mapping[str, SurveyedMember] = field(default_factory=dict)
+    members: Mapping[str, SurveyedMember] = field(default_factory=dict)  # by node name
+    # The nodes that the cluster lists as members. It is empty before the founding, and None while nobody reports it.
     listed: tuple[str, ...] | None = None
     master: str | None = None
-    operation: str = ""
+    operation: str = ""  # describes the operation that is running, if any
     lacking: str = ""  # why no member may be stopped now
     unsettled: str = ""  # why the cluster is not healthy at its configured size
     provisioned: bool | None = None  # do the brokers have the accounts that all members are configured with?
-    adopting: bool = False
-    takes_definitions: bool | None = False  # without a restart; None: not known yet
-    single_copies: str = ""  # names the durable queues that are away with their member
+    adopting: bool = False  # an existing cluster is being taken over, and the operator has yet to run `adopt`
+    # can definitions be applied without a restart? None if that is not known yet
+    takes_definitions: bool | None = False
+    single_copies: str = ""  # names the durable queues that have one copy, and are unavailable without its member
 
     def member(self, node: str) -> SurveyedMember:
+        """Return the report on this node.
+
+        A node without one does not serve, unless even the list of members is unknown.
+        """
         return self.members.get(node) or SurveyedMember(serves=None if self.listed is None else False)
 
     def lists(self, node: str) -> bool:
+        """Tell whether the cluster is known to list this node as a member."""
         return node in (self.listed or ())
 
 
 def unanswered(why: str) -> Survey:
+    """Return the survey of a cluster that could not be asked, for the reason `why`."""
     return Survey(lacking=why, unsettled=why, takes_definitions=None)
 
 
 def survey_of(sources: Sources) -> Survey:
-    picture, status = picture_of(sources), summarise(replace(sources, ignores_logins=True))
+    """Build the survey from the same sources as the status.
+
+    Failed login checks do not make the cluster unhealthy here, because the rollout judges those itself.
+    """
+    picture = picture_of(sources)
+    status = summarise(replace(sources, ignores_logins=True))
     return Survey(
-        members={one.node: _member(one, picture) for one in picture.members} | _exited(picture),
+        members={member.node: _member(member, picture) for member in picture.members} | _exited(picture),
         listed=tuple(sorted(picture.listed)) if picture.listed or _is_blank(sources) else None,
         master=status.master,
         operation=in_words(picture.operation) if picture.operation else "",
@@ -76,73 +95,99 @@ def survey_of(sources: Sources) -> Survey:
 
 
 def _takes_definitions(sources: Sources) -> bool | None:
-    announced = sources.store.announcements.values() if sources.store else ()
-    if is_pending(announced) or not all(one.origin for one in announced):
+    """Tell whether definitions can be applied without a restart, or return None if no broker's stamp is known yet.
+
+    They cannot during an adoption, or while a member runs an earlier release, which announces no `origin`.
+    """
+    announcements = sources.store.announcements.values() if sources.store else ()
+    if is_pending(announcements) or not all(announcement.origin for announcement in announcements):
         return False
-    # Without a record, as after a first provisioning that fails, only a restart can bring another file.
-    return next((bool(one.covers) for one in announced if one.stamp is not None), None)
+    # `covers` records which files the stamp stands for. If it is empty, as after a first provisioning that
+    # failed, only a restart can bring in another file.
+    return next((bool(announcement.covers) for announcement in announcements if announcement.stamp is not None), None)
 
 
 def _is_blank(sources: Sources) -> bool:
-    """Do nodes announce themselves, none of them with data?"""
-    announced = sources.store.announcements.values() if sources.store else ()
-    return bool(announced) and not any(one.has_identity for one in announced)
+    """Tell whether there are announcements, and none of them is from a node with data."""
+    announcements = sources.store.announcements.values() if sources.store else ()
+    return bool(announcements) and not any(announcement.has_identity for announcement in announcements)
 
 
 def _is_provisioned(sources: Sources) -> bool | None:
-    announced = sources.store.announcements.values() if sources.store else ()
-    wanted, stamps = {one.wanted for one in announced}, {one.stamp for one in announced if one.stamp}
-    return len(wanted) == 1 and wanted <= stamps if stamps else None
+    """Tell whether all members want the same stamp, and a broker has it. Return None if no broker reports a stamp."""
+    announcements = sources.store.announcements.values() if sources.store else ()
+    wanted_stamps = {announcement.wanted for announcement in announcements}
+    stamps = {announcement.stamp for announcement in announcements if announcement.stamp}
+    return len(wanted_stamps) == 1 and wanted_stamps <= stamps if stamps else None
 
 
 def _unsettled(status: Status) -> str:
+    """Say why the cluster is not healthy at its configured size, or return "" if it is."""
     if len(status.proven) < status.size:
         return f"{len(status.proven)} of {status.size} members are confirmed and registered"
     return status.not_whole or next(iter(status.reasons), "")
 
 
-def _member(one: MemberStatus, picture: Picture) -> SurveyedMember:
-    said = picture.said(one.node)
-    is_down = one.running is False or one.mutual is False
-    # While no broker answers, all may merely be overloaded: that is no reason to restart them together.
-    is_unknown = one.node in picture.unresponsive and not known_views(picture.sources)
-    failure, trouble = picture.failure(one.node), in_full(said.trouble) if said else ""
-    # A supervisor never gives up, unless the files are invalid.
-    why = in_full(failure[1]) if failure else trouble if said and said.crash_loop else ""
+def _member(member: MemberStatus, picture: Picture) -> SurveyedMember:
+    """Reduce a member's status to what a rollout needs."""
+    announcement = picture.said(member.node)
+    is_down = member.running is False or member.mutual is False
+    # If no broker answers, they may all merely be overloaded. Counting them as down would restart them together.
+    is_unknown = member.node in picture.unresponsive and not known_views(picture.sources)
+    failure = picture.failure(member.node)
+    trouble = in_full(announcement.trouble) if announcement else ""
+    # A supervisor gives up only if its files are invalid, so a broker that keeps crashing counts as a failure
+    # too.
+    if failure:
+        cause = in_full(failure[1])
+    elif announcement and announcement.crash_loop:
+        cause = trouble
+    else:
+        cause = ""
+    serves: bool | None
+    if is_unknown:
+        serves = None
+    elif is_down:
+        serves = False
+    else:
+        serves = member.running
     return SurveyedMember(
-        serves=None if is_unknown else False if is_down else one.running,
-        ready=one.proven,
-        drained=bool(one.drained),
-        version=one.version,
-        instance=said.instance if said else "",
-        state=": ".join(filter(None, (one.state, trouble))),
-        failure=from_member(one.held or ("" if one.running else why)),
-        is_forgotten=one.held_kind == HoldKind.FORGOTTEN,
-        logins=one.logins,
+        serves=serves,
+        ready=member.proven,
+        drained=bool(member.drained),
+        version=member.version,
+        instance=announcement.instance if announcement else "",
+        state=": ".join(filter(None, (member.state, trouble))),
+        failure=from_member(member.held or ("" if member.running else cause)),
+        is_forgotten=member.held_kind == HoldKind.FORGOTTEN,
+        logins=member.logins,
     )
 
 
 def _exited(picture: Picture) -> dict[str, SurveyedMember]:
-    """Nodes that failed before they became known in any other way."""
-    known = {one.node for one in picture.members}
-    found = {node: picture.failure(node) for node in picture.sources.past.failed if node not in known}
-    return {node: SurveyedMember(failure=in_full(failure[1])) for node, failure in found.items() if failure}
+    """Return a report for each node whose supervisor failed before the node became known in any other way."""
+    known_nodes = {member.node for member in picture.members}
+    failures = {node: picture.failure(node) for node in picture.sources.past.failed if node not in known_nodes}
+    return {node: SurveyedMember(failure=in_full(failure[1])) for node, failure in failures.items() if failure}
 
 
 def from_json(document: Mapping[str, Any]) -> Survey:
-    """The output of `rmqcluster survey`, which may be of a later release. Raises KeyError or TypeError."""
+    """Read the output of `rmqcluster survey`, which may be of an earlier or a later release.
+
+    Raises KeyError or TypeError if it is malformed.
+    """
     rows = {node: {"is_forgotten": _is_forgotten(row["failure"]), **row} for node, row in document["members"].items()}
     rows = {node: {**row, "logins": logins_in(row)} for node, row in rows.items()}
     members = {node: SurveyedMember(*(row[name] for name in SurveyedMember.__slots__)) for node, row in rows.items()}
     listed = None if document["listed"] is None else tuple(document["listed"])
-    words = (document[name] for name in ("master", "operation", "lacking", "unsettled"))
-    optional = ("provisioned", "adopting", "takes_definitions", "single_copies")
-    later = {name: document[name] for name in optional if name in document}
-    return replace(_of_older_image(Survey(members, listed, *words)), **later)
+    required_values = (document[name] for name in ("master", "operation", "lacking", "unsettled"))
+    optional_names = ("provisioned", "adopting", "takes_definitions", "single_copies")
+    optional_values = {name: document[name] for name in optional_names if name in document}
+    return replace(_of_older_image(Survey(members, listed, *required_values)), **optional_values)
 
 
 def logins_in(document: Mapping[str, Any]) -> tuple[LoginCheck, ...] | None:
-    """Read the login checks of a JSON object; None if it has none."""
+    """Read the login checks in a JSON object. Return None if it has none, or they are malformed."""
     try:
         return login_checks(document.get("logins"))
     except Malformed:
@@ -150,7 +195,10 @@ def logins_in(document: Mapping[str, Any]) -> tuple[LoginCheck, ...] | None:
 
 
 def from_status(document: Mapping[str, Any], lacking: str) -> Survey:
-    """The same from `status --json` and `wait --whole`, for an image that has no `survey`."""
+    """Build a survey from the output of `status --json`, for an image that has no `survey` command.
+
+    `lacking` is what `wait --whole` found to be missing.
+    """
     members = {
         row["node"]: SurveyedMember(
             serves=False if False in (row["running"], row["mutual"]) else row["running"],
@@ -169,9 +217,13 @@ def from_status(document: Mapping[str, Any], lacking: str) -> Survey:
 
 
 def _is_forgotten(failure: str) -> bool:
+    """Tell from the text of a hold whether the node was forgotten. Earlier releases send only that text."""
     return older_releases.hold(failure).kind is HoldKind.FORGOTTEN
 
 
-def _of_older_image(found: Survey) -> Survey:
-    """It never reports on the accounts, so a healthy cluster is all that can be waited for."""
-    return found if found.unsettled else replace(found, provisioned=True)
+def _of_older_image(survey: Survey) -> Survey:
+    """Mark a healthy cluster as provisioned.
+
+    An image of an earlier release does not report on the accounts, so health is all that can be waited for.
+    """
+    return survey if survey.unsettled else replace(survey, provisioned=True)

@@ -1,7 +1,7 @@
-"""The way between TLS off and TLS only, on any platform. Pure.
+"""The stages through which a cluster passes between no TLS and only TLS, on any platform. Pure.
 
-A port opens before anything uses it, and closes when nothing does. So each direction takes two changes:
-off -> both -> only, and only -> unused -> off.
+A port opens before anything uses it, and closes only when nothing does. So each direction takes two changes: off ->
+both -> only, and only -> unused -> off.
 """
 
 from collections.abc import Set
@@ -11,14 +11,16 @@ from rmqcluster.base.config import parse
 
 
 class TlsStage(StrEnum):
+    """Which ports are open, and which of them the cluster's own services use."""
+
     OFF = "off"
     UNUSED = "unused"  # the TLS ports are open, and the cluster's own services use the plain ones
-    BOTH = "both"  # the plain ports are open, and its own services use TLS, distribution apart
+    BOTH = "both"  # the plain ports are open too, but its own services use TLS, except for Erlang distribution
     ONLY = "only"
 
 
 def parse_stage(text: str) -> TlsStage:
-    """Of the setting TLS. Raises ValueError with what it may be."""
+    """Parse the value of the setting TLS. Raises ValueError, whose text lists the valid values."""
     if (word := text.strip().lower()) in (TlsStage.BOTH, TlsStage.ONLY):
         return TlsStage(word)
     try:
@@ -30,17 +32,21 @@ def parse_stage(text: str) -> TlsStage:
 def next_stage(
     wanted: TlsStage, members: Set[str], clients: Set[str] = frozenset(), servers: Set[str] = frozenset()
 ) -> TlsStage:
-    """From the stages that members, their clients and the other servers run in.
+    """Return the stage to roll out next on the way to `wanted`.
 
-    A change that was interrupted has left one of them behind, and so is chosen again.
+    The sets have the stages in which the members, their clients and the other servers run now. An interrupted change
+    has left one of those behind, so the same stage is chosen again.
     """
     encrypted = {TlsStage.BOTH, TlsStage.ONLY}
     if wanted is TlsStage.ONLY:
-        return wanted if members | clients | servers <= encrypted or members == {TlsStage.ONLY} else TlsStage.BOTH
-    return TlsStage.UNUSED if wanted is TlsStage.OFF and (members | clients) & encrypted else wanted
+        all_use_tls = members | clients | servers <= encrypted
+        return wanted if all_use_tls or members == {TlsStage.ONLY} else TlsStage.BOTH
+    if wanted is TlsStage.OFF and (members | clients) & encrypted:
+        return TlsStage.UNUSED
+    return wanted
 
 
 def together(before: str, after: str) -> str:
-    """Why members in these two stages cannot be restarted one at a time; "" if they can."""
+    """Say why members have to restart all at once to get from one stage to the other, or return "" if they need not."""
     is_split = (before == TlsStage.ONLY) != (after == TlsStage.ONLY)
     return "members with and without TLS between them cannot talk to each other" if is_split else ""

@@ -1,4 +1,9 @@
-"""What a change of the RabbitMQ version adds to a plan. Pure."""
+"""What a change of the RabbitMQ version adds to the plan of a rollout: refusals, warnings and advice. Pure.
+
+A *series* is a version without its patch number, such as 4.1, and a *hop* is a change to another series. The parameter
+`o` holds the reports of the platform and of the cluster; `o.deployment.version` is the wanted version. A *seat* is the
+place of one possible member.
+"""
 
 from collections.abc import Iterable, Iterator
 
@@ -13,80 +18,116 @@ BEFORE_KHEPRI = f"a plugin has data in Mnesia that the move to Khepri would dele
 
 
 def running(o: Observed) -> dict[str, str]:
-    """Node -> version, of the members that serve. The disk of any other is guarded by its own supervisor."""
-    deployed = {one.node: one.version for one in o.deployment.seats if one.deployed}
-    found = {node: one.version or deployed.get(node) for node, one in o.survey.members.items() if one.serves}
-    return {node: version for node, version in found.items() if version}
+    """Return the version of each member that serves, by node name.
+
+    The other members need no check here, because each supervisor refuses a disk that its RabbitMQ cannot open.
+    """
+    deployed_versions = {seat.node: seat.version for seat in o.deployment.seats if seat.deployed}
+    serving_versions = {
+        node: member.version or deployed_versions.get(node)
+        for node, member in o.survey.members.items()
+        if member.serves
+    }
+    return {node: version for node, version in serving_versions.items() if version}
 
 
 def is_hop(o: Observed) -> bool:
-    """Does a member serve on another series than the wanted one?"""
+    """Tell whether a member serves with another series than the wanted one."""
     target = versions.series(o.deployment.version)
-    return target is not None and any(versions.series(one) != target for one in running(o).values())
+    return target is not None and any(versions.series(version) != target for version in running(o).values())
 
 
 def begins(o: Observed) -> bool:
-    """Is it a hop that no member has made yet? Flags can only be enabled until then."""
+    """Tell whether this is a hop that no member has made yet. Feature flags can be enabled only until one has."""
     target = versions.series(o.deployment.version)
-    deployed = [one.version for one in o.deployment.seats if one.deployed]
-    return is_hop(o) and target not in map(versions.series, [*running(o).values(), *deployed])
+    deployed_versions = [seat.version for seat in o.deployment.seats if seat.deployed]
+    return is_hop(o) and target not in map(versions.series, [*running(o).values(), *deployed_versions])
 
 
 def flags_to_enable(o: Observed) -> list[str]:
-    """RabbitMQ expects all stable flags before a hop. Khepri is a migration, which `finalize` does on request."""
+    """Return the feature flags to enable now, because RabbitMQ expects all stable flags to be enabled before a hop.
+
+    Khepri's flag is left out: it starts a migration, which `finalize` makes on request.
+    """
     return sorted((o.features.pending or frozenset()) - {KHEPRI}) if begins(o) else []
 
 
 def change(o: Observed) -> str:
+    """Return the plan's line about the change of version, or "" if none is known."""
     target = o.deployment.version
-    found = {one.version or o.survey.member(one.node).version for one in o.deployment.seats if one.deployed}
-    old = sorted(one for one in found if one and one != target)
-    return f"RabbitMQ: {', '.join(old)} -> {target}" if target and old else ""
+    current_versions = {
+        seat.version or o.survey.member(seat.node).version for seat in o.deployment.seats if seat.deployed
+    }
+    old_versions = sorted(version for version in current_versions if version and version != target)
+    return f"RabbitMQ: {', '.join(old_versions)} -> {target}" if target and old_versions else ""
 
 
 def refusals(o: Observed) -> tuple[str, ...]:
-    target, features = o.deployment.version, o.features
+    """Return why the serving members may not be restarted with the wanted version, each time with what to do."""
+    target = o.deployment.version
+    features = o.features
     if target is None:
         return ()
-    deprecated = features.deprecated and features.deprecated - o.deployment.permitted
-    found = versions.upgrade_refusals(target, running(o), features.enabled, features.pending or frozenset(), deprecated)
-    if not found and begins(o) and features.pending is None:
+    unpermitted_features = features.deprecated and features.deprecated - o.deployment.permitted
+    version_refusals = versions.upgrade_refusals(
+        target, running(o), features.enabled, features.pending or frozenset(), unpermitted_features
+    )
+    if not version_refusals and begins(o) and features.pending is None:
         return (f"the feature flags could not be read, so the upgrade to {target} cannot be checked. See: {STATUS}",)
-    needs_khepri = found and (versions.series(target) or STORE_CHOICE) > STORE_CHOICE and _would_lose_data(o)
-    return (*([BEFORE_KHEPRI] if needs_khepri else []), *(f"{one.why}. To do: {one.fix}" for one in found))
+    # Series after STORE_CHOICE require Khepri. If a plugin's data is in the way of that move, say so first.
+    is_khepri_blocked = (
+        version_refusals and (versions.series(target) or STORE_CHOICE) > STORE_CHOICE and _would_lose_data(o)
+    )
+    return (
+        *([BEFORE_KHEPRI] if is_khepri_blocked else []),
+        *(f"{refusal.why}. To do: {refusal.fix}" for refusal in version_refusals),
+    )
 
 
 def _would_lose_data(o: Observed) -> bool:
+    """Tell whether the move to Khepri is still to come, and is known to delete a plugin's data."""
     return KHEPRI not in (o.features.enabled or ()) and o.features.has_unmigrated_data is True
 
 
 def consent(o: Observed, seats: Iterable[Seat]) -> Consent | None:
-    """Why starting these members, which do not serve, needs consent. It is not refused: it may be their repair."""
+    """Return the consent that starting these members needs: DOWNGRADE if one had a later patch release, else None.
+
+    The members do not serve. So the downgrade is not refused, because it may be what fixes them.
+    """
     return Consent.DOWNGRADE if _on_later_patch(o, seats) else None
 
 
 def _on_later_patch(o: Observed, seats: Iterable[Seat]) -> list[Seat]:
-    """Of the wanted series only: a supervisor does not open a volume of a later one."""
-    target, serving = o.deployment.version or "", running(o)
-    idle = [one for one in seats if one.node not in serving and versions.series(one.version) == versions.series(target)]
-    return [one for one in idle if one.version and versions.is_older(target, one.version)]
+    """Return those of these members that do not serve, and last ran a later patch release of the wanted series.
+
+    A later series need not be considered, because a supervisor refuses to open such a volume.
+    """
+    target = o.deployment.version or ""
+    serving = running(o)
+    idle = [
+        seat for seat in seats if seat.node not in serving and versions.series(seat.version) == versions.series(target)
+    ]
+    return [seat for seat in idle if seat.version and versions.is_older(target, seat.version)]
 
 
 def _unconfirmed(o: Observed) -> Iterator[str]:
-    """What `refusals` cannot judge, as it knows only the members that serve."""
-    target, wanted = o.deployment.version, [one for one in o.deployment.seats if one.wanted]
-    due = [one for one in wanted if one.differences or not one.deployed]
-    if not due:
+    """Yield a warning about what `refusals` cannot check, because it knows only the members that serve."""
+    target = o.deployment.version
+    wanted_seats = [seat for seat in o.deployment.seats if seat.wanted]
+    to_deploy = [seat for seat in wanted_seats if seat.differences or not seat.deployed]
+    if not to_deploy:
         return
-    known = {one.version for one in wanted} - {None}
+    known_versions = {seat.version for seat in wanted_seats} - {None}
     if target is None:
         yield "the new RabbitMQ does not tell its version, so it is not checked. Make sure that it is no older release"
-    elif later := _on_later_patch(o, due):
+    elif downgraded := _on_later_patch(o, to_deploy):
         yield (
-            f"RabbitMQ {target} is older than {later[0].version}, which {later[0].name} had. "
-            f"RabbitMQ supports no downgrade: use {later[0].version} or later if you can"
+            f"RabbitMQ {target} is older than {downgraded[0].version}, which {downgraded[0].name} had. "
+            f"RabbitMQ supports no downgrade: use {downgraded[0].version} or later if you can"
         )
-    elif not running(o) and not (known and all(_is_in_step(one or "", target) for one in known)):
+    elif not running(o) and not (
+        known_versions and all(_is_in_step(version or "", target) for version in known_versions)
+    ):
         yield (
             f"no member tells its version, so the step to RabbitMQ {target} is not checked. A member refuses data of "
             "an unsuitable series, but not of a later patch release"
@@ -94,27 +135,31 @@ def _unconfirmed(o: Observed) -> Iterator[str]:
 
 
 def _is_in_step(version: str, target: str) -> bool:
-    """Is it blank, or of the wanted series?"""
+    """Tell whether a volume's version is of the target's series, or is "", which stands for a blank volume."""
     return not version or versions.series(version) == versions.series(target)
 
 
 def warnings(o: Observed) -> tuple[str, ...]:
-    found = [*_unconfirmed(o), versions.warning(o.deployment.version) if is_hop(o) else ""]
+    """Return the warnings about the wanted version: what could not be checked, and what will be turned off."""
+    lines = [*_unconfirmed(o), versions.warning(o.deployment.version) if is_hop(o) else ""]
     if is_hop(o) or not running(o):
-        found.append(versions.turned_off(o.deployment.version))
+        lines.append(versions.turned_off(o.deployment.version))
     if begins(o) and o.features.deprecated is None:
-        found.append("the running RabbitMQ does not tell which deprecated features are in use; read the release notes")
+        lines.append("the running RabbitMQ does not tell which deprecated features are in use; read the release notes")
     if begins(o):
-        found.append(versions.undetectable(o.deployment.version))
-    return tuple(filter(None, found))
+        lines.append(versions.undetectable(o.deployment.version))
+    return tuple(filter(None, lines))
 
 
 def afterwards(o: Observed) -> tuple[str, ...]:
+    """Return what the operator has to know and do after a hop. There is nothing for any other change."""
     if not is_hop(o):
         return ()
     migrates = versions.series(o.deployment.version) == STORE_CHOICE and KHEPRI not in (o.features.enabled or ())
-    more = " and migrates to Khepri, which 4.3 requires" if migrates else ""
-    then = f"`{FINALIZE}` enables the new feature flags{more}"
+    migration_note = " and migrates to Khepri, which 4.3 requires" if migrates else ""
+    next_action = f"`{FINALIZE}` enables the new feature flags{migration_note}"
     if migrates and _would_lose_data(o):
-        then = f"`{FINALIZE} --keep-mnesia` enables the new feature flags. 4.3 requires Khepri, but {BEFORE_KHEPRI}"
-    return (f"A member that has run RabbitMQ {o.deployment.version} cannot go back.", f"Afterwards: {then}.")
+        next_action = (
+            f"`{FINALIZE} --keep-mnesia` enables the new feature flags. 4.3 requires Khepri, but {BEFORE_KHEPRI}"
+        )
+    return (f"A member that has run RabbitMQ {o.deployment.version} cannot go back.", f"Afterwards: {next_action}.")
