@@ -1,4 +1,8 @@
-"""The commands of the demo: up, start, kill, down. One at a time per directory."""
+"""What the demo's basic commands do: create it, start or kill a member, stop it, and remove it.
+
+Only one command may change a demo at a time, which callers ensure with `exclusive`. `link` is the demo's directory as
+the user named it, which may be a symbolic link. `say` prints progress.
+"""
 
 import fcntl
 import os
@@ -36,15 +40,20 @@ from rmqcluster.deploy.demo.tcp_ports import free_ports
 from rmqcluster.errors import Busy, CommandFailed, OperationRefused, WrongArgument
 
 DEFAULT_SIZE = 3
-READY_SECONDS = 180.0
+READY_SECONDS = 180.0  # how long members may take to come up
 STOP_SECONDS = 8.0
-LOSS_SECONDS = 20.0
-HELD_SECONDS = 10.0  # a held member may need another one, which cannot be started while this command waits
+LOSS_SECONDS = 20.0  # how long `kill` waits for the other members to notice
+# How long to wait for a member that is held. It is short, because that member may need another one, which cannot
+# be started while this command holds the lock.
+HELD_SECONDS = 10.0
 
 
 @contextmanager
 def exclusive(link: Path) -> Iterator[None]:
-    """Held while the demo of this directory is changed. Raises Busy when another command does."""
+    """Hold the lock for changing this demo. Raises Busy if another command holds it.
+
+    The lock is on the parent directory, so demos in the same directory share it.
+    """
     parent = link.absolute().parent
     parent.mkdir(parents=True, exist_ok=True)
     try:
@@ -56,15 +65,16 @@ def exclusive(link: Path) -> Iterator[None]:
 
 
 def node_number(text: str) -> int:
-    """`2`, `rmq2` and `rmq2@localhost` name node 2. Raises WrongArgument."""
-    plain = text.strip().removesuffix("@localhost").removeprefix("rmq")
-    if plain.isascii() and plain.isdigit() and len(plain) < 4:
-        return int(plain)
-    given = f'"{text}" is not a node number' if text.strip() else "no node was named"
-    raise WrongArgument(f"{given}: give a member's number, such as 2")
+    """Parse a member's number from `2`, `rmq2` or `rmq2@localhost`. Raises WrongArgument for anything else."""
+    digits = text.strip().removesuffix("@localhost").removeprefix("rmq")
+    if digits.isascii() and digits.isdigit() and len(digits) < 4:
+        return int(digits)
+    problem = f'"{text}" is not a node number' if text.strip() else "no node was named"
+    raise WrongArgument(f"{problem}: give a member's number, such as 2")
 
 
 def is_there(link: Path) -> bool:
+    """Tell whether this directory holds a demo, whether or not it runs."""
     return (link / layout.STATE_FILE).exists()
 
 
@@ -79,33 +89,35 @@ def up(
     quorum_vhosts: str = "",
     settings: passed_on.Values | None = None,
 ) -> DemoState:
-    """Form a new demo; returns when all members are there. Raises NotRunning naming what did not come up.
+    """Create and start a new demo, and wait until all members serve.
 
-    `choice` is that of `rabbitmq.choose`; None means the installed one. An existing demo is changed by a rollout.
+    An existing demo is changed by a rollout instead. `choice` selects the RabbitMQ as in `rabbitmq.choose`, and None
+    means the installed one. Raises NotRunning, naming what did not come up.
     """
-    owner, scripts = layout.find_owner(), rabbitmq.choose(choice or rabbitmq.SYSTEM, say)
+    owner = layout.find_owner()
+    scripts = rabbitmq.choose(choice or rabbitmq.SYSTEM, say)
     demo = create(link, size or DEFAULT_SIZE, owner, {}, scripts)
     demo = setups.pinned(replace(demo, quorum_vhosts=quorum_vhosts), owner)
-    for holder in (None, *demo.nodes):
+    for holder in (None, *demo.nodes):  # None stands for the demo's wanted settings
         passed_on.write(demo.settings_directory(holder), {**passed_on.OF_NEW_DEMO, **(settings or {})}, owner)
     demo = tls.from_the_start(demo, mode, owner)
     say(f"a new demo of {demo.size} nodes in {demo.directory}, with {scripts}")
     demo = start_missing(demo, owner, say)
-    watch.await_members(demo, [one.number for one in demo.nodes], say, READY_SECONDS)
+    watch.await_members(demo, [member.number for member in demo.nodes], say, READY_SECONDS)
     if proxy.is_installed():
         demo = proxy.start(demo, owner)
     return tasks.start(demo, owner, say) if with_tasks else demo
 
 
 def is_running(demo: DemoState) -> bool:
-    """Do all its processes run? Says nothing about their health."""
-    return demo.redis.is_up and demo.epmd.is_up and all(one.is_up for one in demo.nodes)
+    """Tell whether Redis, epmd and every member's supervisor run. They need not be healthy."""
+    return demo.redis.is_up and demo.epmd.is_up and all(member.is_up for member in demo.nodes)
 
 
 def create(
     link: Path, size: int, owner: Owner, settings: Mapping[str, str], scripts: Scripts | None = None
 ) -> DemoState:
-    """Lay out the directory of a new demo: ports, secrets, copies of the shipped files. Nothing is started."""
+    """Create a new demo's directory, with its ports, secrets and default files, without starting anything."""
     scripts = scripts or find_scripts(os.environ)
     rabbitmq.check_readable(scripts, owner)
     services.find_program(services.REDIS, services.REDIS)
@@ -149,24 +161,28 @@ def start_services(demo: DemoState, owner: Owner, say: Say) -> DemoState:
 def start_missing(demo: DemoState, owner: Owner, say: Say) -> DemoState:
     """Start Redis, epmd and the supervisors that do not run, all supervisors at once."""
     demo = start_services(demo, owner, say)
-    for one in demo.nodes:
-        if not one.is_up:
-            demo = start_supervisor(demo, one.number, owner)
-            plain = f"AMQP {one.amqp_port}, management {one.management_port}"
-            encrypted = f"AMQPS {one.amqps_port}, management {one.management_tls_port}"
-            say(f"{one.name} started: {plain if one.tls.mode is TlsMode.OFF else encrypted}")
+    for member in demo.nodes:
+        if not member.is_up:
+            demo = start_supervisor(demo, member.number, owner)
+            plain_ports = f"AMQP {member.amqp_port}, management {member.management_port}"
+            tls_ports = f"AMQPS {member.amqps_port}, management {member.management_tls_port}"
+            say(f"{member.name} started: {plain_ports if member.tls.mode is TlsMode.OFF else tls_ports}")
     return demo
 
 
 def start_supervisor(demo: DemoState, number: int, owner: Owner, extra: Mapping[str, str] | None = None) -> DemoState:
+    """Start a member's supervisor with the `extra` environment variables, and save the record."""
     demo = node.start(demo, number, owner, dict(extra or {}))
     state.save(demo)
     return demo
 
 
 def start_or_await(link: Path, number: int, say: Say) -> DemoState:
-    """`start` under the lock. A change that holds the lock starts a missing member itself, or ends: wait for either."""
-    tell = changes(say)
+    """Take the lock and `start` a member, or wait for the member if another command starts it.
+
+    A change that holds the lock either starts a missing member itself or ends, so this waits for one of the two.
+    """
+    say_once = changes(say)
 
     def attempt() -> DemoState:
         try:
@@ -175,7 +191,7 @@ def start_or_await(link: Path, number: int, say: Say) -> DemoState:
         except Busy:
             demo = state.load(link)
             if not demo.node(number).is_up:
-                tell("waiting for the demo command that is running")
+                say_once("waiting for the demo command that is running")
                 raise
         watch.await_members(demo, [number], say, READY_SECONDS, held_seconds=HELD_SECONDS)
         return demo
@@ -184,38 +200,43 @@ def start_or_await(link: Path, number: int, say: Say) -> DemoState:
 
 
 def start(link: Path, number: int, say: Say) -> DemoState:
-    """Start a killed node as it was, and wait until it is back. Raises OperationRefused when it runs."""
+    """Start a killed member as it was, and wait until it is back.
+
+    Raises OperationRefused if it already runs, or if Redis or epmd does not.
+    """
     demo = state.load(link)
-    one = demo.node(number)
-    if one.is_up:
+    member = demo.node(number)
+    if member.is_up:
         raise OperationRefused(
-            f"{one.name} is already running (supervisor pid {one.supervisor and one.supervisor.pid})"
+            f"{member.name} is already running (supervisor pid {member.supervisor and member.supervisor.pid})"
         )
     if not demo.redis.is_up or not demo.epmd.is_up:
         raise OperationRefused(f"the demo's Redis or epmd does not run. To start what is missing, type: {DEMO}")
-    if edited := setups.edited(demo, one):
-        say(f"{one.name} starts as it was. To roll out the edits of {', '.join(edited)}, type: {DEMO}")
+    if edited_files := setups.edited(demo, member):
+        say(f"{member.name} starts as it was. To roll out the edits of {', '.join(edited_files)}, type: {DEMO}")
     demo = start_supervisor(demo, number, layout.find_owner())
     watch.await_members(demo, [number], say, READY_SECONDS, held_seconds=HELD_SECONDS)
     return demo
 
 
 def kill(link: Path, number: int, say: Say) -> DemoState:
-    """SIGKILL a node's supervisor and broker, and wait until a surviving member has noticed.
+    """Kill a member's supervisor and broker with SIGKILL, and wait until a surviving member has noticed.
 
-    Raises OperationRefused when nothing of it runs.
+    Raises OperationRefused if none of its processes runs, and CommandFailed if one of them survives.
     """
     demo = state.load(link)
-    one = demo.node(number)
+    member = demo.node(number)
     if not node.processes(demo, number):
-        start = DemoCommand(f"start {number}")
-        raise OperationRefused(f"{one.name} does not run: nothing to kill. Type: {start}")
-    left = node.kill(demo, number)
-    if left:
-        raise CommandFailed(f"{one.name}: still there after SIGKILL: pids {', '.join(str(p.pid) for p in left)}")
-    demo = demo.with_node(replace(one, supervisor=None))
+        start_command = DemoCommand(f"start {number}")
+        raise OperationRefused(f"{member.name} does not run: nothing to kill. Type: {start_command}")
+    survivors = node.kill(demo, number)
+    if survivors:
+        raise CommandFailed(
+            f"{member.name}: still there after SIGKILL: pids {', '.join(str(process.pid) for process in survivors)}"
+        )
+    demo = demo.with_node(replace(member, supervisor=None))
     state.save(demo)
-    say(f"{one.name}: supervisor and broker killed")
+    say(f"{member.name}: supervisor and broker killed")
     others = [other for other in demo.nodes if other.is_up]
     if others:
         say("waiting until the others have noticed (its heartbeat has to expire first)")
@@ -225,34 +246,40 @@ def kill(link: Path, number: int, say: Say) -> DemoState:
 
 
 def down(link: Path, say: Say) -> None:
-    """Stop everything cleanly, by force if needed, and remove the data. Raises OperationRefused without a demo."""
+    """Stop everything, by force if needed, and delete the demo's directory. Raises OperationRefused without a demo."""
     demo = state.load(link)
-    if WORKER_DRAIN.name in demo.worker_settings:  # the default is no longer than what all processes get
+    # Let the workers drain only if the user has set a time for that. The default is within the time that
+    # `stop_everything` gives them anyway.
+    if WORKER_DRAIN.name in demo.worker_settings:
         tasks.stop_workers(demo, say)
     stop_everything(demo, say)
     layout.remove(link)
 
 
 def stop(link: Path, say: Say) -> None:
-    """Stop everything and keep the data, with which `up` starts again. Raises OperationRefused without a demo."""
+    """Stop everything but keep the data, so that `up` can start it again. Raises OperationRefused without a demo."""
     demo = state.load(link)
     tasks.stop(demo, say)
     stop_everything(demo, say)
 
 
 def stop_everything(demo: DemoState, say: Say) -> None:
-    """Supervisors first (they shut their brokers down), then leftover processes, epmd, Redis."""
+    """End all of the demo's processes. Raises CommandFailed if one survives SIGKILL.
+
+    The services for tasks stop first, and then the supervisors, which shut their brokers down. What is left of the
+    members follows, then the proxy, and finally epmd and Redis.
+    """
     proc.end(tasks.development_workers(demo) + tasks.processes(demo), term_seconds=STOP_SECONDS)
-    supervisors = [one.supervisor for one in demo.nodes if one.supervisor is not None and one.is_up]
+    supervisors = [member.supervisor for member in demo.nodes if member.supervisor is not None and member.is_up]
     proc.send(supervisors, signal.SIGTERM)
-    proc.send(supervisors, signal.SIGCONT)  # paused ones have to receive SIGTERM
-    late = proc.wait_gone(supervisors, STOP_SECONDS + 4)
-    if late:
-        say(f"{len(late)} supervisors did not stop in time and are killed")
-    proc.end(late, term_seconds=0)
+    proc.send(supervisors, signal.SIGCONT)  # a suspended process handles SIGTERM only once it continues
+    overdue = proc.wait_gone(supervisors, STOP_SECONDS + 4)
+    if overdue:
+        say(f"{len(overdue)} supervisors did not stop in time and are killed")
+    proc.end(overdue, term_seconds=0)
     proc.end(proc.marked(demo.marker() + "node"), term_seconds=1)
     proxy.stop(demo)
     proc.end(services.processes(demo), term_seconds=3)
-    left = proc.marked(demo.marker()) + services.processes(demo)
-    if left:
-        raise CommandFailed(f"still there after SIGKILL: pids {', '.join(str(process.pid) for process in left)}")
+    survivors = proc.marked(demo.marker()) + services.processes(demo)
+    if survivors:
+        raise CommandFailed(f"still there after SIGKILL: pids {', '.join(str(process.pid) for process in survivors)}")

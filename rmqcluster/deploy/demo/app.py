@@ -1,4 +1,8 @@
-"""Gets the user's functions into the demo: copies, checks, and only then restarts the workers."""
+"""Deploys the user's project to the demo's workers, so that they can run its functions as tasks.
+
+The project is copied into a new directory, a *revision*, and checked there. Only then are the workers restarted.
+*Definitions* here are those of tasks, such as their limits and schedules, which are stored in PostgreSQL.
+"""
 
 import os
 import shutil
@@ -29,7 +33,9 @@ if TYPE_CHECKING:
     from rmqcluster.tasks.client import Tasks
     from rmqcluster.tasks.definition import Definition
 
-SQLITE_SUFFIXES, SQLITE_HEADER = (".db", ".sqlite", ".sqlite3"), b"SQLite format 3\0"
+SQLITE_SUFFIXES = (".db", ".sqlite", ".sqlite3")
+SQLITE_HEADER = b"SQLite format 3\0"
+# Selects the ready workers that have all the functions in the first parameter, except those whose id is in the second.
 _READY = """
     select id from worker_extension
     where takes_direct_offers and not draining and functions @> %s::text[] and id <> all(%s::text[])"""
@@ -45,10 +51,13 @@ def deploy(
     names: Sequence[str] = ("scheduler", *tasks.WORKERS),
     env_file: Path | None = None,
 ) -> DemoState:
-    """Returns when `names` run, the definitions are applied and the workers have reported the functions.
+    """Deploy the project in `source`, and wait until the workers have reported its functions.
 
-    See `requested_app` for what may be left out. Raises WrongArgument, ConfigurationError, CommandFailed or
-    OperationRefused before anything is changed. After a later error, such as NotRunning, the earlier code runs again.
+    By then the definitions are applied, and the services in `names` run. `requested_app` says which arguments may be
+    left out.
+
+    Raises WrongArgument, ConfigurationError, CommandFailed or OperationRefused before anything is changed. After a
+    later error, such as NotRunning, the workers run the earlier code again.
     """
     app = requested_app(demo.app, modules, source, secrets, env_file)
     check_ready(demo)
@@ -65,9 +74,11 @@ def deploy(
 def requested_app(
     earlier: DemoApp | None, modules: Sequence[str], source: Path, secrets: Path | None, env_file: Path | None
 ) -> DemoApp:
-    """Without `modules`, Django's installed apps; without `secrets` or `env_file`, the earlier ones of this `source`.
+    """Describe the project that the arguments ask for, under a new revision.
 
-    Raises WrongArgument and ConfigurationError.
+    Without `modules`, Django's installed apps are used. Without `secrets` or `env_file`, those of the `earlier` deploy
+    are kept, if it had the same `source`. Raises WrongArgument or ConfigurationError if the modules or the variables
+    cannot be determined.
     """
     app = DemoApp((), token_hex(4), str(source.resolve()), str(secrets.resolve()) if secrets else "")
     app = replace(app, env_file=str(env_file.absolute()) if env_file else "")
@@ -78,61 +89,77 @@ def requested_app(
 
 
 def check_ready(demo: DemoState) -> None:
-    """For other workers than it has. Raises OperationRefused, and ConfigurationError for a wrong setting of theirs."""
+    """Check that the demo's workers can be replaced now.
+
+    Raises OperationRefused if the demo does not run, is too old for tasks, or has a development worker. Raises
+    ConfigurationError if a setting for the workers is invalid.
+    """
     if not any(node.is_up for node in demo.nodes):
         raise OperationRefused(f"the demo does not run. Type: {DEMO}")
     if upgrade.lacks_accounts(demo):
         raise OperationRefused(change.TOO_OLD)
     for process in tasks.development_workers(demo):
         raise OperationRefused(f"a development worker runs on this demo (pid {process.pid}). End it first, with Ctrl-C")
-    tasks.worker_settings(demo)
+    tasks.worker_settings(demo)  # called only to validate them
 
 
 def _check_readable(demo: DemoState) -> None:
-    """Root could import the modules, and its workers would then exit."""
-    places = [*map(Path, (sys.executable, sysconfig.get_path("stdlib"), *rmqcluster.__path__)), demo.directory]
-    if os.geteuid() == 0 and (closed := unreadable(places, USERS[0])):
+    """Raise OperationRefused if root's tasks, which run as other users, cannot read Python, rmqcluster or the demo.
+
+    Otherwise root could import the modules during the check, and the workers would then exit.
+    """
+    needed_paths = [*map(Path, (sys.executable, sysconfig.get_path("stdlib"), *rmqcluster.__path__)), demo.directory]
+    if os.geteuid() == 0 and (unreadable_paths := unreadable(needed_paths, USERS[0])):
         raise OperationRefused(
-            f"root's workers run functions as other users, who cannot read {', '.join(map(str, closed))}. "
+            f"root's workers run functions as other users, who cannot read {', '.join(map(str, unreadable_paths))}. "
             "Run the demo as an ordinary user, or install Python and rmqcluster in a place like /opt"
         )
 
 
 def _copied(demo: DemoState, app: DemoApp, say: Say) -> DemoApp:
-    """Into a new revision, beside the one that runs."""
-    source, me = Path(app.source), Owner(None, os.geteuid(), os.getegid())
+    """Copy the project's code, secrets and variables into its new revision, and install its requirements.
+
+    The revision that runs stays as it is. Return `app` with the name of its packages' directory.
+    """
+    source = Path(app.source)
+    current_user = Owner(None, os.geteuid(), os.getegid())
     if app.secrets:
         app_files.check_apart(source, Path(app.secrets))
     excluded = [demo.directory, source / "rmqcluster", *(Path(path) for path in (app.secrets, app.env_file) if path)]
-    selected, lines = app_code.select(source, app.modules, excluded), app_files.requirements(source)
-    code = selected.files
-    values = app_files.secrets(Path(app.secrets)) if app.secrets else {}
-    # Only root's workers run tasks as other users.
-    place = layout.make_directory(demo.app_directory(), me, 0o755 if me.uid == 0 else 0o700)
-    layout.make_directory(place / app.revision, me)
+    selection = app_code.select(source, app.modules, excluded)
+    requirements = app_files.requirements(source)
+    code_files = selection.files
+    secret_values = app_files.secrets(Path(app.secrets)) if app.secrets else {}
+    # Other users need access only if the workers run as root, because only then do tasks run as other users.
+    app_directory = layout.make_directory(demo.app_directory(), current_user, 0o755 if current_user.uid == 0 else 0o700)
+    layout.make_directory(app_directory / app.revision, current_user)
     if app.env_file:
-        app_env.check_left_out(Path(app.env_file), source, code)
-        layout.write(tasks.env_file_of(demo, app), app_env.content_of(Path(app.env_file)), me, 0o600)
-    closed = layout.make_directory(tasks.secrets_of(demo, app), me, 0o700)
-    for name, value in values.items():
-        layout.write(closed / name, value, me, 0o600)
-    copy = layout.make_directory(tasks.code(demo, app), me)
-    for directory in sorted({parent for file in code for parent in file.parents}):
-        layout.make_directory(copy / directory, me)
-    for file in code:
+        app_env.check_left_out(Path(app.env_file), source, code_files)
+        layout.write(tasks.env_file_of(demo, app), app_env.content_of(Path(app.env_file)), current_user, 0o600)
+    secrets_directory = layout.make_directory(tasks.secrets_of(demo, app), current_user, 0o700)
+    for name, value in secret_values.items():
+        layout.write(secrets_directory / name, value, current_user, 0o600)
+    code_directory = layout.make_directory(tasks.code(demo, app), current_user)
+    for directory in sorted({parent for file in code_files for parent in file.parents}):
+        layout.make_directory(code_directory / directory, current_user)
+    for file in code_files:
         try:
-            shutil.copyfile(source / file, copy / file)
+            shutil.copyfile(source / file, code_directory / file)
         except OSError as error:
             raise ConfigurationError(f"{printable(str(source / file))} cannot be copied: {error.strerror}") from None
-        (copy / file).chmod(0o755 if os.access(source / file, os.X_OK) else 0o644)
-    say(printable(f"copied from {source}: {len(code)} files; secrets: {', '.join(values) or 'none'}"))
-    for note in (*selected.notes, *_sqlite_warnings(source, code)):
+        (code_directory / file).chmod(0o755 if os.access(source / file, os.X_OK) else 0o644)
+    say(printable(f"copied from {source}: {len(code_files)} files; secrets: {', '.join(secret_values) or 'none'}"))
+    for note in (*selection.notes, *_sqlite_warnings(source, code_files)):
         say(note)
-    return replace(app, packages=_installed(demo, app, code, lines, say))
+    return replace(app, packages=_installed(demo, app, code_files, requirements, say))
 
 
 def _sqlite_warnings(source: Path, code: Sequence[Path]) -> Iterator[str]:
-    """Also for one that is left out, as the .dockerignore of many Django projects does."""
+    """Yield a warning for each SQLite database in the project, because the workers do not share it.
+
+    That includes a database at the top of `source` that is not copied, since the .dockerignore of many Django projects
+    excludes it.
+    """
     for path in sorted({*code, *(Path(entry.name) for entry in source.iterdir())}):
         if path.suffix in SQLITE_SUFFIXES and _is_sqlite(source / path):
             fate = "get a copy, which your application does not share" if path in code else "do not get it"
@@ -150,30 +177,37 @@ def _is_sqlite(path: Path) -> bool:
     return False
 
 
-def _installed(demo: DemoState, app: DemoApp, code: Sequence[Path], lines: Sequence[str], say: Say) -> str:
-    """The project, from the copy; returns the name of the directory with the packages that it needs."""
-    source, copy, target, more = Path(app.source), tasks.code(demo, app), tasks.project(demo, app), []
-    if pyproject := app_project.read(source, code, app.modules, lines, say):
+def _installed(demo: DemoState, app: DemoApp, code_files: Sequence[Path], requirements: Sequence[str], say: Say) -> str:
+    """Install the copied project and its requirements, and return the name of the directory with the packages."""
+    source = Path(app.source)
+    code_directory = tasks.code(demo, app)
+    project_directory = tasks.project(demo, app)
+    dependencies = []
+    if pyproject := app_project.read(source, code_files, app.modules, requirements, say):
         metadata = app_project.metadata_of_build(
-            pyproject, partial(packages.build, target, copy, lines, source, say), say
+            pyproject, partial(packages.build, project_directory, code_directory, requirements, source, say), say
         )
         if metadata is None and pyproject.is_in_src:
-            target.symlink_to(copy / app_project.SOURCES)
-        more = app_project.dependencies(pyproject, metadata, say)
+            project_directory.symlink_to(code_directory / app_project.SOURCES)
+        dependencies = app_project.dependencies(pyproject, metadata, say)
     provide = partial(packages.provide, demo.app_directory(), source=source, revision=app.revision, say=say)
-    return app_project.install(pyproject, lines, more, provide, say)
+    return app_project.install(pyproject, requirements, dependencies, provide, say)
 
 
 def _switch(
     demo: DemoState, app: DemoApp, definitions: Sequence["Definition"], owner: Owner, say: Say, names: Sequence[str]
 ) -> DemoState:
-    """Definitions change while no worker runs, so that no task meets the code of one and the limits of the other."""
+    """Stop the workers, apply the definitions, and start the workers with the new code. Undo that after an error.
+
+    The definitions change while no worker runs, so that no task gets the code of one revision and the limits of the
+    other.
+    """
     from rmqcluster.deploy.demo import stored_definitions
     from rmqcluster.tasks.client import Tasks
 
-    running = [name for name, one in demo.tasks.items() if one.is_up]
+    running = [name for name, service in demo.tasks.items() if service.is_up]
     names = [name for name in dict.fromkeys([*names, *running]) if name != "postgres"]
-    before = demo = tasks.start(tasks.switched_on(demo), owner, say, (), as_before=True)  # PostgreSQL
+    before = demo = tasks.start(tasks.switched_on(demo), owner, say, (), as_before=True)  # starts only PostgreSQL
     with Tasks(tasks.url(demo), by="demo") as client, ExitStack() as undo:
         plan = client.plan_deploy(definitions, project_name(Path(app.source)))
         undo_definitions = ExitStack()
@@ -183,7 +217,7 @@ def _switch(
         stop(demo, say)
         state.save(demo)
         demo = tasks.start(demo, owner, say, [name for name in names if name not in tasks.WORKERS])
-        stored = stored_definitions.read(client)  # only now, as stopping the workers may take long
+        stored = stored_definitions.read(client)  # read this late, because stopping the workers may take long
         undo_definitions.callback(stored_definitions.restore, client, tasks.url(demo), plan, stored, say)
         client.deploy(plan)
         for line in plan.lines():
@@ -192,7 +226,7 @@ def _switch(
         undo.pop_all()
     for note in stored_definitions.notes_on_missing_code(plan, stored):
         say(note)
-    say(f"the workers run {', '.join(one.name for one in definitions)}")
+    say(f"the workers run {', '.join(definition.name for definition in definitions)}")
     return demo
 
 
@@ -204,7 +238,11 @@ def _go_back(
     say: Say,
     names: Sequence[str],
 ) -> None:
-    """Reports its own errors, so that they do not hide the first. The workers start whatever else fails."""
+    """Undo a failed deploy: restore the definitions, and restart the workers with the earlier code.
+
+    Errors in these two steps are printed instead of raised, so that they do not hide the original one. The workers are
+    started even if the definitions cannot be restored.
+    """
     say("the deploy did not finish, so the workers go back to what they had")
     demo = replace(state.load(before.directory), app=before.app, worker_settings=before.worker_settings)
     tasks.stop_workers(demo, say)
@@ -223,16 +261,19 @@ def _go_back(
 def _start_workers(
     demo: DemoState, client: "Tasks", definitions: Sequence["Definition"], owner: Owner, say: Say, names: Sequence[str]
 ) -> DemoState:
-    """Returns when they have reported these functions. Raises NotRunning."""
-    demo = tasks.start(demo, owner, say, (), as_before=True)  # PostgreSQL may be what has failed
-    earlier = [row["id"] for row in client.rows("select id from worker_extension")]
+    """Start the services in `names`, and wait until the new workers report these definitions' functions.
+
+    Raises NotRunning if a worker exits, or does not report them in time.
+    """
+    demo = tasks.start(demo, owner, say, (), as_before=True)  # start PostgreSQL first, in case it is what has failed
+    earlier_worker_ids = [row["id"] for row in client.rows("select id from worker_extension")]
     demo = tasks.start(demo, owner, say, names, as_before=True)
     workers = [name for name in names if name in tasks.WORKERS]
     functions = [definition.function for definition in definitions]
 
     def are_ready() -> bool:
         tasks.check_running(demo, workers)
-        return len(client.rows(_READY, (functions, earlier))) >= len(workers)
+        return len(client.rows(_READY, (functions, earlier_worker_ids))) >= len(workers)
 
     if not Retry(IMPORT_SECONDS, tasks.POLL_SECONDS).until(are_ready):
         raise NotRunning(tasks.with_logs(demo, workers, f"the functions are not reported after {IMPORT_SECONDS:g} s"))
@@ -240,6 +281,7 @@ def _start_workers(
 
 
 def _prune(demo: DemoState) -> None:
+    """Delete the revisions and package directories that the deployed project does not use."""
     kept = (demo.app.revision, demo.app.packages) if demo.app else ()
     for directory in demo.app_directory().glob("*"):
         if directory.name not in kept:

@@ -1,4 +1,7 @@
-"""The definitions of the user's functions, read by another process that finds modules as a worker will."""
+"""Reads the task definitions that the user's project declares, such as each function's limits and schedule.
+
+The project's modules are imported by a child process, which finds them as a worker will.
+"""
 
 import sys
 from collections.abc import Collection, Mapping
@@ -26,11 +29,15 @@ _WHAT_WORKERS_GET = (
 
 
 class _ModulesNotLoaded(ConfigurationError):
-    """Perhaps for lack of something that the user's own shell has."""
+    """The modules could not be imported, perhaps for lack of something that the user's own shell provides."""
 
 
 def of_copy(demo: DemoState, app: DemoApp, say: Say, env_file: str = "") -> list["Definition"]:
-    """With `env_file` in place of its copy. Raises ConfigurationError."""
+    """Read the definitions from the demo's copy of the project, in the environment that the workers get.
+
+    If `env_file` is given, it is used instead of the copied file of variables. Raises ConfigurationError if the project
+    cannot be loaded, or a task lacks a secret.
+    """
     env_file = env_file or (str(tasks.env_file_of(demo, app)) if app.env_file else "")
     secrets = secret_names(tasks.secrets_of(demo, app))
     try:
@@ -41,13 +48,19 @@ def of_copy(demo: DemoState, app: DemoApp, say: Say, env_file: str = "") -> list
 
 
 def in_place(app: DemoApp, say: Say) -> list["Definition"]:
-    """From the user's own files, with this process's variables. Raises ConfigurationError."""
+    """Read the definitions from the user's own files, with this process's environment.
+
+    Raises ConfigurationError if the project cannot be loaded, or a task lacks a secret.
+    """
     secrets = secret_names(Path(app.secrets) if app.secrets else None)
     return _read(app, Path(app.source), None, app.env_file, secrets, say)
 
 
 def check_edited_env_file(demo: DemoState) -> None:
-    """Before the workers are stopped to get it. Raises ConfigurationError."""
+    """Raise ConfigurationError if the user has edited the file of variables, and the project does not load with it.
+
+    Call this before the workers are stopped in order to get that file.
+    """
     if demo.app is not None and tasks.edited_env_file(demo) is not None:
         of_copy(demo, demo.app, lambda _: None, demo.app.env_file)
 
@@ -55,20 +68,25 @@ def check_edited_env_file(demo: DemoState) -> None:
 def _read(
     app: DemoApp, code: Path, environment: Mapping[str, str] | None, env_file: str, secrets: Collection[str], say: Say
 ) -> list["Definition"]:
+    """Import the modules in a child process that starts in `code`, and return the definitions that it prints.
+
+    Its error output is shown with secrets masked, and with the user's own paths instead of the copy's.
+    """
     from rmqcluster.tasks.definition import read
 
-    argv, what = [sys.executable, "-m", *app_files.print_command(app.modules, env_file)], ", ".join(app.modules)
-    done = programs.run(argv, IMPORT_SECONDS, env=environment, cwd=code, umask=0o022)
-    if done.timed_out:
-        raise _ModulesNotLoaded(f"importing {what} took more than {IMPORT_SECONDS:g} s")
+    argv = [sys.executable, "-m", *app_files.print_command(app.modules, env_file)]
+    module_names = ", ".join(app.modules)
+    result = programs.run(argv, IMPORT_SECONDS, env=environment, cwd=code, umask=0o022)
+    if result.timed_out:
+        raise _ModulesNotLoaded(f"importing {module_names} took more than {IMPORT_SECONDS:g} s")
     masker = Masker(app_env.secret_values(app_env.read(Path(env_file))) if env_file else ())
-    lines = quoted(masker.clean(done.err).replace(str(code), app.source), SHOWN_LINES)
-    if done.code:
-        raise _ModulesNotLoaded(f"{what} cannot be loaded:\n{lines}")
-    if lines:  # such as the warning of connections that are left open
-        say(f"importing {what} said:\n{lines}")
-    definitions = read(done.out, what)
-    for task, (name, *_) in app_files.missing_secrets(done.out, secrets):
-        file = f"{app.secrets}/{name}" if app.secrets else f"DIRECTORY/{name}, and give --secrets DIRECTORY"
-        raise ConfigurationError(f"{task} needs the secret {name}: write it to {file}")
+    error_output = quoted(masker.clean(result.err).replace(str(code), app.source), SHOWN_LINES)
+    if result.code:
+        raise _ModulesNotLoaded(f"{module_names} cannot be loaded:\n{error_output}")
+    if error_output:  # for example, a warning about connections that the import left open
+        say(f"importing {module_names} said:\n{error_output}")
+    definitions = read(result.out, module_names)
+    for task, (name, *_) in app_files.missing_secrets(result.out, secrets):
+        where_to_write = f"{app.secrets}/{name}" if app.secrets else f"DIRECTORY/{name}, and give --secrets DIRECTORY"
+        raise ConfigurationError(f"{task} needs the secret {name}: write it to {where_to_write}")
     return definitions

@@ -1,4 +1,9 @@
-"""What is wanted of a demo, the plan for it, and what is known to fail before the cluster is asked."""
+"""Plans a change of the demo: works out what is wanted, checks it, and returns the plan for a rollout.
+
+A `DemoRequest` has what the user asked for, and a `WantedDemo` completes that with what the demo already has. The
+checks here find what is bound to fail without asking the cluster, such as invalid files. `Scripts` is an installation
+of RabbitMQ, and a *series* is its version without the patch number.
+"""
 
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
@@ -49,27 +54,28 @@ TOO_OLD = (
 
 @dataclass(frozen=True, slots=True)
 class DemoRequest:
-    """None keeps what the demo has."""
+    """What a command asks to change about the demo. A field that is None keeps what the demo has."""
 
     size: int | None = None
-    rabbitmq: str | None = None
+    rabbitmq: str | None = None  # the value of --rabbitmq
     tasks: bool | None = None
-    secrets: Mapping[str, bytes] = field(default_factory=dict, repr=False)
-    tls: TlsMode | None = None  # the goal, which may be two changes away
-    renew: bool = False
+    secrets: Mapping[str, bytes] = field(default_factory=dict, repr=False)  # new values, by file name
+    tls: TlsMode | None = None  # the final mode, which may take two changes to reach
+    renew: bool = False  # issue new certificates
     quorum_vhosts: str | None = None  # "" for none
     remove_leftovers: bool = False
     settings: passed_on.Values = field(default_factory=dict, repr=False)
 
 
 def first_plan(request: DemoRequest) -> RolloutPlan:
-    """For a demo that does not exist yet. Downloads nothing."""
-    size, choice = request.size or acts.DEFAULT_SIZE, request.rabbitmq or rabbitmq.SYSTEM
+    """Return the plan for creating a demo that does not exist yet, without downloading anything."""
+    size = request.size or acts.DEFAULT_SIZE
+    choice = request.rabbitmq or rabbitmq.SYSTEM
     rabbitmq.check_choice(choice)
-    parts = [(*SERVICES, *list(NUMBERS)[:size])]
-    parts += [(proxy.NAME,)] if proxy.is_installed() else []
-    parts += [(TASKS,)] if request.tasks else []
-    steps = tuple(Step(StepKind.DEPLOY, names, f"deploy {', '.join(names)}") for names in parts)
+    groups = [(*SERVICES, *list(NUMBERS)[:size])]
+    groups += [(proxy.NAME,)] if proxy.is_installed() else []
+    groups += [(TASKS,)] if request.tasks else []
+    steps = tuple(Step(StepKind.DEPLOY, names, f"deploy {', '.join(names)}") for names in groups)
     with_tls = "" if request.tls in (None, TlsMode.OFF) else f" and TLS {request.tls}"
     return RolloutPlan((f"a new demo of {size} nodes, with --rabbitmq {choice}{with_tls}",), steps)
 
@@ -81,10 +87,14 @@ def planned(
     platform_for: Callable[[DemoState, WantedDemo], DemoPlatform],
     say: Say | None,
 ) -> tuple[DemoPlatform, RolloutPlan]:
-    """With `say`, it first starts what the plan depends on; without, it changes nothing."""
+    """Plan the requested change of an existing demo, and return the platform that can apply it, with the plan.
+
+    With `say`, first start the processes that the plan depends on. Without it, change nothing.
+    """
     with_tasks = tasks.are_wanted(demo) if request.tasks is None else request.tasks
     new_secrets = rotation.pending(demo) | dict(request.secrets)
-    files, mode = setups.wanted_files(demo), tls.next_mode(demo, request.tls)
+    files = setups.wanted_files(demo)
+    mode = tls.next_mode(demo, request.tls)
     wanted = WantedDemo(request.size or demo.size, scripts, files, with_tasks, new_secrets, mode, request.renew)
     wanted = replace(
         wanted,
@@ -94,125 +104,151 @@ def planned(
     checks = checked(demo, wanted)
     if say and not checks.refusals:
         demo = made_whole(demo, wanted, layout.find_owner(), say)
-    target = platform_for(demo, wanted)
-    plan = with_consent(Observer(target, remove_leftovers=request.remove_leftovers).plan(), demo, wanted)
+    demo_platform = platform_for(demo, wanted)
+    plan = with_consent(Observer(demo_platform, remove_leftovers=request.remove_leftovers).plan(), demo, wanted)
     plan = replace(plan, refusals=checks.refusals + plan.refusals, warnings=checks.warnings + plan.warnings)
-    return target, replace(plan, afterwards=(*plan.afterwards, *tls.remaining(request.tls, mode)))
+    return demo_platform, replace(plan, afterwards=(*plan.afterwards, *tls.remaining(request.tls, mode)))
 
 
 def ordered_restart(target: DemoPlatform) -> RolloutPlan:
-    """The plan of a restart, which is stored with `commit`. Raises OperationRefused."""
+    """Order a restart of all members on this platform, and return its plan.
+
+    The order is saved only by the platform's `commit`. Raises OperationRefused if a part of the demo does not run,
+    unless this continues an interrupted restart.
+    """
     demo = target.demo
     continues = bool(Intent.from_text(demo.intent).restart) and demo.redis.is_up and demo.epmd.is_up
     if not (acts.is_running(demo) or continues):
         raise OperationRefused(f"not all parts of the demo run. To start what is missing, type: {DEMO}")
     request_restart(target)
     plan = Observer(target).plan()
-    edited = sorted({name for one in demo.nodes for name in setups.edited(demo, one)})
+    edited_files = sorted({name for member in demo.nodes for name in setups.edited(demo, member)})
     return (
-        replace(plan, warnings=(f"the edits of {', '.join(edited)} take effect only with: {DEMO}",)) if edited else plan
+        replace(plan, warnings=(f"the edits of {', '.join(edited_files)} take effect only with: {DEMO}",))
+        if edited_files
+        else plan
     )
 
 
 def validated(demo: DemoState, scripts: Scripts) -> tuple[list[str], list[str]]:
-    """Problems and warnings of the user's files, also if they were not edited. Changes nothing."""
-    files, with_tasks = setups.wanted_files(demo), tasks.are_wanted(demo)
+    """Validate the user's files, even unedited ones, and return the problems and warnings. Nothing is changed."""
+    files = setups.wanted_files(demo)
+    with_tasks = tasks.are_wanted(demo)
     return _validated(demo, WantedDemo(demo.size, scripts, files, with_tasks, tls=demo.tls))
 
 
 def checked(demo: DemoState, wanted: WantedDemo) -> RolloutPlan:
-    """Only its refusals and warnings. Changes nothing."""
+    """Make the checks that need no running cluster, and return a plan with only their refusals and warnings.
+
+    Nothing is changed.
+    """
     problems, warnings = _findings(demo, wanted)
-    if wanted.tasks and upgrade.lacks_accounts(demo) and any(one.is_up for one in demo.nodes):
+    if wanted.tasks and upgrade.lacks_accounts(demo) and any(member.is_up for member in demo.nodes):
         problems.append(TOO_OLD.format(DemoCommand("kill 1")))
-    problems += filter(None, (_disk_refusal(demo, one, wanted) for one in demo.nodes if not one.is_up))
+    problems += filter(None, (_disk_refusal(demo, member, wanted) for member in demo.nodes if not member.is_up))
     return RolloutPlan(refusals=tuple(problems), warnings=tuple(warnings))
 
 
 def made_whole(demo: DemoState, wanted: WantedDemo, owner: Owner, say: Say) -> DemoState:
-    """Start what the plan depends on. Only a cluster that runs can tell whether it may be upgraded or resized,
-    and take a new cookie.
+    """Start Redis and epmd, and also the stopped members if the plan depends on them.
 
-    A member that does not come back is left to the rollout, as the change may be its cure.
+    Only a running cluster can tell whether it may be upgraded or resized, and only a running one can take a new cookie.
+    A member that does not come back is left to the rollout, because the change may be what fixes it.
     """
     demo = acts.start_services(demo, owner, say)
-    is_upgrade = all(_series(demo, one) < _target(wanted) for one in demo.nodes)
+    is_upgrade = all(_series(demo, member) < _target(wanted) for member in demo.nodes)
     if acts.is_running(demo) or not (is_upgrade or wanted.secrets or wanted.size != len(demo.nodes)):
         return demo
     demo = acts.start_missing(demo, owner, say)
     with suppress(NotRunning):
-        numbers = [one.number for one in demo.nodes]
+        numbers = [member.number for member in demo.nodes]
         watch.await_members(demo, numbers, say, acts.READY_SECONDS, held_seconds=acts.HELD_SECONDS)
     return demo
 
 
 def with_consent(plan: RolloutPlan, demo: DemoState, wanted: WantedDemo) -> RolloutPlan:
-    """A later series than the demo has agreed to may come from a variable that is merely exported."""
+    """Make the steps that touch members need consent, if the wanted series is later than the demo's recorded one.
+
+    The user may not have meant to upgrade: the series can come from a variable that merely happens to be exported.
+    """
     if _target(wanted) <= (versions.series(rabbitmq.of_demo(demo).version) or (0, 0)):
         return plan
     steps = (
-        replace(one, consent=one.consent or Consent.IRREVERSIBLE) if NUMBERS.keys() & one.names else one
-        for one in plan.steps
+        replace(step, consent=step.consent or Consent.IRREVERSIBLE) if NUMBERS.keys() & step.names else step
+        for step in plan.steps
     )
     return replace(plan, steps=tuple(steps))
 
 
 def way_back(demo: DemoState) -> str:
-    """The command that withdraws a stored size or version which the members have not reached; "" if there is none."""
-    used = [rabbitmq.of_demo(setups.of_node(demo, one)).series for one in demo.nodes if one.is_up]
-    count = len(demo.nodes)
-    nearest = min((size for size in SIZES if size != demo.size), key=lambda size: abs(size - count))
-    options = [f"--nodes {nearest}"] if count != demo.size else []
-    if used and demo.rabbitmq_series and demo.rabbitmq_series not in used:
-        options.append(f"--rabbitmq {used[0]}")
+    """Return the command that cancels a recorded change of size or series which the members have not reached.
+
+    Return "" if there is no such change.
+    """
+    running_series = [rabbitmq.of_demo(setups.of_node(demo, member)).series for member in demo.nodes if member.is_up]
+    member_count = len(demo.nodes)
+    nearest_size = min((size for size in SIZES if size != demo.size), key=lambda size: abs(size - member_count))
+    options = [f"--nodes {nearest_size}"] if member_count != demo.size else []
+    if running_series and demo.rabbitmq_series and demo.rabbitmq_series not in running_series:
+        options.append(f"--rabbitmq {running_series[0]}")
     return str(DemoCommand(" ".join(["up", *options]))) if options else ""
 
 
 def _findings(demo: DemoState, wanted: WantedDemo) -> tuple[list[str], list[str]]:
-    """RabbitMQ's parser takes seconds and reads no definitions, so it is spared the files that all members run on."""
+    """Return the problems and warnings of the user's files, with no more validation than the change needs.
+
+    RabbitMQ's parser takes seconds and does not read the definitions. So it is skipped if all members already run with
+    the other files.
+    """
     edited = {name for member in demo.nodes for name in setups.edited(demo, member)}
     if all(_is_current(demo, member, wanted) for member in demo.nodes):
         if not edited:
             return [], []
         if edited == {setups.DEFINITIONS} and all(member.is_up for member in demo.nodes):
-            with suppress(ConfigurationError, OSError):  # the whole validation explains it
+            with suppress(ConfigurationError, OSError):  # the full validation below explains such an error
                 return _reviewed(demo, wanted)
     return _validated(demo, wanted)
 
 
-def _is_current(demo: DemoState, one: NodeState, wanted: WantedDemo) -> bool:
-    """Is it known to have been started by this rmqcluster, with known files and the wanted series and TLS mode?"""
-    is_known = not setups.of_node(demo, one).unknown and (one.is_up or one.setup is not None)
-    is_known = is_known and one.tls.mode is wanted.tls and one.release == __version__
-    return is_known and _series(demo, one) == _target(wanted)
+def _is_current(demo: DemoState, member: NodeState, wanted: WantedDemo) -> bool:
+    """Tell whether this release started the member, with known files and the wanted series and TLS mode."""
+    is_known = not setups.of_node(demo, member).unknown and (member.is_up or member.setup is not None)
+    is_known = is_known and member.tls.mode is wanted.tls and member.release == __version__
+    return is_known and _series(demo, member) == _target(wanted)
 
 
 def _target(wanted: WantedDemo) -> versions.Series:
+    """Return the wanted series of RabbitMQ, or (0, 0) if it is unknown."""
     return versions.series(wanted.scripts.version) or (0, 0)
 
 
-def _series(demo: DemoState, one: NodeState) -> versions.Series:
-    return versions.series(rabbitmq.of_demo(setups.of_node(demo, one)).version) or (0, 0)
+def _series(demo: DemoState, member: NodeState) -> versions.Series:
+    """Return the series of RabbitMQ that this member is set up with, or (0, 0) if it is unknown."""
+    return versions.series(rabbitmq.of_demo(setups.of_node(demo, member)).version) or (0, 0)
 
 
 @contextmanager
 def _wanted_environment(demo: DemoState, wanted: WantedDemo) -> Iterator[dict[str, str]]:
-    """That of a member with the user's files and the wanted RabbitMQ."""
-    scripts, first = wanted.scripts, replace(demo.nodes[0], setup=None)
-    target = replace(demo, rabbitmq_directory=str(scripts.directory), rabbitmq_series=scripts.series)
-    environment = node.environment(target, first)
-    del environment[MARKER]  # it is no process of that member
-    environment["RABBITMQ_CONFIG_FILES"] = str(demo.node_directory(first.number) / plugin_ports.OTHER_FILES)
+    """Provide the environment that a member would have with the user's files and the wanted RabbitMQ and TLS mode."""
+    scripts = wanted.scripts
+    member = replace(demo.nodes[0], setup=None)  # without a setup, it reads the user's files instead of copies
+    with_wanted_rabbitmq = replace(demo, rabbitmq_directory=str(scripts.directory), rabbitmq_series=scripts.series)
+    environment = node.environment(with_wanted_rabbitmq, member)
+    del environment[MARKER]  # the validation must not be taken for one of that member's processes
+    environment["RABBITMQ_CONFIG_FILES"] = str(demo.node_directory(member.number) / plugin_ports.OTHER_FILES)
     if (demo.directory / setups.PLUGINS).exists():
         environment["RABBITMQ_ENABLED_PLUGINS_FILE"] = str(demo.directory / setups.PLUGINS)
     with tempfile.TemporaryDirectory(prefix="rmqcluster-validate-") as scratch:
         if wanted.tls is not TlsMode.OFF:
-            environment |= _with_tls(demo, first, wanted.tls, Path(scratch))
+            environment |= _with_tls(demo, member, wanted.tls, Path(scratch))
         yield environment
 
 
 def _reviewed(demo: DemoState, wanted: WantedDemo) -> tuple[list[str], list[str]]:
-    """As `_validated`, with the checks that start no process. Raises ConfigurationError and OSError."""
+    """Return the problems and warnings from those checks of the user's files that start no process.
+
+    Raises ConfigurationError or OSError if the settings or files cannot be read.
+    """
     with _wanted_environment(demo, wanted) as environment:
         settings = load(environment, None)
         findings = validation.validate(settings, wanted.scripts, environment, with_parser=False)
@@ -221,28 +257,35 @@ def _reviewed(demo: DemoState, wanted: WantedDemo) -> tuple[list[str], list[str]
 
 
 def _validated(demo: DemoState, wanted: WantedDemo) -> tuple[list[str], list[str]]:
-    """Problems and warnings of the user's files, by the wanted RabbitMQ."""
+    """Run `rmqcluster validate` on the user's files with the wanted RabbitMQ, and return its problems and warnings."""
     with _wanted_environment(demo, wanted) as environment:
-        said = platform.run(("validate", "--json"), environment, demo.directory, VALIDATE_SECONDS)
+        result = platform.run(("validate", "--json"), environment, demo.directory, VALIDATE_SECONDS)
     try:
-        found = parse_json(said.out)
-        return list(map(str, found["problems"])), list(map(str, found["warnings"]))
+        report = parse_json(result.out)
+        return list(map(str, report["problems"])), list(map(str, report["warnings"]))
     except (ValueError, KeyError, TypeError):
-        return [f"the files in {demo.directory} could not be validated: {last_words(said)}"], []
+        return [f"the files in {demo.directory} could not be validated: {last_words(result)}"], []
 
 
-def _with_tls(demo: DemoState, one: NodeState, mode: TlsMode, scratch: Path) -> dict[str, str]:
-    """Before the demo has certificates, throwaway ones stand in: nothing is written until the operator agrees."""
+def _with_tls(demo: DemoState, member: NodeState, mode: TlsMode, scratch: Path) -> dict[str, str]:
+    """Return the TLS variables for validating this member in this mode.
+
+    If the demo has no certificates yet, temporary ones are issued into `scratch`, because nothing may be written to the
+    demo until the operator agrees.
+    """
     if not demo.tls_file("member").exists():
         owner = layout.find_owner()
         demo = tls.issue(replace(demo, directory=layout.make_directory(scratch, owner, 0o700)), owner)
-    return tls_environment(demo, tls.with_ports(demo, one), mode)
+    return tls_environment(demo, tls.with_ports(demo, member), mode)
 
 
-def _disk_refusal(demo: DemoState, one: NodeState, wanted: WantedDemo) -> str:
-    """For a member that cannot be asked. Missing flags are no reason: the rollout enables them."""
-    if (disk := platform.disk_of(demo, one)) is None:
+def _disk_refusal(demo: DemoState, member: NodeState, wanted: WantedDemo) -> str:
+    """Say why the wanted RabbitMQ may not open the disk of a stopped member, or return "" if it may.
+
+    Missing feature flags are no reason if the disk records its version, because the rollout enables them.
+    """
+    if (disk := platform.disk_of(demo, member)) is None:
         return ""
-    last = disk.marker.version if disk.marker else None
-    found = versions.disk_refusal(wanted.scripts.version, last, None if last else disk.flags)
-    return f"{one.name}: {found.why}. To do: {found.fix}" if found else ""
+    last_version = disk.marker.version if disk.marker else None
+    refusal = versions.disk_refusal(wanted.scripts.version, last_version, None if last_version else disk.flags)
+    return f"{member.name}: {refusal.why}. To do: {refusal.fix}" if refusal else ""

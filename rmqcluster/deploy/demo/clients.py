@@ -1,4 +1,4 @@
-"""The members of the demo as an application reaches them."""
+"""Gives the client library the addresses and the login with which it connects to the demo's members."""
 
 from rmqcluster.base.config.settings import TlsMode, TlsSettings
 from rmqcluster.base.config.tls_context import client_context
@@ -8,9 +8,13 @@ from rmqcluster.deploy.demo.state import ADMIN_USER, HOST, DemoState
 
 
 def servers(demo: DemoState) -> Servers:
-    """All of them, with the administrator's account, whose password follows a rotation; over TLS if all have it."""
-    file, tls = demo.secret_file("admin"), demo.tls_in_use is not TlsMode.OFF
-    password = FilePassword.of(file.read_text().strip(), file)
-    ports = [one.amqps_port if tls else one.amqp_port for one in demo.nodes]
-    context = client_context(TlsSettings(ca=demo.tls_file("ca"))) if tls else None
-    return Servers((Server(HOST, port, ADMIN_USER, password, "/fog", tls) for port in ports), tls=context)
+    """Return all members as servers for a client, with the administrator's account.
+
+    The password is read from its file, so it follows a rotation. TLS is used if all members offer it.
+    """
+    password_file = demo.secret_file("admin")
+    uses_tls = demo.tls_in_use is not TlsMode.OFF
+    password = FilePassword.of(password_file.read_text().strip(), password_file)
+    ports = [node.amqps_port if uses_tls else node.amqp_port for node in demo.nodes]
+    context = client_context(TlsSettings(ca=demo.tls_file("ca"))) if uses_tls else None
+    return Servers((Server(HOST, port, ADMIN_USER, password, "/fog", uses_tls) for port in ports), tls=context)

@@ -1,18 +1,19 @@
-"""The demo's files, and who may read them.
+"""Creates and removes the demo's directory, DIR, and writes its files with the right owner and mode.
 
-    DIR/state.json   what runs: names, ports, process ids; no secret
-    DIR/secrets/     cookie and passwords, one file each, for the owner alone; next/ has those of a rotation
-    DIR/pki/         with TLS: the CA, its key included
+    DIR/state.json   what runs: names, ports and process ids, but no secret
+    DIR/secrets/     a file for the cookie and each password, for the owner only; next/ has a rotation's new ones
+    DIR/pki/         with TLS: the CA, including its key
     DIR/tls/         ca.pem for clients, and each server's certificate with its key
-    DIR/redis/       configuration (with the password: 0600), log
+    DIR/redis/       Redis' log, and its configuration, which has mode 0600 because it contains the password
     DIR/epmd.log
-    DIR/app/         REVISION/code and packages-…, for every task; REVISION/secrets, for the workers alone
+    DIR/app/         the user's project: all tasks may read REVISION/code and packages-…, only workers REVISION/secrets
     DIR/rabbitmq.conf, DIR/definitions.json, DIR/enabled_plugins   for the user to edit; `up` rolls them out
-    DIR/nodeN/       mnesia/, conf.d/, log/, enabled_plugins; the home of that broker
-    DIR/nodeN/setups/REVISION/   its copies of the user's files, as it runs now and as it ran before
+    DIR/nodeN/       the home of one broker, with mnesia/, conf.d/, log/ and enabled_plugins
+    DIR/nodeN/setups/REVISION/   that member's copies of the user's files: the current and the previous ones
 
-Started as root, the brokers run as `rabbitmq` and so do Redis and epmd; DIR must then be reachable for that
-user. Below a directory that is closed to it (root's home, say) DIR becomes a link to one that is not.
+If root starts the demo, the brokers, Redis and epmd run as the user `rabbitmq`, who must be able to reach DIR. Below
+a directory that this user cannot enter, such as root's home, DIR is therefore a symbolic link to a directory in
+/var/lib. That is why the path that the user gave is called `link`, whether or not it is one.
 """
 
 import hashlib
@@ -31,18 +32,18 @@ from rmqcluster.errors import NotRunning, OperationRefused
 DIRECTORY_VARIABLE = DEMO_DIRECTORY_VARIABLE
 DEFAULT_DIRECTORY = DEFAULT_DEMO_DIRECTORY
 STATE_FILE = "state.json"
-OPEN_PARENT = Path("/var/lib")
+OPEN_PARENT = Path("/var/lib")  # holds the real directory if DIR has to be a link
 LINKED_PREFIX = "rmqcluster-demo-"
 
 
 def default_directory() -> Path:
-    """`.demo` here, unless DEMO_DIR says otherwise."""
+    """Return the directory that DEMO_DIR names, or else `.demo` in the working directory."""
     return Path(os.environ.get(DIRECTORY_VARIABLE) or DEFAULT_DIRECTORY)
 
 
 @dataclass(frozen=True, slots=True)
 class Owner:
-    """The user that everything runs as; `name` is None for the current user."""
+    """The user who owns the demo's files and runs its servers. `name` is None for the current user."""
 
     name: str | None
     uid: int
@@ -50,7 +51,10 @@ class Owner:
 
 
 def find_owner() -> Owner:
-    """`rabbitmq` for root, else the current user. Raises NotRunning when that user is missing."""
+    """Return the demo's owner: `rabbitmq` if this process is root, and otherwise the current user.
+
+    Raises NotRunning if the user `rabbitmq` is needed and does not exist.
+    """
     if os.geteuid() != 0:
         return Owner(None, os.geteuid(), os.getegid())
     try:
@@ -64,7 +68,11 @@ def find_owner() -> Owner:
 
 
 def create(link: Path, owner: Owner) -> Path:
-    """Make the empty directory that `link` names, somewhere that `owner` can reach; returns its real path."""
+    """Create an empty directory for a demo, and return its real path.
+
+    If `owner` cannot reach `link`, the directory is made in /var/lib, and `link` points to it. Raises OperationRefused
+    if either path exists already.
+    """
     link = link.absolute()
     if link.is_symlink() or link.exists():
         raise OperationRefused(f"{link} exists but holds no demo: check it, remove it, then try again")
@@ -82,7 +90,7 @@ def create(link: Path, owner: Owner) -> Path:
 
 
 def remove(link: Path) -> None:
-    """Remove the demo's directory, and the target of the link only if we created it."""
+    """Remove the demo's directory. The target of a symbolic link is removed only if `create` made it."""
     link = link.absolute()
     real = link.resolve()
     if link.is_symlink():
@@ -94,6 +102,7 @@ def remove(link: Path) -> None:
 
 
 def make_directory(path: Path, owner: Owner, mode: int = 0o755) -> Path:
+    """Create a directory if it is missing, set its owner and mode, and return its path."""
     path.mkdir(parents=True, exist_ok=True)
     path.chmod(mode)
     os.chown(path, owner.uid, owner.gid)
@@ -101,7 +110,7 @@ def make_directory(path: Path, owner: Owner, mode: int = 0o755) -> Path:
 
 
 def write(path: Path, text: str | bytes, owner: Owner, mode: int = 0o644) -> Path:
-    """Write a file that is never more accessible than `mode`."""
+    """Write a file for `owner`, and return its path. The content is never more accessible than `mode` allows."""
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW | os.O_CLOEXEC, mode)
     with os.fdopen(descriptor, "wb") as file:
         os.fchmod(descriptor, mode)
@@ -111,7 +120,10 @@ def write(path: Path, text: str | bytes, owner: Owner, mode: int = 0o644) -> Pat
 
 
 def shipped(name: str) -> str:
-    """Text of a file of the repository. Raises NotRunning in the members' image, which has none."""
+    """Return the text of a file that ships with rmqcluster, such as the default `rabbitmq.conf`.
+
+    Raises NotRunning if it is missing, as it is in the members' image.
+    """
     try:
         return (assets.ROOT / name).read_text("utf-8")
     except FileNotFoundError:
@@ -119,7 +131,10 @@ def shipped(name: str) -> str:
 
 
 def tail(path: Path, lines: int = 15, most_bytes: int = 64 * 1024, start: int = 0) -> list[str]:
-    """The last lines of a log, from byte `start` on; empty when there is none."""
+    """Return the last `lines` lines of a log, or none if the file does not exist.
+
+    Only its last `most_bytes` are read, and nothing before the offset `start`.
+    """
     try:
         with path.open("rb") as file:
             size = file.seek(0, os.SEEK_END)
@@ -131,17 +146,20 @@ def tail(path: Path, lines: int = 15, most_bytes: int = 64 * 1024, start: int = 
 
 
 def is_reachable(directory: Path, owner: Owner) -> bool:
-    """May `owner` pass through every directory on the way? Judged by owner, group and mode; ACLs are not read."""
+    """Tell whether `owner` may enter `directory` and every directory above it.
+
+    This looks at owner, group and mode, but not at ACLs. The current user is assumed to have access.
+    """
     if owner.name is None:
         return True
     groups = set(os.getgrouplist(owner.name, owner.gid))
-    for part in (directory.resolve(), *directory.resolve().parents):
-        status = part.stat()
-        bit = stat.S_IXOTH
+    for ancestor in (directory.resolve(), *directory.resolve().parents):
+        status = ancestor.stat()
+        execute_bit = stat.S_IXOTH
         if status.st_uid == owner.uid:
-            bit = stat.S_IXUSR
+            execute_bit = stat.S_IXUSR
         elif status.st_gid in groups:
-            bit = stat.S_IXGRP
-        if not status.st_mode & bit:
+            execute_bit = stat.S_IXGRP
+        if not status.st_mode & execute_bit:
             return False
     return True

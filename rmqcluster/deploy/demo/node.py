@@ -1,4 +1,8 @@
-"""One member of the demo: its files, its environment, and the supervisor process that runs it."""
+"""Starts and stops one member of the demo, and gives it its files and its environment.
+
+A member's *setup* is what it is started with, including its own copies of the files that the user edits. Its processes
+are recognised by the variable `MARKER` in their environment.
+"""
 
 import os
 import signal
@@ -24,8 +28,8 @@ from rmqcluster.deploy.demo.state import (
 from rmqcluster.errors import CommandFailed
 
 KILL_SECONDS = 10.0
-STOP_SECONDS = 30.0  # well above what a supervisor allows itself
-# The demo must not raise a disk alarm on a nearly full machine, and its page is for this machine only.
+STOP_SECONDS = 30.0  # well above the time that a supervisor takes to stop
+# The management UI is for this machine only, and a nearly full disk must not raise an alarm in a demo.
 CONFIGURATION = f"""\
 management.tcp.ip = {HOST}
 disk_free_limit.absolute = 50MB
@@ -33,16 +37,16 @@ disk_free_limit.absolute = 50MB
 
 
 def prepare(state: DemoState, node: NodeState, owner: Owner) -> None:
-    """Create the member's directory. Existing files are kept, and so is its data."""
+    """Create the member's directory, and write its generated configuration. Its data and its log are kept."""
     home = layout.make_directory(state.node_directory(node.number), owner)
     for name in ("mnesia", "log", "conf.d"):
         layout.make_directory(home / name, owner)
     layout.write(home / "conf.d" / "50-demo.conf", CONFIGURATION, owner)
     layout.write(home / plugin_ports.FILE, plugin_ports.configuration(state, node), owner)
-    layout.write(
-        home / setups.PLUGINS, setups.plugins(state.files_directory(node)), owner
-    )  # rabbitmq-plugins writes it
-    # Our own empty files, so that the machine's files for another broker do not apply to this one.
+    # The broker gets another copy of this file, because rabbitmq-plugins writes to it.
+    layout.write(home / setups.PLUGINS, setups.plugins(state.files_directory(node)), owner)
+    # These files are empty. They keep the broker from reading the machine's own, which are meant for another
+    # broker.
     layout.write(home / setups.WRITTEN_AT_START, "", owner)
     layout.write(home / "advanced.config", "[].\n", owner)
     log = state.log_file(node.number)
@@ -51,12 +55,15 @@ def prepare(state: DemoState, node: NodeState, owner: Owner) -> None:
 
 
 def environment(state: DemoState, node: NodeState) -> dict[str, str]:
-    """The whole environment of one supervisor: nothing is inherited from the caller."""
-    home, token = state.node_directory(node.number), state.secret_file("http", node)
-    files = state.files_directory(node)
+    """Return the whole environment of this member's supervisor. Only PATH is derived from the caller's."""
+    home = state.node_directory(node.number)
+    token_file = state.secret_file("http", node)
+    files_directory = state.files_directory(node)
     tls = TlsSettings(node.tls.mode, state.tls_file("ca"), state.tls_file("member"))
     return {
-        **({"RMQCLUSTER_HTTP_TOKEN_FILE": str(token)} if token.exists() else {}),  # not in a demo of an older version
+        **(
+            {"RMQCLUSTER_HTTP_TOKEN_FILE": str(token_file)} if token_file.exists() else {}
+        ),  # an older demo has no token
         "PATH": rabbitmq.of_demo(node.setup or state).first_on_path(os.environ)["PATH"],
         "LANG": "C.UTF-8",
         "HOME": str(home),
@@ -70,13 +77,14 @@ def environment(state: DemoState, node: NodeState) -> dict[str, str]:
         "RABBITMQ_DIST_PORT": str(node.dist_port),
         "RABBITMQ_MNESIA_BASE": str(home / "mnesia"),
         "RABBITMQ_LOG_BASE": str(home / "log"),
-        "RABBITMQ_CONFIG_FILE": str(files / "rabbitmq.conf"),
+        "RABBITMQ_CONFIG_FILE": str(files_directory / "rabbitmq.conf"),
         "RABBITMQ_CONFIG_FILES": str(home / "conf.d"),
         "RABBITMQ_ADVANCED_CONFIG_FILE": str(home / "advanced.config"),
         "RABBITMQ_CONF_ENV_FILE": str(home / "rabbitmq-env.conf"),
         "RABBITMQ_ENABLED_PLUGINS_FILE": str(home / "enabled_plugins"),
         "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": LOOPBACK_ONLY,
-        "RABBITMQ_SCHEDULER_BIND_TYPE": "u",  # unbound: else every broker does most of its work on the first core
+        # Do not bind Erlang's schedulers to cores, or every broker would do most of its work on the first one.
+        "RABBITMQ_SCHEDULER_BIND_TYPE": "u",
         distribution.TOOL_ARGUMENTS: distribution.tool_arguments(tls, LOOPBACK_ONLY),
         "RMQCLUSTER_MANAGEMENT_PORT": str(node.management_port),
         "RMQCLUSTER_HTTP_BIND": HOST,
@@ -85,12 +93,15 @@ def environment(state: DemoState, node: NodeState) -> dict[str, str]:
         **common_environment(state, node),
         **tls_environment(state, node, node.tls.mode),
         **({"RMQCLUSTER_SIZE": str(node.setup.size)} if node.setup else {}),
-        **({"RMQCLUSTER_DEFINITIONS": str(files / "definitions.json")} if node.setup else {}),
+        **({"RMQCLUSTER_DEFINITIONS": str(files_directory / "definitions.json")} if node.setup else {}),
     }
 
 
 def start(state: DemoState, number: int, owner: Owner, extra: dict[str, str] | None = None) -> DemoState:
-    """Start the supervisor (which gives up root itself) and return the state that names it."""
+    """Start a member's supervisor, and return the record with its process, without saving that.
+
+    `extra` has further environment variables. The supervisor starts as the current user, and gives up root itself.
+    """
     node = plugin_ports.assigned(state, state.node(number))
     prepare(state, node, owner)
     process = services.spawn(
@@ -104,26 +115,30 @@ def start(state: DemoState, number: int, owner: Owner, extra: dict[str, str] | N
 
 
 def processes(state: DemoState, number: int) -> list[ProcessId]:
-    """The supervisor, its broker and their helpers, as far as they run."""
+    """Return the member's running processes: its supervisor, its broker and their helpers."""
     node = state.node(number)
-    found = proc.marked(state.marker(f"node{number}"))
-    if node.supervisor is not None and node.is_up and node.supervisor not in found:
-        found.insert(0, node.supervisor)  # as another user than root its environment cannot be read
-    return found
+    running = proc.marked(state.marker(f"node{number}"))
+    if node.supervisor is not None and node.is_up and node.supervisor not in running:
+        # Only root can read the supervisor's environment, so other users do not find its marker.
+        running.insert(0, node.supervisor)
+    return running
 
 
 def stop(state: DemoState, number: int) -> None:
-    """In order if it can be, else by force. Raises CommandFailed if something of it remains."""
+    """Stop a member cleanly, or by force if that takes too long. Raises CommandFailed if a process survives."""
     supervisor = state.node(number).supervisor
     proc.end([supervisor] if supervisor else [], STOP_SECONDS)
-    # A broker whose supervisor was killed, or a supervisor whose start could not be recorded any more.
-    if left := proc.end(processes(state, number), STOP_SECONDS):
-        pids = ", ".join(str(process.pid) for process in left)
+    # What may remain is a broker whose supervisor was killed, or a supervisor whose start was never recorded.
+    if survivors := proc.end(processes(state, number), STOP_SECONDS):
+        pids = ", ".join(str(process.pid) for process in survivors)
         raise CommandFailed(f"{state.node(number).name}: still there after SIGKILL: pids {pids}")
 
 
 def kill(state: DemoState, number: int) -> list[ProcessId]:
-    """SIGKILL all of it. All are stopped first, or the supervisor's death would shut its broker down in order."""
+    """Kill all of a member's processes with SIGKILL, and return those that survive.
+
+    They are all suspended first, because the supervisor's death would otherwise shut its broker down cleanly.
+    """
     proc.send(processes(state, number), signal.SIGSTOP)
     supervisor = state.node(number).supervisor
     if supervisor is not None:

@@ -1,4 +1,7 @@
-"""Installs the user's project and its requirements into directories of the demo."""
+"""Installs the user's project and its requirements into directories of the demo, with pip or uv.
+
+`lines` are the lines of a requirements file, and `source` is the user's directory, to which their paths are relative.
+"""
 
 import hashlib
 import re
@@ -16,19 +19,21 @@ from rmqcluster.tasks.application import app_project
 
 INSTALL_SECONDS = 1800.0
 SHOWN_LINES = 15
-_MAY_CHANGE = re.compile(r"^[./~]|^[\w.-]+/|\bfile:")  # while the line stays the same
+# Matches a requirement that names a local path, whose content may change while the line stays the same.
+_MAY_CHANGE = re.compile(r"^[./~]|^[\w.-]+/|\bfile:")
 
 
 def provide(place: Path, lines: Sequence[str], source: Path, revision: str, say: Say) -> str:
-    """The name of the directory in `place` that has them; the last one, if nothing has changed. "" for no lines.
+    """Install the requirements into a directory in `place`, and return its name, or "" if there are none.
 
-    Raises CommandFailed.
+    An earlier directory is reused if the requirements and Python are the same. If one of them is a local path, they are
+    installed anew for each `revision`. Raises CommandFailed if the installation fails.
     """
     if not lines:
         return ""
     text = "".join(f"{line}\n" for line in lines)
-    identity = revision if any(map(_MAY_CHANGE.search, lines)) else f"{sys.version}\n{text}"
-    target = place / f"packages-{hashlib.sha256(identity.encode()).hexdigest()[:12]}"
+    cache_key = revision if any(map(_MAY_CHANGE.search, lines)) else f"{sys.version}\n{text}"
+    target = place / f"packages-{hashlib.sha256(cache_key.encode()).hexdigest()[:12]}"
     if not target.exists():
         say(f"installing the requirements into {target}")
         _install(target, lines, source, f"the requirements of {source} cannot be installed. Nothing was changed")
@@ -36,33 +41,48 @@ def provide(place: Path, lines: Sequence[str], source: Path, revision: str, say:
 
 
 def build(target: Path, code: Path, lines: Sequence[str], source: Path, say: Say) -> str:
-    """Installs the project in `code` alone, and returns its metadata. Raises CommandFailed."""
+    """Install the project in `code` into `target`, without its dependencies, and return its package metadata.
+
+    Raises CommandFailed if that fails.
+    """
     say(f"building the project of {source / app_project.PYPROJECT}")
-    with TemporaryDirectory(dir=target.parent) as scratch:  # a build writes into its directory
+    # build from a copy, because a build writes into its directory
+    with TemporaryDirectory(dir=target.parent) as scratch:
         copy = shutil.copytree(code, Path(scratch, source.name or "project"))
         _install(target, app_project.index_options(lines), source, "the installer said:", "--no-deps", str(copy))
     return "".join(file.read_text("utf-8", "replace") for file in target.glob("*.dist-info/METADATA"))
 
 
 def _install(target: Path, lines: Sequence[str], source: Path, failure: str, *arguments: str) -> None:
-    with TemporaryDirectory(dir=target.parent) as scratch:  # closed to others: an index's address may hold a password
-        file, installed = Path(scratch, "requirements.txt"), Path(scratch, "packages")
-        file.write_text("".join(f"{line}\n" for line in lines), "utf-8")
-        installed.mkdir()
-        argv = [*_installer(), "--quiet", "--target", str(installed), "--requirement", str(file), *arguments]
-        done = programs.run(argv, INSTALL_SECONDS, cwd=source, umask=0o022)
-        if done.timed_out:
+    """Run the installer, and move the result to `target` only if it succeeds.
+
+    `arguments` are added to its command line. Raises CommandFailed, with the text `failure` if the installer fails.
+    """
+    # Other users cannot read this directory, which matters because the URL of a package index may contain a
+    # password.
+    with TemporaryDirectory(dir=target.parent) as scratch:
+        requirements_file = Path(scratch, "requirements.txt")
+        staging = Path(scratch, "packages")
+        requirements_file.write_text("".join(f"{line}\n" for line in lines), "utf-8")
+        staging.mkdir()
+        argv = [*_installer(), "--quiet", "--target", str(staging), "--requirement", str(requirements_file), *arguments]
+        result = programs.run(argv, INSTALL_SECONDS, cwd=source, umask=0o022)
+        if result.timed_out:
             raise CommandFailed(f"the requirements were not installed within {INSTALL_SECONDS:g} s")
-        if done.code:
-            raise CommandFailed(f"{failure}\n{quoted(done.err, SHOWN_LINES)}")
-        for ours in (installed / "rmqcluster", *installed.glob("rmqcluster-*")):  # required by another package
-            shutil.rmtree(ours, ignore_errors=True)
-        installed.chmod(0o755)
-        installed.rename(target)
+        if result.code:
+            raise CommandFailed(f"{failure}\n{quoted(result.err, SHOWN_LINES)}")
+        # Another package may have required rmqcluster. Remove that copy, so that the workers run this one.
+        for duplicate in (staging / "rmqcluster", *staging.glob("rmqcluster-*")):
+            shutil.rmtree(duplicate, ignore_errors=True)
+        staging.chmod(0o755)
+        staging.rename(target)
 
 
 def _installer() -> list[str]:
-    """pipx and uv install rmqcluster without pip."""
+    """Return the command that installs packages: pip if this Python has it, or else uv.
+
+    pipx and uv install rmqcluster without pip. Raises CommandFailed if neither is available.
+    """
     if find_spec("pip") is not None:
         options = "--no-input", "--no-user", "--disable-pip-version-check", "--no-warn-conflicts"
         return [sys.executable, "-P", "-m", "pip", "install", *options]

@@ -1,6 +1,8 @@
-"""Settings that `up` takes from its environment for the demo's members. The demo keeps one until it is given empty.
+"""The settings that `up` passes on from its own environment to the demo's members.
 
-Some are secrets, so each is a private file: the wanted one among the demo's secrets, and a copy in each member's setup.
+The demo remembers such a setting until `up` is given an empty value for it. Some are secrets, so each is stored in a
+private file. The wanted value is among the demo's secrets, and each member has a copy of the value that it was started
+with.
 """
 
 from collections.abc import Mapping
@@ -17,6 +19,7 @@ from rmqcluster.deploy.demo.layout import Owner
 from rmqcluster.deploy.rollout.files import setting_notes
 from rmqcluster.errors import ConfigurationError
 
+# The settings that are passed on.
 ROWS: tuple[table.Setting[Any], ...] = (
     table.NOTIFY_URL,
     table.HEARTBEAT_URL,
@@ -30,35 +33,43 @@ ROWS: tuple[table.Setting[Any], ...] = (
     table.TRANSIENT_QUEUES,
     table.MQTT_QUORUM_SESSIONS,
 )
+# The values with which a new demo starts, unless the user gives others.
 OF_NEW_DEMO = {
     table.REMOVE_TEMPORARY_QUEUES.name: "unreachable",
     table.TRANSIENT_QUEUES.name: str(True),
     table.MQTT_QUORUM_SESSIONS.name: str(True),
 }
-Values = Mapping[str, str]  # by variable; "" is not set
+Values = Mapping[str, str]  # by the variable's name; "" means that it is not set
 
 
 def requested(environ: Mapping[str, str]) -> dict[str, str]:
-    """Only those that are mentioned. Raises ConfigurationError."""
-    reader, values = Reader(environ, None, lenient=False), {}
-    for row in (row for row in ROWS if environ.keys() & row.names):
-        value = reader.optional(row)
-        is_default = value == (row.default and row.parse(row.default))
-        values[row.name] = "" if is_default else str(value)
+    """Return those of the settings that `environ` mentions, with "" for one that is empty or has its default.
+
+    Raises ConfigurationError if a value is invalid.
+    """
+    reader = Reader(environ, None, lenient=False)
+    values = {}
+    for setting in (setting for setting in ROWS if environ.keys() & setting.names):
+        value = reader.optional(setting)
+        is_default = value == (setting.default and setting.parse(setting.default))
+        values[setting.name] = "" if is_default else str(value)
     if reader.problems:
         raise ConfigurationError("\n".join(reader.problems))
     return values
 
 
 def read(directory: Path) -> dict[str, str]:
+    """Return the settings that are stored in this directory."""
     values = {}
-    for row in ROWS:
-        with suppress(FileNotFoundError, PermissionError):  # another user gets that error for the cookie
-            values[row.name] = (directory / row.name).read_text("utf-8")
+    for setting in ROWS:
+        # A user who may not read these files gets the same error for the cookie, so it need not be raised here.
+        with suppress(FileNotFoundError, PermissionError):
+            values[setting.name] = (directory / setting.name).read_text("utf-8")
     return values
 
 
 def write(directory: Path, values: Values, owner: Owner) -> None:
+    """Store each setting in a file in this directory, and delete the file of a setting whose value is empty."""
     for name, text in values.items():
         if text:
             write_file(directory / name, text.encode(), owner=(owner.uid, owner.gid))
@@ -67,7 +78,7 @@ def write(directory: Path, values: Values, owner: Owner) -> None:
 
 
 def environment(directory: Path) -> dict[str, str]:
-    """Secrets by their files."""
+    """Return the stored settings as environment variables. A secret is given as the path of its file."""
     return dict(
         (f"{name}_FILE", str(directory / name)) if table.ROWS[name].secret else (name, text)
         for name, text in read(directory).items()
@@ -75,15 +86,23 @@ def environment(directory: Path) -> dict[str, str]:
 
 
 def differences(before: Values, wanted: Values, release: str = __version__) -> list[str]:
-    """Return the lines for a plan, without any secret. `release` is the rmqcluster that ran with `before`."""
+    """Return a plan's lines for the settings that change, without showing any secret.
+
+    `release` is the version of rmqcluster that ran with `before`, which matters where a default has changed since.
+    """
     if not release or versions.is_older(release, "0.16.0"):
         before = {table.PEER_TIMEOUT.name: "1.5", **before}
     lines = []
-    for row in ROWS:
-        old, new = before.get(row.name) or row.default, wanted.get(row.name) or row.default
+    for setting in ROWS:
+        old = before.get(setting.name) or setting.default
+        new = wanted.get(setting.name) or setting.default
         if old != new:
-            masked = "changed" if old and new else "set" if new else "removed"
-            change = masked if row.secret else f"{old or 'not set'} -> {new or 'not set'}"
-            lines.append(f"{row.name}: {change}")
-            lines += setting_notes(row.name, new or "")
+            if not setting.secret:
+                change = f"{old or 'not set'} -> {new or 'not set'}"
+            elif old and new:
+                change = "changed"
+            else:
+                change = "set" if new else "removed"
+            lines.append(f"{setting.name}: {change}")
+            lines += setting_notes(setting.name, new or "")
     return lines

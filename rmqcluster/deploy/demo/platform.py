@@ -1,4 +1,9 @@
-"""The demo as the platform of a rollout: members are processes, and the intent is part of its record."""
+"""The demo as the `Platform` of a rollout: reports what is deployed, and makes the moves with local processes.
+
+A *seat* is the place of one possible member, and a *companion* is any other service that has to be deployed. A member's
+*setup* is what it is started with, including its own copies of the user's files; each restart gives it a new one. The
+*intent*, which is what a rollout stores about an unfinished change, is kept in the demo's record.
+"""
 
 import secrets
 import signal
@@ -58,32 +63,42 @@ from rmqcluster.deploy.rollout.rotation import CERTIFICATES, CREDENTIALS, POSTGR
 from rmqcluster.deploy.rollout.tls import together
 from rmqcluster.errors import ExitCode, NotRunning, PlatformUnavailable, RmqclusterError
 
-NUMBERS = {f"rmq{number}": number for number in range(1, max(SIZES) + 1)}
-SERVICES, TASKS, SECRETS = ("redis", "epmd"), "tasks", "secrets"
+NUMBERS = {f"rmq{number}": number for number in range(1, max(SIZES) + 1)}  # of all possible members, by name
+# The names of the companions. TASKS stands for PostgreSQL, the scheduler and the workers together. SECRETS and
+# REDIS_TLS are not services, but changes that are deployed like one.
+SERVICES = ("redis", "epmd")
+TASKS = "tasks"
+SECRETS = "secrets"
 REDIS_TLS = "redis-tls"
-SWITCH_SECONDS = 600.0
+SWITCH_SECONDS = 600.0  # the time limit of `switch-cookie`
 Command = Callable[[Sequence[str]], Completed]
-Provision = Callable[[bytes, str, Sequence[str], Say], Completed]  # definitions, quorum vhosts, options
+# Its arguments are the definitions, the quorum vhosts, the options of `provision`, and where to print progress.
+Provision = Callable[[bytes, str, Sequence[str], Say], Completed]
 
 
 @dataclass(frozen=True, slots=True)
 class WantedDemo:
+    """What the demo is to be like after a change."""
+
     size: int
-    scripts: Scripts
-    files: Mapping[str, bytes]
-    tasks: bool
+    scripts: Scripts  # the installation of RabbitMQ
+    files: Mapping[str, bytes]  # the content of the user's files, by name
+    tasks: bool  # whether PostgreSQL, the scheduler and the workers run
     secrets: Mapping[str, bytes] = field(default_factory=dict, repr=False)  # new values, by file name
     tls: TlsMode = TlsMode.OFF
-    renew: bool = False  # the certificates
+    renew: bool = False  # issue new certificates
     quorum_vhosts: str = ""
     settings: passed_on.Values = field(default_factory=dict, repr=False)
 
 
 class DemoPlatform:
-    """Without `wanted`, members are wanted as they are. Nothing is written before `commit`.
+    """Carries out a rollout on the demo. Nothing is written before `commit`.
 
-    `survey` answers that command without a new process, which every second would take the brokers' processor time.
-    `provision` does the same, unless it may convert queues: that can take hours, so it is watched for silence.
+    If `wanted` is None, the members are wanted as they are, as for a plain restart.
+
+    `survey` runs the command of that name in this process, because a new process every second would take CPU time from
+    the brokers. `provision` does the same for its command. It is not used if queues may be converted: that can take
+    hours, so it runs in a child process, which is watched for silence.
     """
 
     def __init__(
@@ -95,18 +110,27 @@ class DemoPlatform:
         survey: Command | None = None,
         provision: Provision | None = None,
     ) -> None:
-        self.demo, self.say = demo, say
-        self._wanted, self._owner, self._survey, self._provision = wanted, owner, survey, provision
+        self.demo = demo
+        self.say = say
+        self._wanted = wanted
+        self._owner = owner
+        self._survey = survey
+        self._provision = provision
         self._is_committed = False
-        self._started: dict[int, int] = {}  # by this command: member -> the length of its log until then
-        self._installed: set[str] = set()
-        self._secrets = dict(wanted.secrets) if wanted else {}  # until they are published
-        self._tls = tls.use(demo, wanted.tls, renew=wanted.renew) if wanted else TlsUse()
+        # The members that this command has started: number -> the size of its log before that start.
+        self._started: dict[int, int] = {}
+        self._installed: set[str] = set()  # the new secrets that their servers accept already
+        self._secrets = dict(wanted.secrets) if wanted else {}  # the new values, until they are published
+        self._tls = tls.use(demo, wanted.tls, renew=wanted.renew) if wanted else TlsUse()  # what servers are to get
         self._scripts = cache(rabbitmq.of_demo)
 
     def commit(self) -> None:
-        """The operator has agreed: from now on, a command that asks for nothing continues this change."""
-        demo, wanted = setups.pinned(self.demo, self._owner), self._wanted
+        """Save the wanted state, with its settings, certificates and new secrets, once the operator has agreed.
+
+        From now on, even an `up` without options continues this change.
+        """
+        demo = setups.pinned(self.demo, self._owner)
+        wanted = self._wanted
         if wanted:
             demo = replace(
                 demo,
@@ -127,60 +151,73 @@ class DemoPlatform:
         self._keep(demo)
 
     def tidy(self) -> None:
-        """After a rollout: members beyond the size that were stopped already have not been its business."""
+        """Finish after a rollout: remove the members beyond the wanted size, and record the end of any rotation.
+
+        The rollout itself does not remove such a member if it was already stopped.
+        """
         if self._wanted:
             self.remove([name for name, number in NUMBERS.items() if number > self._wanted.size])
             end_rotation(self)
 
     def observe(self) -> Deployment:
+        """Report what runs now, and how that differs from what is wanted."""
         wanted = self._wanted
         conf = wanted.files["rabbitmq.conf"] if wanted else b""
         seats = tuple(map(self._seat, NUMBERS))
-        of_proxy = self._proxy(wanted, seats) if wanted else []
+        proxy_companions = self._proxy(wanted, seats) if wanted else []
         return Deployment(
             seats=seats,
             credentials=self._credentials(seats),
             size=wanted.size if wanted else None,
             version=wanted.scripts.version if wanted else None,
-            companions=(*self._companions(wanted), *of_proxy) if wanted else (),
+            companions=(*self._companions(wanted), *proxy_companions) if wanted else (),
             intent=Intent.from_text(self.demo.intent),
             permitted=permitted_features(conf, wanted.settings if wanted else None),
             can_define=wanted is not None,
-            proxy={} if of_proxy else proxy.addresses(self.demo),
+            proxy={} if proxy_companions else proxy.addresses(self.demo),
         )
 
     def invoke(self, arguments: Sequence[str], seconds: float) -> Completed:
+        """Run a command of rmqcluster on the demo. Raises PlatformUnavailable if it takes longer than `seconds`."""
         if self._survey and arguments[0] == "survey":
             return self._survey(arguments[1:])
         environment = {layout.DIRECTORY_VARIABLE: str(self.demo.directory)}
         return run(("--demo", *arguments), environment, self.demo.directory, seconds)
 
     def define(self, arguments: Sequence[str], say: Say) -> Completed:
+        """Run `provision` on the wanted definitions, and record their hash if they were applied."""
         assert self._wanted is not None
-        content, vhosts = self._wanted.files[setups.DEFINITIONS], self._wanted.quorum_vhosts or "none"
+        content = self._wanted.files[setups.DEFINITIONS]
+        vhosts = self._wanted.quorum_vhosts or "none"
         if self._provision and ("--plan" in arguments or {"--edits-only", "--no-conversion"} <= set(arguments)):
-            said = self._provision(content, vhosts, arguments, say)
+            result = self._provision(content, vhosts, arguments, say)
         else:
             argv, env = _command(("--demo", "provision", "--file=-", f"--quorum-vhosts={vhosts}", *arguments))
             env[layout.DIRECTORY_VARIABLE] = str(self.demo.directory)
-            said = programs.follow(argv, SILENCE_SECONDS, say, env=env, cwd=self.demo.directory, content=content)
-        if said.code == ExitCode.OK and "--yes" in arguments:
+            result = programs.follow(argv, SILENCE_SECONDS, say, env=env, cwd=self.demo.directory, content=content)
+        if result.code == ExitCode.OK and "--yes" in arguments:
             self._keep(replace(self.demo, applied=setups.digest(content)))
-        return said
+        return result
 
     def remember(self, intent: Intent) -> None:
-        """A member's way back is fixed as its change begins: a second attempt must not make the first one that."""
-        demo, before = self.demo, Intent.from_text(self.demo.intent).underway
-        for name, begun in intent.underway.items():
-            one = self._node(name)
-            if one and begun.reversible and not (name in before and before[name].reversible):
-                demo = demo.with_node(replace(one, previous=one.setup))
+        """Store the intent in the demo's record, and note the setup to which each member can be rolled back.
+
+        That setup is noted only when the member's change begins. Otherwise a second attempt would note the setup of the
+        first, which has failed.
+        """
+        demo = self.demo
+        underway_before = Intent.from_text(self.demo.intent).underway
+        for name, underway in intent.underway.items():
+            member = self._node(name)
+            if member and underway.reversible and not (name in underway_before and underway_before[name].reversible):
+                demo = demo.with_node(replace(member, previous=member.setup))
         self._keep(replace(demo, intent=intent.as_text()))
 
     def deploy(self, names: Sequence[str]) -> None:
+        """Start or restart these members and companions as they are wanted."""
         if set(names) & set(SERVICES):
             self.demo = acts.start_services(self.demo, self._owner, self.say)
-            self._installed.discard(REDIS_PASS)
+            self._installed.discard(REDIS_PASS)  # a restarted Redis knows only the password in its file
         if REDIS_TLS in names:
             self.demo = tls.applied_to_redis(self.demo, self._redis_tls(), self._owner)
         self._stop_together(names)
@@ -189,14 +226,15 @@ class DemoPlatform:
             self._secrets = {}
         for name in names:
             if name in NUMBERS:
-                one = self._node(name) or self._add(NUMBERS[name])
-                self._restart(one.number, self._next_setup(one))
+                member = self._node(name) or self._add(NUMBERS[name])
+                self._restart(member.number, self._next_setup(member))
         if proxy.NAME in names:
             self.demo = proxy.start(self.demo, self._owner)
         if TASKS in names:
             self._deploy_tasks()
 
     def install(self, credential: str) -> None:
+        """Make the running brokers, Redis or PostgreSQL accept the new value of this secret."""
         if credential == COOKIE:
             file = self.demo.next_secret_file("cookie")
             check_switched(self.invoke(("switch-cookie", str(file), "--yes", "--json"), SWITCH_SECONDS))
@@ -207,83 +245,104 @@ class DemoPlatform:
         self._installed.add(credential)
 
     def roll_back(self, name: str) -> None:
-        one = self.demo.node(NUMBERS[name])
-        self._restart(one.number, one.previous or setups.of_node(self.demo, one))
+        """Restart a member with the setup that it had before its change began."""
+        member = self.demo.node(NUMBERS[name])
+        self._restart(member.number, member.previous or setups.of_node(self.demo, member))
 
     def remove(self, names: Sequence[str]) -> None:
-        for one in filter(None, (self._node(name) for name in names if name in NUMBERS)):
-            node.stop(self.demo, one.number)
-            self._started.pop(one.number, None)
-            staying = tuple(other for other in self.demo.nodes if other.number != one.number)
-            self._keep(replace(self.demo, nodes=staying, removed=(*self.demo.removed, replace(one, supervisor=None))))
+        """Stop these members, or the services for tasks. A removed member keeps its ports and its data."""
+        for member in filter(None, (self._node(name) for name in names if name in NUMBERS)):
+            node.stop(self.demo, member.number)
+            self._started.pop(member.number, None)
+            staying = tuple(other for other in self.demo.nodes if other.number != member.number)
+            self._keep(
+                replace(self.demo, nodes=staying, removed=(*self.demo.removed, replace(member, supervisor=None)))
+            )
         if TASKS in names:
             tasks.stop(self.demo, self.say)
 
     def _stop_together(self, names: Sequence[str]) -> None:
-        """None starts while another still runs that it could not talk to."""
-        members = [one for name in names if (one := self._node(name)) and one.is_up and self._together(one)]
-        proc.send([one.supervisor for one in members if one.supervisor], signal.SIGTERM)
-        for one in members:
-            node.stop(self.demo, one.number)
+        """Stop those of these members that cannot talk to changed ones, before any of them starts again."""
+        members = [member for name in names if (member := self._node(name)) and member.is_up and self._together(member)]
+        proc.send([member.supervisor for member in members if member.supervisor], signal.SIGTERM)
+        for member in members:
+            node.stop(self.demo, member.number)
 
-    def _together(self, one: NodeState) -> str:
-        return together(one.tls.mode, self._tls.mode) if self._wanted else ""
+    def _together(self, member: NodeState) -> str:
+        """Say why this member cannot talk to members in the wanted TLS mode, or return "" if it can."""
+        return together(member.tls.mode, self._tls.mode) if self._wanted else ""
 
     def _redis_tls(self) -> TlsUse:
-        """What it has to serve now."""
+        """Return the TLS mode and certificate that Redis needs at this point of the change."""
         mode = tls.redis_mode(self.demo, self._tls.mode)
         return self._tls if mode is self._tls.mode else replace(self.demo.redis_tls, mode=mode)
 
     def _keep(self, demo: DemoState) -> None:
+        """Make this the current record, and save it if the change has been committed."""
         self.demo = demo
         if self._is_committed:
             state.save(demo)
 
     def _node(self, name: str) -> NodeState | None:
-        return next((one for one in self.demo.nodes if one.number == NUMBERS.get(name)), None)
+        """Return the demo's member of this name, or None if it has none."""
+        return next((member for member in self.demo.nodes if member.number == NUMBERS.get(name)), None)
 
     def _add(self, number: int) -> NodeState:
-        """It is recorded together with its setup, by the start that follows."""
-        demo = self.demo
-        one = next((one for one in demo.removed if one.number == number), None)
-        if one is None:
-            amqp, management, distribution, http = free_ports(4, demo.ports())
-            one = NodeState(number, amqp, management, distribution, http)
-        nodes = tuple(sorted((*demo.nodes, one), key=lambda member: member.number))
-        self.demo = replace(demo, nodes=nodes, removed=tuple(other for other in demo.removed if other != one))
-        return one
+        """Add a member to the record, with its old ports if it was removed earlier, and return it.
 
-    def _next_setup(self, one: NodeState) -> Setup:
-        """With its files written. A member that leaves keeps its size."""
-        wanted, setup = self._wanted, replace(setups.of_node(self.demo, one), revision=secrets.token_hex(4), unknown=())
+        The record is not saved here. The start that follows saves it, together with the member's setup.
+        """
+        demo = self.demo
+        member = next((member for member in demo.removed if member.number == number), None)
+        if member is None:
+            amqp, management, distribution, http = free_ports(4, demo.ports())
+            member = NodeState(number, amqp, management, distribution, http)
+        nodes = tuple(sorted((*demo.nodes, member), key=lambda member: member.number))
+        self.demo = replace(demo, nodes=nodes, removed=tuple(other for other in demo.removed if other != member))
+        return member
+
+    def _next_setup(self, member: NodeState) -> Setup:
+        """Create the setup for a member's next start, and write its copies of the files, secrets and settings.
+
+        A member that is leaving keeps its old size. If no change is wanted, the new setup is a copy of the current one.
+        """
+        wanted = self._wanted
+        setup = replace(setups.of_node(self.demo, member), revision=secrets.token_hex(4), unknown=())
         if wanted:
-            size = wanted.size if one.number <= wanted.size else setup.size
+            size = wanted.size if member.number <= wanted.size else setup.size
             setup = Setup(setup.revision, size, str(wanted.scripts.directory), wanted.scripts.series, tls=self._tls)
             setup = replace(setup, quorum_vhosts=wanted.quorum_vhosts)
-        files = wanted.files if wanted else setups.files_of(self.demo, one)
-        own = {name: self.demo.secret_file(name, one) for name in state.SECRETS}
-        kept = {name: path.read_bytes() for name, path in own.items() if path.suffix == SECRET_SUFFIX}
-        copies = {f"{name}{SECRET_SUFFIX}": value for name, value in (self._secrets if wanted else kept).items()}
-        settings = wanted.settings if wanted else passed_on.read(self.demo.settings_directory(one))
-        member = setups.copied(self.demo, replace(one, setup=setup), {**files, **copies}, self._owner)
-        passed_on.write(self.demo.settings_directory(member), settings, self._owner)
+        files = wanted.files if wanted else setups.files_of(self.demo, member)
+        secret_paths = {name: self.demo.secret_file(name, member) for name in state.SECRETS}
+        own_secrets = {name: path.read_bytes() for name, path in secret_paths.items() if path.suffix == SECRET_SUFFIX}
+        secret_copies = {
+            f"{name}{SECRET_SUFFIX}": value for name, value in (self._secrets if wanted else own_secrets).items()
+        }
+        settings = wanted.settings if wanted else passed_on.read(self.demo.settings_directory(member))
+        with_new_setup = setups.copied(self.demo, replace(member, setup=setup), {**files, **secret_copies}, self._owner)
+        passed_on.write(self.demo.settings_directory(with_new_setup), settings, self._owner)
         return setup
 
     def _restart(self, number: int, setup: Setup) -> None:
-        """The record changes between the stop and the start, so it never describes another process than runs."""
+        """Stop a member if it runs, and start it with this setup.
+
+        The record is saved between the stop and the start, so it never describes another setup than the one that runs.
+        """
         node.stop(self.demo, number)
-        one, log = replace(self.demo.node(number), supervisor=None, setup=setup), self.demo.log_file(number)
+        member = replace(self.demo.node(number), supervisor=None, setup=setup)
+        log = self.demo.log_file(number)
         if setup.tls.mode is not TlsMode.OFF:
-            one = tls.with_ports(self.demo, one)
-        self._keep(self.demo.with_node(one))
+            member = tls.with_ports(self.demo, member)
+        self._keep(self.demo.with_node(member))
         self._started[number] = log.stat().st_size if log.exists() else 0
-        with suppress(NotRunning):  # it has exited at once, which is observed as its failure
+        with suppress(NotRunning):  # if it exits at once, the next `observe` reports that as its failure
             self.demo = acts.start_supervisor(self.demo, number, self._owner)
-        setups.prune(self.demo, one)
+        setups.prune(self.demo, member)
 
     def _deploy_tasks(self) -> None:
+        """Start the services for tasks once the members serve. Those whose settings have changed are restarted."""
         demo = self.demo
-        watch.await_members(demo, [one.number for one in demo.nodes], lambda _: None, acts.READY_SECONDS)
+        watch.await_members(demo, [member.number for member in demo.nodes], lambda _: None, acts.READY_SECONDS)
         app_definitions.check_edited_env_file(demo)
         if demo.tasks_size != len(demo.nodes) or tasks.outdated(demo):
             tasks.stop_clients(demo, self.say)
@@ -295,72 +354,87 @@ class DemoPlatform:
         tasks.await_app_role(self.demo)
 
     def _seat(self, name: str) -> Seat:
-        number, one = NUMBERS[name], self._node(name)
-        seat = Seat(name, f"{name}@localhost", number <= self._wanted.size if self._wanted else one is not None)
-        runs = one is not None and one.is_up
-        if one is None:
+        """Describe the possible member of this name for the rollout.
+
+        It counts as deployed if it runs or this command has started it. In the latter case, not running is a failure.
+        """
+        number = NUMBERS[name]
+        member = self._node(name)
+        is_wanted = number <= self._wanted.size if self._wanted else member is not None
+        seat = Seat(name, f"{name}@localhost", is_wanted)
+        runs = member is not None and member.is_up
+        if member is None:
             return seat
         if not (runs or number in self._started):
-            disk = disk_of(self.demo, one)
+            disk = disk_of(self.demo, member)
             return replace(seat, version=disk.marker.version if disk and disk.marker else None)
-        setup = setups.of_node(self.demo, one)
-        ports = {AMQP: one.amqp_port, AMQPS: None if setup.tls.mode is TlsMode.OFF else one.amqps_port}
+        setup = setups.of_node(self.demo, member)
+        ports = {AMQP: member.amqp_port, AMQPS: None if setup.tls.mode is TlsMode.OFF else member.amqps_port}
         is_renewed = self._wanted is not None and setup.tls.mode is self._tls.mode and setup.tls != self._tls
         if self._wanted:
-            before = setups.files_of(self.demo, one)[setups.PLUGINS]
+            before = setups.files_of(self.demo, member)[setups.PLUGINS]
             seat = replace(seat, plugins=plugin_change(before, self._wanted.files[setups.PLUGINS]))
         return replace(
             seat,
             deployed=True,
             runs=runs,
             revision=setup.revision,
-            instance=f"{one.supervisor.pid}-{one.supervisor.start_ticks}" if one.supervisor else "",
-            # Nothing can be rolled back to files that are unknown, and nothing is to an unknown version.
+            instance=f"{member.supervisor.pid}-{member.supervisor.start_ticks}" if member.supervisor else "",
+            # A member cannot be rolled back to files that are unknown. Reporting no version prevents that,
+            # because a rollout never rolls back to an unknown version.
             version=None if setup.unknown else self._scripts(setup).version,
             size=setup.size,
-            differences=tuple(self._differences(one, setup, self._wanted)) if self._wanted else (),
-            definitions=tuple(self._other_definitions(one, setup, self._wanted)) if self._wanted else (),
-            secrets=(*rotation.changing(self.demo, one, self._secrets), *([CERTIFICATES] if is_renewed else [])),
-            together=self._together(one),
+            differences=tuple(self._differences(member, setup, self._wanted)) if self._wanted else (),
+            definitions=tuple(self._other_definitions(member, setup, self._wanted)) if self._wanted else (),
+            secrets=(*rotation.changing(self.demo, member, self._secrets), *([CERTIFICATES] if is_renewed else [])),
+            together=self._together(member),
             addresses={listener: f"{HOST}:{port}" for listener, port in ports.items() if port},
             failure="" if runs else watch.with_log(self.demo, number, watch.EXITED, self._started[number]),
         )
 
-    def _differences(self, one: NodeState, setup: Setup, wanted: WantedDemo) -> list[str]:
-        used = self._scripts(setup).directory
-        found = [f"{name}: edited since the start" for name in setup.unknown]
-        found += state.release_differences(one) + tls.differences(setup.tls, self._tls)
-        release = one.release if one.is_up else __version__
-        found += passed_on.differences(passed_on.read(self.demo.settings_directory(one)), wanted.settings, release)
-        if used != wanted.scripts.directory:
-            found.append(f"installation: {used.parent} -> {wanted.scripts.directory.parent}")
-        for name, content in setups.files_of(self.demo, one).items():
+    def _differences(self, member: NodeState, setup: Setup, wanted: WantedDemo) -> list[str]:
+        """Return a line for each difference that needs this member's restart, except size and definitions."""
+        scripts_directory = self._scripts(setup).directory
+        lines = [f"{name}: edited since the start" for name in setup.unknown]
+        lines += state.release_differences(member) + tls.differences(setup.tls, self._tls)
+        release = member.release if member.is_up else __version__
+        lines += passed_on.differences(passed_on.read(self.demo.settings_directory(member)), wanted.settings, release)
+        if scripts_directory != wanted.scripts.directory:
+            lines.append(f"installation: {scripts_directory.parent} -> {wanted.scripts.directory.parent}")
+        for name, content in setups.files_of(self.demo, member).items():
             if content != wanted.files[name] and name != setups.DEFINITIONS:
-                found += file_differences(name, content, wanted.files[name])
-        return found + [f"secret {name}: changed" for name in rotation.changing(self.demo, one, self._secrets)]
+                lines += file_differences(name, content, wanted.files[name])
+        return lines + [f"secret {name}: changed" for name in rotation.changing(self.demo, member, self._secrets)]
 
-    def _other_definitions(self, one: NodeState, setup: Setup, wanted: WantedDemo) -> Iterator[str]:
-        before, now = setups.files_of(self.demo, one)[setups.DEFINITIONS], wanted.files[setups.DEFINITIONS]
-        if before != now:
-            yield from file_differences(setups.DEFINITIONS, before, now)
+    def _other_definitions(self, member: NodeState, setup: Setup, wanted: WantedDemo) -> Iterator[str]:
+        """Yield how the definitions and quorum vhosts that this member was started with differ from the wanted ones."""
+        before = setups.files_of(self.demo, member)[setups.DEFINITIONS]
+        after = wanted.files[setups.DEFINITIONS]
+        if before != after:
+            yield from file_differences(setups.DEFINITIONS, before, after)
         if setup.quorum_vhosts != wanted.quorum_vhosts:
             yield f"{QUORUM_VHOSTS.name}: {setup.quorum_vhosts or 'not set'} -> {wanted.quorum_vhosts or 'not set'}"
 
     def _credentials(self, seats: Sequence[Seat]) -> tuple[Credential, ...]:
-        due = {
+        """Return the new secrets that still have to be installed on their servers."""
+        is_due = {
             REDIS_PASS: "redis" in self._secrets and self.demo.redis.is_up,
-            COOKIE: any(COOKIE in one.secrets for one in seats),
+            COOKIE: any(COOKIE in seat.secrets for seat in seats),
             POSTGRES_PASS: "scheduler" in self._secrets and "postgres" in self.demo.tasks,
         }
-        return tuple(one for name, one in CREDENTIALS.items() if due[name] and name not in self._installed)
+        return tuple(
+            credential for name, credential in CREDENTIALS.items() if is_due[name] and name not in self._installed
+        )
 
     def _proxy(self, wanted: WantedDemo, seats: Sequence[Seat]) -> list[Companion]:
-        carried = proxy.protocols(self.demo)
+        """Return a list with the proxy if it has to be started or restarted, and otherwise an empty one."""
+        current_protocols = proxy.protocols(self.demo)
+        # The members' ports change with their number, their TLS mode, or a plugin whose protocol the proxy carries.
         members_change = (
             wanted.size != len(self.demo.nodes)
             or any(member.tls.mode is not wanted.tls for member in self.demo.nodes)
             or any(
-                plugin.runs(seat.plugins.enabled) != (plugin.name in carried)
+                plugin.runs(seat.plugins.enabled) != (plugin.name in current_protocols)
                 for seat in seats
                 if seat.differences and seat.plugins.enabled
                 for plugin in haproxy.PLUGINS
@@ -370,35 +444,39 @@ class DemoPlatform:
         return [Companion(proxy.NAME, lines)] if lines else []
 
     def _companions(self, wanted: WantedDemo) -> tuple[Companion, ...]:
+        """Return the companions that have to be deployed or removed, apart from the proxy."""
         demo = self.demo
         stopped = [name for name in SERVICES if not getattr(demo, name).is_up]
-        found = [Companion(name, ("not running",), early=True) for name in stopped]
-        if of_redis := tls.differences(demo.redis_tls, self._redis_tls()):
-            found.append(Companion(REDIS_TLS, tuple(of_redis), early=self._redis_tls().mode is not TlsMode.OFF))
-        elif of_redis := tls.differences(demo.redis_tls, self._tls):  # once no member uses its TLS port
-            found.append(Companion(REDIS_TLS, tuple(of_redis)))
+        companions = [Companion(name, ("not running",), early=True) for name in stopped]
+        if redis_changes := tls.differences(demo.redis_tls, self._redis_tls()):
+            companions.append(
+                Companion(REDIS_TLS, tuple(redis_changes), early=self._redis_tls().mode is not TlsMode.OFF)
+            )
+        # Redis closes its TLS port last, once no member uses it.
+        elif redis_changes := tls.differences(demo.redis_tls, self._tls):
+            companions.append(Companion(REDIS_TLS, tuple(redis_changes)))
         if self._secrets:
             lines = [f"{name}: changed" for name in rotation.changing_in_postgres(demo, self._secrets)]
-            found.append(Companion(SECRETS, (*lines, "the files that applications read get the new values")))
-        told, outdated = demo.tasks_size or len(demo.nodes), tasks.outdated(demo) if wanted.tasks else []
+            companions.append(Companion(SECRETS, (*lines, "the files that applications read get the new values")))
+        tasks_size = demo.tasks_size or len(demo.nodes)
+        outdated = tasks.outdated(demo) if wanted.tasks else []
         if wanted.tasks and (missing := tasks.missing(demo)):
-            found.append(Companion(TASKS, (f"not running: {', '.join(missing)}",)))
-        elif wanted.tasks and (of_tasks := tls.differences(demo.tasks_tls, self._tls)):
-            is_first = wanted.tls is TlsMode.OFF and acts.is_running(
-                demo
-            )  # they leave the TLS ports before those close
-            found.append(Companion(TASKS, tuple(of_tasks), early=is_first))
-        elif wanted.tasks and told != wanted.size:
-            found.append(Companion(TASKS, (f"servers of scheduler and workers: {told} -> {wanted.size}",)))
+            companions.append(Companion(TASKS, (f"not running: {', '.join(missing)}",)))
+        elif wanted.tasks and (tls_changes := tls.differences(demo.tasks_tls, self._tls)):
+            # If TLS is turned off, these services have to leave the members' TLS ports before those close.
+            is_early = wanted.tls is TlsMode.OFF and acts.is_running(demo)
+            companions.append(Companion(TASKS, tuple(tls_changes), early=is_early))
+        elif wanted.tasks and tasks_size != wanted.size:
+            companions.append(Companion(TASKS, (f"servers of scheduler and workers: {tasks_size} -> {wanted.size}",)))
         elif outdated:
-            found.append(Companion(TASKS, tuple(outdated)))
-        elif not wanted.tasks and any(one.is_up for one in demo.tasks.values()):
-            found.append(Companion(TASKS, ("no longer wanted",), wanted=False))
-        return tuple(found)
+            companions.append(Companion(TASKS, tuple(outdated)))
+        elif not wanted.tasks and any(service.is_up for service in demo.tasks.values()):
+            companions.append(Companion(TASKS, ("no longer wanted",), wanted=False))
+        return tuple(companions)
 
 
 def disk_of(demo: DemoState, one: NodeState) -> Disk | None:
-    """None if it cannot be read, which its supervisor reports."""
+    """Read what is on the volume of the member `one`. Return None if that fails, which its supervisor reports."""
     try:
         return DataVolume(load(node.environment(demo, one), None)).read()
     except RmqclusterError:
@@ -406,14 +484,22 @@ def disk_of(demo: DemoState, one: NodeState) -> Disk | None:
 
 
 def run(arguments: Sequence[str], environment: Mapping[str, str], directory: Path, seconds: float) -> Completed:
-    """A command of this rmqcluster, with none of the machine's settings. Raises PlatformUnavailable."""
-    argv, own = _command(arguments)
-    done = programs.run(argv, seconds, env=own | dict(environment), cwd=directory)
-    if done.timed_out:
+    """Run a command of this rmqcluster in `directory`, with `environment` and none of this process's variables.
+
+    Raises PlatformUnavailable if it takes longer than `seconds`.
+    """
+    argv, base_environment = _command(arguments)
+    result = programs.run(argv, seconds, env=base_environment | dict(environment), cwd=directory)
+    if result.timed_out:
         raise PlatformUnavailable(f"rmqcluster {' '.join(arguments)} did not end within {seconds:g} s")
-    return done
+    return result
 
 
 def _command(arguments: Sequence[str]) -> tuple[list[str], dict[str, str]]:
-    own = {"PATH": services.SYSTEM_PATH, "LANG": "C.UTF-8", "PYTHONPATH": str(Path(rmqcluster.__file__).parent.parent)}
-    return [sys.executable, "-m", "rmqcluster", *arguments], own
+    """Return the command line and the minimal environment that run this rmqcluster with these arguments."""
+    environment = {
+        "PATH": services.SYSTEM_PATH,
+        "LANG": "C.UTF-8",
+        "PYTHONPATH": str(Path(rmqcluster.__file__).parent.parent),
+    }
+    return [sys.executable, "-m", "rmqcluster", *arguments], environment

@@ -1,4 +1,7 @@
-"""Ports on loopback for the plugins that listen: the members share one host, so they cannot all have the usual ones."""
+"""Assigns loopback ports to the listeners of plugins, such as MQTT, on each member of the demo.
+
+The members share one host, so they cannot all use a plugin's usual port.
+"""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
@@ -11,25 +14,33 @@ from rmqcluster.deploy.demo.state import HOST, DemoState, NodeState
 from rmqcluster.deploy.demo.tcp_ports import free_ports
 from rmqcluster.errors import ConfigurationError
 
-# Both in a member's directory. The file is derived from the others at each start, so their pattern must not match it.
+# Both paths are relative to a member's directory. FILE is generated from the other files at each start, so the
+# pattern OTHER_FILES must not match it.
 FILE = "conf.d/55-plugin-ports.generated"
 OTHER_FILES = "conf.d/*.conf"
+# The listeners that a plugin has in each mode: True is the one with TLS, and False the plain one.
 _IS_TLS = {TlsMode.OFF: (False,), TlsMode.BOTH: (True, False), TlsMode.ONLY: (True,)}
 
 
 @dataclass(frozen=True, slots=True)
 class _Listener:
+    """A plugin's plain or TLS listener."""
+
     plugin: ListeningPlugin
     is_tls: bool
-    own_address: str | None  # that the user has given an HTTP server
+    own_address: str | None  # the IP address that the user has configured, for a plugin that serves HTTP
 
     @property
     def stem(self) -> str:
+        """The prefix that this listener's keys in `rabbitmq.conf` share."""
         return self.plugin.stem(is_tls=self.is_tls)
 
 
 def assigned(demo: DemoState, node: NodeState) -> NodeState:
-    """With a port for each listener that it starts with. It keeps those of plugins that were disabled."""
+    """Return the member with a port for each listener that it will start with.
+
+    It keeps the ports that it has, including those of plugins that have been disabled.
+    """
     missing = [listener.stem for listener in _listeners(demo, node) if listener.stem not in node.plugin_ports]
     if not missing:
         return node
@@ -38,6 +49,7 @@ def assigned(demo: DemoState, node: NodeState) -> NodeState:
 
 
 def configuration(demo: DemoState, node: NodeState) -> str:
+    """Return the content of the member's FILE, which puts each listener on its assigned port."""
     lines = []
     for listener, port in with_ports(demo, node):
         if not listener.plugin.is_http:
@@ -50,32 +62,35 @@ def configuration(demo: DemoState, node: NodeState) -> str:
 
 
 def address_lines(demo: DemoState) -> list[str]:
-    """One for each kind of listener, with its address on each member."""
+    """Return a line to print for each kind of listener, with its address on every member."""
     addresses: dict[tuple[ListeningPlugin, bool], list[str]] = {}
     for node in demo.nodes:
         for listener, port in with_ports(demo, node):
             address = f"{listener.own_address or HOST}:{port}"
             addresses.setdefault((listener.plugin, listener.is_tls), []).append(address)
-    return [address_line(plugin, places, is_tls=is_tls) for (plugin, is_tls), places in addresses.items()]
+    return [
+        address_line(plugin, member_addresses, is_tls=is_tls)
+        for (plugin, is_tls), member_addresses in addresses.items()
+    ]
 
 
 def with_ports(demo: DemoState, node: NodeState) -> list[tuple[_Listener, int]]:
-    """A member that an earlier release started has none."""
+    """Return the member's listeners with their assigned ports. A member that an earlier release started has none."""
     ports = node.plugin_ports
     return [(listener, ports[listener.stem]) for listener in _listeners(demo, node) if listener.stem in ports]
 
 
 def _listeners(demo: DemoState, node: NodeState) -> Iterator[_Listener]:
-    """Those for which the user has chosen no port."""
+    """Yield the listeners of the member's enabled plugins, except those for which the user has configured a port."""
     directory = demo.files_directory(node)
     paths = Paths(config_file=directory / "rabbitmq.conf", config_files=demo.node_directory(node.number) / OTHER_FILES)
     try:
-        enabled = plugins.listed(directory / setups.PLUGINS)
-        given = operator_conf.read(paths)
+        enabled_plugins = plugins.listed(directory / setups.PLUGINS)
+        user_settings = operator_conf.read(paths)
     except ConfigurationError:
         return  # the supervisor refuses such a file, and says why
     for plugin in LISTENING_PLUGINS:
         for is_tls in _IS_TLS[node.tls.mode]:
-            if plugin.runs(enabled) and not plugin.own_ports(given, is_tls=is_tls):
-                address = operator_conf.find(given, f"{plugin.stem(is_tls=is_tls)}.ip")
+            if plugin.runs(enabled_plugins) and not plugin.own_ports(user_settings, is_tls=is_tls):
+                address = operator_conf.find(user_settings, f"{plugin.stem(is_tls=is_tls)}.ip")
                 yield _Listener(plugin, is_tls, address.value if address else None)

@@ -1,4 +1,8 @@
-"""Processes of the demo: found by an environment marker if they are not recorded, and reliably ended."""
+"""Finds, signals and ends the demo's processes.
+
+A process that is not in the demo's record is found by a marker in its environment (`marked`), or by its working
+directory.
+"""
 
 import os
 import signal
@@ -14,7 +18,10 @@ POLL_SECONDS = 0.02
 
 
 def working_in(directory: Path, command: str) -> list[ProcessId]:
-    """All processes of this name whose working directory this is: Redis writes its title over its environment."""
+    """Return all processes with this command name and this working directory.
+
+    Redis has to be found this way, because it overwrites its environment, and so its marker, with its process title.
+    """
     return [
         process
         for process in everyone()
@@ -27,7 +34,7 @@ def command_name(process: ProcessId) -> str:
 
 
 def send(processes: Iterable[ProcessId], number: signal.Signals) -> None:
-    """Signal those that are still alive."""
+    """Send a signal to those of these processes that are still alive."""
     for process in processes:
         if process.is_alive():
             try:
@@ -37,15 +44,18 @@ def send(processes: Iterable[ProcessId], number: signal.Signals) -> None:
 
 
 def wait_gone(processes: Iterable[ProcessId], seconds: float) -> list[ProcessId]:
-    """Wait until all are gone; returns those that remain after `seconds`."""
-    all_of_them = list(processes)
+    """Wait up to `seconds` until these processes have ended, and return those that have not."""
+    awaited = list(processes)
     return Retry(seconds, POLL_SECONDS).until_gone(
-        lambda: [process for process in all_of_them if process.is_alive() or not _is_collected(process)]
+        lambda: [process for process in awaited if process.is_alive() or not _is_collected(process)]
     )
 
 
 def _is_collected(process: ProcessId) -> bool:
-    """Collect the exit status of a child of this process: it exists only once its last thread has ended."""
+    """Reap the process if it is a child of this one, and tell whether nothing is left to reap.
+
+    A child's exit status is available only once its last thread has ended.
+    """
     try:
         return os.waitpid(process.pid, os.WNOHANG)[0] != 0
     except ChildProcessError:
@@ -53,18 +63,21 @@ def _is_collected(process: ProcessId) -> bool:
 
 
 def end(processes: Iterable[ProcessId], term_seconds: float, kill_seconds: float = 10.0) -> list[ProcessId]:
-    """SIGTERM, wait, SIGKILL, wait; returns what remains (a process stuck in the kernel)."""
-    left = list(processes)
+    """End these processes with SIGTERM, and after `term_seconds` with SIGKILL. If that is 0, skip SIGTERM.
+
+    Return those that are still there `kill_seconds` later, such as a process that is stuck in the kernel.
+    """
+    remaining = list(processes)
     if term_seconds > 0:
-        send(left, signal.SIGTERM)
-        send(left, signal.SIGCONT)
-        left = wait_gone(left, term_seconds)
-    send(left, signal.SIGKILL)
-    return wait_gone(left, kill_seconds)
+        send(remaining, signal.SIGTERM)
+        send(remaining, signal.SIGCONT)  # a suspended process handles SIGTERM only once it continues
+        remaining = wait_gone(remaining, term_seconds)
+    send(remaining, signal.SIGKILL)
+    return wait_gone(remaining, kill_seconds)
 
 
 def _working_directory(pid: int) -> str | None:
     try:
         return str((PROC / str(pid) / "cwd").readlink())
     except OSError:
-        return None  # gone, or of another user
+        return None  # the process has ended, or belongs to another user

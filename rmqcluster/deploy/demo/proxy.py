@@ -1,4 +1,8 @@
-"""The demo's HAProxy, on loopback. It runs wherever HAProxy is installed."""
+"""The demo's HAProxy, which gives clients one loopback address for all members.
+
+The demo starts it on any machine where HAProxy is installed. A *listener* is one protocol with or without TLS, such as
+`amqp` or `mqtts`.
+"""
 
 import shutil
 from contextlib import suppress
@@ -33,7 +37,10 @@ def directory(demo: DemoState) -> Path:
 
 
 def differences(demo: DemoState, *, members_change: bool) -> tuple[str, ...]:
-    """Say for a plan why it has to be started. `members_change` if their number or ports are about to."""
+    """Return the plan's line on why the proxy has to be started or restarted, or nothing if it need not be.
+
+    `members_change` says that the number of members or their ports are about to change.
+    """
     if not is_installed():
         return ()
     if not is_up(demo):
@@ -45,16 +52,21 @@ def differences(demo: DemoState, *, members_change: bool) -> tuple[str, ...]:
 
 
 def start(demo: DemoState, owner: Owner) -> DemoState:
-    """Start it, or restart it for the members as they run now. It keeps its ports. Raises NotRunning."""
+    """Start or restart the proxy for the members as they run now, and save the record.
+
+    Its listeners keep their ports. Raises NotRunning if it does not come up.
+    """
     stop(demo)
     names = list(_listeners(demo))
-    missing = [name for name in names if name not in demo.proxy_ports]
-    new_ports = dict(zip(missing, free_ports(len(missing), demo.ports()), strict=True)) if missing else {}
+    without_port = [name for name in names if name not in demo.proxy_ports]
+    new_ports = (
+        dict(zip(without_port, free_ports(len(without_port), demo.ports()), strict=True)) if without_port else {}
+    )
     demo = replace(demo, proxy_ports={**demo.proxy_ports, **new_ports})
     home = layout.make_directory(directory(demo), owner, 0o755)
-    file = layout.write(home / "haproxy.cfg", _own_configuration(demo), owner)
+    config_file = layout.write(home / "haproxy.cfg", _own_configuration(demo), owner)
     log = layout.write(home / "haproxy.log", "", owner, 0o640)
-    argv = [services.find_program(PROGRAM, PROGRAM), "-db", "-f", str(file)]
+    argv = [services.find_program(PROGRAM, PROGRAM), "-db", "-f", str(config_file)]
     process = services.spawn(argv, {MARKER: demo.marker(NAME).partition("=")[2]}, log, home, owner)
     demo = replace(demo, proxy=process)
     state.save(demo)
@@ -67,18 +79,18 @@ def stop(demo: DemoState) -> None:
 
 
 def addresses(demo: DemoState) -> dict[str, str]:
-    """List `host:port` by the name of each listener; none unless it runs."""
+    """Return `host:port` by the name of each listener, or nothing if the proxy does not run."""
     ports = demo.proxy_ports if is_up(demo) else {}
     return {name: f"{HOST}:{ports[name]}" for name in _listeners(demo) if name in ports}
 
 
 def protocols(demo: DemoState) -> set[str]:
-    """List those for which the members have ports, with or without TLS."""
+    """Return the protocols, such as `mqtt`, for which the members have ports, with or without TLS."""
     return {name.removesuffix("s") for name in _listeners(demo)}
 
 
 def setup(demo: DemoState) -> ProxySetup:
-    """Describe a proxy on the protocols' usual ports."""
+    """Describe a proxy for the demo's members that listens on each protocol's usual port."""
     is_tls = demo.tls_in_use is TlsMode.ONLY
     members = [
         ProxyMember(_name(node), HOST, node.management_tls_port if is_tls else node.management_port, node.http_port)
@@ -89,18 +101,19 @@ def setup(demo: DemoState) -> ProxySetup:
 
 
 def _own_configuration(demo: DemoState) -> str:
-    usual = setup(demo)
-    listeners = [replace(listener, port=demo.proxy_ports.get(listener.name, 0)) for listener in usual.listeners]
-    # In its working directory, whose path may be too long for a socket.
-    return haproxy.configuration(replace(usual, listeners=listeners, socket=f"unix@{SOCKET}"))
+    """Return the `haproxy.cfg` of the demo's own proxy, which listens on the ports in the demo's record."""
+    usual_setup = setup(demo)
+    listeners = [replace(listener, port=demo.proxy_ports.get(listener.name, 0)) for listener in usual_setup.listeners]
+    # The socket's path is relative to the proxy's working directory, because the absolute path may be too long.
+    return haproxy.configuration(replace(usual_setup, listeners=listeners, socket=f"unix@{SOCKET}"))
 
 
 def _listeners(demo: DemoState) -> dict[str, dict[str, int]]:
-    """The members' ports, by the names of the listener and the member."""
+    """Return the members' ports behind each listener, as listener -> member -> port."""
     listeners: dict[str, dict[str, int]] = {}
     for node in demo.nodes:
-        amqp = {False: node.amqp_port, True: node.amqps_port}
-        ports = [(haproxy.AMQP, is_tls, amqp[is_tls]) for is_tls in haproxy.IS_TLS[node.tls.mode]]
+        amqp_ports = {False: node.amqp_port, True: node.amqps_port}
+        ports = [(haproxy.AMQP, is_tls, amqp_ports[is_tls]) for is_tls in haproxy.IS_TLS[node.tls.mode]]
         ports += [
             (listener.plugin.name, listener.is_tls, port)
             for listener, port in plugin_ports.with_ports(demo, node)
@@ -112,4 +125,5 @@ def _listeners(demo: DemoState) -> dict[str, dict[str, int]]:
 
 
 def _name(node: NodeState) -> str:
+    """Return the member's name without its host, such as `rmq1`."""
     return node.name.partition("@")[0]

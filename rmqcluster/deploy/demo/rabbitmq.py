@@ -1,4 +1,8 @@
-"""Which RabbitMQ a demo or a test runs. One from conda-forge is installed once per user and series."""
+"""Chooses the RabbitMQ that a demo or a test runs, and installs it from conda-forge if need be.
+
+A *series* is a version without its patch number, such as 4.1. Each series is installed once per user, in a cache. An
+installation is represented by `Scripts`, the directory of its programs.
+"""
 
 import fcntl
 import os
@@ -17,18 +21,25 @@ from rmqcluster.deploy.demo import layout
 from rmqcluster.deploy.demo.state import DemoState, Setup
 from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused, WrongArgument
 
-AUTO, SYSTEM = "auto", "system"
+AUTO = "auto"
+SYSTEM = "system"
 DEFAULT_SERIES = "4.2"
-OLDEST = (3, 10)
+OLDEST = (3, 10)  # the oldest supported series
 PROGRAMS = ("micromamba", "mamba", "conda")
 ROOT_CACHE = Path("/var/cache/rmqcluster")  # root's brokers run as a user who cannot enter root's home
 INSTALL_SECONDS = 900.0
-_COMPLETE = ".rmqcluster-complete"
+_COMPLETE = ".rmqcluster-complete"  # this file marks an installation that has finished
 
 
 def choose(choice: str, say: Callable[[str], None]) -> Scripts:
-    """`system` is the installed one. A series, like `4.1`, comes from conda-forge unless it is installed. `auto` is the
-    one that the setting names, else the default series if it can be had, else the installed one.
+    """Return the RabbitMQ that `choice`, the value of `--rabbitmq`, stands for.
+
+    - `system` is the one that is installed on this machine.
+    - A series, such as `4.1`, is downloaded from conda-forge, unless it is installed.
+    - `auto` is the one that RMQCLUSTER_RABBITMQ_DIR names, else the default series if it can be had, else the installed
+      one.
+
+    Raises WrongArgument for any other choice, and NotRunning or ConfigurationError if that RabbitMQ is not available.
     """
     check_choice(choice)
     if choice == SYSTEM or (choice == AUTO and os.environ.get(DIRECTORY_VARIABLE)):
@@ -43,25 +54,32 @@ def choose(choice: str, say: Callable[[str], None]) -> Scripts:
 
 
 def nearest_choice() -> str:
-    """The choice that downloads a RabbitMQ only if none is installed."""
+    """Return the choice that downloads a RabbitMQ only if none is installed."""
     return AUTO if _can_have_default() and not _installed() else SYSTEM
 
 
 def _can_have_default() -> bool:
+    """Tell whether the default series is in the cache, or there is a program that can download it."""
     return bool(find_program()) or (cache() / f"rabbitmq-{DEFAULT_SERIES}" / _COMPLETE).exists()
 
 
 def _of_system() -> Scripts:
+    """Return the installed RabbitMQ. Raises ConfigurationError, with advice, if there is none."""
     try:
         return find_scripts(os.environ)
     except ConfigurationError as error:
-        first = "" if _can_have_default() else "install micromamba, mamba or conda, and "
+        prerequisite = "" if _can_have_default() else "install micromamba, mamba or conda, and "
         command = DemoCommand(f"up --rabbitmq {DEFAULT_SERIES}")
-        raise ConfigurationError(f"{error}\nOr, to use RabbitMQ from conda-forge, {first}type:  {command}") from None
+        raise ConfigurationError(
+            f"{error}\nOr, to use RabbitMQ from conda-forge, {prerequisite}type:  {command}"
+        ) from None
 
 
 def activate() -> Scripts:
-    """For tests and benchmarks: make the choice in `RABBITMQ` the installed one for this process and its children."""
+    """Make the RabbitMQ that the variable RABBITMQ chooses count as the installed one, and return it.
+
+    This changes the environment of this process and its children. It is meant for tests and benchmarks.
+    """
     scripts = choose(os.environ.get("RABBITMQ") or AUTO, print)
     os.environ.update(scripts.first_on_path(os.environ), RABBITMQ=SYSTEM)
     os.environ.pop(DIRECTORY_VARIABLE, None)
@@ -69,63 +87,78 @@ def activate() -> Scripts:
 
 
 def of_demo(demo: DemoState | Setup, say: Callable[[str], None] = print) -> Scripts:
-    """The series that the demo or a member recorded, whatever was installed since: another may not open its data."""
-    # A demo without a record ran Debian's wherever there was one.
-    found = scripts_in(Path(demo.rabbitmq_directory or DEBIAN_SCRIPTS))
+    """Return the RabbitMQ that is recorded for a demo, or in the `Setup` of one member.
+
+    If its directory has another series by now, the recorded series is found or downloaded, because another one may not
+    open the data.
+    """
+    # A demo that recorded no directory ran Debian's RabbitMQ, if the machine had that.
+    scripts = scripts_in(Path(demo.rabbitmq_directory or DEBIAN_SCRIPTS))
     if demo.rabbitmq_series is None:
-        return found or find_scripts(os.environ)
-    return found if found and found.series == demo.rabbitmq_series else _of_series(demo.rabbitmq_series, say)
+        return scripts or find_scripts(os.environ)
+    return scripts if scripts and scripts.series == demo.rabbitmq_series else _of_series(demo.rabbitmq_series, say)
 
 
 def wanted(demo: DemoState, choice: str, say: Callable[[str], None]) -> Scripts:
-    """What `choice` means for an existing demo: only another series than its own changes anything."""
+    """Return the RabbitMQ that `choice` means for an existing demo, which keeps its own unless the series differs."""
     check_choice(choice)
-    used = of_demo(demo, say)
+    current = of_demo(demo, say)
     series = _of_system().series if choice == SYSTEM else choice
-    return used if series in (AUTO, used.series) else choose(choice, say)
+    return current if series in (AUTO, current.series) else choose(choice, say)
 
 
 def check_readable(scripts: Scripts, owner: layout.Owner) -> None:
-    """Raises OperationRefused."""
+    """Raise OperationRefused if the user who runs the brokers cannot reach this installation."""
     if not layout.is_reachable(scripts.directory, owner):
         raise OperationRefused(f"user {owner.name} cannot read {scripts}: install it outside of a private directory")
 
 
 def check_choice(choice: str) -> None:
+    """Raise WrongArgument unless `choice` is a supported series, `auto` or `system`."""
     is_series = re.fullmatch(r"[0-9]{1,2}\.[0-9]{1,2}", choice) and (as_numbers(choice) or ()) >= OLDEST
     if not is_series and choice not in (AUTO, SYSTEM):
         raise WrongArgument(f'"{choice}" is not a supported RabbitMQ series: give 3.13, 4.1, 4.2, {SYSTEM} or {AUTO}')
 
 
 def _of_series(series: str, say: Callable[[str], None]) -> Scripts:
-    for one in _installed():
-        if one.series == series and layout.is_reachable(one.directory, layout.find_owner()):
-            return one
+    """Return an installed RabbitMQ of this series that the brokers' user can reach, or else conda-forge's."""
+    for scripts in _installed():
+        if scripts.series == series and layout.is_reachable(scripts.directory, layout.find_owner()):
+            return scripts
     return find_scripts({}, install(series, say))
 
 
 def _installed() -> list[Scripts]:
-    found = []
-    for named in (None, DEBIAN_SCRIPTS):
+    """Return the installations on this machine: the one that is found by default, and Debian's."""
+    installations = []
+    for directory in (None, DEBIAN_SCRIPTS):
         with suppress(ConfigurationError):
-            found.append(find_scripts(os.environ, named))
-    return found
+            installations.append(find_scripts(os.environ, directory))
+    return installations
 
 
 def find_program() -> str | None:
-    """Their shell integration defines a function and a variable, and may leave PATH alone."""
+    """Return the path of micromamba, mamba or conda, or None if there is none.
+
+    Their shell integration may only define a function and a variable, without changing PATH, so those variables are
+    tried too.
+    """
     names = (*PROGRAMS, os.environ.get("MAMBA_EXE"), os.environ.get("CONDA_EXE"))
-    return next((found for name in names if name and (found := shutil.which(name))), None)
+    return next((path for name in names if name and (path := shutil.which(name))), None)
 
 
 def cache() -> Path:
+    """Return the directory into which this user's downloads of RabbitMQ are installed."""
     if os.geteuid() == 0:
         return ROOT_CACHE
     return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache").absolute() / "rmqcluster"
 
 
 def install(series: str, say: Callable[[str], None]) -> Path:
-    """The environment with this series, like `4.2`; downloaded only if it is missing. Raises NotRunning."""
+    """Return the conda environment with this series, such as `4.2`, and download it first if it is missing.
+
+    A lock keeps two processes from installing at once. Raises NotRunning if the installation fails.
+    """
     prefix = cache() / f"rabbitmq-{series}"
     if (prefix / _COMPLETE).exists():
         return prefix
@@ -148,13 +181,17 @@ def install(series: str, say: Callable[[str], None]) -> Path:
 
 
 def _create(program: str, series: str, prefix: Path) -> None:
-    if prefix.exists():  # an interrupted attempt; environments cannot be built elsewhere and renamed
+    """Create the conda environment at `prefix`, and mark it as complete. Raises NotRunning if `program` fails."""
+    # An interrupted attempt has left this behind. It cannot be avoided by building elsewhere and renaming,
+    # because a conda environment cannot be moved.
+    if prefix.exists():
         shutil.rmtree(prefix)
     argv = [program, "create", "--yes", "--quiet", "--prefix", str(prefix), "--override-channels"]
     argv += ["--channel", "conda-forge", f"rabbitmq-server={series}"]
-    # Files are links into the package cache, and the user's own may be closed to the broker's user.
+    # Use a separate package cache. The installed files are links into it, and the broker's user may not be able
+    # to read the user's own cache.
     environment = {**os.environ, "CONDA_PKGS_DIRS": str(prefix.parent / "packages")}
-    done = programs.run(argv, INSTALL_SECONDS, env=environment, umask=0o022, stderr=programs.MERGED)
-    if done.code:
-        raise NotRunning(f"{program} could not install RabbitMQ {series}:\n{quoted(done.out or done.err, 10)}")
+    result = programs.run(argv, INSTALL_SECONDS, env=environment, umask=0o022, stderr=programs.MERGED)
+    if result.code:
+        raise NotRunning(f"{program} could not install RabbitMQ {series}:\n{quoted(result.out or result.err, 10)}")
     (prefix / _COMPLETE).touch()

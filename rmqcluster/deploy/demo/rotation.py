@@ -1,7 +1,10 @@
-"""New secrets for the demo.
+"""Rotates the demo's secrets.
 
-They wait in `secrets/next` while servers and members get them. Applications read `secrets`, so that is replaced last,
-when the brokers have the new passwords.
+The new values wait in `secrets/next` while a rollout gives them to the servers and the members. Applications read the
+files in `secrets`, so those are replaced last, when the brokers have the new passwords.
+
+A secret is known to `rotate` by its variable, such as REDIS_PASS, and is stored under a file name, such as `redis`.
+`values` are always by file name.
 """
 
 import secrets
@@ -21,9 +24,10 @@ from rmqcluster.deploy.rollout.model import COOKIE
 from rmqcluster.deploy.rollout.rotation import CERTIFICATES, POSTGRES_PASS, REDIS_PASS
 from rmqcluster.errors import PlatformUnavailable, StoreUnavailable
 
-POSTGRES_APP_PASS = "POSTGRES_APP_PASS"  # noqa: S105 - a name
-OF_POSTGRES = (POSTGRES_PASS, POSTGRES_APP_PASS)  # no member has them
-FILES = {  # the workers share a password, and PostgreSQL has the scheduler's
+POSTGRES_APP_PASS = "POSTGRES_APP_PASS"  # noqa: S105 - the name of a variable
+OF_POSTGRES = (POSTGRES_PASS, POSTGRES_APP_PASS)  # PostgreSQL's secrets, which no member uses
+# Variable -> file name. The workers share one password, and PostgreSQL uses the scheduler's.
+FILES = {
     COOKIE: "cookie",
     REDIS_PASS: "redis",
     POSTGRES_PASS: "scheduler",
@@ -37,49 +41,58 @@ FILES = {  # the workers share a password, and PostgreSQL has the scheduler's
 
 
 def variables(demo: DemoState) -> list[str]:
-    """Those that this demo has."""
-    found = [one for one, name in FILES.items() if demo.secret_file(name).exists()]
-    found = [one for one in found if demo.tasks or one not in OF_POSTGRES]
-    return found if demo.tls is TlsMode.OFF else [*found, CERTIFICATES]
+    """Return the variables that can be rotated in this demo, and `certificates` if it uses TLS."""
+    existing = [variable for variable, name in FILES.items() if demo.secret_file(name).exists()]
+    existing = [variable for variable in existing if demo.tasks or variable not in OF_POSTGRES]
+    return existing if demo.tls is TlsMode.OFF else [*existing, CERTIFICATES]
 
 
 def fresh(names: Collection[str]) -> dict[str, bytes]:
-    """File name -> a new random value."""
-    return {FILES[one]: f"{secrets.token_urlsafe(24)}\n".encode() for one in names if one in FILES}
+    """Generate a random value for each of these variables that has a file, and return the values by file name."""
+    return {FILES[variable]: f"{secrets.token_urlsafe(24)}\n".encode() for variable in names if variable in FILES}
 
 
 def pending(demo: DemoState) -> dict[str, bytes]:
+    """Return the new values that wait in `secrets/next`."""
     return {name: path.read_bytes() for name in state.SECRETS if (path := demo.next_secret_file(name)).exists()}
 
 
 def keep(demo: DemoState, values: dict[str, bytes], owner: Owner) -> None:
+    """Store new values in `secrets/next`."""
     for name, value in values.items():
         layout.make_directory(demo.next_secret_file(name).parent, owner, 0o700)
         _write(demo.next_secret_file(name), value, owner)
 
 
 def changing(demo: DemoState, node: NodeState, values: dict[str, bytes]) -> list[str]:
-    """The variables of which this member has another value."""
-    names = {name for name, value in values.items() if demo.secret_file(name, node).read_bytes() != value}
-    return [one for one, name in FILES.items() if name in names and one not in OF_POSTGRES]
+    """Return the variables for which this member does not have the new value yet."""
+    changed_files = {name for name, value in values.items() if demo.secret_file(name, node).read_bytes() != value}
+    return [variable for variable, name in FILES.items() if name in changed_files and variable not in OF_POSTGRES]
 
 
 def changing_in_postgres(demo: DemoState, values: dict[str, bytes]) -> list[str]:
-    return [one for one in OF_POSTGRES if demo.tasks and FILES[one] in values]
+    """Return PostgreSQL's variables that get a new value, if the demo has PostgreSQL."""
+    return [variable for variable in OF_POSTGRES if demo.tasks and FILES[variable] in values]
 
 
 def install_redis(demo: DemoState, *, keep_old: bool) -> None:
-    """Raises PlatformUnavailable."""
+    """Make the running Redis accept the new password, and with `keep_old` the old one too.
+
+    Raises PlatformUnavailable if Redis cannot be reached.
+    """
     files = [*([demo.secret_file("redis")] if keep_old else []), demo.next_secret_file("redis")]
     settings = load(state.client_environment(demo.directory), None, role="client")
     try:
-        accept_only(settings, [Secret(one.read_text().strip()) for one in files])
+        accept_only(settings, [Secret(file.read_text().strip()) for file in files])
     except StoreUnavailable as error:
         raise PlatformUnavailable(str(error)) from error
 
 
 def install_postgres(demo: DemoState, owner: Owner) -> DemoState:
-    """It is started for this if need be. Raises PlatformUnavailable."""
+    """Set the new password in PostgreSQL, and start that first if it does not run.
+
+    Raises PlatformUnavailable if it cannot be reached.
+    """
     from rmqcluster.tasks.storage.database import change_password
 
     demo = tasks.with_postgres(demo, owner)
@@ -91,7 +104,11 @@ def install_postgres(demo: DemoState, owner: Owner) -> DemoState:
 
 
 def publish(demo: DemoState, owner: Owner, say: Say) -> None:
-    """Redis forgets its old password. Schedulers and workers stop, to be started with the new ones."""
+    """Finish a rotation: move the new values into `secrets`, and make Redis forget its old password.
+
+    If a password of the scheduler or the workers has changed, they are stopped, so that the rollout starts them with
+    the new one.
+    """
     values = pending(demo)
     if "redis" in values:
         services.write_redis_configuration(demo, values["redis"].decode().strip(), owner)

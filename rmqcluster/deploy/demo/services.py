@@ -1,4 +1,7 @@
-"""The demo's own Redis and epmd, on loopback, separate from any others on the machine."""
+"""Starts the demo's own Redis and epmd, on loopback and separate from any others on the machine.
+
+The demo's other modules also use `spawn` and `await_port` to start their processes.
+"""
 
 import os
 import shutil
@@ -23,30 +26,36 @@ SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
 def find_program(name: str, package: str, path: str | None = None) -> str:
-    """Absolute path. Raises NotRunning naming the Debian package that has it."""
-    found = shutil.which(name, path=path) or shutil.which(name, path=SYSTEM_PATH)
-    if found is None:
+    """Return the path of a program, from `path` or PATH, or else from the system's directories.
+
+    Raises NotRunning if it is missing, with the advice to install the Debian `package`.
+    """
+    program = shutil.which(name, path=path) or shutil.which(name, path=SYSTEM_PATH)
+    if program is None:
         raise NotRunning(f"{name} is not installed. Type as root: apt-get install {package}")
-    return found
+    return program
 
 
 def spawn(argv: Sequence[str], env: Mapping[str, str], log: Path, cwd: Path, owner: Owner | None) -> ProcessId:
-    """Start a process that outlives us, in its own session; its output goes to `log`."""
+    """Start a process in its own session, so that it outlives this one, and append its output to `log`.
+
+    It runs as `owner`, or as the current user if that is None. Raises NotRunning if it exits at once.
+    """
     program = Program(argv, env, cwd, owner.name if owner is not None else None, tied=False)
     with log.open("ab") as output:
         pid = launch(program, subprocess.DEVNULL, output.fileno(), output.fileno())
-    started = identify(pid)
-    if started is None:
+    process = identify(pid)
+    if process is None:
         proc.wait_gone([ProcessId(pid, 0)], ANSWER_SECONDS)
-        raise NotRunning(f"{argv[0]} exited at once; its output: {_words(log)}")
-    return started
+        raise NotRunning(f"{argv[0]} exited at once; its output: {_last_output(log)}")
+    return process
 
 
 def write_redis_configuration(state: DemoState, password: str, owner: Owner) -> None:
     directory = layout.make_directory(state.directory / "redis", owner, 0o700)
     listeners = redis_listeners(state)
     if state.redis_tls.mode is TlsMode.OFF:
-        del listeners["tls-port"]  # a Redis that was built without TLS does not know it
+        del listeners["tls-port"]  # a Redis that was built without TLS rejects this setting
     lines = [
         f"bind {HOST}",
         *(f"{name} {value}" for name, value in listeners.items()),
@@ -62,16 +71,21 @@ def write_redis_configuration(state: DemoState, password: str, owner: Owner) -> 
 
 
 def redis_listeners(state: DemoState) -> dict[str, str]:
-    """In an order in which a running Redis takes them, and always has a port."""
-    mode, plain = state.redis_tls.mode, str(state.redis.port)
+    """Return Redis' settings for its ports and TLS. The port 0 turns a listener off.
+
+    They are in an order in which a running Redis accepts them one by one, and always keeps a port open.
+    """
+    mode = state.redis_tls.mode
+    plain_port = str(state.redis.port)
     if mode is TlsMode.OFF:
-        return {"port": plain, "tls-port": "0"}
+        return {"port": plain_port, "tls-port": "0"}
     files = dict.fromkeys(("tls-cert-file", "tls-key-file"), str(state.tls_file("redis")))
-    ports = {"tls-port": str(state.redis_tls_port), "port": "0" if mode is TlsMode.ONLY else plain}
+    ports = {"tls-port": str(state.redis_tls_port), "port": "0" if mode is TlsMode.ONLY else plain_port}
     return files | {"tls-auth-clients": "no"} | ports
 
 
 def redis_port(state: DemoState) -> int:
+    """Return Redis' TLS port if it has TLS on, and otherwise its plain port."""
     return state.redis.port if state.redis_tls.mode is TlsMode.OFF else state.redis_tls_port
 
 
@@ -96,35 +110,47 @@ def start_epmd(state: DemoState, owner: Owner) -> DemoState:
 
 
 def processes(state: DemoState) -> list[ProcessId]:
-    """Redis and epmd, recorded or not."""
-    known = [service.process for service in (state.redis, state.epmd) if service.process is not None and service.is_up]
-    found = proc.working_in(state.directory / "redis", REDIS) + proc.marked(state.marker("epmd"))
-    return known + [process for process in found if process not in known]
+    """Return the running processes of Redis and epmd, including those that the demo's record does not have."""
+    recorded = [
+        service.process for service in (state.redis, state.epmd) if service.process is not None and service.is_up
+    ]
+    discovered = proc.working_in(state.directory / "redis", REDIS) + proc.marked(state.marker("epmd"))
+    return recorded + [process for process in discovered if process not in recorded]
 
 
-def _environment(state: DemoState, what: str) -> dict[str, str]:
-    return {"PATH": os.environ.get("PATH", SYSTEM_PATH), "LANG": "C.UTF-8", MARKER: state.marker(what).split("=", 1)[1]}
+def _environment(state: DemoState, service: str) -> dict[str, str]:
+    """Return the environment of a service, with the marker by which its processes are found."""
+    return {
+        "PATH": os.environ.get("PATH", SYSTEM_PATH),
+        "LANG": "C.UTF-8",
+        MARKER: state.marker(service).split("=", 1)[1],
+    }
 
 
 def _log(path: Path, owner: Owner) -> Path:
+    """Create a log file for `owner` if it is missing, and return its path."""
     return path if path.exists() else layout.write(path, "", owner, 0o640)
 
 
 def await_port(port: int, process: ProcessId, name: str, log: Path) -> None:
-    """Until it accepts connections. Raises NotRunning with its last words."""
+    """Wait until a process that was just started accepts connections on this port.
+
+    Raises NotRunning, with the end of its log, if it exits. If it does not answer in time, end it and raise NotRunning
+    too.
+    """
 
     def check_alive(_: object = None) -> None:
         if not process.is_alive():
             proc.wait_gone([process], ANSWER_SECONDS)
-            raise NotRunning(f"{name} exited at once; its last output: {_words(log)}")
+            raise NotRunning(f"{name} exited at once; its last output: {_last_output(log)}")
 
     try:
-        answering = Retry(ANSWER_SECONDS, proc.POLL_SECONDS, (OSError,))
-        answering.call(lambda: socket.create_connection((HOST, port), timeout=1).close(), check_alive)
+        retry = Retry(ANSWER_SECONDS, proc.POLL_SECONDS, (OSError,))
+        retry.call(lambda: socket.create_connection((HOST, port), timeout=1).close(), check_alive)
     except OSError as error:
         proc.end([process], term_seconds=1)
         raise NotRunning(f"{name} does not answer on {HOST}:{port} ({error}); log: {log}") from error
 
 
-def _words(log: Path) -> str:
+def _last_output(log: Path) -> str:
     return " | ".join(layout.tail(log, 5)) or f"none, see {log}"

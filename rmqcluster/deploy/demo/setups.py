@@ -1,4 +1,8 @@
-"""Each member's own copies of the files that the user edits, so that an edit reaches it only by a rollout."""
+"""Keeps each member's own copies of the files that the user edits, so that an edit reaches it only by a rollout.
+
+A member's `Setup` records what it is started with, and its revision names the directory with those copies. A member
+that an earlier release created has no setup, and reads the user's files directly.
+"""
 
 import hashlib
 import shutil
@@ -13,40 +17,51 @@ from rmqcluster.deploy.demo.layout import Owner
 from rmqcluster.deploy.demo.state import DemoState, NodeState, Setup
 from rmqcluster.errors import ConfigurationError
 
-PLUGINS, DEFAULT_PLUGINS = "enabled_plugins", "[rabbitmq_management].\n"
+PLUGINS = "enabled_plugins"
+DEFAULT_PLUGINS = "[rabbitmq_management].\n"
 DEFINITIONS = "definitions.json"
 NAMES = ("rabbitmq.conf", DEFINITIONS, PLUGINS)
-WRITTEN_AT_START = "rabbitmq-env.conf"  # in a member's directory, by every release
-FIRST = "first"
+# Every release writes this file into a member's directory when it starts the member, so the file's time is that
+# of the last start.
+WRITTEN_AT_START = "rabbitmq-env.conf"
+FIRST = "first"  # the revision of a member's first setup
 
 
 def plugins(directory: Path) -> bytes:
-    """A demo of an earlier release has no such file."""
-    found = _content(directory / PLUGINS)
-    return DEFAULT_PLUGINS.encode() if found is None else found
+    """Return the `enabled_plugins` in this directory, or the default for an older demo, which has no such file."""
+    content = _content(directory / PLUGINS)
+    return DEFAULT_PLUGINS.encode() if content is None else content
 
 
 def wanted_files(demo: DemoState) -> dict[str, bytes]:
-    """As the user has left them. Raises ConfigurationError."""
+    """Return the content of the user's files as they are now. Raises ConfigurationError if one cannot be read."""
     try:
-        found = {name: (demo.directory / name).read_bytes() for name in NAMES if name != PLUGINS}
-        return found | {PLUGINS: plugins(demo.directory)}
+        contents = {name: (demo.directory / name).read_bytes() for name in NAMES if name != PLUGINS}
+        return contents | {PLUGINS: plugins(demo.directory)}
     except OSError as error:
-        copies = demo.files_directory(demo.nodes[0])
-        way = f", for instance from {copies}" if copies != demo.directory else ""
-        raise ConfigurationError(f"{error.filename} cannot be read: {error.strerror}. Restore it{way}") from error
+        copies_directory = demo.files_directory(demo.nodes[0])
+        hint = f", for instance from {copies_directory}" if copies_directory != demo.directory else ""
+        raise ConfigurationError(f"{error.filename} cannot be read: {error.strerror}. Restore it{hint}") from error
 
 
 def files_of(demo: DemoState, node: NodeState) -> dict[str, bytes | None]:
+    """Return the content of the files that this member reads, with None for one that is missing."""
     directory = demo.files_directory(node)
     return {name: plugins(directory) if name == PLUGINS else _content(directory / name) for name in NAMES}
 
 
 def edited(demo: DemoState, node: NodeState) -> list[str]:
-    """The user's files that differ from this member's, but for definitions that the cluster has."""
-    users = files_of(demo, replace(node, setup=None))
-    applied = DEFINITIONS if digest(users[DEFINITIONS] or b"") == demo.applied else None
-    return [name for name, content in files_of(demo, node).items() if content != users[name] and name != applied]
+    """Return the names of the user's files that differ from this member's copies.
+
+    The definitions are left out if the cluster has already applied them without a restart.
+    """
+    user_files = files_of(demo, replace(node, setup=None))
+    already_applied = DEFINITIONS if digest(user_files[DEFINITIONS] or b"") == demo.applied else None
+    return [
+        name
+        for name, content in files_of(demo, node).items()
+        if content != user_files[name] and name != already_applied
+    ]
 
 
 def digest(content: bytes) -> str:
@@ -54,21 +69,27 @@ def digest(content: bytes) -> str:
 
 
 def of_node(demo: DemoState, node: NodeState) -> Setup:
-    """Its own, or what amounts to one for a member that reads the user's files."""
+    """Return the member's setup, or an equivalent one if it has none and reads the user's files.
+
+    In that case, a file that was edited since a running member started is marked as `unknown`.
+    """
     if node.setup:
         return node.setup
-    started = _changed_at(demo.node_directory(node.number) / WRITTEN_AT_START)
-    unknown = tuple(name for name in NAMES if node.is_up and _changed_at(demo.directory / name) > started)
+    started_at = _changed_at(demo.node_directory(node.number) / WRITTEN_AT_START)
+    unknown = tuple(name for name in NAMES if node.is_up and _changed_at(demo.directory / name) > started_at)
     return Setup(
         FIRST, demo.size, demo.rabbitmq_directory, demo.rabbitmq_series, unknown, quorum_vhosts=demo.quorum_vhosts
     )
 
 
 def pinned(demo: DemoState, owner: Owner) -> DemoState:
-    """Give every member a setup, without a restart, and save that."""
-    for one in demo.nodes:
-        if one.setup is None:
-            demo = demo.with_node(copied(demo, replace(one, setup=of_node(demo, one)), wanted_files(demo), owner))
+    """Give each member that has no setup one, with copies of the user's files, and save the record.
+
+    No member is restarted. The default `enabled_plugins` is added to the user's files if they have none.
+    """
+    for member in demo.nodes:
+        if member.setup is None:
+            demo = demo.with_node(copied(demo, replace(member, setup=of_node(demo, member)), wanted_files(demo), owner))
     state.save(demo)
     if not (demo.directory / PLUGINS).exists():
         layout.write(demo.directory / PLUGINS, DEFAULT_PLUGINS, owner)
@@ -76,7 +97,10 @@ def pinned(demo: DemoState, owner: Owner) -> DemoState:
 
 
 def copied(demo: DemoState, node: NodeState, files: Mapping[str, bytes | None], owner: Owner) -> NodeState:
-    """Write the files of its setup. They may hold secrets."""
+    """Write these files into the directory of the member's setup, and return the member.
+
+    They may hold secrets, so only `owner` can read them.
+    """
     assert node.setup is not None
     directory = demo.files_directory(node)
     for path in (demo.node_directory(node.number), directory.parent, directory):
@@ -88,10 +112,10 @@ def copied(demo: DemoState, node: NodeState, files: Mapping[str, bytes | None], 
 
 
 def prune(demo: DemoState, node: NodeState) -> None:
-    """Remove the copies that it can no longer be started with."""
-    kept = {one.revision for one in (node.setup, node.previous) if one}
+    """Delete the member's copies of the files, except those of its current and its previous setup."""
+    kept_revisions = {setup.revision for setup in (node.setup, node.previous) if setup}
     for directory in demo.node_directory(node.number).glob("setups/*"):
-        if directory.name not in kept:
+        if directory.name not in kept_revisions:
             shutil.rmtree(directory, ignore_errors=True)
 
 
@@ -102,6 +126,7 @@ def _content(path: Path) -> bytes | None:
 
 
 def _changed_at(path: Path) -> int:
+    """Return a file's modification time in nanoseconds, or 0 if it does not exist."""
     with suppress(FileNotFoundError):
         return path.stat().st_mtime_ns
     return 0

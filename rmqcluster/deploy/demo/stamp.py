@@ -1,4 +1,7 @@
-"""Asks a member of the demo whether it is provisioned, without its management API."""
+"""Asks a member of the demo whether it is provisioned, over Erlang distribution.
+
+`watch.py` uses this when the member's management API is closed.
+"""
 
 import os
 
@@ -16,7 +19,7 @@ _HAS_STAMP = json_answer(f"rabbit_runtime_parameters:value_global('{PARAMETER}')
 
 
 def has_stamp(demo: DemoState, node: NodeState) -> bool:
-    """Tell whether its broker is seen to have the provisioning stamp, which is written last."""
+    """Tell whether this member's broker has the stamp, which provisioning writes last. False if it does not answer."""
     settings = load(environment(demo, node), None, role="client")
     cookie = keyring(settings).own or settings.cookie
     try:

@@ -1,4 +1,11 @@
-"""The demo's own record: which nodes, ports and processes belong to it. Written atomically, without any secret."""
+"""The demo's record, `state.json`: which nodes, ports and processes belong to it.
+
+The record is written atomically, and contains no secret. This module also derives the demo's paths from it, and the
+environment variables for its members and for commands.
+
+The demo's *own files* are those that the user edits in its directory, such as `rabbitmq.conf`. A member runs with
+copies of them, which belong to its `Setup`.
+"""
 
 import json
 import os
@@ -18,22 +25,26 @@ from rmqcluster.base.strict_json import parse_json
 from rmqcluster.deploy.demo import layout, passed_on
 from rmqcluster.errors import OperationRefused, WrongArgument
 
-FORMAT = 1
+FORMAT = 1  # the version of the record's format
 HOST = "127.0.0.1"
-MARKER = "RABBITMQ_DEMO"  # the broker's tools only pass on variables that begin with RABBITMQ_
-APP_ROLE = "postgres-app"  # the secret of the applications' role in PostgreSQL
-SECRETS = ("cookie", "redis", "admin", "scheduler", "worker", "application", "http", APP_ROLE)
-SECRET_SUFFIX = ".secret"  # noqa: S105 - of a file name
+# The environment variable by which the demo's processes are found. The broker's tools pass on only variables that
+# begin with RABBITMQ_.
+MARKER = "RABBITMQ_DEMO"
+APP_ROLE = "postgres-app"  # names the file with the password of the applications' role in PostgreSQL
+SECRETS = ("cookie", "redis", "admin", "scheduler", "worker", "application", "http", APP_ROLE)  # file names
+SECRET_SUFFIX = ".secret"  # noqa: S105 - ends the file name of a member's own copy of a secret
 LOOPBACK_ONLY = "-kernel inet_dist_use_interface {127,0,0,1}"
 ADMIN_USER = "admin"
 PREFIX = "rabbitmq"
-OWN_VHOST = {"MQ_APP1_VHOST": "app1"}  # stored in `settings`: the running members of an older demo do not have it
+# This is stored in a demo's `settings`, instead of applying to every demo, because the running members of an
+# older demo do not have it.
+OWN_VHOST = {"MQ_APP1_VHOST": "app1"}
 T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
 class TlsUse:
-    """What a server was given last. `certificate` changes with each renewal."""
+    """The TLS mode and certificate that a server was last given. `certificate` is a hash, which a renewal changes."""
 
     mode: TlsMode = TlsMode.OFF
     certificate: str = ""
@@ -41,22 +52,27 @@ class TlsUse:
 
 @dataclass(frozen=True, slots=True)
 class Setup:
-    """What one member is started with. `revision` also names the directory of its copies of the demo's files."""
+    """What one member is started with: the cluster's size, a RabbitMQ installation, TLS, and copies of the files.
+
+    `revision` identifies the setup, and names the directory that holds those copies.
+    """
 
     revision: str
     size: int
     rabbitmq_directory: str | None
     rabbitmq_series: str | None
-    unknown: tuple[str, ...] = ()  # files that were edited between its start and the copy
+    # The files that were edited after the member started and before they were copied, so that it is unknown which
+    # content it runs with.
+    unknown: tuple[str, ...] = ()
     tls: TlsUse = TlsUse()
     quorum_vhosts: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeState:
-    """One member: its name, its ports, and the supervisor that was started last.
+    """One member: its number, its ports, and the supervisor that was started last.
 
-    Without a `setup`, as earlier releases left it, it starts with the demo's own files, size and RabbitMQ.
+    A member that an earlier release created has no `setup`. It starts with the demo's own files, size and RabbitMQ.
     """
 
     number: int
@@ -67,17 +83,18 @@ class NodeState:
     supervisor: ProcessId | None = None
     setup: Setup | None = None
     previous: Setup | None = None  # what a rollback restores
-    amqps_port: int = 0  # until the demo first has TLS
+    amqps_port: int = 0  # both TLS ports are 0 until the demo first uses TLS
     management_tls_port: int = 0
     release: str = ""  # the rmqcluster that started the supervisor; earlier releases did not record it
-    plugin_ports: Mapping[str, int] = field(default_factory=dict, hash=False)  # by the stem of the listener's keys
+    # The ports of plugins' listeners, by the common prefix of each listener's keys in `rabbitmq.conf`.
+    plugin_ports: Mapping[str, int] = field(default_factory=dict, hash=False)
 
     @property
     def tls(self) -> TlsUse:
         return self.setup.tls if self.setup else TlsUse()
 
     def amqp_address(self, mode: TlsMode) -> str:
-        """The URL of a client that uses TLS wherever this mode offers it."""
+        """Return this member's URL for a client, which uses TLS unless `mode` is off."""
         return f"amqp://{HOST}:{self.amqp_port}" if mode is TlsMode.OFF else f"amqps://{HOST}:{self.amqps_port}"
 
     @property
@@ -86,16 +103,17 @@ class NodeState:
 
     @property
     def is_up(self) -> bool:
+        """Whether its supervisor's process is alive. Its broker may still be down."""
         return self.supervisor is not None and self.supervisor.is_alive()
 
 
 @dataclass(frozen=True, slots=True)
 class ServiceState:
-    """Redis, epmd, PostgreSQL, a scheduler or a worker."""
+    """The port and process of Redis, epmd, PostgreSQL, a scheduler or a worker. The last two have the port 0."""
 
     port: int
     process: ProcessId | None = None
-    release: str = ""  # as for a member
+    release: str = ""  # the version of rmqcluster that started it, if that was recorded
 
     @property
     def is_up(self) -> bool:
@@ -104,7 +122,11 @@ class ServiceState:
 
 @dataclass(frozen=True, slots=True)
 class DemoApp:
-    """The user's functions. `revision` and `packages` name our directories; the paths are the user's."""
+    """The user's project, whose functions the workers run as tasks.
+
+    `revision` and `packages` name directories in the demo's `app/`, which hold the copy of the code and its
+    requirements. `source`, `secrets` and `env_file` are the paths that the user gave.
+    """
 
     modules: Sequence[str]
     revision: str
@@ -116,9 +138,10 @@ class DemoApp:
 
 @dataclass(frozen=True, slots=True)
 class DemoState:
-    """Everything about one demo. `settings` are added for every supervisor and client.
+    """The record of one demo.
 
-    `size` and the RabbitMQ are the wanted ones, from which `nodes` differ during a change.
+    `settings` are environment variables that every supervisor and command gets. `size` and the RabbitMQ installation
+    are the wanted ones, so `nodes` may differ from them during a change.
     """
 
     id: str
@@ -129,37 +152,40 @@ class DemoState:
     epmd: ServiceState
     settings: Mapping[str, str] = field(default_factory=dict)
     tasks: Mapping[str, ServiceState] = field(default_factory=dict)  # PostgreSQL, scheduler and workers, if wanted
-    rabbitmq_directory: str | None = None  # of its scripts
+    rabbitmq_directory: str | None = None  # where the scripts of the wanted RabbitMQ are
     rabbitmq_series: str | None = None
-    removed: tuple[NodeState, ...] = ()  # they keep their ports and directories for their return
-    intent: str = ""  # of a rollout
-    tasks_stopped: bool = False
-    tasks_size: int | None = None  # how many servers the scheduler and the workers were told; None: all
-    tls: TlsMode = TlsMode.OFF  # wanted
+    removed: tuple[NodeState, ...] = ()  # former members, which keep their ports and directories in case they return
+    intent: str = ""  # what an unfinished rollout has stored, as the text of an `Intent`
+    tasks_stopped: bool = False  # the services in `tasks` were switched off, and keep their data
+    tasks_size: int | None = None  # how many members the scheduler and the workers know of; None means all
+    tls: TlsMode = TlsMode.OFF  # the wanted mode
     redis_tls: TlsUse = TlsUse()
     redis_tls_port: int = 0
-    tasks_tls: TlsUse = TlsUse()
+    tasks_tls: TlsUse = TlsUse()  # for PostgreSQL, the scheduler and the workers
     app: DemoApp | None = None
-    worker_settings: Mapping[str, str] = field(default_factory=dict)  # with which the workers were started
+    worker_settings: Mapping[str, str] = field(default_factory=dict)  # the variables that the workers were started with
     quorum_vhosts: str = ""  # the wanted RMQCLUSTER_QUORUM_VHOSTS
     applied: str = ""  # a hash of the definitions.json that was last applied without a restart
-    development_worker: ProcessId | None = None  # while it runs, the workers do not
+    development_worker: ProcessId | None = None  # while this process runs, it replaces the demo's workers
     proxy: ProcessId | None = None  # the HAProxy that was started last
     proxy_ports: Mapping[str, int] = field(default_factory=dict)  # by the name of its listener
 
     @property
     def tls_in_use(self) -> TlsMode:
-        """The mode in which a command reaches every member, also during a change."""
-        modes = {one.tls.mode for one in self.nodes}
+        """The TLS mode with which a command can reach every member, even while their modes differ during a change."""
+        modes = {node.tls.mode for node in self.nodes}
         return next(mode for mode in (TlsMode.ONLY, TlsMode.OFF, TlsMode.BOTH) if mode in modes)
 
     def management_addresses(self) -> dict[str, str]:
-        """Node name -> "host:port", for a command with the `client_environment`."""
-        is_only = self.tls_in_use is TlsMode.ONLY
-        return {one.name: f"{HOST}:{one.management_tls_port if is_only else one.management_port}" for one in self.nodes}
+        """Return "host:port" of each node's management API, for a command that has the `client_environment`."""
+        is_tls_only = self.tls_in_use is TlsMode.ONLY
+        return {
+            node.name: f"{HOST}:{node.management_tls_port if is_tls_only else node.management_port}"
+            for node in self.nodes
+        }
 
     def node(self, number: int) -> NodeState:
-        """Raises WrongArgument when there is no such node."""
+        """Return the member with this number. Raises WrongArgument if there is none."""
         for node in self.nodes:
             if node.number == number:
                 return node
@@ -167,40 +193,45 @@ class DemoState:
         raise WrongArgument(f"this demo has no node {number}; it has {numbers}")
 
     def with_node(self, changed: NodeState) -> "DemoState":
+        """Return a copy of this record in which `changed` replaces the member with the same number."""
         return replace(self, nodes=tuple(changed if node.number == changed.number else node for node in self.nodes))
 
     def ports(self) -> set[int]:
-        """All that belong to the demo, whether or not anything listens there."""
-        found = {
+        """Return all ports that are assigned to the demo, whether or not anything listens on them."""
+        ports = {
             self.redis.port,
             self.epmd.port,
-            *(one.port for one in self.tasks.values()),
+            *(service.port for service in self.tasks.values()),
             *self.proxy_ports.values(),
         }
-        for one in (*self.nodes, *self.removed):
-            found |= {one.amqp_port, one.management_port, one.dist_port, one.http_port, *one.plugin_ports.values()}
-            found |= {one.amqps_port, one.management_tls_port, self.redis_tls_port} - {0}
-        metrics = self.settings.get(SCHEDULER_ADDRESS.name, "").rpartition(":")[2]
-        return found | ({int(metrics)} if metrics.isdecimal() else set())
+        for node in (*self.nodes, *self.removed):
+            ports |= {node.amqp_port, node.management_port, node.dist_port, node.http_port, *node.plugin_ports.values()}
+            ports |= {node.amqps_port, node.management_tls_port, self.redis_tls_port} - {0}
+        metrics_port = self.settings.get(SCHEDULER_ADDRESS.name, "").rpartition(":")[2]
+        return ports | ({int(metrics_port)} if metrics_port.isdecimal() else set())
 
     def files_directory(self, node: NodeState) -> Path:
-        """Where this member reads rabbitmq.conf, definitions.json and enabled_plugins."""
+        """Return the directory from which this member reads rabbitmq.conf, definitions.json and enabled_plugins."""
         return self.node_directory(node.number) / "setups" / node.setup.revision if node.setup else self.directory
 
     def secret_file(self, name: str, node: NodeState | None = None) -> Path:
-        """A member that was started during a rotation has its own copy."""
-        own = self.files_directory(node) / f"{name}{SECRET_SUFFIX}" if node and node.setup else None
-        return own if own and os.access(own, os.F_OK) else self.directory / "secrets" / name
+        """Return the path of the file with this secret.
+
+        A member that was started during a rotation has its own copy, which is returned if that member is given.
+        """
+        own_copy = self.files_directory(node) / f"{name}{SECRET_SUFFIX}" if node and node.setup else None
+        return own_copy if own_copy and os.access(own_copy, os.F_OK) else self.directory / "secrets" / name
 
     def settings_directory(self, node: NodeState | None = None) -> Path:
-        """Of the settings that are `passed_on`: this member's, else the wanted ones."""
+        """Return the directory of the settings in `passed_on.py`: this member's copies, or else the wanted ones."""
         return self.files_directory(node) if node else self.directory / "secrets"
 
     def next_secret_file(self, name: str) -> Path:
+        """Return the path at which a secret's new value waits during a rotation."""
         return self.directory / "secrets" / "next" / name
 
     def tls_file(self, name: str) -> Path:
-        """Of `ca`, or the certificate and key of `member`, `redis` or `postgres`."""
+        """Return the path of a PEM file: `ca`, or the certificate and key of `member`, `redis` or `postgres`."""
         return self.directory / "tls" / f"{name}.pem"
 
     def app_directory(self) -> Path:
@@ -213,25 +244,33 @@ class DemoState:
         return self.node_directory(number) / "log" / "supervisor.log"
 
     def marker(self, what: str = "") -> str:
-        """Begins the environment entry of every process of `what` (`node2`, `redis`), or of the whole demo."""
+        """Return the environment entry that marks the processes of one part, such as `node2` or `redis`.
+
+        Without `what`, return the prefix that the entries of all the demo's processes share.
+        """
         return f"{MARKER}={self.id}-{what}" + ("." if what else "")
 
 
 def release_differences(*parts: NodeState | ServiceState) -> list[str]:
-    """A process runs the rmqcluster that started it, whatever was installed since."""
-    others = {part.release for part in parts if part.is_up} - {__version__}
-    return [f"rmqcluster: {release or 'an earlier release'} -> {__version__}" for release in sorted(others)]
+    """Return a line for the plan for each other release of rmqcluster that these processes still run.
+
+    A process runs the release that started it, whatever has been installed since.
+    """
+    other_releases = {part.release for part in parts if part.is_up} - {__version__}
+    return [f"rmqcluster: {release or 'an earlier release'} -> {__version__}" for release in sorted(other_releases)]
 
 
 def save(state: DemoState) -> None:
-    if not (ignore := state.directory / ".gitignore").exists():  # it is often in a project, and holds secrets
-        write_file(ignore, b"*\n", mode=0o644)
+    """Write the record into the demo's directory, and add a `.gitignore` there if it is missing."""
+    # The directory is often inside the user's repository, and holds secrets.
+    if not (gitignore := state.directory / ".gitignore").exists():
+        write_file(gitignore, b"*\n", mode=0o644)
     content = json.dumps({"format": FORMAT, **asdict(state)}, indent=1, default=str).encode() + b"\n"
     write_file(state.directory / layout.STATE_FILE, content, mode=0o644)
 
 
 def load(directory: Path) -> DemoState:
-    """The demo of this directory. Raises OperationRefused when there is none, or its record makes no sense."""
+    """Read the record of the demo in this directory. Raises OperationRefused if it is missing or invalid."""
     path = directory / layout.STATE_FILE
     try:
         record: Any = parse_json(path.read_bytes())
@@ -245,34 +284,40 @@ def load(directory: Path) -> DemoState:
 
 
 def client_environment(directory: Path) -> dict[str, str]:
-    """The settings with which a command speaks to the demo; secrets by file. Raises OperationRefused without one."""
+    """Return the environment variables with which a command talks to the demo. Secrets are given as files.
+
+    The command acts as if it ran beside the first member that is up. Raises OperationRefused if there is no demo.
+    """
     state = load(directory)
-    first = next((node for node in state.nodes if node.is_up), state.nodes[0])
-    own = {"RABBITMQ_NODENAME": first.name, "RABBITMQ_NODE_PORT": str(first.amqp_port)}
-    own["RMQCLUSTER_DEFINITIONS"] = str(state.files_directory(first) / "definitions.json")
-    own |= {"ERL_EPMD_PORT": str(state.epmd.port), "RABBITMQ_CTL_ERL_ARGS": LOOPBACK_ONLY}
-    if directory_of_scripts := (first.setup or state).rabbitmq_directory:
-        own["RMQCLUSTER_RABBITMQ_DIR"] = directory_of_scripts
+    member = next((node for node in state.nodes if node.is_up), state.nodes[0])
+    variables = {"RABBITMQ_NODENAME": member.name, "RABBITMQ_NODE_PORT": str(member.amqp_port)}
+    variables["RMQCLUSTER_DEFINITIONS"] = str(state.files_directory(member) / "definitions.json")
+    variables |= {"ERL_EPMD_PORT": str(state.epmd.port), "RABBITMQ_CTL_ERL_ARGS": LOOPBACK_ONLY}
+    if directory_of_scripts := (member.setup or state).rabbitmq_directory:
+        variables["RMQCLUSTER_RABBITMQ_DIR"] = directory_of_scripts
     if os.access(state.next_secret_file("cookie"), os.F_OK):
-        own[OTHER_COOKIES_VARIABLE] = str(state.next_secret_file("cookie"))
-    return common_environment(state) | own | tls_environment(state, first, state.tls_in_use)
+        variables[OTHER_COOKIES_VARIABLE] = str(state.next_secret_file("cookie"))
+    return common_environment(state) | variables | tls_environment(state, member, state.tls_in_use)
 
 
 def tls_environment(state: DemoState, node: NodeState, mode: TlsMode) -> dict[str, str]:
-    """For this member, or a command beside it."""
-    found: dict[str, str] = {}
+    """Return the TLS variables for this member in this mode, or for a command that runs beside it."""
+    variables: dict[str, str] = {}
     if mode is not TlsMode.OFF or state.redis_tls.mode is TlsMode.ONLY:
-        found |= {"REDIS_TLS": "1", "REDIS_PORT": str(state.redis_tls_port)}
-        found |= {"RMQCLUSTER_TLS_CA": str(state.tls_file("ca"))}
+        variables |= {"REDIS_TLS": "1", "REDIS_PORT": str(state.redis_tls_port)}
+        variables |= {"RMQCLUSTER_TLS_CA": str(state.tls_file("ca"))}
     if mode is not TlsMode.OFF:
-        found |= dict.fromkeys(("RMQCLUSTER_TLS_CERT", "RMQCLUSTER_TLS_KEY"), str(state.tls_file("member")))
-        found |= {"RMQCLUSTER_TLS": mode.value, "RMQCLUSTER_AMQPS_PORT": str(node.amqps_port)}
-        found |= {"RMQCLUSTER_MANAGEMENT_TLS_PORT": str(node.management_tls_port)}
-    return found
+        variables |= dict.fromkeys(("RMQCLUSTER_TLS_CERT", "RMQCLUSTER_TLS_KEY"), str(state.tls_file("member")))
+        variables |= {"RMQCLUSTER_TLS": mode.value, "RMQCLUSTER_AMQPS_PORT": str(node.amqps_port)}
+        variables |= {"RMQCLUSTER_MANAGEMENT_TLS_PORT": str(node.management_tls_port)}
+    return variables
 
 
 def common_environment(state: DemoState, node: NodeState | None = None) -> dict[str, str]:
-    """The settings that members and clients share."""
+    """Return the environment variables that members and commands share.
+
+    With `node`, they have that member's own secrets and settings, which may differ during a change.
+    """
     quorum_vhosts = (node.setup if node and node.setup else state).quorum_vhosts
     return {
         **({"RMQCLUSTER_QUORUM_VHOSTS": quorum_vhosts} if quorum_vhosts else {}),
@@ -294,31 +339,43 @@ def common_environment(state: DemoState, node: NodeState | None = None) -> dict[
     }
 
 
-def _account(state: DemoState, node: NodeState | None, stem: str, user: str, secret: str) -> dict[str, str]:
-    """Empty for an older demo that does not have this account yet."""
-    file = state.secret_file(secret, node)
-    return {f"{stem}_USER": user, f"{stem}_PASS_FILE": str(file)} if os.access(file, os.F_OK) else {}
+def _account(state: DemoState, node: NodeState | None, prefix: str, user: str, secret_name: str) -> dict[str, str]:
+    """Return the variables for one account's user and password, or none if an older demo lacks that account."""
+    file = state.secret_file(secret_name, node)
+    return {f"{prefix}_USER": user, f"{prefix}_PASS_FILE": str(file)} if os.access(file, os.F_OK) else {}
 
 
 def _parse(record: Any) -> DemoState:
+    """Build a `DemoState` from its JSON. Fields that earlier releases did not write get their defaults."""
     if record["format"] != FORMAT:
         raise ValueError(f"format {record['format']!r}, this version reads {FORMAT}")
     nodes = tuple(map(_node, record["nodes"]))
     redis, epmd = (_part(ServiceState, record[name], "process") for name in ("redis", "epmd"))
-    tasks = {name: _part(ServiceState, one, "process") for name, one in record.get("tasks", {}).items()}
-    directory, settings = Path(record["directory"]), record["settings"]
-    rabbitmq = record.get("rabbitmq_directory"), record.get("rabbitmq_series")
-    plain = "intent", "tasks_stopped", "tasks_size", "redis_tls_port", "worker_settings", "quorum_vhosts", "applied"
-    later = {name: record[name] for name in plain if name in record}
+    tasks = {name: _part(ServiceState, service, "process") for name, service in record.get("tasks", {}).items()}
+    directory = Path(record["directory"])
+    settings = record["settings"]
+    installation = record.get("rabbitmq_directory"), record.get("rabbitmq_series")
+    plain_names = (
+        "intent",
+        "tasks_stopped",
+        "tasks_size",
+        "redis_tls_port",
+        "worker_settings",
+        "quorum_vhosts",
+        "applied",
+    )
+    optional_fields = {name: record[name] for name in plain_names if name in record}
     if app := record.get("app"):
-        places = app["revision"], app["source"], app["secrets"], app["packages"], app.get("env_file", "")
-        later["app"] = DemoApp(tuple(app["modules"]), *places)
-    later |= {name: _tls_use(record.get(name)) for name in ("redis_tls", "tasks_tls")}
-    later |= {name: ProcessId(**record[name]) for name in ("development_worker", "proxy") if record.get(name)}
-    later["proxy_ports"] = record.get("proxy_ports", {})
-    later["tls"] = TlsMode(record.get("tls", TlsMode.OFF))
-    later["removed"] = tuple(map(_node, record.get("removed", ())))
-    return DemoState(record["id"], directory, record["size"], nodes, redis, epmd, settings, tasks, *rabbitmq, **later)
+        app_fields = app["revision"], app["source"], app["secrets"], app["packages"], app.get("env_file", "")
+        optional_fields["app"] = DemoApp(tuple(app["modules"]), *app_fields)
+    optional_fields |= {name: _tls_use(record.get(name)) for name in ("redis_tls", "tasks_tls")}
+    optional_fields |= {name: ProcessId(**record[name]) for name in ("development_worker", "proxy") if record.get(name)}
+    optional_fields["proxy_ports"] = record.get("proxy_ports", {})
+    optional_fields["tls"] = TlsMode(record.get("tls", TlsMode.OFF))
+    optional_fields["removed"] = tuple(map(_node, record.get("removed", ())))
+    return DemoState(
+        record["id"], directory, record["size"], nodes, redis, epmd, settings, tasks, *installation, **optional_fields
+    )
 
 
 def _node(record: dict[str, Any]) -> NodeState:
@@ -329,16 +386,19 @@ def _node(record: dict[str, Any]) -> NodeState:
 
 def _setup(record: dict[str, Any]) -> Setup:
     record = {"quorum_vhosts": "", **record}
-    known = {field.name: record[field.name] for field in fields(Setup) if field.name != "tls"}
-    return Setup(**known | {"unknown": tuple(record["unknown"]), "tls": _tls_use(record.get("tls"))})
+    values = {field.name: record[field.name] for field in fields(Setup) if field.name != "tls"}
+    return Setup(**values | {"unknown": tuple(record["unknown"]), "tls": _tls_use(record.get("tls"))})
 
 
 def _tls_use(record: dict[str, Any] | None) -> TlsUse:
     return TlsUse(TlsMode(record["mode"]), record["certificate"]) if record else TlsUse()
 
 
-def _part(kind: type[T], record: dict[str, Any], process: str) -> T:
-    """Fields that `kind` does not have are ignored: another version may have started the demo."""
+def _part(kind: type[T], record: dict[str, Any], process_field: str) -> T:
+    """Build a `NodeState` or `ServiceState` from its JSON. `process_field` names its field with a process id.
+
+    Fields that `kind` does not have are ignored, because another release may have started the demo.
+    """
     record = {"release": "", **record}
-    known = {field.name: record[field.name] for field in fields(kind)}  # type: ignore[arg-type]
-    return kind(**known | {process: record[process] and ProcessId(**record[process])})
+    values = {field.name: record[field.name] for field in fields(kind)}  # type: ignore[arg-type]
+    return kind(**values | {process_field: record[process_field] and ProcessId(**record[process_field])})

@@ -1,4 +1,8 @@
-"""The demo's PostgreSQL, its scheduler and its workers, beside a cluster that runs."""
+"""Starts and stops the demo's services for tasks: PostgreSQL, the scheduler and the workers.
+
+They need a running cluster. `demo.tasks` records them by name: `postgres`, `scheduler`, `worker1` and `worker2`. The
+*app* is the user's project, of which the workers run a copy. While a development worker runs, it replaces them.
+"""
 
 import os
 import secrets
@@ -29,17 +33,18 @@ from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused
 from rmqcluster.tasks.application import app_env
 
 WORKERS = ("worker1", "worker2")
-PREFIX = "tasks-"  # of what marks their processes
-STOP_SECONDS = 30.0  # beyond the time for which workers drain
-APP_USER = "app"
-# Taken from our environment.
+PREFIX = "tasks-"  # precedes a service's name in the environment variable that marks its processes
+STOP_SECONDS = 30.0  # how long a service may take to stop; workers get their drain time on top
+APP_USER = "app"  # the applications' role in PostgreSQL
+# The settings that the workers take over from the environment of the command that starts them.
 WORKER_SETTINGS: Sequence[table.Setting[Any]] = (table.WORKER_DRAIN, table.WORKER_SLOTS, table.WORKER_TIER)
-SECONDS, POLL_SECONDS = 60.0, 0.1
+SECONDS = 60.0  # how long a service may take to come up
+POLL_SECONDS = 0.1
 INITDB = ("--auth=scram-sha-256", "--username=scheduler", "--encoding=UTF8", "--locale=C.UTF-8", "--no-sync")
 
 
 def database(directory: Path | None = None) -> str:
-    """Where the tasks of this demo are. Raises OperationRefused when it has none."""
+    """Return the URL of the demo's database. Raises OperationRefused if it has no tasks, or they are switched off."""
     demo = state.load(directory or layout.default_directory())
     if "postgres" not in demo.tasks:
         raise OperationRefused(f"this demo has no tasks. Type: {DemoCommand('up --tasks')}")
@@ -49,31 +54,36 @@ def database(directory: Path | None = None) -> str:
 
 
 def programs(demo: DemoState) -> Path:
-    """The directory of what its workers may run."""
+    """Return the directory of the executables that the workers may run as tasks."""
     return demo.directory / "tasks"
 
 
 def code(demo: DemoState, app: DemoApp) -> Path:
-    """The copy of the user's directory, in which the workers start."""
+    """Return the directory with the copy of the user's code, which is the workers' working directory."""
     return demo.app_directory() / app.revision / "code"
 
 
 def project(demo: DemoState, app: DemoApp) -> Path:
-    """Where the user's project is installed, if it is."""
+    """Return the directory in which the user's project is installed, if it has to be installed."""
     return demo.app_directory() / app.revision / "project"
 
 
 def secrets_of(demo: DemoState, app: DemoApp) -> Path:
+    """Return the directory with the copies of the app's secrets."""
     return demo.app_directory() / app.revision / "secrets"
 
 
 def env_file_of(demo: DemoState, app: DemoApp) -> Path:
-    """The copy that the workers read."""
+    """Return the path of the workers' copy of the app's `--env-file`."""
     return demo.app_directory() / app.revision / "env"
 
 
 def edited_env_file(demo: DemoState) -> bytes | None:
-    """The user's, if it differs from the copy. Like the code's, that outlives its source. Raises ConfigurationError."""
+    """Return the content of the user's `--env-file` if it differs from the workers' copy, and otherwise None.
+
+    A deleted file is no edit: its copy stays in use, like that of the code. Raises ConfigurationError if the file
+    cannot be read.
+    """
     if demo.app is None or not demo.app.env_file or not os.access(demo.app.env_file, os.F_OK):
         return None
     content = app_env.content_of(Path(demo.app.env_file))
@@ -81,7 +91,7 @@ def edited_env_file(demo: DemoState) -> bytes | None:
 
 
 def switched_on(demo: DemoState) -> DemoState:
-    """Records that tasks are wanted, before a `start` that is no part of a rollout."""
+    """Record that tasks are wanted, and save that. Call this before a `start` that is not part of a rollout."""
     if not any(service.is_up for service in demo.tasks.values()):
         demo = replace(demo, tasks_size=len(demo.nodes), tasks_tls=tls.use(demo, demo.tls_in_use))
     state.save(demo := replace(demo, tasks_stopped=False))
@@ -91,7 +101,11 @@ def switched_on(demo: DemoState) -> DemoState:
 def start(
     demo: DemoState, owner: Owner, say: Say, names: Sequence[str] = ("scheduler", *WORKERS), *, as_before: bool = False
 ) -> DemoState:
-    """Start what is missing; returns when the workers are there. `as_before`: without new settings or variables."""
+    """Start PostgreSQL and the services in `names` unless they run, and wait until the workers have reported.
+
+    The database is created and migrated if need be. If no worker runs, the workers get the current settings and
+    `--env-file`, unless `as_before` is set. Raises NotRunning if a service does not come up.
+    """
     from rmqcluster.tasks.client import Tasks
     from rmqcluster.tasks.storage.database import DatabaseUnavailable, migrate
 
@@ -103,119 +117,145 @@ def start(
     if "postgres" not in demo.tasks:
         demo = replace(demo, tasks={"postgres": ServiceState(free_ports(1, demo.ports())[0])})
         _create_database(demo, owner)
-        place = layout.make_directory(programs(demo), owner)
-        layout.write(place / "hello", layout.shipped("image/tasks/hello"), owner, 0o755)
+        programs_directory = layout.make_directory(programs(demo), owner)
+        layout.write(programs_directory / "hello", layout.shipped("image/tasks/hello"), owner, 0o755)
         state.save(demo)
     if not demo.tasks["postgres"].is_up:
         demo = _start_postgres(demo, owner)
         say(f"PostgreSQL on port {demo.tasks['postgres'].port}")
-    Retry(SECONDS, POLL_SECONDS, (DatabaseUnavailable,)).call(lambda: migrate(url(demo)))  # after a crash it recovers
-    with Tasks(url(demo), by="demo") as tasks:
+    # Retry, because PostgreSQL refuses connections while it recovers from a crash.
+    Retry(SECONDS, POLL_SECONDS, (DatabaseUnavailable,)).call(lambda: migrate(url(demo)))
+    with Tasks(url(demo), by="demo") as client:
         for name in names:
             if name not in demo.tasks or not demo.tasks[name].is_up:
                 demo = _start(demo, name, owner)
                 say(f"{name} started; log: {_log(demo, name)}")
 
-        def are_heard_of() -> bool:
+        def workers_have_reported() -> bool:
             check_running(demo, names)
             query = "select id from worker where seen_at > now() - interval '5 seconds'"
-            return len(tasks.rows(query)) >= len(set(names) & set(WORKERS))
+            return len(client.rows(query)) >= len(set(names) & set(WORKERS))
 
-        if not Retry(SECONDS, POLL_SECONDS).until(are_heard_of):
+        if not Retry(SECONDS, POLL_SECONDS).until(workers_have_reported):
             raise NotRunning(with_logs(demo, names, f"the workers are not heard of within {SECONDS:g} s"))
     return demo
 
 
 def check_running(demo: DemoState, names: Sequence[str]) -> None:
-    """Raises NotRunning."""
+    """Raise NotRunning, with the end of its log, if one of these services has exited."""
     for name in names:
         if not demo.tasks[name].is_up:
             raise NotRunning(with_logs(demo, [name], f"{name} has exited", 20))
 
 
 def with_logs(demo: DemoState, names: Sequence[str], what: str, count: int = 5) -> str:
+    """Return the message `what`, followed by the last `count` lines of each of these services' logs."""
     lines = "\n".join(f"  | {line}" for name in names for line in layout.tail(_log(demo, name), count))
     return f"{what}. The last lines:\n{lines}"
 
 
 def await_app_role(demo: DemoState) -> None:
-    """A scheduler sets its password when it begins to lead. Raises DatabaseUnavailable."""
+    """Wait until the applications' role can log in to PostgreSQL. Raises DatabaseUnavailable if it cannot in time.
+
+    A scheduler sets that role's password when it becomes the leader.
+    """
     from rmqcluster.tasks.storage.database import DatabaseUnavailable, connect
 
-    where = url_as(demo, APP_USER, demo.secret_file(APP_ROLE).read_text().strip())
-    Retry(SECONDS, POLL_SECONDS, (DatabaseUnavailable,)).call(lambda: connect(where, "rmqcluster demo").close())
+    app_url = url_as(demo, APP_USER, demo.secret_file(APP_ROLE).read_text().strip())
+    Retry(SECONDS, POLL_SECONDS, (DatabaseUnavailable,)).call(lambda: connect(app_url, "rmqcluster demo").close())
 
 
 def worker_settings(demo: DemoState) -> dict[str, str]:
-    """What the workers had, with what our environment says now. Raises ConfigurationError."""
-    given = {one.name: text for one in WORKER_SETTINGS if (text := os.environ.get(one.name))}
-    reader = Reader(given, None, lenient=False)
-    for one in WORKER_SETTINGS:
-        reader.optional(one)
+    """Return the workers' recorded settings, updated from this process's environment.
+
+    Raises ConfigurationError if one of the new values is invalid.
+    """
+    from_environment = {setting.name: text for setting in WORKER_SETTINGS if (text := os.environ.get(setting.name))}
+    reader = Reader(from_environment, None, lenient=False)
+    for setting in WORKER_SETTINGS:
+        reader.optional(setting)
     if reader.problems:
         raise ConfigurationError("\n".join(reader.problems))
-    return {**demo.worker_settings, **given}
+    return {**demo.worker_settings, **from_environment}
 
 
 def outdated(demo: DemoState) -> list[str]:
-    """What takes a restart of schedulers and workers."""
+    """Return a plan's line for each change that needs a restart of the scheduler and the workers."""
     before = demo.worker_settings
     changed = {name: text for name, text in worker_settings(demo).items() if before.get(name) != text}
-    found = [f"{name}: {before.get(name, 'not set')} -> {text}" for name, text in changed.items()]
-    found += state.release_differences(*(service for name, service in demo.tasks.items() if name != "postgres"))
+    lines = [f"{name}: {before.get(name, 'not set')} -> {text}" for name, text in changed.items()]
+    lines += state.release_differences(*(service for name, service in demo.tasks.items() if name != "postgres"))
     if demo.app is not None and edited_env_file(demo) is not None:
-        found.append(f"{demo.app.env_file}: changed")
-    return found if demo.secret_file(APP_ROLE).exists() else [*found, f"PostgreSQL gets the role {APP_USER}"]
+        lines.append(f"{demo.app.env_file}: changed")
+    return lines if demo.secret_file(APP_ROLE).exists() else [*lines, f"PostgreSQL gets the role {APP_USER}"]
 
 
 def environment(demo: DemoState, app: DemoApp | None) -> dict[str, str]:
-    """Without any setting. The user's requirements come before ours, which may be all of site-packages."""
-    installed = [demo.app_directory() / app.packages] if app and app.packages else []
-    built = [project(demo, app)] if app and project(demo, app).exists() else []
-    paths = [*([code(demo, app)] if app else []), *built, *installed, Path(rmqcluster.__file__).parent.parent]
-    found = {"PATH": os.environ.get("PATH", services.SYSTEM_PATH), "LANG": "C.UTF-8"}
-    return found | {"PYTHONPATH": os.pathsep.join(map(str, paths))}
+    """Return the basic environment of a service, with its paths but none of rmqcluster's settings.
+
+    On PYTHONPATH, the user's requirements come before rmqcluster's directory, which may be all of site-packages.
+    """
+    package_paths = [demo.app_directory() / app.packages] if app and app.packages else []
+    project_paths = [project(demo, app)] if app and project(demo, app).exists() else []
+    paths = [
+        *([code(demo, app)] if app else []),
+        *project_paths,
+        *package_paths,
+        Path(rmqcluster.__file__).parent.parent,
+    ]
+    variables = {"PATH": os.environ.get("PATH", services.SYSTEM_PATH), "LANG": "C.UTF-8"}
+    return variables | {"PYTHONPATH": os.pathsep.join(map(str, paths))}
 
 
 def with_postgres(demo: DemoState, owner: Owner) -> DemoState:
+    """Start PostgreSQL unless it runs, and return the record. Its database has to exist."""
     return demo if demo.tasks["postgres"].is_up else _start_postgres(demo, owner)
 
 
 def are_wanted(demo: DemoState) -> bool:
+    """Tell whether the demo has services for tasks, and they have not been switched off."""
     return bool(demo.tasks) and not demo.tasks_stopped
 
 
 def missing(demo: DemoState) -> list[str]:
+    """Return the services that do not run, except the workers while a development worker replaces them."""
     names = _without_replaced(demo, ("postgres", "scheduler", *WORKERS))
     return [name for name in names if not (name in demo.tasks and demo.tasks[name].is_up)]
 
 
 def stopped(demo: DemoState) -> tuple[str, ...]:
-    """Those that were started and are still wanted, but do not run."""
+    """Return the services that were once started and are still wanted, but do not run."""
     return tuple(name for name in missing(demo) if name in demo.tasks) if are_wanted(demo) else ()
 
 
 def development_workers(demo: DemoState) -> list[ProcessId]:
-    """The one that runs, if any."""
+    """Return a list with the development worker's process, which is empty if none runs."""
     return [process for process in (demo.development_worker,) if process and process.is_alive()]
 
 
 def failed_load_marker(demo: DemoState) -> Path:
-    """Not in the demo's record: that takes a lock, which another command may hold for minutes."""
+    """Return the path of the file that exists while the development worker cannot load its project.
+
+    This is not in the demo's record, because writing that needs a lock which another command may hold for minutes.
+    """
     return demo.directory / "development-not-loaded"
 
 
 def has_unloaded_project(demo: DemoState) -> bool:
-    """Does a development worker wait for its project to be corrected?"""
+    """Tell whether a development worker is waiting for its project to be corrected."""
     return bool(development_workers(demo)) and failed_load_marker(demo).exists()
 
 
 def _without_replaced(demo: DemoState, names: Sequence[str]) -> Sequence[str]:
+    """Return these names, without those of the workers if a development worker replaces them."""
     return [name for name in names if name not in WORKERS] if development_workers(demo) else names
 
 
 def stop_workers(demo: DemoState, say: Say) -> None:
-    """They let their tasks run for as long as they were told at their start."""
+    """Stop the workers, including a development worker.
+
+    They let their tasks finish for as long as the drain time with which the workers were started.
+    """
     running = [process for name in WORKERS for process in processes(demo, name)] + development_workers(demo)
     drain_seconds = Reader(demo.worker_settings, None, lenient=False).value(table.WORKER_DRAIN)
     if running:
@@ -224,30 +264,36 @@ def stop_workers(demo: DemoState, say: Say) -> None:
 
 
 def stop_clients(demo: DemoState, say: Say = lambda _: None) -> None:
-    """Workers, then the schedulers, which record their last results."""
+    """Stop the workers, and then the scheduler, which records their last results. PostgreSQL keeps running."""
     stop_workers(demo, say)
     names = [name for name in demo.tasks if name != "postgres"]
     proc.end([process for name in names for process in processes(demo, name)], STOP_SECONDS)
 
 
 def stop(demo: DemoState, say: Say = lambda _: None) -> None:
-    """All of it; the data stays."""
+    """Stop the workers, the scheduler and PostgreSQL, and keep the data."""
     stop_clients(demo, say)
-    server = [one.process for one in demo.tasks.values() if one.process and one.is_up]
-    proc.send(server, signal.SIGINT)  # after SIGTERM, PostgreSQL waits for every client to leave
-    proc.wait_gone(server, STOP_SECONDS)
+    postgres_processes = [service.process for service in demo.tasks.values() if service.process and service.is_up]
+    proc.send(postgres_processes, signal.SIGINT)  # after SIGTERM, PostgreSQL waits for every client to leave
+    proc.wait_gone(postgres_processes, STOP_SECONDS)
     proc.end(processes(demo), term_seconds=0)
 
 
 def processes(demo: DemoState, name: str = "") -> list[ProcessId]:
-    """Of this one, like `worker1`, or all of them."""
-    found = proc.marked(demo.marker() + PREFIX + (f"{name}." if name else ""))
-    recorded = [one.process for key, one in demo.tasks.items() if one.process and one.is_up and name in ("", key)]
-    # As another user than root the environment of scheduler and workers cannot be read.
-    return [process for process in recorded if process not in found] + found
+    """Return the running processes of one service, such as `worker1`, or of all services if `name` is empty."""
+    marked = proc.marked(demo.marker() + PREFIX + (f"{name}." if name else ""))
+    recorded = [
+        service.process
+        for service_name, service in demo.tasks.items()
+        if service.process and service.is_up and name in ("", service_name)
+    ]
+    # Only root can read the environment of the scheduler and the workers, so other users do not find their
+    # markers.
+    return [process for process in recorded if process not in marked] + marked
 
 
 def url(demo: DemoState) -> str:
+    """Return the database's URL with the scheduler's account and password."""
     return url_as(demo, "scheduler", demo.secret_file("scheduler").read_text().strip())
 
 
@@ -256,7 +302,7 @@ def url_as(demo: DemoState, user: str, password: str) -> str:
 
 
 def app_address(demo: DemoState) -> str:
-    """The URL for the applications' role, without its password."""
+    """Return the database's URL for the applications' role, without its password."""
     return _url(demo, APP_USER)
 
 
@@ -264,39 +310,46 @@ def _url(demo: DemoState, login: str) -> str:
     port = demo.tasks["postgres"].port
     if demo.tasks_tls.mode is TlsMode.OFF:
         return f"postgresql://{login}@{HOST}:{port}/postgres"
-    verified = f"hostaddr={HOST}&sslmode=verify-full&sslrootcert={quote(str(demo.tls_file('ca')))}"
-    return f"postgresql://{login}@localhost:{port}/postgres?{verified}"
+    tls_options = f"hostaddr={HOST}&sslmode=verify-full&sslrootcert={quote(str(demo.tls_file('ca')))}"
+    return f"postgresql://{login}@localhost:{port}/postgres?{tls_options}"
 
 
 def _program(name: str) -> str:
-    """Debian keeps the server's programs of each version in a directory of their own."""
-    found = shutil.which(name) or max(map(str, Path("/usr/lib/postgresql").glob(f"*/bin/{name}")), default=None)
-    if found is None:
+    """Return the path of one of PostgreSQL's programs. Raises NotRunning if it is not installed.
+
+    Debian keeps the server's programs outside PATH, in a directory for each version.
+    """
+    path = shutil.which(name) or max(map(str, Path("/usr/lib/postgresql").glob(f"*/bin/{name}")), default=None)
+    if path is None:
         raise NotRunning(f"{name} is not installed. Type as root: apt-get install postgresql")
-    return found
+    return path
 
 
 def _create_database(demo: DemoState, owner: Owner) -> None:
-    place = layout.make_directory(demo.directory / "postgres", owner, 0o700)
-    argv = [_program("initdb"), *INITDB, f"--pwfile={demo.secret_file('scheduler')}", f"--pgdata={place / 'data'}"]
+    directory = layout.make_directory(demo.directory / "postgres", owner, 0o700)
+    argv = [_program("initdb"), *INITDB, f"--pwfile={demo.secret_file('scheduler')}", f"--pgdata={directory / 'data'}"]
     user, group = (owner.uid, owner.gid) if owner.name else (None, None)
-    done = run(argv, SECONDS, cwd=place, user=user, group=group)
-    if done.code:
-        raise NotRunning(f"initdb failed: {done.err.strip()[-500:]}")
+    result = run(argv, SECONDS, cwd=directory, user=user, group=group)
+    if result.code:
+        raise NotRunning(f"initdb failed: {result.err.strip()[-500:]}")
 
 
 def _start_postgres(demo: DemoState, owner: Owner) -> DemoState:
-    port, place = demo.tasks["postgres"].port, demo.directory / "postgres"
-    given = {"listen_addresses": HOST, "port": port, "unix_socket_directories": "", "logging_collector": "off"}
+    """Start PostgreSQL on loopback, in the tasks' TLS mode, and wait until it accepts connections."""
+    port = demo.tasks["postgres"].port
+    directory = demo.directory / "postgres"
+    settings = {"listen_addresses": HOST, "port": port, "unix_socket_directories": "", "logging_collector": "off"}
     if demo.tasks_tls.mode is not TlsMode.OFF:
-        given |= {"ssl": "on", "ssl_cert_file": demo.tls_file("postgres"), "ssl_key_file": demo.tls_file("postgres")}
+        settings |= {"ssl": "on", "ssl_cert_file": demo.tls_file("postgres"), "ssl_key_file": demo.tls_file("postgres")}
     if demo.tasks_tls.mode is TlsMode.ONLY:
-        given["hba_file"] = layout.write(place / "tls_only.conf", f"hostssl all all {HOST}/32 scram-sha-256\n", owner)
+        settings["hba_file"] = layout.write(
+            directory / "tls_only.conf", f"hostssl all all {HOST}/32 scram-sha-256\n", owner
+        )
     argv = [
         _program("postgres"),
         "-D",
-        str(place / "data"),
-        *(word for one in given.items() for word in ("-c", "=".join(map(str, one)))),
+        str(directory / "data"),
+        *(argument for setting in settings.items() for argument in ("-c", "=".join(map(str, setting)))),
     ]
     demo = _spawn(demo, "postgres", argv, {}, owner)
     process = demo.tasks["postgres"].process
@@ -306,14 +359,14 @@ def _start_postgres(demo: DemoState, owner: Owner) -> DemoState:
 
 
 def broker_settings(demo: DemoState, name: str) -> dict[str, str]:
-    """With which this scheduler or worker reaches the brokers."""
+    """Return the environment variables with which this scheduler or worker connects to the brokers."""
     is_worker = name in WORKERS
-    secret = demo.secret_file("worker" if is_worker else "scheduler")
-    servers = ",".join(f"{one.amqp_address(demo.tasks_tls.mode)}/%2Ffog" for one in demo.nodes)
+    password_file = demo.secret_file("worker" if is_worker else "scheduler")
+    servers = ",".join(f"{node.amqp_address(demo.tasks_tls.mode)}/%2Ffog" for node in demo.nodes)
     variables = {
         "RMQCLUSTER_SERVERS": servers,
         "RMQCLUSTER_USER": name if is_worker else "scheduler",
-        "RMQCLUSTER_PASSWORD_FILE": str(secret),
+        "RMQCLUSTER_PASSWORD_FILE": str(password_file),
     }
     if demo.tasks_tls.mode is not TlsMode.OFF:
         variables["RMQCLUSTER_TLS_CA"] = str(demo.tls_file("ca"))
@@ -321,17 +374,19 @@ def broker_settings(demo: DemoState, name: str) -> dict[str, str]:
 
 
 def _start(demo: DemoState, name: str, owner: Owner) -> DemoState:
-    """The scheduler or a worker, as an application of this cluster.
+    """Start the scheduler or a worker, as a client of this cluster.
 
-    As our own user, like the supervisors: another one may not be able to reach this interpreter or the package.
+    Like the supervisors, it starts as the current user, because another user may not be able to read this Python or
+    rmqcluster.
     """
-    is_worker, variables = name in WORKERS, broker_settings(demo, name)
+    is_worker = name in WORKERS
+    variables = broker_settings(demo, name)
     if is_worker:
         variables |= {**demo.worker_settings, "RMQCLUSTER_TASKS_DIRECTORY": str(programs(demo))}
         if demo.app is not None:
             variables |= _settings_of_app(demo, demo.app)
     else:
-        if not demo.secret_file(APP_ROLE).exists():  # in a demo of an earlier release
+        if not demo.secret_file(APP_ROLE).exists():  # a demo of an earlier release does not have it yet
             layout.write(demo.secret_file(APP_ROLE), secrets.token_urlsafe(24) + "\n", owner, 0o600)
         variables[f"{table.POSTGRES_APP_PASSWORD.name}_FILE"] = str(demo.secret_file(APP_ROLE))
         variables["RMQCLUSTER_DATABASE_URL"] = url(demo)
@@ -343,6 +398,7 @@ def _start(demo: DemoState, name: str, owner: Owner) -> DemoState:
 
 
 def _settings_of_app(demo: DemoState, app: DemoApp) -> dict[str, str]:
+    """Return the environment variables that give a worker the app's modules, secrets, variables and database."""
     settings = {table.WORKER_APP.name: ",".join(app.modules), table.WORKER_SECRETS.name: str(secrets_of(demo, app))}
     if app.env_file:
         settings[table.WORKER_ENV_FILE.name] = str(env_file_of(demo, app))
@@ -353,14 +409,15 @@ def _settings_of_app(demo: DemoState, app: DemoApp) -> dict[str, str]:
 
 
 def _spawn(demo: DemoState, name: str, argv: list[str], variables: Mapping[str, str], owner: Owner | None) -> DemoState:
+    """Start a service's process with its log and its marker, and save it in the demo's record."""
     app = demo.app if name in WORKERS else None
-    given = environment(demo, app)
-    given |= {MARKER: demo.marker(PREFIX + name).split("=", 1)[1], **variables}
+    full_environment = environment(demo, app)
+    full_environment |= {MARKER: demo.marker(PREFIX + name).split("=", 1)[1], **variables}
     log = _log(demo, name)
     log.touch(0o640)
-    process = services.spawn(argv, given, log, code(demo, app) if app else demo.directory, owner)
-    started = replace(demo.tasks.get(name, ServiceState(0)), process=process, release=rmqcluster.__version__)
-    demo = replace(demo, tasks={**demo.tasks, name: started})
+    process = services.spawn(argv, full_environment, log, code(demo, app) if app else demo.directory, owner)
+    service = replace(demo.tasks.get(name, ServiceState(0)), process=process, release=rmqcluster.__version__)
+    demo = replace(demo, tasks={**demo.tasks, name: service})
     state.save(demo)
     return demo
 

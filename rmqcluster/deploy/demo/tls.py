@@ -1,4 +1,8 @@
-"""The demo's certificates, and the TLS modes of its servers."""
+"""Issues the demo's certificates, and works out the TLS mode of each of its servers.
+
+The modes are `off`, `both` (plain and TLS ports) and `only`. Going from `off` to `only`, or back, takes two changes
+with `both` in between, so that clients can move to the other ports.
+"""
 
 import hashlib
 import shutil
@@ -19,12 +23,13 @@ from rmqcluster.deploy.rollout.tls import TlsStage, next_stage, parse_stage
 from rmqcluster.errors import PlatformUnavailable, StoreUnavailable, WrongArgument
 
 _NAMES = ("localhost", HOST)
+# The certificates that the demo's CA issues. All members share the first.
 LEAVES = (Leaf("member", _NAMES, is_client=True), Leaf("redis", _NAMES), Leaf("postgres", _NAMES))
-NEW = "new"  # stands for certificates that are not issued yet
+NEW = "new"  # stands in for the hash of a certificate that is not issued yet
 
 
 def mode_of(text: str) -> TlsMode:
-    """Of TLS or --tls. Raises WrongArgument."""
+    """Parse the value of the variable TLS or the option --tls. Raises WrongArgument if it is invalid."""
     try:
         return TlsMode(parse_stage(text))
     except ValueError as error:
@@ -32,26 +37,33 @@ def mode_of(text: str) -> TlsMode:
 
 
 def next_mode(demo: DemoState, goal: TlsMode | None) -> TlsMode:
-    """What this change rolls out. Without a `goal`, what the last one began."""
+    """Return the mode that this change rolls out on the way to `goal`.
+
+    Without a goal, that is the recorded mode, so an interrupted change is continued.
+    """
     if goal is None:
         return demo.tls
-    # The demo's own clients leave the TLS ports within the change that closes them, so `both` also serves as `unused`.
+    # The demo needs no stage `unused`, and takes `both` for it: its own clients leave the TLS ports during the
+    # same change that closes them.
     stages = {node.tls.mode for node in demo.nodes} - {TlsMode.BOTH}
     return goal if next_stage(TlsStage(goal), stages) is TlsStage(goal) else TlsMode.BOTH
 
 
 def remaining(goal: TlsMode | None, mode: TlsMode) -> tuple[str, ...]:
-    """What the first of two changes leaves to do."""
+    """Return what the operator has to do after a change to `mode`, if that is only halfway to `goal`."""
     if goal in (None, mode):
         return ()
     if goal is TlsMode.ONLY:
-        only_tls = DemoCommand("up", "TLS=1")
-        return (f"move your clients to the TLS ports; then close the plain ones, with a full stop: {only_tls}",)
+        command = DemoCommand("up", "TLS=1")
+        return (f"move your clients to the TLS ports; then close the plain ones, with a full stop: {command}",)
     return (f"move your clients to the plain ports; then close the TLS ones: {DemoCommand('up', 'TLS=0')}",)
 
 
 def use(demo: DemoState, mode: TlsMode, *, renew: bool = False) -> TlsUse:
-    """Of a server that is started now."""
+    """Return the mode and the certificate's hash that a server gets if it is started now.
+
+    With `renew`, or before the first certificates are issued, the hash is `NEW`.
+    """
     if mode is TlsMode.OFF:
         return TlsUse()
     file = demo.tls_file("member")
@@ -59,33 +71,44 @@ def use(demo: DemoState, mode: TlsMode, *, renew: bool = False) -> TlsUse:
 
 
 def differences(before: TlsUse, after: TlsUse) -> list[str]:
+    """Return the plan's line for a change of a server's TLS mode or certificate, if there is one."""
     if before.mode is not after.mode:
         return [f"TLS: {before.mode} -> {after.mode}"]
     return ["certificate: renewed"] if before != after else []
 
 
 def certificates(directory: Path, *, renew: bool = False) -> dict[str, PemFiles]:
-    from rmqcluster.deploy.pki import local  # a member's image imports this module, and has no `cryptography`
+    """Return the files of the demo's certificates by name.
+
+    A certificate is issued if it is missing or expires soon, or if `renew` is set.
+    """
+    # Import this late, because a member's image imports this module and does not have `cryptography`.
+    from rmqcluster.deploy.pki import local
 
     return local.ensure(directory, LEAVES, renew=renew)
 
 
 def issue(demo: DemoState, owner: Owner, *, renew: bool = False) -> DemoState:
-    """Copy the certificates to where the servers read them; the CA's key stays behind. Gives everything its port."""
-    source = demo.directory / "pki"
+    """Provide the demo's certificates, and give the members and Redis their TLS ports.
+
+    The certificates are issued if they are missing or with `renew`, and copied to where the servers read them. The CA's
+    key stays in `pki`. The returned record is not saved.
+    """
+    pki_directory = demo.directory / "pki"
     if renew or not demo.tls_file("member").exists():
-        found = certificates(source, renew=renew)
+        pem_files = certificates(pki_directory, renew=renew)
         layout.make_directory(demo.tls_file("ca").parent, owner)
-        write_file(demo.tls_file("ca"), found["member"].ca.read_bytes(), 0o644)
-        for leaf in reversed(LEAVES):  # the members' last: it stands for all
-            write_file(demo.tls_file(leaf.name), found[leaf.name].cert.read_bytes())
+        write_file(demo.tls_file("ca"), pem_files["member"].ca.read_bytes(), 0o644)
+        for leaf in reversed(LEAVES):  # the members' file comes last, because its presence shows that all are written
+            write_file(demo.tls_file(leaf.name), pem_files[leaf.name].cert.read_bytes())
             shutil.chown(demo.tls_file(leaf.name), owner.uid, owner.gid)
-    for one in demo.nodes:
-        demo = demo.with_node(with_ports(demo, one))
+    for node in demo.nodes:
+        demo = demo.with_node(with_ports(demo, node))
     return replace(demo, redis_tls_port=demo.redis_tls_port or free_ports(1, demo.ports())[0])
 
 
 def with_ports(demo: DemoState, node: NodeState) -> NodeState:
+    """Return the member with TLS ports for AMQP and management, which are assigned if it has none."""
     if node.amqps_port:
         return node
     amqps, management = free_ports(2, demo.ports())
@@ -93,23 +116,26 @@ def with_ports(demo: DemoState, node: NodeState) -> NodeState:
 
 
 def from_the_start(demo: DemoState, mode: TlsMode, owner: Owner) -> DemoState:
-    """For a demo whose members have their setups, and have never run."""
+    """Set up a new demo in this TLS mode. Its members must have their setups, and must never have run."""
     if mode is TlsMode.OFF:
         return demo
     demo = issue(demo, owner)
-    now = use(demo, mode)
-    nodes = tuple(replace(one, setup=one.setup and replace(one.setup, tls=now)) for one in demo.nodes)
-    return applied_to_redis(replace(demo, tls=mode, nodes=nodes, tasks_tls=now), now, owner)
+    tls_use = use(demo, mode)
+    nodes = tuple(replace(node, setup=node.setup and replace(node.setup, tls=tls_use)) for node in demo.nodes)
+    return applied_to_redis(replace(demo, tls=mode, nodes=nodes, tasks_tls=tls_use), tls_use, owner)
 
 
 def redis_mode(demo: DemoState, wanted: TlsMode) -> TlsMode:
-    """It keeps its TLS port for as long as a member uses that."""
-    is_used = any(one.tls.mode is not TlsMode.OFF for one in demo.nodes)
+    """Return the mode that Redis needs now: the wanted one, but it keeps its TLS port while a member uses that."""
+    is_used = any(node.tls.mode is not TlsMode.OFF for node in demo.nodes)
     return TlsMode.BOTH if wanted is TlsMode.OFF and is_used else wanted
 
 
 def applied_to_redis(demo: DemoState, wanted: TlsUse, owner: Owner) -> DemoState:
-    """Without a restart, and saved. Raises PlatformUnavailable."""
+    """Give Redis these TLS settings, in its file and without a restart, and save the record.
+
+    Raises PlatformUnavailable if the running Redis does not take them.
+    """
     changed = replace(demo, redis_tls=wanted)
     if demo.redis.is_up:
         try:

@@ -1,4 +1,8 @@
-"""Adds to the directory of an older demo what the demo has gained since: accounts, task queues, a metrics port."""
+"""Brings the directory of a demo that an earlier release created up to date.
+
+It adds what such a demo may lack: accounts, the queues for tasks, and a port for the scheduler's metrics. Upgrades of
+RabbitMQ are in `deploy/rollout/upgrade.py`.
+"""
 
 import json
 import secrets
@@ -14,17 +18,21 @@ from rmqcluster.deploy.demo.state import DemoState
 from rmqcluster.deploy.demo.tcp_ports import free_ports
 from rmqcluster.errors import ConfigurationError
 
-_ADDED_SECRETS = ("application", "http", "scheduler")  # the last one marks the upgrade as complete
-_IDENTITY = ("vhost", "name", "source", "destination", "routing_key")
+_ADDED_SECRETS = ("application", "http", "scheduler")  # the last one's file shows that the upgrade is complete
+_IDENTITY = ("vhost", "name", "source", "destination", "routing_key")  # the fields that identify a row
 
 
 def lacks_accounts(demo: DemoState) -> bool:
+    """Tell whether the demo is too old to have the accounts that tasks need."""
     return not demo.secret_file(_ADDED_SECRETS[-1]).exists()
 
 
 def apply(demo: DemoState, owner: Owner) -> DemoState:
-    """Only while all members are down, since they must agree on accounts and definitions. The user's edits stay."""
-    if any(one.is_up for one in demo.nodes):
+    """Add what the demo lacks, and save its record. The user's edits are kept.
+
+    Nothing is done while a member runs, because all members must agree on the accounts and the definitions.
+    """
+    if any(node.is_up for node in demo.nodes):
         return demo
     if lacks_accounts(demo):
         demo = _add_accounts_and_tasks(demo, owner)
@@ -34,6 +42,7 @@ def apply(demo: DemoState, owner: Owner) -> DemoState:
 
 
 def _add_accounts_and_tasks(demo: DemoState, owner: Owner) -> DemoState:
+    """Add the missing default definitions, a metrics port, and the missing secrets."""
     file = demo.directory / "definitions.json"
     try:
         merged = _merged(parse_json(file.read_bytes()), parse_json(layout.shipped(file.name)))
@@ -50,9 +59,12 @@ def _add_accounts_and_tasks(demo: DemoState, owner: Owner) -> DemoState:
 
 
 def _merged(existing: dict[str, Any], shipped: dict[str, Any]) -> dict[str, Any]:
+    """Return the existing definitions, plus any shipped vhosts, exchanges, queues and bindings that they lack."""
     merged = dict(existing)
     for kind in ("vhosts", "exchanges", "queues", "bindings"):
-        kept = existing.get(kind, [])
-        known = {tuple(map(one.get, _IDENTITY)) for one in kept}
-        merged[kind] = kept + [one for one in shipped[kind] if tuple(map(one.get, _IDENTITY)) not in known]
+        existing_rows = existing.get(kind, [])
+        identities = {tuple(map(row.get, _IDENTITY)) for row in existing_rows}
+        merged[kind] = existing_rows + [
+            row for row in shipped[kind] if tuple(map(row.get, _IDENTITY)) not in identities
+        ]
     return merged

@@ -1,4 +1,4 @@
-"""Checks the demo's members over their own ports, and waits for them with a deadline.
+"""Asks the demo's members for their state over HTTP, and waits for them with a deadline.
 
 A member counts as back when it reports that it is running, confirmed and registered with a heartbeat, and
 when the administrator can log in to its broker, which is possible once accounts and topology are provisioned.
@@ -24,37 +24,40 @@ from rmqcluster.errors import BrokerUnavailable, NotRunning
 
 ANSWER_SECONDS = 2.0
 POLL_SECONDS = 0.15
-LOGIN_POLL_SECONDS = 0.5  # each refusal is a line in the brokers' logs
+LOGIN_POLL_SECONDS = 0.5  # slower, because each refused login is a line in a broker's log
 LOG_LINES = 15
 EXITED = "its supervisor exited"
+# The fields of a member's status that become true as it comes up, each with the text that is shown for it.
 PROGRESS = {"running": "broker running", "mutual": "confirmed by its peers", "registered": "registered in Redis"}
-CHATTER = (" [info] ", " [notice] ", " [debug] ")
+CHATTER = (" [info] ", " [notice] ", " [debug] ")  # the levels of the broker's routine log lines
 
 
 @dataclass(frozen=True, slots=True)
 class MemberReport:
-    """One supervisor's /status; `row` is its own row in it."""
+    """One supervisor's answer to /status. `document` is all of it, and `row` is that member's own entry."""
 
     document: Mapping[str, Any]
     row: Mapping[str, Any]
 
     @property
     def proven(self) -> bool:
+        """Whether the member runs, is confirmed by its peers, and is registered with a heartbeat."""
         has_heartbeat = self.row.get("heartbeat_age_seconds") is not None
         return all(self.row.get(name) is True for name in ("running", "mutual", "registered")) and has_heartbeat
 
     @property
     def words(self) -> str:
-        held = self.row.get("held")
-        if held:
-            return f"HELD: {from_member(str(held))}"
+        """A line for the user that says how far the member has come, or why it is held."""
+        hold = self.row.get("held")
+        if hold:
+            return f"HELD: {from_member(str(hold))}"
         facts = [label for field, label in PROGRESS.items() if self.row.get(field) is True]
         role = "master" if self.row.get("role") == "master" else ""
-        return ", ".join(word for word in (str(self.row.get("state") or "starting"), *facts, role) if word)
+        return ", ".join(part for part in (str(self.row.get("state") or "starting"), *facts, role) if part)
 
 
 def read_report(node: NodeState) -> MemberReport | None:
-    """None while the supervisor gives no usable answer."""
+    """Fetch /status from this member's supervisor. Return None if it gives no usable answer."""
     document = _get(ManagementClient(f"{HOST}:{node.http_port}", seconds=ANSWER_SECONDS), "/status", also_accept=503)
     if not isinstance(document, dict):
         return None
@@ -63,11 +66,16 @@ def read_report(node: NodeState) -> MemberReport | None:
 
 
 def lets_admin_in(state: DemoState, node: NodeState) -> bool:
-    """Can the administrator log in and see the provisioning stamp, which is written last?"""
+    """Tell whether the administrator can log in and see the stamp, which provisioning writes last.
+
+    If the management API is closed, only the stamp is checked, over Erlang distribution.
+    """
     password = Secret(state.secret_file("admin").read_text().strip())
-    port, tls = node.management_port, None
+    port = node.management_port
+    tls = None
     if node.tls.mode is TlsMode.ONLY:
-        port, tls = node.management_tls_port, https(TlsSettings(ca=state.tls_file("ca")), HOST)
+        port = node.management_tls_port
+        tls = https(TlsSettings(ca=state.tls_file("ca")), HOST)
     client = ManagementClient(f"{HOST}:{port}", ADMIN_USER, password, tls, ANSWER_SECONDS)
     try:
         return any(row.get("name") == PARAMETER for row in client.rows("/api/global-parameters"))
@@ -85,54 +93,61 @@ def await_members(
     provisioned: bool = True,
     held_seconds: float | None = None,
 ) -> None:
-    """Wait until these members are back and agree on the cluster's id, and print every change.
+    """Wait until these members are back and agree on the cluster's id, and print each change of their state.
 
-    Without `provisioned`, membership is enough, and accounts may follow later. A hold that lasts for
-    `held_seconds` ends the wait.
+    If `provisioned` is False, membership is enough, and the accounts may follow later.
 
-    Raises NotRunning, with the last lines of the sick member's log, when a supervisor ends or time runs out.
+    Raises NotRunning, with the end of the member's log, if a supervisor exits or time runs out. It is also raised if a
+    member stays held for `held_seconds`.
     """
-    began, reported = time.monotonic(), dict[int, str]()
+    began = time.monotonic()
+    last_printed = dict[int, str]()  # the state that was last printed for each member
     changed_at: dict[int, float] = {}
 
-    def missing() -> dict[int, str]:
+    def unproven_members() -> dict[int, str]:
+        """Return the state of each member that is not confirmed and registered yet, by its number."""
         reports = {number: read_report(state.node(number)) for number in numbers}
         for number, report in reports.items():
-            words = report.words if report else "starting"
-            if reported.get(number) != words:
-                reported[number], changed_at[number] = words, time.monotonic()
-                say(f"{time.monotonic() - began:6.1f} s  {state.node(number).name}  {words}")
-            lasts = held_seconds is not None and time.monotonic() - changed_at[number] >= held_seconds
-            if lasts and report and report.row.get("held"):
+            description = report.words if report else "starting"
+            if last_printed.get(number) != description:
+                last_printed[number] = description
+                changed_at[number] = time.monotonic()
+                say(f"{time.monotonic() - began:6.1f} s  {state.node(number).name}  {description}")
+            has_lasted = held_seconds is not None and time.monotonic() - changed_at[number] >= held_seconds
+            if has_lasted and report and report.row.get("held"):
                 raise NotRunning(f"{state.node(number).name} was started, and is held. See: {DemoCommand('status')}")
-        found = {number: reported[number] for number, report in reports.items() if not (report and report.proven)}
-        ids = {report.document.get("cluster_id") for report in reports.values() if report}
-        if not found and (len(ids) > 1 or None in ids):
-            return {min(numbers): f"the members name different clusters: {ids}"}
-        return _living(state, found)
+        unproven = {
+            number: last_printed[number] for number, report in reports.items() if not (report and report.proven)
+        }
+        cluster_ids = {report.document.get("cluster_id") for report in reports.values() if report}
+        if not unproven and (len(cluster_ids) > 1 or None in cluster_ids):
+            return {min(numbers): f"the members name different clusters: {cluster_ids}"}
+        return _check_alive(state, unproven)
 
-    def closed() -> dict[int, str]:
-        found = [number for number in numbers if not lets_admin_in(state, state.node(number))]
-        return _living(state, dict.fromkeys(found, "a member, but the administrator cannot log in yet"))
+    def unprovisioned_members() -> dict[int, str]:
+        """Return the members to which the administrator cannot log in yet, each with a text that says so."""
+        refusing = [number for number in numbers if not lets_admin_in(state, state.node(number))]
+        return _check_alive(state, dict.fromkeys(refusing, "a member, but the administrator cannot log in yet"))
 
-    sick = Retry(seconds, POLL_SECONDS).until_gone(missing)
-    if provisioned and not sick:
-        sick = Retry(seconds - (time.monotonic() - began), LOGIN_POLL_SECONDS).until_gone(closed)
-    for number, why in sick.items():
+    awaited = Retry(seconds, POLL_SECONDS).until_gone(unproven_members)
+    if provisioned and not awaited:
+        awaited = Retry(seconds - (time.monotonic() - began), LOGIN_POLL_SECONDS).until_gone(unprovisioned_members)
+    for number, reason in awaited.items():
         raise NotRunning(
-            f"{state.node(number).name}: {with_log(state, number, f'not back after {seconds:.0f} s: {why}')}"
+            f"{state.node(number).name}: {with_log(state, number, f'not back after {seconds:.0f} s: {reason}')}"
         )
 
 
-def _living(state: DemoState, sick: dict[int, str]) -> dict[int, str]:
-    for number in sick:
+def _check_alive(state: DemoState, awaited: dict[int, str]) -> dict[int, str]:
+    """Raise NotRunning if the supervisor of one of these members has exited, and otherwise return them unchanged."""
+    for number in awaited:
         if not state.node(number).is_up:
             raise NotRunning(f"{state.node(number).name}: {with_log(state, number, EXITED)}")
-    return sick
+    return awaited
 
 
 def await_healthy(state: DemoState, seconds: float) -> bool:
-    """Wait until a member reports the cluster healthy, after a first queue inspection; False if none does."""
+    """Wait until a member reports the cluster healthy, which takes a first queue inspection. Tell whether one did."""
 
     def healthy() -> bool:
         reports = (read_report(node) for node in state.nodes if node.is_up)
@@ -142,34 +157,35 @@ def await_healthy(state: DemoState, seconds: float) -> bool:
 
 
 def await_loss(state: DemoState, number: int, seconds: float) -> bool:
-    """Wait until a surviving member reports `number` lost and names another as master; False when none does."""
-    lost = state.node(number).name
+    """Wait until a surviving member reports member `number` as lost, and another as master. Tell whether one did."""
+    lost_name = state.node(number).name
 
     def has_noticed(node: NodeState) -> bool:
         report = read_report(node)
         if report is None:
             return False
-        rows = [row for row in report.document.get("members", []) if row.get("node") == lost]
-        gone = not rows or (rows[0].get("registered") is False and rows[0].get("running") is not True)
-        return gone and report.document.get("master") not in (lost, None)
+        rows = [row for row in report.document.get("members", []) if row.get("node") == lost_name]
+        is_gone = not rows or (rows[0].get("registered") is False and rows[0].get("running") is not True)
+        return is_gone and report.document.get("master") not in (lost_name, None)
 
     return Retry(seconds, POLL_SECONDS).until(lambda: any(has_noticed(node) for node in state.nodes if node.is_up))
 
 
 def with_log(state: DemoState, number: int, what: str, start: int = 0) -> str:
-    """`what`, and the telling lines of the member's log from byte `start` on."""
+    """Return the message `what`, followed by the last notable lines of the member's log from byte `start` on."""
     log = state.log_file(number)
     lines = "\n".join(f"  | {line}" for line in telling_lines(log, LOG_LINES, start)) or "  | (nothing)"
     return f"{what}. The last lines of {log}:\n{lines}"
 
 
 def telling_lines(log: Path, count: int, start: int = 0) -> list[str]:
-    """The last lines of a member's log without the broker's routine messages."""
+    """Return the last `count` lines of a member's log from byte `start` on, without the broker's routine messages."""
     lines = [line for line in layout.tail(log, 2000, start=start) if not any(level in line for level in CHATTER)]
     return lines[-count:]
 
 
 def _get(client: ManagementClient, path: str, also_accept: int = 200) -> Any:
+    """Return the JSON at this path, or None if the request fails. `also_accept` is a further valid HTTP status."""
     try:
         return client.get(path, also_accept)
     except BrokerUnavailable:
