@@ -257,7 +257,8 @@ def hold_surplus(o: Observation) -> Outcome:
 def _stop_or_grow(o: Observation) -> tuple[str, str]:
     """Return two steps of advice for a surplus node: stop it, or grow the cluster to the next odd size."""
     member_count = len(evidence.places(o))
-    grow = f"to grow the cluster, start it with RMQCLUSTER_SIZE={member_count + 1 + member_count % 2}"
+    next_size = member_count + 1 + member_count % 2
+    grow = f"or, to grow the cluster to the next odd size, start each new node with RMQCLUSTER_SIZE={next_size}"
     return "stop it if it is not needed", grow
 
 

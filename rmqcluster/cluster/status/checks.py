@@ -240,7 +240,7 @@ def unseen(picture: Picture) -> Iterator[Note]:
             if other in views and other in views[other].running:
                 yield Note(
                     f"{name(node)} does not see {name(other)}, which runs: a network partition or a recent crash",
-                    "the brokers reconnect when the network recovers; one that stays apart is restarted",
+                    "the brokers reconnect when the network recovers; one that stays apart restarts by itself",
                     f"check the network between {name(node)} and {name(other)} (ports 4369 and 25672)",
                 )
 
@@ -299,7 +299,7 @@ def labels(picture: Picture) -> Iterator[Note]:
     if store.master is None:
         yield Note("no master is named", "the monitor names a live member as master within seconds", by_monitor=True)
     elif store.master not in by_name or not by_name[store.master].proven:
-        reason = f"the master {name(store.master)} is not a live member"
+        reason = f"the master {name(store.master)} is not a live member; that is only a label, which no queue needs"
         yield Note(reason, "the monitor names another member as master", by_monitor=True)
 
 

@@ -85,7 +85,7 @@ def blank(picture: Picture) -> Iterator[Note]:
             yield Note(
                 f"{member.node} {problem}; client ports CLOSED: {obstacle}",
                 outlook if is_temporary else "",
-                dont="restart the other members: queues may have their only other replicas there",
+                dont="restart the other members: queues need them for a majority",
                 by_monitor=True,
             )
 
@@ -113,9 +113,9 @@ def _progress(picture: Picture, member: MemberStatus, announced: Announcement | 
         progress = "old membership removed, joined, replicas are there"
     others = [other.node for other in picture.members if other.node != node and other.serves]
     return Note(
-        f"{node} REPLACING {step}/{REPLACING_STEPS}: the others have a majority, {progress}",
+        f"{node} REPLACING, step {step} of {REPLACING_STEPS}: the others have a majority, {progress}",
         f"{node} gets its queue replicas back, then the operation ends",
-        dont=f"restart {names(others, ' or ')}: queues may have their only replicas there" if others else "",
+        dont=f"restart {names(others, ' or ')}: queues need them for a majority" if others else "",
     )
 
 

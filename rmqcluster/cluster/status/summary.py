@@ -270,7 +270,8 @@ def _unavailable(picture: Picture) -> str:
             "Data on the disks is kept."
         )
     if up_count >= picture.needed:
-        return f"{up_count} of {picture.total} up, {picture.serving} serve: the others boot. Data on the disks is kept."
+        booting = "the others boot" if picture.serving else "they are booting"
+        return f"{up_count} of {picture.total} up, {picture.serving} serve: {booting}. Data on the disks is kept."
     return f"{up_count} of {picture.total} up; metadata and quorum queues have no majority. Data on the disks is kept."
 
 

@@ -210,7 +210,7 @@ def test_what_dies_with_a_disk() -> None:
             replace(report(quorum("1", messages=7, dead_letters=True)), absent=("/ 2",)),
             (
                 "1 queue of the definitions file DELETED: / 2",
-                "7 dead letters in / 1 DO: check in / 1 why they were dead-lettered",
+                "7 dead letters in / 1 DO: find out why the messages in / 1 were dead-lettered",
             ),
         ),
     ],

@@ -126,7 +126,7 @@ STATES: dict[str, tuple[Status, Verdict, str, str, str]] = {
     "a member that joined has no replicas before somebody saw them": (
         status(coordinator(operation=REPLACE, operation_left_seconds=9.0)),
         Verdict.DEGRADED,
-        "rabbit@c REPLACING 4/5",
+        "rabbit@c REPLACING, step 4 of 5",
         "gets its queue replicas back",
         "DON'T restart rabbit@a or rabbit@b",
     ),

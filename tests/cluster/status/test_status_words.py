@@ -73,7 +73,7 @@ def test_replacing_shows_its_step(reading: StoreView, step: int, words: str) -> 
     found = status(replace(reading, operation=REPLACE, operation_left_seconds=60.0))
     shown = next(reason for reason in found.reasons if "REPLACING" in reason)
 
-    assert shown.startswith(f"rabbit@c REPLACING {step}/5: the others have a majority, ")
+    assert shown.startswith(f"rabbit@c REPLACING, step {step} of 5: the others have a majority, ")
     assert words in shown
     assert found.verdict is Verdict.DEGRADED
     assert any(item.startswith("DON'T restart rabbit@a or rabbit@b") for item in found.do)

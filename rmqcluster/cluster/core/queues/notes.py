@@ -180,7 +180,9 @@ def _messages(report: QueueReport, refusing: frozenset[str]) -> Iterator[QueueNo
         yield QueueNote(f"{count} of an earlier configuration: {words}", PRUNE, NoteKind.LEFTOVERS)
     if dead := [one for one in _sorted(report) if one.dead_letters and one.messages]:
         count, where = _many(sum(one.messages for one in dead), "dead letter"), _listed(one.label for one in dead)
-        yield QueueNote(f"{count} in {where}", f"check in {where} why they were dead-lettered", NoteKind.DEAD_LETTERS)
+        yield QueueNote(
+            f"{count} in {where}", f"find out why the messages in {where} were dead-lettered", NoteKind.DEAD_LETTERS
+        )
 
 
 def _definitions(report: QueueReport) -> Iterator[QueueNote]:
