@@ -1,7 +1,11 @@
-"""Everything that a decision can ask for, one frozen record each. `supervisor/agent/act.py` carries them out.
+"""The actions that a rule can return, each a frozen record. `supervisor/agent/act.py` carries them out.
 
-Store actions carry the condition under which Redis accepts them; it is checked in the same atomic step as
-the write, so an action decided on an old reading does nothing.
+Those in `StoreAction` are writes to Redis. Each has a condition, which is checked in the same atomic step as the write,
+so an action that was decided on an outdated reading does nothing. The others act on the member's own disk, broker or
+process.
+
+"Our lease" means that this instance holds the lease, with the action's `epoch`. A `reason` is text for the log and the
+history.
 """
 
 from collections.abc import Mapping
@@ -13,69 +17,80 @@ from rmqcluster.cluster.core.operations import Operation, OperationKind
 
 @dataclass(frozen=True, slots=True)
 class ClaimFounding:
-    """Claim the founding: only if there is no record, no claim, no announced identity, and a blank majority."""
+    """Claim the right to found the cluster.
+
+    This requires that Redis has no cluster record and no other claim, that no node announces a disk of an existing
+    cluster, and that a majority of the nodes is blank.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class AbandonClaim:
-    """Give up my claim, if it is still mine."""
+    """Give up the claim to found the cluster, if this instance still holds it."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class CommitFounding:
-    """Write the cluster record: only if my claim stands, there is no record, and no identity is announced."""
+    """Write the cluster record, which completes the founding.
+
+    This requires that our claim still stands, that there is no record, and that no node announces a disk of an existing
+    cluster.
+    """
 
     cluster_id: str
 
 
 @dataclass(frozen=True, slots=True)
 class RestoreRecord:
-    """Write the record that a majority of the disks carries: only if Redis still holds what was read."""
+    """Write the cluster record on which a majority of the disks agrees, if Redis still holds what was read."""
 
     cluster_id: str
     epoch: int
-    replaces: str | None  # the cluster id read in Redis, None when there was no record
+    replaces: str | None  # the cluster id that was read in Redis; None if there was no record
 
 
 @dataclass(frozen=True, slots=True)
 class TakeOwnership:
-    """Make this instance the owner of its name: only if the owner is still the one that was read."""
+    """Make this instance the owner of its node name, if the owner is still the one that was read."""
 
-    replaces: str | None
+    replaces: str | None  # the instance that was read as the owner; None if there was none
 
 
 @dataclass(frozen=True, slots=True)
 class TakeLease:
-    """Take the monitor lease: only if it is free. The new epoch is above the stored one and `floor`."""
+    """Take the lease if it is free, with a new epoch that is above both the stored one and `floor`."""
 
     floor: int
 
 
 @dataclass(frozen=True, slots=True)
 class StartOver:
-    """Drop members, lease and operation that an older copy of Redis holds: only if a write that I knew of is missing.
+    """Delete the members, the lease and the operation from a Redis that has gone back to an older copy.
 
-    Cluster record, master label, pause and history stay; all members register again, under a higher epoch.
+    This requires that the write by which that was noticed is still missing. The cluster record, the master label, a
+    pause and the history stay. All members then register again, under a higher epoch.
     """
 
-    missed: str  # whose write
-    written_at: float
-    epoch: int  # the highest that I read
+    missed: str  # the node whose write is missing
+    written_at: float  # the time of that write, by Redis' clock
+    epoch: int  # the highest epoch that this member has read
     text: str
-    dropped: str = ""  # id of the operation that the copy holds
+    dropped: str = ""  # the id of the operation that the older copy holds
 
 
 @dataclass(frozen=True, slots=True)
 class ReleaseLease:
+    """Give up the lease, if this instance holds it."""
+
     reason: str
-    minority: bool = False
+    minority: bool = False  # it is given up for lack of a majority, which the history then records
 
 
 @dataclass(frozen=True, slots=True)
 class RemoveMember:
-    """Take a node out of `members`: only under my lease, only while it is in there without a heartbeat."""
+    """Unregister a node in Redis. This requires our lease, and that the node is registered but has no heartbeat."""
 
     node: str
     epoch: int
@@ -84,7 +99,10 @@ class RemoveMember:
 
 @dataclass(frozen=True, slots=True)
 class SetMaster:
-    """Move the master label: only under my lease, only if it still names `replaces`. Success also ends `operation`."""
+    """Move the master label to `node`. This requires our lease, and that the label still names `replaces`.
+
+    If an `operation` requested the move, it ends in the same write.
+    """
 
     node: str
     replaces: str | None
@@ -95,9 +113,10 @@ class SetMaster:
 
 @dataclass(frozen=True, slots=True)
 class LoadTables:
-    """Check my broker's Mnesia, and load its tables from its own disk if a majority waits and no member has newer data.
+    """Check the booting broker's Mnesia tables, and load them from its own disk if that is safe.
 
-    `missed`: member -> whom it missed when it last ran with a majority; None unknown.
+    It is safe if a majority of the members is waiting for the tables and none has newer data; see `mnesia.py`. `missed`
+    has, for each member, the members that were down when it last ran with a majority, or None if unknown.
     """
 
     missed: Mapping[str, frozenset[str] | None]
@@ -105,9 +124,10 @@ class LoadTables:
 
 @dataclass(frozen=True, slots=True)
 class StartOperation:
-    """Write the operation record: only if there is none, and, with an `epoch`, only under my lease of that epoch.
+    """Write the record of a new operation, unless another is under way. With an `epoch`, this requires our lease.
 
-    A member that was killed continues under the existing record if it is its subject.
+    A member that was killed needs no new record: it continues under the existing one if it is its subject. `Operation`
+    explains the fields.
     """
 
     kind: OperationKind
@@ -125,10 +145,10 @@ class StartOperation:
 
 @dataclass(frozen=True, slots=True)
 class ClaimOperation:
-    """Begin an operation that the lease holder may carry out: from now on it is mine alone.
+    """Take on an operation that is meant for the lease holder, so that no later lease holder carries it out too.
 
-    Only if the record is still this one and not begun, and, with an `epoch`, only under my lease of that
-    epoch. Its deadline counts from here.
+    This requires that the record is still that of `operation` and has not been begun, and with an `epoch` also our
+    lease. The deadline counts from now.
     """
 
     operation: Operation
@@ -137,14 +157,14 @@ class ClaimOperation:
 
 @dataclass(frozen=True, slots=True)
 class ReadyOperation:
-    """The subject may join: only if the record is still this one."""
+    """Tell the subject of a join that it may boot, if the record is still that of `operation`."""
 
     operation: Operation
 
 
 @dataclass(frozen=True, slots=True)
 class RenewOperation:
-    """Move the deadline to so many seconds from now: only if the record is still this one."""
+    """Move the deadline to `seconds` from now, if the record is still that of `operation`."""
 
     operation: Operation
     seconds: float
@@ -152,18 +172,18 @@ class RenewOperation:
 
 @dataclass(frozen=True, slots=True)
 class EndOperation:
-    """Delete the record: only if it is still this one. `outcome` is done, failed or refused."""
+    """Delete the record if it is still that of `operation`. `outcome` is "done", "failed" or "refused"."""
 
     operation: Operation
     outcome: str
     text: str
-    rule: int = 0  # by which it ended or was carried out
-    code: str = ""  # for those who decide by it
+    rule: int = 0  # the number of the rule that ended the operation or carried it out
+    code: str = ""  # identifies the outcome for programs, which must not match `text`
 
 
 @dataclass(frozen=True, slots=True)
 class ForgetName:
-    """Delete the remaining keys of a forgotten node from Redis: only under my lease, only while it has no heartbeat."""
+    """Delete a forgotten node's remaining keys from Redis. This requires our lease, and that it has no heartbeat."""
 
     node: str
     epoch: int
@@ -171,20 +191,22 @@ class ForgetName:
 
 @dataclass(frozen=True, slots=True)
 class OfferFounder:
-    """Name the founder as master so that others can join it: only under my claim."""
+    """Name the founder as master, so that others can join it. This requires our claim."""
 
     node: str
 
 
 @dataclass(frozen=True, slots=True)
 class Leave:
-    """Delete my own heartbeat, registration, lease and master label, each only if it is mine."""
+    """Delete this member's heartbeat and registration, and the lease, claim and master label if it holds them."""
 
-    final: bool  # also the announcement and the ownership of the name
+    final: bool  # also withdraw the announcement, and give up the ownership of the node name
 
 
 @dataclass(frozen=True, slots=True)
 class WriteMarker:
+    """Record on this member's disk which cluster it belongs to, and at which stage it is."""
+
     cluster_id: str
     stage: Stage
     epoch: int
@@ -193,21 +215,21 @@ class WriteMarker:
 
 @dataclass(frozen=True, slots=True)
 class RaiseEpoch:
-    """Remember the highest epoch seen, on disk."""
+    """Record on this member's disk the highest epoch that it has seen."""
 
     epoch: int
 
 
 @dataclass(frozen=True, slots=True)
 class RaiseGeneration:
-    """Raise the generation of this disk to the highest that any member remembers."""
+    """Raise this disk's generation above what any member remembers, so that it no longer counts as an old copy."""
 
     generation: int
 
 
 @dataclass(frozen=True, slots=True)
 class GiveUpDisks:
-    """Remember these generations, which the members' disks never had: each then counts as an old copy."""
+    """Record generations for other members that their disks never had, so that each then counts as an old copy."""
 
     operation: Operation
     generations: tuple[tuple[str, int], ...]
@@ -215,9 +237,10 @@ class GiveUpDisks:
 
 @dataclass(frozen=True, slots=True)
 class StartBroker:
-    """Write the generated configuration and boot.
+    """Write the generated configuration, and boot the broker. A joiner joins through the member `target`.
 
-    `fresh` empties a disposable disk first; a member's is never emptied, and old or damaged data is moved aside.
+    With `fresh`, the broker starts without data. The data of an unfinished founding or join is deleted for that. A
+    member's data is never deleted: if it is an old copy or damaged, it is moved aside.
     """
 
     purpose: Purpose
@@ -229,38 +252,43 @@ class StartBroker:
 
 @dataclass(frozen=True, slots=True)
 class StopBroker:
-    """SIGTERM: the broker shuts down cleanly."""
+    """Send SIGTERM to the broker, which then shuts down cleanly."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class KillBroker:
+    """Send SIGKILL to the broker."""
+
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class AbortBroker:
-    """Close the broker's connections, then kill it: a process that waits for its disk would keep them open."""
+    """Close the broker's connections, and then kill it.
+
+    A process that waits for its disk outlives SIGKILL, and would keep its connections open.
+    """
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class AcceptFiles:
-    """Drop the evidence against the broker's files, so that it boots with them as they are."""
+    """Discard the evidence that the broker's files are damaged, so that it boots with them as they are."""
 
 
 @dataclass(frozen=True, slots=True)
 class JoinByCommand:
-    """stop_app, join_cluster, start_app against `target`: only while this broker lists no other member."""
+    """Join `target` with `stop_app`, `join_cluster` and `start_app`, unless this broker lists another member."""
 
     target: str
 
 
 @dataclass(frozen=True, slots=True)
 class Provision:
-    """Import accounts and definitions and grow replicas: only under my lease, re-read right before."""
+    """Import the accounts and definitions, and add missing replicas. Our lease is checked again right before."""
 
     epoch: int
     cluster_id: str
@@ -268,21 +296,24 @@ class Provision:
 
 @dataclass(frozen=True, slots=True)
 class Inspect:
-    """Inspect all queues and their replicas; reads only."""
+    """Inspect all queues and their replicas. This changes nothing."""
 
 
 @dataclass(frozen=True, slots=True)
 class InspectFounding:
-    """Ask my founding broker what it holds; reads only."""
+    """Ask this member's founding broker which accounts, virtual hosts and queues it holds. This changes nothing."""
 
 
 @dataclass(frozen=True, slots=True)
 class Perform:
-    """Carry out an operation assigned to me; record and lease are read again right before. `part` counts steps."""
+    """Carry out one step of an operation of which this member is the executor.
+
+    The operation's record and the lease are read again right before.
+    """
 
     operation: Operation
-    epoch: int = 0  # of my lease, when it is done for the cluster
-    part: int = 1
+    epoch: int = 0  # the epoch of our lease, if this member acts as the lease holder
+    part: int = 1  # the number of the step
 
 
 @dataclass(frozen=True, slots=True)
@@ -294,7 +325,10 @@ class SetAside:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """Write an event about a member that has no heartbeat though its broker may run, once until it has one again."""
+    """Write an event about a member that has no heartbeat although its broker may be running.
+
+    The member is reported only once, until it has had a heartbeat again.
+    """
 
     node: str
     text: str
@@ -302,10 +336,13 @@ class Report:
 
 @dataclass(frozen=True, slots=True)
 class ExitProcess:
+    """End the supervisor with this exit code."""
+
     code: int
     reason: str
 
 
+# The actions that are conditional writes to Redis.
 StoreAction = (
     ClaimFounding
     | AbandonClaim

@@ -1,27 +1,39 @@
-"""What a supervisor tells a proxy: should this member get new clients, and was another one dropped? Pure."""
+"""What a supervisor tells HAProxy: whether its member should get clients, and whether another was dropped. Pure.
+
+HAProxy's agent check asks each supervisor about its own member (`admission`). Before the proxy disconnects a member's
+clients, it also asks another supervisor, the *witness*, whether the brokers have dropped their links to that member.
+`supervisor/api/witness.py` answers that with the help of `other_member` and `is_majority`.
+"""
 
 from collections.abc import Collection
 from enum import StrEnum
 
-from rmqcluster.cluster.core import evidence as e
+from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, Observation
 
 AGENT_REQUEST = "haproxy-agent"  # the one line that HAProxy's agent check sends to a supervisor's HTTP port
-WITNESS_PATH = "/dropped"
-DROPPED_STATUS = 410
+WITNESS_PATH = "/dropped"  # where the proxy asks a witness
+DROPPED_STATUS = 410  # the HTTP status with which a witness confirms that the member was dropped
 
 
 class ProxyAdmission(StrEnum):
-    """In the words of HAProxy's agent check. Its rules can read a server's weight, but not whether it is drained."""
+    """The replies to HAProxy's agent check.
+
+    They also set a weight, because HAProxy's rules can read a server's weight, but not whether it is drained.
+    """
 
     OPEN = "up ready 100%"
     NO_NEW_CLIENTS = "up drain 0%"
-    DISCONNECT = "down"  # as soon as another member confirms that this one was dropped
+    DISCONNECT = "down"  # takes effect once a witness confirms that this member was dropped
 
 
 def admission(o: Observation, *, is_ready: bool) -> ProxyAdmission:
-    """Send clients away only where others are known to serve them, so never for a cause that all members share."""
-    others_serve = any(map(_serves, e.others(o).values()))
+    """Decide whether the proxy should send clients to this member.
+
+    Unless the member is drained, clients are sent away only if another member is known to serve them. So a cause that
+    all members share never closes the whole cluster.
+    """
+    others_serve = any(map(_serves, evidence.others(o).values()))
     if others_serve and o.view is not None and not o.view.sees_majority():
         return ProxyAdmission.DISCONNECT
     if o.drained or (others_serve and (o.is_full or not is_ready)):
@@ -30,22 +42,28 @@ def admission(o: Observation, *, is_ready: bool) -> ProxyAdmission:
 
 
 def other_member(o: Observation, name: str) -> str | None:
-    """Find the one other member that a proxy knows by this name: its node name, or either half of that."""
+    """Return the other member that the proxy knows by `name`: a node name, or either half of one.
+
+    Returns None if the name matches no member, several members, or this one.
+    """
     nodes = [node for node in _members(o) if name in (node, *node.split("@"))]
     return nodes[0] if len(nodes) == 1 and nodes != [o.me] else None
 
 
 def is_majority(o: Observation, nodes: Collection[str]) -> bool:
+    """Tell whether `nodes` include a majority of the cluster's members."""
     members = _members(o)
-    return len(members.intersection(nodes)) >= e.majority_of(len(members))
+    return len(members.intersection(nodes)) >= evidence.majority_of(len(members))
 
 
 def _members(o: Observation) -> frozenset[str]:
+    """Return the members that the broker lists, or those in the marker while the broker is not heard."""
     if o.view is not None:
         return o.view.members
     return frozenset(o.disk.marker.members if o.disk.marker is not None else ())
 
 
-def _serves(said: Announcement) -> bool:
-    is_open = said.broker is BrokerPhase.READY and said.mutual is True and not said.drained
-    return is_open and said.view is not None and said.view.sees_majority()
+def _serves(peer: Announcement) -> bool:
+    """Tell whether the peer is confirmed, takes clients, and sees a majority."""
+    is_open = peer.broker is BrokerPhase.READY and peer.mutual is True and not peer.drained
+    return is_open and peer.view is not None and peer.view.sees_majority()

@@ -1,7 +1,10 @@
-"""A cluster that rmqcluster did not found is only watched, until the operator agrees to its adoption. Pure.
+"""Tells whether a cluster that rmqcluster did not found is still waiting to be adopted. Pure.
 
-Each disk remembers that consent is pending. The lease holder records the consent on its own disk, and the others
-follow its announcement, so neither a restart nor an emptied Redis changes the answer.
+Such a cluster is only watched until the operator gives *consent* with `rmqcluster adopt`. A member is *converted* once
+its broker runs under a supervisor.
+
+Each disk records that consent is pending. The lease holder records the consent on its own disk, and the others follow
+its announcement. So neither a restart nor an emptied Redis changes the answer.
 """
 
 from collections.abc import Iterable
@@ -12,38 +15,53 @@ from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.queues.facts import QueueReport
 
 NOT_ADOPTED = "the cluster is not adopted yet; until `rmqcluster adopt`, use RabbitMQ's own tools for this"
-# They change no account, replica or membership, or are the last resort after the loss of a majority.
+# The operations that are allowed before consent. They change no account, replica or membership, or are the last
+# resort after the loss of a majority.
 BEFORE_CONSENT = frozenset(
     OperationKind(kind) for kind in ("stop", "drain", "revive", "failover", "recover", "accept", "adopt")
 )
 
 
 def has_consent(said: Announcement) -> bool:
-    """Is it a member of a cluster that was founded or adopted? An earlier release can only tell by its stamp."""
-    knows = OperationKind.ADOPT.value in said.operations or bool(said.stamp)
-    return said.disk is DiskKind.DATA and knows and not said.adopting
+    """Tell whether the announcement is from a member of a cluster that rmqcluster has founded or adopted.
+
+    An earlier release knows nothing of adoption, so its member counts only if it has a stamp, and so was provisioned.
+    """
+    can_tell = OperationKind.ADOPT.value in said.operations or bool(said.stamp)
+    return said.disk is DiskKind.DATA and can_tell and not said.adopting
 
 
 def is_pending(announcements: Iterable[Announcement]) -> bool:
-    """For those who have no disk of the cluster to ask."""
-    said = list(announcements)
-    agreed = {one.cluster_id for one in said if has_consent(one)}
-    return any(one.adopting and not (one.cluster_id in agreed if one.cluster_id else agreed) for one in said)
+    """Tell from announcements alone whether the cluster still waits for consent.
+
+    This is for callers that have no disk of the cluster to ask, such as commands. A node that announces that it is
+    waiting does not count if a member of its cluster has consent, or, if it has no cluster id yet, any member.
+    """
+    members = list(announcements)
+    adopted_ids = {member.cluster_id for member in members if has_consent(member)}
+    return any(
+        member.adopting and not (member.cluster_id in adopted_ids if member.cluster_id else adopted_ids)
+        for member in members
+    )
 
 
 def consent_heard(o: Observation) -> bool:
+    """Tell whether another member of this node's cluster announces that it has consent."""
     announced = o.store.announcements.values() if o.store is not None else ()
-    return any(one.node != o.me and one.cluster_id == o.disk.cluster_id and has_consent(one) for one in announced)
+    return any(peer.node != o.me and peer.cluster_id == o.disk.cluster_id and has_consent(peer) for peer in announced)
 
 
 def unconverted(o: Observation) -> frozenset[str]:
-    """Members whose broker runs without a supervisor that announces itself, while consent is pending."""
+    """Return the members whose brokers run without a supervisor that announces itself, while consent is pending."""
     if not o.disk.adopting or o.view is None or o.store is None:
         return frozenset()
     return o.view.running - o.store.announcements.keys() - {o.me}
 
 
 def as_found(report: QueueReport) -> QueueReport:
-    """Before consent no queue is missing, and each has as many replicas as it should."""
-    queues = tuple(replace(one, declared_target=len(one.members)) for one in report.queues)
+    """Return the report with nothing left to change, for use before consent.
+
+    Each queue's target becomes the number of replicas that it has, and differences from the definitions are dropped.
+    """
+    queues = tuple(replace(queue, declared_target=len(queue.members)) for queue in report.queues)
     return replace(report, queues=queues, absent=(), leftovers=(), drift=(), needs_provisioning=False)

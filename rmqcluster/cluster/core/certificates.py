@@ -1,27 +1,34 @@
-"""What a member announces of its TLS, and when a certificate is near its end."""
+"""What a member announces about its TLS certificates, and when it is time to warn that one will expire."""
 
 from dataclasses import dataclass
 
 from rmqcluster.cluster.core.risks import DAY_SECONDS, RiskKind
 
 WARNING_DAYS = {RiskKind.CERTIFICATE: 30, RiskKind.CA: 30, RiskKind.PUBLIC_CERTIFICATE: 14}
-WARNING_SHARE = 0.25  # of its lifetime: ACME clients renew with a third left, which is no reason to warn
+# No warning is given while more than this share of a certificate's lifetime is left. ACME clients renew when a third is
+# left, so a short-lived certificate would otherwise always cause one.
+WARNING_SHARE = 0.25
 
 
 def is_near_end(kind: RiskKind, not_before: int, not_after: int, now: float) -> bool:
-    """Is it time to warn of a certificate's end? Times are Unix seconds."""
+    """Tell whether it is time to warn that a certificate will expire. Times are Unix seconds."""
     return not_after - now < min(WARNING_DAYS[kind] * DAY_SECONDS, WARNING_SHARE * (not_after - not_before))
 
 
 @dataclass(frozen=True, slots=True)
 class TlsState:
-    """Days are whole ones: 0 from the last day on. None is unknown."""
+    """A member's TLS mode, and how many days its certificates have left.
 
-    mode: str  # of RMQCLUSTER_TLS
+    Days are whole ones, so they are 0 from the last day on. None means unknown.
+    """
+
+    mode: str  # the value of RMQCLUSTER_TLS
     certificate_days: int | None = None
-    ca_days: int | None = None  # of the first to expire among the CAs above it
-    public_certificate_days: int | None = None  # also None without one
-    expiring: tuple[str, ...] | None = None  # each a `RiskKind`; None from earlier releases, or if a file is unreadable
+    ca_days: int | None = None  # for whichever CA in the certificate's chain expires first
+    public_certificate_days: int | None = None  # also None if there is no public certificate
+    # The `RiskKind` of each certificate that is near its end. It is None from earlier releases, or if a file is
+    # unreadable.
+    expiring: tuple[str, ...] | None = None
 
     def days_left(self, kind: RiskKind) -> int | None:
         return {
@@ -31,6 +38,10 @@ class TlsState:
         }[kind]
 
     def is_expiring(self, kind: RiskKind) -> bool | None:
+        """Tell whether this certificate is near its end, or return None if that is unknown.
+
+        The member's own verdict counts if it has announced one. Otherwise the days that are left decide.
+        """
         if self.expiring is not None:
             return kind in self.expiring
         days = self.days_left(kind)

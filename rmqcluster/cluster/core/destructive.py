@@ -1,26 +1,32 @@
-"""What cannot be undone, in one place. No rule may request it because something is unknown."""
+"""Defines, in one place, which actions cannot be undone.
 
-from rmqcluster.cluster.core import actions as a
+No rule may return such an action because something is unknown, and the agent drops one whose observation is stale.
+"""
+
+from rmqcluster.cluster.core import actions
 from rmqcluster.cluster.core.model import BrokerPhase, Observation, Stage
 from rmqcluster.cluster.core.operations import KINDS, OperationKind
 
-ALWAYS = (a.ForgetName, a.RemoveMember, a.SetAside, a.JoinByCommand)
+# The actions that are destructive in any situation.
+ALWAYS = (actions.ForgetName, actions.RemoveMember, actions.SetAside, actions.JoinByCommand)
 
 
 def is_destructive(action: object, o: Observation) -> bool:
-    """Does it destroy data, stop a proven member's broker, or remove a member? One that is stopping does not count.
+    """Tell whether the action destroys data, stops a member's broker, or removes a member.
 
-    `LoadTables` only asks: `mnesia.why_not_load` decides on the brokers' answers then.
+    Stopping a broker does not count if it is stopping anyway, or has no data of a member or of a cluster to adopt.
+    `LoadTables` does not count either, because it first only asks the brokers; `mnesia.why_not_load` then decides on
+    their answers.
     """
-    if isinstance(action, a.StartBroker):
+    if isinstance(action, actions.StartBroker):
         return action.fresh and o.disk.has_data
-    if isinstance(action, a.StopBroker | a.KillBroker | a.AbortBroker):
-        proven = o.disk.marker is not None and o.disk.marker.stage is Stage.MEMBER
-        stops = o.stop_asked_at is not None or o.broker.phase is BrokerPhase.STOPPING
-        return not stops and (proven or o.disk.marker is None) and o.disk.has_data
-    if isinstance(action, a.Perform):
-        recovers = action.operation.kind is OperationKind.RECOVER
-        return recovers or (action.part == 1 and KINDS[action.operation.kind].destructive)
-    if isinstance(action, a.StartOperation):
+    if isinstance(action, actions.StopBroker | actions.KillBroker | actions.AbortBroker):
+        is_member = o.disk.marker is not None and o.disk.marker.stage is Stage.MEMBER
+        stops_anyway = o.stop_asked_at is not None or o.broker.phase is BrokerPhase.STOPPING
+        return not stops_anyway and (is_member or o.disk.marker is None) and o.disk.has_data
+    if isinstance(action, actions.Perform):
+        is_recovery = action.operation.kind is OperationKind.RECOVER
+        return is_recovery or (action.part == 1 and KINDS[action.operation.kind].destructive)
+    if isinstance(action, actions.StartOperation):
         return KINDS[action.kind].destructive
     return isinstance(action, ALWAYS)

@@ -1,11 +1,13 @@
-"""Why members disagree about what to provision. Pure.
+"""Explains why members disagree about what to provision. Pure.
 
-They announce one hash, which covers the cluster size and version-dependent policies as well as accounts and
-definitions. Accounts are to blame only where members of the same size and release series disagree.
+Each member announces the stamp that it wants. That hash covers the cluster size and version-dependent policies as well
+as the accounts and definitions. So accounts or definitions are to blame only if members of the same size and RabbitMQ
+release series disagree.
 
-Definitions are applied without a restart, so members may have different files and still want the same. Each announces
-its *origin*, "SETTINGS-FILE": a hash of all but the definitions, and one of them. The cluster's record lists the
-origins that its stamp covers, the applied file's first.
+Definitions are applied without a restart, so members may have different definitions files and still want the same
+stamp. For that, each member also announces its *origin*, "SETTINGS-FILE": a hash of everything but the definitions, and
+a hash of the definitions. Beside its stamp, the cluster stores the origins that this stamp *covers*, beginning with
+that of the applied file.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -17,17 +19,19 @@ from rmqcluster.cluster.core.versions import series
 
 
 class Difference(NamedTuple):
+    """One reason why members want different stamps, and what the operator can do about it."""
+
     what: str
     fix: str
-    of_versions: bool = False
+    of_versions: bool = False  # the reason is that they run different RabbitMQ series
 
 
 class MemberFiles(NamedTuple):
-    """The parts of the live members' origins. `are_all`: no member is absent, or of a release that announces none."""
+    """The hashes of the settings and of the definitions files that the live members announce in their origins."""
 
     settings: frozenset[str] = frozenset()
     files: frozenset[str] = frozenset()
-    are_all: bool = False
+    are_all: bool = False  # no member is absent, or runs a release that announces no origin
 
 
 VERSIONS_DIFFER = "the RabbitMQ versions differ"
@@ -39,29 +43,34 @@ ACCOUNTS = Difference(
 
 
 def differences(announcements: Iterable[Announcement]) -> list[Difference]:
-    """Empty when all members with data want the same."""
-    members = [one for one in announcements if one.wanted and one.disk is DiskKind.DATA and not is_outside(one)]
-    if len({one.wanted for one in members}) <= 1:
+    """Return the reasons why the members with data want different stamps, or an empty list if they agree."""
+    members = [
+        member for member in announcements if member.wanted and member.disk is DiskKind.DATA and not is_outside(member)
+    ]
+    if len({member.wanted for member in members}) <= 1:
         return []
-    found = []
-    sizes = {one.node: str(one.size) for one in members if one.size}
+    reasons = []
+    sizes = {member.node: str(member.size) for member in members if member.size}
     if len(set(sizes.values())) > 1:
         fix = "give all members the same RMQCLUSTER_SIZE, and restart them one after another"
-        found.append(Difference(f"RMQCLUSTER_SIZE differs ({by_node(sizes)})", fix))
-    versions = {one.node: one.version for one in members if one.version}
+        reasons.append(Difference(f"RMQCLUSTER_SIZE differs ({by_node(sizes)})", fix))
+    versions = {member.node: member.version for member in members if member.version}
     if len(set(map(series, versions.values()))) > 1:
         fix = "finish the upgrade, so that all members run the same RabbitMQ"
-        found.append(Difference(f"{VERSIONS_DIFFER} ({by_node(versions)})", fix, of_versions=True))
-    wanted = {(one.size, series(one.version), one.wanted) for one in members}
-    if not found or len(wanted) > len({row[:2] for row in wanted}):
-        found.append(ACCOUNTS)
-    return found
+        reasons.append(Difference(f"{VERSIONS_DIFFER} ({by_node(versions)})", fix, of_versions=True))
+    wanted = {(member.size, series(member.version), member.wanted) for member in members}
+    sizes_and_series = {row[:2] for row in wanted}
+    if not reasons or len(wanted) > len(sizes_and_series):
+        reasons.append(ACCOUNTS)
+    return reasons
 
 
 def stamp_wanted(own: str, origin: str, stamp: str, covers: Collection[str]) -> str:
-    """Given the cluster's `stamp` and what it `covers`. `own` is that of this member's settings and file.
+    """Return the stamp that a member wants, given the cluster's `stamp` and the origins that it `covers`.
 
-    Applying definitions keeps the stamp, so it can equal that of a file which is not in force. That gets another.
+    `own` is the stamp of this member's settings and file. If its `origin` is covered, it is content with the cluster's
+    stamp. Applying new definitions keeps the stamp, so `own` can equal it although the member's file is no longer in
+    force. `own` is then reversed, merely to get a stamp that differs.
     """
     if origin in covers:
         return stamp
@@ -69,12 +78,16 @@ def stamp_wanted(own: str, origin: str, stamp: str, covers: Collection[str]) -> 
 
 
 def member_files(o: Observation) -> MemberFiles:
+    """Collect the origins that the members with data announce."""
     announced = o.store.announcements.values() if o.store else ()
-    members = [one for one in announced if one.disk is DiskKind.DATA and not is_outside(one)]
-    parts = [one.origin.partition("-") for one in members]
-    are_all = o.view is not None and o.view.members <= {one.node for one in members if one.origin and one.mutual}
-    return MemberFiles(frozenset(part[0] for part in parts), frozenset(part[2] for part in parts), are_all)
+    members = [member for member in announced if member.disk is DiskKind.DATA and not is_outside(member)]
+    origins = [member.origin.partition("-") for member in members]
+    are_all = o.view is not None and o.view.members <= {
+        member.node for member in members if member.origin and member.mutual
+    }
+    return MemberFiles(frozenset(origin[0] for origin in origins), frozenset(origin[2] for origin in origins), are_all)
 
 
 def by_node(values: Mapping[str, str]) -> str:
+    """Format a value for each node, as in "3 on rabbit@a, 5 on rabbit@b"."""
     return ", ".join(f"{value} on {node}" for node, value in sorted(values.items()))

@@ -1,34 +1,38 @@
-"""What a data volume holds. These records are part of the model, which exports them."""
+"""Records that describe a member's data volume: what it holds, and how healthy it is.
+
+Most callers import them through `model.py`. A *probe* is a small synced write with which the supervisor tests the
+volume.
+"""
 
 from dataclasses import dataclass
 from enum import StrEnum
 
-HANG_SECONDS = 10.0  # of one probe
-SLOW_SECONDS = 0.5  # of several probes in a row
-SUSPECT_DAYS = 7  # after a rebuild for damage, during which new damage points to the hardware
+HANG_SECONDS = 10.0  # a disk hangs if one probe takes this long
+SLOW_SECONDS = 0.5  # a disk is slow if several probes in a row take this long
+SUSPECT_DAYS = 7  # damage within this time after a rebuild for damage points to faulty hardware
 
 
 class Stage(StrEnum):
-    """How far the data on a volume has come; written to the marker before the step it names."""
+    """How far a volume has come towards membership. The marker gets a stage before the step that it names begins."""
 
-    FOUNDING = "founding"  # claimed a founding that is not committed: disposable
-    JOINING = "joining"  # told to join; a member only once proven
-    MEMBER = "member"  # proven member of a committed cluster: never emptied
+    FOUNDING = "founding"  # it has claimed a founding that is not committed, so its data may be discarded
+    JOINING = "joining"  # it was told to join, and is a member only once that is confirmed
+    MEMBER = "member"  # it is a confirmed member of a committed cluster, and is never emptied
 
 
 class DiskKind(StrEnum):
-    """What a volume holds."""
+    """What a volume holds, as `Disk.kind` concludes it from the marker and the broker's data."""
 
     BLANK = "blank"  # nothing of value, or an aborted founding or join without broker data
-    UNCOMMITTED = "uncommitted"  # broker data of a founding or join that was never proven
+    UNCOMMITTED = "uncommitted"  # broker data of a founding or join that was never confirmed
     DATA = "data"  # a member's data
-    UNMARKED = "unmarked"  # broker data that we did not make: adopt, never reset
-    AMNESIC = "amnesic"  # the marker says member, the broker data is gone, an old copy, or damaged
-    RENAMED = "renamed"  # nothing of this node name, but data or a member's marker of another one
+    UNMARKED = "unmarked"  # broker data that rmqcluster did not create; it is adopted, and never reset
+    AMNESIC = "amnesic"  # a member's volume whose broker data is gone, an old copy, or damaged
+    RENAMED = "renamed"  # nothing of this node name, but the data or the member's marker of another name
 
 
 class DiskState(StrEnum):
-    """How a volume takes synced writes. The values are announced."""
+    """How a volume responds to probes. The values are announced."""
 
     OK = "ok"
     SLOW = "slow"
@@ -45,20 +49,21 @@ class Shortage(StrEnum):
     QUOTA = "quota"
 
 
-TOLERATED_STATES = (DiskState.OK, DiskState.SLOW, DiskState.UNKNOWN)  # in which a broker may run
+TOLERATED_STATES = (DiskState.OK, DiskState.SLOW, DiskState.UNKNOWN)  # the states in which a broker may run
 
 
 @dataclass(frozen=True, slots=True)
 class DiskHealth:
     """What the probes of a volume have shown."""
 
-    state: str  # a `DiskState`, possibly of a later release
+    state: str  # a `DiskState`, or a value that only a later release knows
     path: str
     error: str = ""
     shortage: str | None = None  # a `Shortage`, if that is why the state is unknown
 
     @property
     def is_unusable(self) -> bool:
+        """Whether the disk hangs or fails. A state that only a later release knows counts as unusable too."""
         return self.state not in TOLERATED_STATES
 
     def __str__(self) -> str:
@@ -75,75 +80,82 @@ class DiskHealth:
 
 @dataclass(frozen=True, slots=True)
 class FileCheck:
-    """What the check before a boot has found. What a rebuild depends on is read only if one may follow."""
+    """The result of checking the broker's files before a boot.
 
-    loss: str = ""  # which file no longer has what was synced to it
-    has_room: bool | None = None
-    was_rebuilt_lately: bool | None = None
+    `has_room` and `was_rebuilt_lately` decide whether the member may be rebuilt from the others. They are read only if
+    a rebuild may follow, and are None otherwise.
+    """
+
+    loss: str = ""  # which file no longer has what was synced to it; "" if none
+    has_room: bool | None = None  # a second copy of the data would fit on the volume
+    was_rebuilt_lately: bool | None = None  # damaged data was moved aside within the last `SUSPECT_DAYS`
 
 
 @dataclass(frozen=True, slots=True)
 class Damage:
+    """The finding that a member's files are damaged. Without an `obstacle`, it is rebuilt from the other members."""
+
     evidence: str
     obstacle: str = ""  # why the member does not offer itself for a rebuild
-    remedy: str = ""  # what removes that obstacle, if a rebuild cannot succeed before
+    remedy: str = ""  # how to remove that obstacle, if no rebuild can succeed until then
 
 
 @dataclass(frozen=True, slots=True)
 class Marker:
-    """Our record on the data volume (written atomically, before the step it names)."""
+    """The contents of `marker.json`, rmqcluster's own record on the data volume.
+
+    It is written atomically, before the step that its `stage` names. It also keeps what the member has to know about
+    its peers while Redis is unreachable or empty.
+    """
 
     cluster_id: str
     stage: Stage
     epoch: int
     host: str | None = None
-    members: tuple[str, ...] = ()  # whom this node's broker last listed
-    peers: tuple[tuple[str, str], ...] = ()  # (node name, management address) last known, for use without Redis
-    hosts: tuple[tuple[str, str], ...] = ()  # (node name, host id) where each member's good disk was last seen
-    missed: tuple[str, ...] | None = None  # members that did not run when its broker last ran with a majority
-    generations: tuple[tuple[str, int], ...] = ()  # (node name, the highest generation heard of its disk)
-    supervisors: tuple[tuple[str, str], ...] = ()  # (node name, address of its HTTP) last known, like `peers`
-    version: str | None = None  # of the RabbitMQ that last finished a boot on this disk
+    members: tuple[str, ...] = ()  # the members that this node's broker last listed
+    peers: tuple[tuple[str, str], ...] = ()  # each node's name and the last known address of its management API
+    hosts: tuple[tuple[str, str], ...] = ()  # each node's name and the id of the host that last had its good disk
+    missed: tuple[str, ...] | None = None  # the members that were down when the broker last ran with a majority
+    generations: tuple[tuple[str, int], ...] = ()  # each node's name and the highest generation heard of its disk
+    supervisors: tuple[tuple[str, str], ...] = ()  # each node's name and its supervisor's last known HTTP address
+    version: str | None = None  # the RabbitMQ version that last finished a boot on this disk
     adopting: bool = False  # rmqcluster did not found the cluster, and the operator has not agreed to its adoption
 
 
 @dataclass(frozen=True, slots=True)
 class Disk:
-    """What is on this member's volume. `epoch_high` is the highest epoch this volume ever saw.
+    """What is on this member's volume."""
 
-    `generation` counts the boots and the seconds of the broker; None: no counter was written yet.
-    """
-
-    has_data: bool
+    has_data: bool  # the broker has data here under this node name
     marker: Marker | None = None
-    epoch_high: int = 0
-    generation: int | None = None
-    went_back: bool = False  # another disk remembers this one newer: it is an old copy
-    others: tuple[str, ...] = ()  # node names that this volume belongs to, when it holds nothing of mine
-    flags: frozenset[str] | None = None  # RabbitMQ's enabled feature flags; None unknown
+    epoch_high: int = 0  # the highest epoch that this volume has ever recorded
+    generation: int | None = None  # see `generations.py`; None if no counter has been written yet
+    went_back: bool = False  # it is an old copy: another disk remembers a higher generation for it
+    others: tuple[str, ...] = ()  # the node names that the volume belongs to, if it holds nothing of this node
+    flags: frozenset[str] | None = None  # RabbitMQ's enabled feature flags; None if unknown
     damage: Damage | None = None
 
     @property
     def is_given_up(self) -> bool:
-        """Does its data count as lost, although it is there? It is moved aside when the node joins again."""
+        """Whether the data counts as lost although it is there. It is moved aside when the node joins again."""
         return self.went_back or (self.damage is not None and not self.damage.obstacle)
 
     @property
     def kind(self) -> DiskKind:
         if self.is_given_up:
             return DiskKind.AMNESIC
-        proven = self.marker is not None and self.marker.stage is Stage.MEMBER
+        is_member = self.marker is not None and self.marker.stage is Stage.MEMBER
         if self.has_data:
             if self.marker is None:
                 return DiskKind.UNMARKED
-            return DiskKind.DATA if proven else DiskKind.UNCOMMITTED
+            return DiskKind.DATA if is_member else DiskKind.UNCOMMITTED
         if self.others:
             return DiskKind.RENAMED
-        return DiskKind.AMNESIC if proven else DiskKind.BLANK
+        return DiskKind.AMNESIC if is_member else DiskKind.BLANK
 
     @property
     def adopting(self) -> bool:
-        """Is it data of a cluster that may not be changed yet?"""
+        """Whether the data belongs to a cluster that is not adopted yet, and so may not be changed."""
         return self.marker.adopting if self.marker else self.has_data
 
     @property
@@ -153,8 +165,8 @@ class Disk:
 
 @dataclass(frozen=True, slots=True)
 class DiskReport:
-    """What a supervisor reports about its disk, for peers without Redis."""
+    """What a supervisor says about its disk when a peer asks it directly, as peers do while Redis is unreachable."""
 
     cluster_id: str | None = None
     generation: int | None = None
-    generations: tuple[tuple[str, int], ...] = ()
+    generations: tuple[tuple[str, int], ...] = ()  # the highest generation that it has recorded for each node

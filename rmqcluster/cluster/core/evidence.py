@@ -1,6 +1,11 @@
-"""Named questions about one observation. No thresholds of their own: the numbers come from the policy.
+"""Conclusions about membership, founding and joining that the rules draw from one observation. Pure.
 
-Unknown is `None` or no evidence, never `False`.
+The functions take the point of view of "this member", the node `o.me`. A broker *lists* the nodes that it regards as
+members, whether they run or not. A *joiner* is a node that was told to join, and is not yet confirmed. A node is
+*heard* if there is a current announcement or a direct answer from it.
+
+What is unknown gives `None`, or counts as no evidence; it is never taken for `False`. All thresholds come from the
+policy.
 """
 
 from collections import Counter
@@ -26,121 +31,152 @@ from rmqcluster.cluster.core.versions import series
 
 @once
 def others(o: Observation) -> dict[str, Announcement]:
-    """Live announcements of all other members."""
+    """Return the current announcements of all other nodes, by node name. It is empty while Redis is unreadable."""
     if o.store is None:
         return {}
-    return {node: a for node, a in o.store.announcements.items() if node != o.me}
+    return {node: peer for node, peer in o.store.announcements.items() if node != o.me}
 
 
 def stage(o: Observation) -> Stage | None:
+    """Return the stage in this member's marker, or None if its disk has no marker."""
     return o.disk.marker.stage if o.disk.marker else None
 
 
 @once
 def peer_views(o: Observation) -> dict[str, View]:
-    """Whom the other brokers list: their direct answers where there are any, else as announced."""
-    announced = {n: a.view for n, a in others(o).items() if a.broker is BrokerPhase.READY and a.view is not None}
-    return {**announced, **{n: v for n, v in o.peer_views.items() if n != o.me}}
+    """Return the view of each other running broker: its direct answer if there is one, otherwise the announced one."""
+    announced = {
+        node: peer.view
+        for node, peer in others(o).items()
+        if peer.broker is BrokerPhase.READY and peer.view is not None
+    }
+    return {**announced, **{node: view for node, view in o.peer_views.items() if node != o.me}}
 
 
 def majority_of(count: int) -> int:
+    """Return the smallest number that is a majority of `count`."""
     return count // 2 + 1
 
 
 def same_cluster(o: Observation, node: str) -> bool:
-    """Does nothing that `node` announces contradict my own cluster id?"""
+    """Tell whether `node` may be in this member's cluster, which is so unless both ids are known and differ."""
     announced = others(o).get(node)
-    theirs = announced.cluster_id if announced else None
-    mine = o.disk.cluster_id
+    their_id = announced.cluster_id if announced else None
+    own_id = o.disk.cluster_id
     if stage(o) is Stage.JOINING:
-        mine = committed_id(o) or mine  # a joiner's marker is an intention; the brokers know where it arrived
-    return theirs is None or mine is None or theirs == mine
+        # A joiner's marker only names the cluster that it meant to join. It may have arrived in another one.
+        own_id = committed_id(o) or own_id
+    return their_id is None or own_id is None or their_id == own_id
 
 
 @once
 def membership_confirmed(o: Observation) -> bool | None:
-    """I list a majority of the members and they list me, myself included; None while my broker is not heard.
+    """Tell whether this member and a majority of the members, itself included, list each other.
 
-    A wiped broker that lists only itself is not a member, and one that was forgotten while paused
+    Returns None while its own broker is not heard, or while the answer depends on brokers that are not heard.
+
+    Both directions are needed: a wiped broker lists only itself, and a broker that was forgotten while it was paused
     still lists all members but is listed by none.
     """
     if o.broker.phase is not BrokerPhase.READY or o.view is None:
         return None
     if o.me not in o.view.members or (o.view.members == {o.me} and retired(o)):
         return False
-    views, needed = peer_views(o), quorum(o)
-    listing = {n for n in o.view.members if n in views and o.me in views[n].members and same_cluster(o, n)}
-    if len(listing | {o.me}) >= needed:
+    views = peer_views(o)
+    needed = quorum(o)
+    confirming = {
+        node for node in o.view.members if node in views and o.me in views[node].members and same_cluster(o, node)
+    }
+    if len(confirming | {o.me}) >= needed:
         return True
-    unheard = {n for n in o.view.members if n != o.me and n not in views}
-    return None if len(listing | unheard | {o.me}) >= needed else False
+    unheard = {node for node in o.view.members if node != o.me and node not in views}
+    return None if len(confirming | unheard | {o.me}) >= needed else False
 
 
 @once
 def quorum(o: Observation) -> int:
-    """How many members are a majority: of the expected size or of the listed members, whichever is larger.
+    """Return how many members are a majority.
 
-    Of the listed members alone where fewer than the size were proven to be all: the others never joined, an operator
-    recovered one member, or raised the size.
+    That is normally a majority of the configured size or of the listed members, whichever is larger. But a cluster can
+    be proven to be smaller than its size: the other nodes never joined, or the operator recovered a single member, or
+    raised the size. Then only the listed members count.
     """
-    listed = len(o.view.members) if o.view is not None else 0
-    small = 0 < listed < o.policy.size and (_was_proven(o) or _is_vouched_for(o))
-    return majority_of(listed if small else max(o.policy.size, listed))
+    listed_count = len(o.view.members) if o.view is not None else 0
+    is_proven_smaller = 0 < listed_count < o.policy.size and (_was_proven(o) or _is_vouched_for(o))
+    return majority_of(listed_count if is_proven_smaller else max(o.policy.size, listed_count))
 
 
 def _was_proven(o: Observation) -> bool:
-    """Does my disk say that I was a member of a cluster of exactly the members that I list now?"""
+    """Tell whether the marker records this node as a member, and the broker still lists all members that it records."""
     marker = o.disk.marker
-    known = set(marker.members) if marker is not None and marker.stage is Stage.MEMBER else set()
-    return o.me in known and o.view is not None and known <= o.view.members
+    recorded_members = set(marker.members) if marker is not None and marker.stage is Stage.MEMBER else set()
+    return o.me in recorded_members and o.view is not None and recorded_members <= o.view.members
 
 
 def _is_vouched_for(o: Observation) -> bool:
-    """Is any member that I list a proven one?"""
+    """Tell whether this broker lists another node that is a confirmed member of the same cluster."""
     listed = o.view.members if o.view is not None else frozenset()
-    return any(a.mutual and n in listed and same_cluster(o, n) for n, a in others(o).items())
+    return any(peer.mutual and node in listed and same_cluster(o, node) for node, peer in others(o).items())
 
 
 def stands_alone_by_right(o: Observation) -> bool:
-    """This member is the whole cluster, and proven to be: the operator recovered it, and no node has joined it yet."""
+    """Tell whether this member is proven to be the whole cluster.
+
+    That is the case after the operator has recovered it, until another node joins.
+    """
     return o.view is not None and o.view.members == {o.me} and _was_proven(o)
 
 
 def alive_needed(o: Observation) -> int:
-    """How many members have to be registered before one is removed or an action is taken for the cluster."""
+    """Return how many members must be registered before the lease holder may remove one, or act for the cluster."""
     if o.disk.adopting:
-        return 1  # the others may have no supervisor yet
+        return 1  # During an adoption, the other members may have no supervisor yet.
     return min(quorum(o), o.policy.majority) if o.view is not None else o.policy.majority
 
 
 def registers(o: Observation) -> bool:
-    """May my next write carry a heartbeat? While the broker runs, an unknown keeps what was proven before."""
+    """Tell whether this member's next write to Redis may include a heartbeat, which registers it.
+
+    That needs a running broker and a confirmed membership. While the confirmation is unknown, a member that was
+    registered stays so.
+    """
     if o.stop_asked_at is not None or o.broker.phase is not BrokerPhase.READY or stage(o) is not Stage.MEMBER:
         return False
-    mutual = membership_confirmed(o)
-    return mutual is True or (mutual is None and o.was_registered)
+    is_confirmed = membership_confirmed(o)
+    return is_confirmed is True or (is_confirmed is None and o.was_registered)
 
 
 @once
 def majority_cluster_id(o: Observation) -> str | None:
-    """The cluster id that outranks Redis: of most confirmed members, else of a majority of the current disks.
+    """Return the cluster id on which the other members' disks agree, which outranks the record in Redis.
 
-    None while two ids are named equally often: nothing decides then which cluster is the true one.
+    That is the id that most confirmed members announce. If none is confirmed, it is the id on a majority of the disks,
+    counting only those known not to be old copies. Returns None if there is no such id, or if two ids are tied, since
+    nothing then says which cluster is the true one.
     """
-    found = [(node, a) for node, a in others(o).items() if a.disk is DiskKind.DATA and a.cluster_id is not None]
-    proven = Counter(a.cluster_id for _, a in found if a.mutual)
-    current = Counter(a.cluster_id for node, a in found if is_current(o, node) is True)
-    return _most_named(proven, 1) if proven else _most_named(current, o.policy.majority)
+    with_data = [
+        (node, peer) for node, peer in others(o).items() if peer.disk is DiskKind.DATA and peer.cluster_id is not None
+    ]
+    confirmed_ids = Counter(peer.cluster_id for _, peer in with_data if peer.mutual)
+    current_ids = Counter(peer.cluster_id for node, peer in with_data if is_current(o, node) is True)
+    return _most_named(confirmed_ids, 1) if confirmed_ids else _most_named(current_ids, o.policy.majority)
 
 
 def _most_named(ids: Counter[str | None], least: int) -> str | None:
+    """Return the commonest id, or None if it is tied with another or occurs fewer than `least` times."""
     ranked = [*ids.most_common(2), (None, 0), (None, 0)]
-    return ranked[0][0] if ranked[0][1] >= max(least, ranked[1][1] + 1) else None
+    commonest_id, count = ranked[0]
+    _, runner_up_count = ranked[1]
+    return commonest_id if count >= max(least, runner_up_count + 1) else None
 
 
 @once
 def committed_id(o: Observation) -> str | None:
-    """The id of the committed cluster as far as a blank node can know it; disks outrank the record."""
+    """Return the id of the committed cluster, as far as a node without data can know it, or None.
+
+    The sources are, in this order: a majority of the other disks, the record in Redis, and the other disks if they all
+    name the same cluster.
+    """
     if o.store is None:
         return None
     by_disks = majority_cluster_id(o)
@@ -148,213 +184,268 @@ def committed_id(o: Observation) -> str | None:
         return by_disks
     if o.store.record is not None:
         return o.store.record.cluster_id
-    ids = sorted({a.cluster_id for a in others(o).values() if a.disk is DiskKind.DATA and a.cluster_id})
+    ids = sorted({peer.cluster_id for peer in others(o).values() if peer.disk is DiskKind.DATA and peer.cluster_id})
     return ids[0] if len(ids) == 1 else None
 
 
 def identities(o: Observation) -> list[str]:
-    """Other members whose disk forbids a founding."""
-    return sorted(n for n, a in others(o).items() if a.has_identity)
+    """Return the other nodes whose disks belong to an existing cluster, and so forbid a founding."""
+    return sorted(node for node, peer in others(o).items() if peer.has_identity)
 
 
 def blank_announcements(o: Observation) -> list[str]:
-    """All nodes, me included, that announced a disk that a founding may use."""
-    usable = (DiskKind.BLANK, DiskKind.UNCOMMITTED)
-    blank = {n for n, a in others(o).items() if a.disk in usable and a.held is None} | {o.me}
+    """Return the nodes whose disks a founding may use, this one included, in order of name.
+
+    Held peers are left out, and so is any node whose unfinished join may have succeeded (see `undecided`).
+    """
+    usable_kinds = (DiskKind.BLANK, DiskKind.UNCOMMITTED)
+    blank = {node for node, peer in others(o).items() if peer.disk in usable_kinds and peer.held is None} | {o.me}
     return sorted(blank - undecided(o).keys())
 
 
 def undecided(o: Observation) -> dict[str, frozenset[str]]:
-    """Unfinished joins that may still have succeeded, and the members that each still has to hear.
+    """Return the nodes whose unfinished join or founding may have succeeded, each with the peers yet to be heard.
 
-    A disk that saw a higher epoch than Redis knows shows that Redis was emptied since: its founding may have been
-    committed, and one of those it lists may carry the proof. While Redis remembers, its missing record is proof; one
-    that went back to an older copy does not remember what was committed up to that epoch.
-    A node that still runs a broker of that founding is undecided as well: it may be a member by now.
+    Normally, a missing record in Redis proves that a founding was never committed. That does not hold if the disk has
+    seen a higher epoch than Redis knows, because Redis was then emptied since. Nor does it hold if Redis went back to
+    an older copy, for the epochs up to then. One of the nodes that the disk lists may then have the proof of a commit,
+    so each has to be heard. A peer that still runs a broker of that founding does not settle the question, because it
+    may be a member by now.
     """
     if o.store is None:
         return {}
-    known = {n: (a.cluster_id, a.epoch_high, a.listed) for n, a in others(o).items() if a.disk is DiskKind.UNCOMMITTED}
+    unfinished = {
+        node: (peer.cluster_id, peer.epoch_high, peer.listed)
+        for node, peer in others(o).items()
+        if peer.disk is DiskKind.UNCOMMITTED
+    }
     if o.disk.kind is DiskKind.UNCOMMITTED and o.disk.marker is not None:
-        known[o.me] = (o.disk.cluster_id, o.disk.epoch_high, frozenset(o.disk.marker.members))
-    found, lost = {}, o.store.went_back_epoch or 0
-    for node, (cluster_id, high, listed) in known.items():
-        missing = frozenset(n for n in listed - {o.me} if not _has_given_up(o, n, cluster_id))
-        if missing and (high > o.store.epoch or 0 < high <= lost):
-            found[node] = missing
-    return found
+        unfinished[o.me] = (o.disk.cluster_id, o.disk.epoch_high, frozenset(o.disk.marker.members))
+    awaited_by_node = {}
+    went_back_epoch = o.store.went_back_epoch or 0
+    for node, (cluster_id, epoch_high, listed) in unfinished.items():
+        awaited = frozenset(peer_name for peer_name in listed - {o.me} if not _has_given_up(o, peer_name, cluster_id))
+        if awaited and (epoch_high > o.store.epoch or 0 < epoch_high <= went_back_epoch):
+            awaited_by_node[node] = awaited
+    return awaited_by_node
 
 
 def _has_given_up(o: Observation, node: str, cluster_id: str | None) -> bool:
-    """Did `node` announce itself, and not as one that still runs this unfinished founding?"""
-    a = others(o).get(node)
-    return a is not None and not (
-        a.disk is DiskKind.UNCOMMITTED and a.cluster_id == cluster_id and a.broker is not BrokerPhase.DOWN
+    """Tell whether `node` announces itself, and no longer runs a broker of the unfinished founding `cluster_id`."""
+    peer = others(o).get(node)
+    return peer is not None and not (
+        peer.disk is DiskKind.UNCOMMITTED and peer.cluster_id == cluster_id and peer.broker is not BrokerPhase.DOWN
     )
 
 
 def claim_is_mine(o: Observation) -> bool:
-    """Is the founding claim mine, by the last reading or, when Redis is silent, because it cannot have expired yet?"""
+    """Tell whether this instance holds the claim to found the cluster.
+
+    While Redis is unreadable, the claim counts for as long as it cannot have expired.
+    """
     if o.store is None:
         return o.now < o.claim_safe_until
     return o.store.claim is not None and o.store.claim.instance == o.instance
 
 
 def open_claim(o: Observation) -> Claim | None:
-    """The founding that I may take part in: none beside a cluster that this process has met, which may only hang."""
+    """Return the claim of the founding in which this node may take part, or None.
+
+    A process that has seen a committed cluster takes no part in founding another, because that cluster may only hang.
+    """
     claim = o.store.claim if o.store is not None else None
     return claim if claim is not None and o.seen_cluster_id in (None, claim.cluster_id) else None
 
 
 def is_committed(o: Observation) -> bool:
-    """Is the cluster that my marker names the committed one? A record that was read once counts while none is there."""
+    """Tell whether the cluster in this member's marker is the committed one.
+
+    While no committed cluster is known, one that this process saw earlier counts.
+    """
     return o.disk.cluster_id is not None and (committed_id(o) or o.seen_cluster_id) == o.disk.cluster_id
 
 
 def was_in_company(o: Observation) -> bool:
-    """Did my broker list others, or does a node of the same cluster, member or not yet, list me, or may it?"""
-    mine = o.disk.marker
-    if mine is None:
+    """Tell whether this node's broker may ever have been clustered with another.
+
+    That is so if its marker lists several members, or if a node with the same cluster id, confirmed or not, lists it. A
+    running broker whose list is unknown might list it, and counts too.
+    """
+    marker = o.disk.marker
+    if marker is None:
         return False
-    return len(mine.members) > 1 or any(
-        a.cluster_id == mine.cluster_id and (o.me in a.listed or (not a.listed and a.broker is BrokerPhase.READY))
-        for a in others(o).values()
+    return len(marker.members) > 1 or any(
+        peer.cluster_id == marker.cluster_id
+        and (o.me in peer.listed or (not peer.listed and peer.broker is BrokerPhase.READY))
+        for peer in others(o).values()
     )
 
 
 def arrived(o: Observation) -> bool:
-    """Do members of the committed cluster list this joiner, whatever it was told to join?"""
-    wanted = committed_id(o)
-    return wanted is not None and any(others(o)[n].cluster_id == wanted for n in listed_by(o))
+    """Tell whether a member of the committed cluster lists this joiner, whichever cluster it was told to join."""
+    committed = committed_id(o)
+    return committed is not None and any(others(o)[node].cluster_id == committed for node in listed_by(o))
 
 
 def listed_by_strangers(o: Observation) -> list[str]:
-    """Members that list my name though this disk was never in their cluster: another disk had the name there."""
-    return [n for n in listed_by(o) if others(o)[n].cluster_id != o.disk.cluster_id]
+    """Return the members that list this node's name, although its disk has never been in their cluster.
+
+    Another disk must have had that name there.
+    """
+    return [node for node in listed_by(o) if others(o)[node].cluster_id != o.disk.cluster_id]
 
 
 def listed_by(o: Observation) -> list[str]:
-    """Members with data that list my name."""
-    return sorted(n for n, a in others(o).items() if a.disk is DiskKind.DATA and o.me in a.listed and not is_outside(a))
+    """Return the other members that have data and list this node. Forgotten and foreign nodes do not count."""
+    return sorted(
+        node
+        for node, peer in others(o).items()
+        if peer.disk is DiskKind.DATA and o.me in peer.listed and not is_outside(peer)
+    )
 
 
 def unlisted_by(o: Observation) -> list[str]:
-    """Confirmed members of my own cluster whose broker does not list me."""
+    """Return the confirmed members of this node's cluster whose brokers do not list it."""
     return sorted(
-        n
-        for n, a in others(o).items()
-        if a.mutual and a.cluster_id == o.disk.cluster_id and a.view is not None and o.me not in a.view.members
+        node
+        for node, peer in others(o).items()
+        if peer.mutual
+        and peer.cluster_id == o.disk.cluster_id
+        and peer.view is not None
+        and o.me not in peer.view.members
     )
 
 
 def forgotten_by_brokers(o: Observation) -> bool:
-    """Do the peers' brokers, asked directly, no longer list me?
+    """Tell whether the other brokers, asked directly, no longer list this member.
 
-    Redis may be stale or restored, so it alone never stops a broker. The peers that do not list me are a majority
-    of those that I list, or also confirmed members of my own cluster; all that run were asked, and none lists me.
+    Redis may be stale or restored from an older copy, so what it says is never enough to stop a broker. All running
+    peers must have answered, and none may list this member. Those of them that see a majority must either be a majority
+    of the members in the marker, or include a member that is confirmed and announces the same.
     """
-    said = {n: v for n, v in o.peer_views.items() if n != o.me}
+    direct_views = {node: view for node, view in o.peer_views.items() if node != o.me}
     marker = o.disk.marker
-    if marker is None or not said or any(o.me in v.members for v in said.values()) or unheard_by(o, said):
+    if (
+        marker is None
+        or not direct_views
+        or any(o.me in view.members for view in direct_views.values())
+        or unheard_by(o, direct_views)
+    ):
         return False
-    without_me = {n for n, v in said.items() if v.sees_majority()}
-    announced = set(unlisted_by(o)) & without_me
-    return len(without_me & set(marker.members)) >= majority_of(len(marker.members)) or bool(announced)
+    in_majority = {node for node, view in direct_views.items() if view.sees_majority()}
+    confirmed_witnesses = set(unlisted_by(o)) & in_majority
+    return len(in_majority & set(marker.members)) >= majority_of(len(marker.members)) or bool(confirmed_witnesses)
 
 
 def unheard_by(o: Observation, said: Mapping[str, View]) -> frozenset[str]:
-    """Members that these brokers see running and that have not reported whom they list: they might contradict."""
-    return frozenset().union(*(v.running for v in said.values())) - said.keys() - {o.me}
+    """Return the other nodes that run according to the views in `said`, but whose own view is not among them.
+
+    Such a node might contradict the others.
+    """
+    return frozenset().union(*(view.running for view in said.values())) - said.keys() - {o.me}
 
 
 def all_said_whom_they_list(o: Observation) -> bool:
-    """Has every member reported that is heard with data, or that the brokers see running?"""
-    silent = any(a.disk is DiskKind.DATA and not a.listed for a in others(o).values())
-    return not silent and not unheard_by(o, peer_views(o))
+    """Tell whether all peers have reported whom they list: each that announces data, and each seen running."""
+    is_list_missing = any(peer.disk is DiskKind.DATA and not peer.listed for peer in others(o).values())
+    return not is_list_missing and not unheard_by(o, peer_views(o))
 
 
 def operation(o: Observation) -> Operation | None:
-    """The operation under way, as far as Redis could be read."""
+    """Return the operation under way, or None if there is none or Redis is unreadable."""
     return o.store.operation if o.store is not None else None
 
 
 def operation_on_me(o: Observation, *kinds: OperationKind) -> Operation | None:
-    """The operation under way, if it is of one of these kinds and about me."""
-    found = operation(o)
-    return found if found is not None and found.subject == o.me and found.kind in kinds else None
+    """Return the operation under way if it is of one of these kinds and this member is its subject, else None."""
+    current = operation(o)
+    return current if current is not None and current.subject == o.me and current.kind in kinds else None
 
 
 def blocker(o: Observation) -> Blocker | None:
-    """Why the lease holder does not replace this member yet."""
-    said = [finding for a in others(o).values() for finding in a.findings if finding.node == o.me]
-    return said[0] if said and said[0].kind is not BlockerKind.NOTHING else None
+    """Return the lease holder's reason for not replacing this member yet, or None if it announces none."""
+    blockers = [finding for peer in others(o).values() for finding in peer.findings if finding.node == o.me]
+    return blockers[0] if blockers and blockers[0].kind is not BlockerKind.NOTHING else None
 
 
 def peers_are_stopping(o: Observation) -> bool:
-    """Most of the members, me included, are stopping: the whole cluster is being stopped."""
-    stopping = [n for n, a in others(o).items() if a.broker is BrokerPhase.STOPPING or a.state == "stopping"]
+    """Tell whether a majority of the members is stopping, which suggests that the whole cluster is being stopped.
+
+    This member is counted as one of them.
+    """
+    stopping = [
+        node for node, peer in others(o).items() if peer.broker is BrokerPhase.STOPPING or peer.state == "stopping"
+    ]
     return len(stopping) + 1 >= majority_of(max(o.policy.size, len(o.view.members) if o.view else 0))
 
 
 def join_target(o: Observation) -> Announcement | None:
-    """The member that a blank node joins through: the proven master, or a founder whose claim stands; never itself."""
+    """Return the announcement of the peer through which a blank node joins, or None if there is none yet.
+
+    In a committed cluster that is the master, if it is confirmed and its broker is ready. During a founding it is the
+    founder, while its claim stands. It is never this node itself.
+    """
     if o.store is None:
         return None
     committed = committed_id(o)
     if committed is not None:
         master = others(o).get(o.store.master or "")
-        proven = master is not None and master.mutual and master.view and master.cluster_id == committed
-        return master if proven and master is not None and master.broker is BrokerPhase.READY else None
+        is_confirmed = master is not None and master.mutual and master.view and master.cluster_id == committed
+        return master if is_confirmed and master is not None and master.broker is BrokerPhase.READY else None
     claim = open_claim(o)
     founder = others(o).get(claim.node) if claim is not None else None
     if claim is None or founder is None or founder.instance != claim.instance:
         return None
-    up = founder.broker is BrokerPhase.READY or (
+    is_joinable = founder.broker is BrokerPhase.READY or (
         founder.broker is BrokerPhase.STARTING and waits_for_founder(founder.version)
     )
-    return founder if up and founder.cluster_id == claim.cluster_id else None
+    return founder if is_joinable and founder.cluster_id == claim.cluster_id else None
 
 
 def places(o: Observation) -> frozenset[str]:
-    """The nodes that have a place in the cluster that I would join.
+    """Return the nodes that have a place in the cluster that this node would join.
 
-    Those that the proven master lists; in a founding the founder, its present joiners and the first of those that wait.
+    In a committed cluster, those are the members that the master lists. In a founding they are the founder and its
+    present joiners, and then the waiting blank nodes in order of name, up to the configured size.
     """
     target = join_target(o)
     listed = target.view.members if target is not None and target.view is not None else frozenset()
     if target is None or committed_id(o) is not None:
         return listed
-    taken = listed | {n for n, a in others(o).items() if a.cluster_id == target.cluster_id}
+    taken = listed | {node for node, peer in others(o).items() if peer.cluster_id == target.cluster_id}
     taken |= {o.me} if o.disk.cluster_id == target.cluster_id else frozenset()
-    waiting = [n for n in blank_announcements(o) if n not in taken]
+    waiting = [node for node in blank_announcements(o) if node not in taken]
     return taken | frozenset(waiting[: max(0, o.policy.size - len(taken))])
 
 
 def waits_for_founder(version: str | None) -> bool:
-    """May joiners boot beside a founder that is not up yet? Their discovery waits for it; that saves seconds.
+    """Tell whether joiners of this RabbitMQ version may boot while the founder is still booting.
 
-    Measured on 4.3.6 (Khepri). On 3.10.8 (Mnesia) a joiner that finds the founder before its feature flags are
-    all enabled copies tables that do not fit and dies with `schema_integrity_check_failed`.
+    Their peer discovery then waits for the founder, which saves some seconds. This was measured on 4.3.6 (Khepri). On
+    3.10.8 (Mnesia), a joiner that finds the founder before its feature flags are all enabled copies tables that do not
+    fit, and dies with `schema_integrity_check_failed`.
     """
     return (series(version) or (0, 0)) >= (4, 3)
 
 
 def target_cluster_id(o: Observation) -> str | None:
-    """The id that a joiner joins now: the committed one, else that of the standing claim."""
+    """Return the id of the cluster that a node would join now: the committed one, or else that of the open claim."""
     claim = open_claim(o)
     return committed_id(o) or (claim.cluster_id if claim is not None else None)
 
 
 def stands_alone(o: Observation) -> bool:
-    """My broker is up and lists no member but itself."""
+    """Tell whether this member's broker is ready, and lists no member but itself."""
     return o.broker.phase is BrokerPhase.READY and o.view is not None and o.view.members == {o.me}
 
 
 def strayed(o: Observation) -> bool:
-    """My broker is outside the cluster that it was to join: it is alone, or its target does not list it.
+    """Tell whether this joiner's broker runs outside the cluster that it was to join.
 
-    One that boots with its data counts too: it runs no discovery, and would wait for ever for another founding.
-    The target's list counts once it must be newer than my boot: an announcement is never older than a TTL.
+    That is so if it is alone, or if its join target does not list it. A broker that is still booting with its data
+    counts too: it runs no peer discovery, and would wait for ever for the members of another founding.
+
+    The target's list counts only once it must be newer than this boot. An announcement is never older than one TTL.
     """
     if stage(o) is not Stage.JOINING:
         return False
@@ -365,46 +456,61 @@ def strayed(o: Observation) -> bool:
     target = join_target(o) if is_up or boots_with_data else None
     if target is None or target.view is None or o.busy is not None:
         return False
-    settled = o.waited(o.broker.since, o.policy.ttl_seconds + o.policy.heartbeat_seconds)
-    return settled and o.me not in target.view.members
+    is_list_newer = o.waited(o.broker.since, o.policy.ttl_seconds + o.policy.heartbeat_seconds)
+    return is_list_newer and o.me not in target.view.members
 
 
 def operation_read_late(o: Observation) -> bool:
-    """Was the operation under way older than two heartbeats before I could have read of it?
+    """Tell whether the current operation was over two heartbeats old at the last reading of Redis that lacked it.
 
-    Then it comes from an older copy of Redis, or was asked for before I started: it may have been carried out already.
+    Its record then comes from an older copy of Redis, or was written before this supervisor started. Either way, the
+    operation may have been carried out already.
     """
     return o.operation_read_late_seconds > 2 * o.policy.heartbeat_seconds
 
 
 def membership_is_changing(o: Observation) -> bool:
-    """A broker boots, or is up and not proven yet: its proof needs fresh reports from the others."""
-    waiting = (BrokerPhase.STARTING, BrokerPhase.READY)
-    return any(a.broker in waiting and a.mutual is not True and a.held is None for a in others(o).values())
+    """Tell whether another node, which is not held, has a broker that boots or runs but is not confirmed yet.
+
+    Its confirmation needs fresh views from the other members.
+    """
+    active_phases = (BrokerPhase.STARTING, BrokerPhase.READY)
+    return any(
+        peer.broker in active_phases and peer.mutual is not True and peer.held is None for peer in others(o).values()
+    )
 
 
 def store_is_steady(o: Observation) -> bool:
-    """Timely replies for a TTL and a heartbeat without a gap: before that no member is removed."""
-    needed = o.policy.ttl_seconds + o.policy.heartbeat_seconds
-    return o.store is not None and o.steady_since is not None and o.now - o.steady_since >= needed
+    """Tell whether Redis has replied in time, without a gap, for a TTL plus one heartbeat.
+
+    Until then, a missing heartbeat proves nothing, so no member is removed.
+    """
+    needed_seconds = o.policy.ttl_seconds + o.policy.heartbeat_seconds
+    return o.store is not None and o.steady_since is not None and o.now - o.steady_since >= needed_seconds
 
 
 def running_by(o: Observation, node: str) -> Mapping[str, bool]:
-    """What each broker that sees a majority reports: does `node` run? Silent brokers have no entry."""
+    """Return, for each other broker that sees a majority, whether it sees `node` running.
+
+    This member's broker is among them, but that of `node` is not. A broker that is not heard has no entry.
+    """
     views = dict(peer_views(o))
     if o.view is not None and o.broker.phase is BrokerPhase.READY:
         views[o.me] = o.view
-    return {n: node in v.running for n, v in views.items() if n != node and v.sees_majority()}
+    return {
+        witness: node in view.running for witness, view in views.items() if witness != node and view.sees_majority()
+    }
 
 
 def is_gone(o: Observation, node: str) -> bool:
-    """Is `node` down for all that is known? The brokers that see a majority, mine among them, do not see it.
+    """Tell whether the brokers agree that `node` is down.
 
-    They are most of the running ones: a broker that is not heard may see it.
+    This member's broker must see a majority, and must not see `node`. The brokers that say the same must be a majority
+    of the running ones, because a broker that is not heard may still see it.
     """
-    said = running_by(o, node)
-    if said.get(o.me, True):
+    runs_by_witness = running_by(o, node)
+    if runs_by_witness.get(o.me, True):
         return False
-    missing = sum(1 for runs in said.values() if not runs)
-    able = said.keys() | (o.view.running - {node} if o.view is not None else frozenset())
-    return missing >= majority_of(len(able))
+    down_votes = sum(1 for runs in runs_by_witness.values() if not runs)
+    voters = runs_by_witness.keys() | (o.view.running - {node} if o.view is not None else frozenset())
+    return down_votes >= majority_of(len(voters))

@@ -1,21 +1,25 @@
-"""What a process remembers of foundings, and the contents found in a founding broker."""
+"""What a supervisor remembers about foundings, so that it commits only a cluster that is really new.
+
+A founding is *spoiled* if its broker holds accounts, queues or members that no founding creates.
+`cluster/rules/founding.py` then ends it.
+"""
 
 from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
 class BrokerContents:
-    """What my broker held at that time that no founding creates, as text: accounts, virtual hosts, queues."""
+    """The result of asking a founding broker what it holds."""
 
-    strange: tuple[str, ...]
-    at: float
+    strange: tuple[str, ...]  # a description of each account, virtual host or queue that no founding creates
+    at: float  # when it was asked, in monotonic seconds
 
 
 @dataclass(frozen=True, slots=True)
 class Founding:
-    """What this process remembers of the foundings that it has seen; the first of each pair is a cluster id."""
+    """What this process remembers of the foundings that it has seen."""
 
-    company: frozenset[tuple[str, str]] = frozenset()  # nodes that have announced themselves to it
-    uninvited_since: float | None = None  # since when my founding broker lists any other node
-    spoiled: tuple[tuple[str, str], ...] = ()  # why mine were ended before the commit
-    contents: BrokerContents | None = None  # what my broker last held before the commit; None: not asked yet
+    company: frozenset[tuple[str, str]] = frozenset()  # the cluster ids and nodes that were announced together
+    uninvited_since: float | None = None  # since when our founding broker lists a node that is not in its `company`
+    spoiled: tuple[tuple[str, str], ...] = ()  # the cluster id of each spoiled founding of ours, and what it held
+    contents: BrokerContents | None = None  # what our broker last held before the commit; None if it was not asked yet

@@ -1,171 +1,236 @@
-"""Whether a data volume is as new as it ever was: a counter on each disk, compared with what others remember. Pure.
+"""Detects a data volume that was restored from an older copy, such as a snapshot. Pure.
 
-A copy of a volume that is put back looks like the disk itself, and can outvote newer ones. So each disk counts
-the boots and the seconds of its broker (its generation), which is announced once it is on the disk, and each member
-remembers the highest of every other. A disk that is behind what another disk remembers went back in time.
-It counts on only after it was compared: a copy that hears no other member never catches up with what they remember.
+Such a copy looks like the disk itself, and its replicas could outvote newer ones. So each disk has a counter, its
+*generation*, which rises with each boot and with the seconds that its broker runs. A new value is written to the disk
+before it is announced. Each member records, or *remembers*, the highest generation that it has heard of every other. A
+disk whose generation is lower than another disk remembers *went back* in time. Redis also remembers generations, but
+the disks outrank it.
+
+The counter rises only after it was compared with the others' records. So an old copy that hears no other member never
+catches up with what they remember.
 """
+
+from typing import NamedTuple
 
 from rmqcluster.cluster.core.model import Announcement, DiskKind, DiskReport, Observation, Stage, once
 
-COUNT_SECONDS = 60.0  # while every member has what is confirmed; otherwise every heartbeat
-LATE_HEARTBEATS = 1.25
-NEW_DISK_STEP = 100_000_000  # three years: above what an absent member may remember of a name that gets a new disk
+# How often the generation rises while all members are present. While one may be missing confirmed messages, it rises
+# with every heartbeat.
+COUNT_SECONDS = 60.0
+LATE_HEARTBEATS = 1.25  # a heartbeat is late if it was not renewed for this many intervals
+# How far a new disk starts above the highest known generation of its node name. It is three years in seconds, so that
+# it exceeds whatever an absent member may remember.
+NEW_DISK_STEP = 100_000_000
+
+
+class _Witness(NamedTuple):
+    """One node's disk, and the generations that it remembers."""
+
+    node: str
+    cluster_id: str | None
+    generations: tuple[tuple[str, int], ...]
 
 
 @once
 def reports(o: Observation) -> list[tuple[str, Announcement | DiskReport]]:
-    """What the other members report of their disks: announced, or asked directly while Redis was silent."""
-    said: list[tuple[str, Announcement | DiskReport]] = [*o.peer_disks.items()]
-    said += o.store.announcements.items() if o.store is not None else ()
-    return [(node, report) for node, report in said if node != o.me]
+    """Return what the other nodes report about their disks, as pairs of node name and report.
+
+    A node appears twice if it has both answered a direct request and announced itself in Redis.
+    """
+    all_reports: list[tuple[str, Announcement | DiskReport]] = [*o.peer_disks.items()]
+    all_reports += o.store.announcements.items() if o.store is not None else ()
+    return [(node, report) for node, report in all_reports if node != o.me]
 
 
 def remembered(o: Observation, node: str) -> dict[str, int]:
-    """Which disks of its cluster (of any, while it has none) remember a generation of `node`, and which."""
-    mine = o.disk.marker
-    said = [(n, r.cluster_id, r.generations) for n, r in reports(o)]
-    said += [(o.me, mine.cluster_id, mine.generations)] if mine is not None else []
-    clusters = {cluster for n, cluster, _ in said if n == node and cluster is not None}
+    """Return the generation of `node` that each disk remembers, by the name of the remembering node.
+
+    Only disks of the same cluster as `node` count. If its cluster is unknown, all do.
+    """
+    marker = o.disk.marker
+    witnesses = [_Witness(peer, report.cluster_id, report.generations) for peer, report in reports(o)]
+    if marker is not None:
+        witnesses.append(_Witness(o.me, marker.cluster_id, marker.generations))
+    clusters = {witness.cluster_id for witness in witnesses if witness.node == node and witness.cluster_id is not None}
     if node == o.me:
         clusters |= _arrived_in(o)
-    found: dict[str, int] = {}
-    for witness, cluster, generations in said:
-        known = dict(generations).get(node)
-        if known is not None and (cluster in clusters or not clusters):
-            found[witness] = max(known, found.get(witness, 0))
-    return found
+    by_witness: dict[str, int] = {}
+    for witness in witnesses:
+        generation = dict(witness.generations).get(node)
+        if generation is not None and (witness.cluster_id in clusters or not clusters):
+            by_witness[witness.node] = max(generation, by_witness.get(witness.node, 0))
+    return by_witness
 
 
 def _arrived_in(o: Observation) -> set[str]:
-    """Clusters whose members list my name while my marker is only a joiner's intention, maybe to join another one."""
-    joining = o.disk.marker is not None and o.disk.marker.stage is Stage.JOINING
-    heard = o.store.announcements.values() if o.store is not None and joining else ()
-    return {a.cluster_id for a in heard if a.cluster_id and a.disk is DiskKind.DATA and o.me in a.listed}
+    """Return the ids of the clusters whose members list this node, if its marker says that it is still joining.
+
+    A joiner's marker only names the cluster that it meant to join, and it may have arrived in another one.
+    """
+    is_joining = o.disk.marker is not None and o.disk.marker.stage is Stage.JOINING
+    announcements = o.store.announcements.values() if o.store is not None and is_joining else ()
+    return {
+        peer.cluster_id
+        for peer in announcements
+        if peer.cluster_id and peer.disk is DiskKind.DATA and o.me in peer.listed
+    }
 
 
 def generation_of(o: Observation, node: str) -> int | None:
+    """Return the generation that the disk of `node` has by its own report, or None if that is unknown."""
     if node == o.me:
         return o.disk.generation
-    return max((r.generation for n, r in reports(o) if n == node and r.generation is not None), default=None)
+    return max(
+        (report.generation for peer, report in reports(o) if peer == node and report.generation is not None),
+        default=None,
+    )
 
 
 def newest(o: Observation, node: str) -> int | None:
-    """The highest generation of `node` that others remember, Redis included; None when none does."""
-    hint = o.store.generations.get(node) if o.store is not None else None
-    return max((*remembered(o, node).values(), *([] if hint is None else [hint])), default=None)
+    """Return the highest generation of `node` that any disk or Redis remembers, or None if none does."""
+    in_redis = o.store.generations.get(node) if o.store is not None else None
+    return max((*remembered(o, node).values(), *([] if in_redis is None else [in_redis])), default=None)
 
 
 def is_current(o: Observation, node: str) -> bool | None:
-    """Is the disk of `node` as new as the others remember it? None without a counter, or when none remembers one."""
-    generation, known = generation_of(o, node), newest(o, node)
-    return None if generation is None or known is None else generation >= known
+    """Tell whether the disk of `node` is at least as new as anybody remembers it.
+
+    Returns None if its generation is unknown, or if nobody remembers one.
+    """
+    generation = generation_of(o, node)
+    highest = newest(o, node)
+    return None if generation is None or highest is None else generation >= highest
 
 
 def went_back(o: Observation) -> bool:
-    """Does a disk of my cluster remember mine newer than it is? False where all were restored on purpose."""
-    generation, known = o.disk.generation, remembered(o, o.me).values()
-    behind = o.disk.has_data and generation is not None and max(known, default=0) > generation
-    return behind and not all_restored(o)
+    """Tell whether this member's data is an old copy: a disk of its cluster remembers a higher generation for it.
+
+    Returns False if all members were restored on purpose (see `all_restored`).
+    """
+    generation = o.disk.generation
+    remembered_generations = remembered(o, o.me).values()
+    is_behind = o.disk.has_data and generation is not None and max(remembered_generations, default=0) > generation
+    return is_behind and not all_restored(o)
 
 
 def all_restored(o: Observation) -> bool:
-    """Is every member's disk older than Redis remembers? No fault causes that: an operator restored old copies.
+    """Tell whether every member's disk is older than Redis remembers it.
 
-    A member that is not heard, or has a blank volume, may have a newer disk.
+    No fault causes that, so the operator must have restored all volumes from copies. Every member has to be heard with
+    such a disk: one that is silent, or has a blank volume, may have a newer disk somewhere.
     """
     announced = o.store.announcements if o.store is not None else {}
-    peers = [said for node, said in announced.items() if node != o.me and said.cluster_id == o.disk.cluster_id]
-    restored = sum(_is_behind_redis(o, said.node) or _boots_restored(o, said) for said in peers)
-    return _is_behind_redis(o, o.me) and restored + 1 >= _members(o)
+    peers = [peer for node, peer in announced.items() if node != o.me and peer.cluster_id == o.disk.cluster_id]
+    restored_count = sum(_is_behind_redis(o, peer.node) or _boots_restored(o, peer) for peer in peers)
+    return _is_behind_redis(o, o.me) and restored_count + 1 >= _members(o)
 
 
-def _boots_restored(o: Observation, said: Announcement) -> bool:
-    """A restored disk boots far above its past, which Redis learns only when the member registers."""
-    hint = o.store.generations.get(said.node) if o.store is not None else None
-    return said.disk is DiskKind.DATA and hint is not None and (said.generation or 0) >= hint + NEW_DISK_STEP
+def _boots_restored(o: Observation, peer: Announcement) -> bool:
+    """Tell whether this peer has already booted from a restored disk.
+
+    Its generation then jumps by `NEW_DISK_STEP`, which Redis learns only once the member registers.
+    """
+    in_redis = o.store.generations.get(peer.node) if o.store is not None else None
+    return peer.disk is DiskKind.DATA and in_redis is not None and (peer.generation or 0) >= in_redis + NEW_DISK_STEP
 
 
 def only_redis_objects(o: Observation) -> bool:
-    """Does Redis remember my disk newer, while too few other disks are heard to know better?
+    """Tell whether Redis remembers a higher generation for this disk, and too few disks are heard to overrule it.
 
-    Confirmed data is on a majority of the disks: enough other disks to overlap each such majority outrank Redis.
-    Those that may be old copies themselves count only when every member is heard.
+    Confirmed data is on a majority of the disks. So other disks outrank Redis once there are enough of them to overlap
+    every possible majority. Disks that may be old copies themselves count only if every member is heard.
     """
     if not _is_behind_redis(o, o.me):
         return False
-    others, count = remembered(o, o.me).keys() - {o.me}, _members(o)
-    current = sum(not _is_behind_redis(o, node) for node in others)
-    return current < count - count // 2 and len(others) < count - 1 and not all_restored(o)
+    witnesses = remembered(o, o.me).keys() - {o.me}
+    member_count = _members(o)
+    current_count = sum(not _is_behind_redis(o, node) for node in witnesses)
+    return (
+        current_count < member_count - member_count // 2 and len(witnesses) < member_count - 1 and not all_restored(o)
+    )
 
 
 def memory(o: Observation) -> tuple[tuple[str, int], ...]:
-    """What my disk remembers: the highest generation heard of each other member, and of mine once it went back."""
-    known = dict(o.disk.marker.generations) if o.disk.marker is not None else {}
-    for node, said in reports(o):
-        if said.generation is not None and said.cluster_id == o.disk.cluster_id:
-            known[node] = max(said.generation, known.get(node, 0))
+    """Return the generations to record in this member's marker, as sorted pairs of node name and generation.
+
+    That is the highest generation heard of each other node of its cluster. If this disk is an old copy, it also records
+    the generation that it should have, so that the finding survives a restart.
+    """
+    highest = dict(o.disk.marker.generations) if o.disk.marker is not None else {}
+    for node, report in reports(o):
+        if report.generation is not None and report.cluster_id == o.disk.cluster_id:
+            highest[node] = max(report.generation, highest.get(node, 0))
     if o.disk.went_back:
-        known[o.me] = max(remembered(o, o.me).values())
-    return tuple(sorted(known.items()))
+        highest[o.me] = max(remembered(o, o.me).values())
+    return tuple(sorted(highest.items()))
 
 
 def at_boot(o: Observation, new_disk: bool) -> int | None:
-    """The generation to boot with; None leaves it as it is.
+    """Return the generation to write before the broker boots, or None to leave it as it is.
 
-    A new disk starts above all that its name ever had, in any cluster: it may join the one that remembers it.
+    A disk that is known to be current counts up by one. A `new_disk` starts far above every generation that its node
+    name has had in any cluster, because it may join the cluster that remembers that name. So does a disk that was
+    restored together with all others.
     """
-    generation, known = o.disk.generation, newest(o, o.me)
+    generation = o.disk.generation
+    highest = newest(o, o.me)
     if new_disk:
-        anywhere = [count for _, said in reports(o) for name, count in said.generations if name == o.me]
-        known = max([*anywhere, *([] if known is None else [known])], default=None)
-    if generation is not None and known is not None and generation >= known:
+        in_any_cluster = [count for _, report in reports(o) for name, count in report.generations if name == o.me]
+        highest = max([*in_any_cluster, *([] if highest is None else [highest])], default=None)
+    if generation is not None and highest is not None and generation >= highest:
         return generation + 1
     if new_disk:
-        return (generation or 0) + 1 if known is None else known + NEW_DISK_STEP
-    return known + NEW_DISK_STEP if known is not None and all_restored(o) else None
+        return (generation or 0) + 1 if highest is None else highest + NEW_DISK_STEP
+    return highest + NEW_DISK_STEP if highest is not None and all_restored(o) else None
 
 
 def while_running(o: Observation, counted_at: float) -> int | None:
-    """The generation that is due now in a proven member, if any.
+    """Return the next generation for a confirmed member's disk, or None if none is due.
 
-    One that is unknown, or that Redis alone remembers higher, is set above all as soon as the supervisors of all
-    running members were heard.
+    `counted_at` is when the generation last rose. If the disk has no generation, or only Redis remembers a higher one,
+    it is set above all known values as soon as the supervisors of all running members have been heard.
     """
-    generation, known = o.disk.generation, newest(o, o.me)
-    lacks = generation is None or _is_below(generation, known)
-    urgent = lacks or _member_is_away(o)
-    if o.disk.went_back or o.now - counted_at < (o.policy.heartbeat_seconds if urgent else COUNT_SECONDS):
+    generation = o.disk.generation
+    highest = newest(o, o.me)
+    is_missing_or_behind = generation is None or _is_below(generation, highest)
+    is_urgent = is_missing_or_behind or _member_is_away(o)
+    if o.disk.went_back or o.now - counted_at < (o.policy.heartbeat_seconds if is_urgent else COUNT_SECONDS):
         return None
-    heard = {n for n, _ in reports(o)} | {o.me}
-    compared = is_current(o, o.me) or (o.view is not None and o.view.running <= heard)
-    # At one pace in both cases, or a copy that counts every heartbeat would soon overtake its original.
-    step = 1 if urgent else int(COUNT_SECONDS)
-    return step + max(generation or 0, known or 0) if compared else None
+    heard = {node for node, _ in reports(o)} | {o.me}
+    was_compared = is_current(o, o.me) or (o.view is not None and o.view.running <= heard)
+    # The counter gains about one per second at either interval. Otherwise an old copy that counts with every
+    # heartbeat would soon overtake its original.
+    step = 1 if is_urgent else int(COUNT_SECONDS)
+    return step + max(generation or 0, highest or 0) if was_compared else None
 
 
 def _member_is_away(o: Observation) -> bool:
-    """May a member miss what is confirmed now? With an old copy of my disk it would be a majority without that.
+    """Tell whether some member may be missing the messages that are being confirmed now.
 
-    A silent host shows first in its heartbeat, and one that has just returned still has to catch up.
+    Together with an old copy of this disk, that member would form a majority without those messages. A silent host
+    shows first in a late heartbeat. A drained member counts too, and so does one that has just returned and still has
+    to catch up.
     """
     if o.view is None or not o.view.members <= o.view.running:
         return True
     if o.store is None:
         return False
-    least = o.policy.ttl_seconds - LATE_HEARTBEATS * o.policy.heartbeat_seconds
-    late = any(o.store.heartbeats.get(node, 0.0) < least for node in o.view.members - {o.me})
-    drained = any(said.drained for said in o.store.announcements.values())
-    return late or drained or o.now - o.members_changed_at < o.policy.settle_seconds
+    least_ttl_seconds = o.policy.ttl_seconds - LATE_HEARTBEATS * o.policy.heartbeat_seconds
+    is_any_late = any(o.store.heartbeats.get(node, 0.0) < least_ttl_seconds for node in o.view.members - {o.me})
+    is_any_drained = any(announcement.drained for announcement in o.store.announcements.values())
+    return is_any_late or is_any_drained or o.now - o.members_changed_at < o.policy.settle_seconds
 
 
 def _is_behind_redis(o: Observation, node: str) -> bool:
+    """Tell whether the disk of `node` has a lower generation than Redis remembers for it."""
     return o.store is not None and _is_below(generation_of(o, node), o.store.generations.get(node))
 
 
 def _members(o: Observation) -> int:
+    """Return how many members the marker lists, or the configured size if it lists none."""
     return len(o.disk.marker.members if o.disk.marker is not None else ()) or o.policy.size
 
 
-def _is_below(generation: int | None, known: int | None) -> bool:
-    return generation is not None and known is not None and generation < known
+def _is_below(generation: int | None, other: int | None) -> bool:
+    """Tell whether both generations are known, and the first is lower."""
+    return generation is not None and other is not None and generation < other

@@ -1,4 +1,8 @@
-"""Hosts of members. The stack gives RMQCLUSTER_HOST_ID as `NAME:ID`, since a name may change or be reused."""
+"""Interprets host ids, which identify the machine that a member runs on (RMQCLUSTER_HOST_ID).
+
+A stack sets the id to `NAME:ID`, the Swarm node's host name and its id, because a name alone may change or be reused.
+This module also names the environment variables that tell a command which cluster it acts on.
+"""
 
 import re
 from enum import Enum, auto
@@ -8,16 +12,17 @@ _NAMED = re.compile(rf"(?P<name>.+):(?P<id>{_SWARM_ID.pattern})")
 _OF_DEMO = re.compile(r"demo-host[0-9]+")
 _NODE_OF_STACK = re.compile(r"rabbit@rabbitmq[0-9]")
 _NODE_OF_DEMO = re.compile(r"rmq[0-9]@localhost")
-# Names the members in a one-shot container, which has no disk to learn them from. Without our prefix, since earlier
-# releases refuse settings that they do not know.
+# This variable lists the members for a one-shot container, which has no disk to learn them from. It lacks the
+# prefix RMQCLUSTER_, because earlier releases refuse settings that they do not know.
 MEMBERS_VARIABLE = "STACK_MEMBERS"
 STACK_VARIABLE = "STACK_OPERATED"  # tells a command in a container the name of its stack, for its questions
-COMMAND_VARIABLE = "STACK_COMMAND"  # and how the operator spells rmqcluster for that stack, for its advice
-DEMO_DIRECTORY_VARIABLE, DEFAULT_DEMO_DIRECTORY = "DEMO_DIR", ".demo"
+COMMAND_VARIABLE = "STACK_COMMAND"  # tells it how the operator calls rmqcluster for that stack, for its advice
+DEMO_DIRECTORY_VARIABLE = "DEMO_DIR"
+DEFAULT_DEMO_DIRECTORY = ".demo"
 
 
 class ClusterKind(Enum):
-    """What starts the members. Only advice depends on it."""
+    """The platform that starts the members. Only the advice for the operator depends on it."""
 
     DEMO = auto()
     SWARM = auto()
@@ -25,10 +30,11 @@ class ClusterKind(Enum):
 
 
 def cluster_kind_of(*members: tuple[str, str | None], is_plain_container: bool = False) -> ClusterKind:
-    """By each member's node name and host id, which the demo and the stack give a form of their own.
+    """Infer the platform from pairs of node name and host id, which have a typical form in the demo and in a stack.
 
-    A plain host's id is its name, which may look like the id in the demo or in a stack of an earlier release.
-    A plain stack file gives the same ids as `up`, and its members are operated like those on plain hosts.
+    The node name is checked too, because a plain host's id is its name, which may look like an id of the demo or of an
+    earlier release's stack. A hand-deployed stack file gives the same ids as `up`, but its members are operated like
+    those on plain hosts; the caller says so with `is_plain_container`.
     """
     if is_plain_container:
         return ClusterKind.HOSTS
@@ -43,19 +49,27 @@ def cluster_kind_of(*members: tuple[str, str | None], is_plain_container: bool =
 
 
 def is_same_host(one: str, other: str) -> bool:
-    """Disks that an earlier release wrote have the id alone."""
+    """Tell whether two host ids mean the same machine.
+
+    The name in `NAME:ID` is ignored, so an id also matches the bare `ID` that earlier releases wrote to disks.
+    """
     return _part(one, "id") == _part(other, "id")
 
 
 def host_name(host_id: str) -> str:
+    """Return the name in a host id of the form `NAME:ID`, or the whole id if it has another form."""
     return _part(host_id, "name")
 
 
 def _part(host_id: str, part: str) -> str:
-    return found[part] if (found := _NAMED.fullmatch(host_id)) else host_id
+    """Return the "name" or the "id" of `NAME:ID`. A host id of another form serves as both."""
+    return match[part] if (match := _NAMED.fullmatch(host_id)) else host_id
 
 
 def own_address(node: str, announced: str | None) -> str | None:
-    """The announced port, if any, always at the host in the node's name: no password may go elsewhere."""
+    """Return "HOST:PORT" with the host from the node's name and the `announced` port, or None without a valid port.
+
+    The announced host is ignored, so that no password is ever sent to another machine.
+    """
     port = (announced or "").rpartition(":")[2]
     return f"{node.partition('@')[2]}:{port}" if port.isascii() and port.isdecimal() else None

@@ -1,20 +1,26 @@
-"""What a supervisor finds when it logs in to its own broker as a client does. Pure."""
+"""The results of the login check, in which a supervisor logs in to its own broker as a client would. Pure.
+
+`broker/admin/login_check.py` makes the check. Its results are announced, and read by the status and by rollouts.
+"""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import StrEnum
 
 SETTING = "RMQCLUSTER_LOGIN_CHECK_SECONDS"
-AMQP, AMQPS = "amqp", "amqps"
+AMQP = "amqp"
+AMQPS = "amqps"
 
 
 class LoginOutcome(StrEnum):
+    """How the check of one listener ended. `_WORDS` describes each outcome."""
+
     ACCEPTED = "accepted"
     # The listener works as far as it could be tested.
     FULL = "full"
     VHOST_DOWN = "vhost-down"
     NO_ACCOUNT = "no-account"
-    # It works for other accounts than an application's.
+    # The listener works, but not for an application's account.
     APPLICATION_DENIED = "application-denied"
     # The configuration rules out a login with a password.
     DISABLED = "disabled"
@@ -66,9 +72,12 @@ FAILURES = UNANSWERED | {
 
 @dataclass(frozen=True, slots=True)
 class LoginCheck:
-    """The result for one listener. It names no account, since anybody who reaches the status page may read it."""
+    """The result of the login check for one listener.
 
-    outcome: str  # a `LoginOutcome`, or a word of a later release
+    It names no account, because anybody who can reach the status page may read it.
+    """
+
+    outcome: str  # a `LoginOutcome`, or a value that only a later release knows
     listener: str = AMQP
     port: int = 0
     is_moved: bool = False  # the port is not the one in rmqcluster's settings
@@ -80,19 +89,20 @@ class LoginCheck:
 
     @property
     def finding(self) -> str:
-        """Say what was found, without the port, which may differ between members."""
-        words = _WORDS.get(self.outcome, self.outcome)
-        return f"{self.listener.upper()}: {words}" + (f" ({self.detail})" if self.detail else "")
+        """A description of the result, without the port, which may differ between members with the same result."""
+        description = _WORDS.get(self.outcome, self.outcome)
+        return f"{self.listener.upper()}: {description}" + (f" ({self.detail})" if self.detail else "")
 
 
 NOT_CHECKED_YET = (LoginCheck(LoginOutcome.PENDING),)
 
 
 def keeps_clients_out(checks: Iterable[LoginCheck] | None) -> bool:
-    """Has every listener of a member failed, apart from those that are turned off?"""
+    """Tell whether the check failed for all of a member's listeners, apart from those that are turned off."""
     enabled = [check for check in checks or () if check.outcome != LoginOutcome.DISABLED]
     return bool(enabled) and all(check.has_failed for check in enabled)
 
 
 def accepts_logins(checks: Iterable[LoginCheck] | None) -> bool:
+    """Tell whether a login succeeded on at least one of a member's listeners."""
     return any(check.outcome == LoginOutcome.ACCEPTED for check in checks or ())

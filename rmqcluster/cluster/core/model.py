@@ -1,9 +1,15 @@
-"""What a member knows at one moment: immutable records, no behaviour beyond named questions.
+"""The immutable records that describe what one member knows at one moment.
 
-Times are seconds; `now` is monotonic and local to one process. `None` is unknown, which is never read as `False`.
-Words: *member* one supervisor with its broker; *node name* `rabbit@host`; *master* the proven member that others join
-through; *founder* who created the cluster; *announcement* what a supervisor publishes in Redis, with a TTL; *view*
-whom a broker lists and sees running; *marker* our record on the volume; *epoch* rises with every claim and lease.
+The central one is `Observation`, which `supervisor/agent/memory.py` builds in every tick and on which the rules decide.
+It combines a `StoreView` (one reading of Redis, with each node's `Announcement`), the `Disk`, and the `BrokerState`.
+The rules answer with a `Decision`.
+
+Times are in seconds. Unless a comment says otherwise, a point in time is monotonic and has a meaning only within one
+process. `None` means unknown, and is never treated as `False`.
+
+An *instance* is one run of a supervisor, with its own id. The *founder* is the node that created the cluster. A broker
+*lists* the nodes that it regards as members, whether they run or not. A *long action* is one that runs in a thread
+beside the supervisor's loop, such as provisioning.
 """
 
 import functools
@@ -34,6 +40,8 @@ T = TypeVar("T")
 
 
 class BrokerPhase(StrEnum):
+    """The state of the broker's process, as its supervisor sees it."""
+
     DOWN = "down"
     STARTING = "starting"
     READY = "ready"
@@ -41,29 +49,33 @@ class BrokerPhase(StrEnum):
 
 
 class Purpose(StrEnum):
-    """Why the broker is booted; decides what the generated configuration says."""
+    """Why the broker is booted, which determines its generated configuration."""
 
-    FOUND = "found"
-    JOIN = "join"
-    DATA = "data"
+    FOUND = "found"  # to create a new cluster
+    JOIN = "join"  # to join a cluster, or a founding that is under way
+    DATA = "data"  # to run with the data that is already on its disk
 
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """Whom one broker lists as members, and whom of them it sees running."""
+    """The nodes that one broker lists as members, those of them that it sees running, and the resource alarms."""
 
     members: frozenset[str]
     running: frozenset[str]
-    alarms: tuple[str, ...] = ()  # "disk rabbit@a", "memory rabbit@b"
+    alarms: tuple[str, ...] = ()  # such as "disk rabbit@a" or "memory rabbit@b"
 
     def sees_majority(self) -> bool:
-        """Does this broker see most of the members that it lists?"""
+        """Tell whether this broker sees a majority of its listed members running."""
         return len(self.running & self.members) > len(self.members) // 2
 
 
 @dataclass(frozen=True, slots=True)
 class Announcement:
-    """What one supervisor publishes about itself in Redis; it expires after the TTL."""
+    """What one supervisor publishes about itself in Redis. It expires after the TTL unless it is renewed.
+
+    `cluster/rules/announcement.py` fills it in. Fields marked "lease holder only" describe the whole cluster, and other
+    members leave them empty.
+    """
 
     node: str
     instance: str  # unique to one run of a supervisor
@@ -71,59 +83,66 @@ class Announcement:
     broker: BrokerPhase
     cluster_id: str | None = None
     host: str | None = None
-    version: str | None = None  # of RabbitMQ
-    mutual: bool | None = None
+    version: str | None = None  # RabbitMQ's version
+    mutual: bool | None = None  # whether its membership is confirmed (`evidence.membership_confirmed`)
     view: View | None = None  # what its broker lists now; None when unknown
-    listed: frozenset[str] = frozenset()  # what its broker lists now or listed last (from the marker)
-    epoch_high: int = 0
+    listed: frozenset[str] = frozenset()  # the members that its broker lists now, or else those in its marker
+    epoch_high: int = 0  # the highest epoch that its disk has recorded
     management: str | None = None  # "host:port" of the broker's management API
     http: str | None = None  # "host:port" of the supervisor
-    state: str = ""  # one word for people
-    held: Hold | None = None
-    missed: frozenset[str] | None = None  # of its marker: whom its data may have outlived; None unknown
-    wanted: str | None = None  # stamp of what this member is configured to provision
-    stamp: str | None = None  # stamp of what its broker carries; "" when there is none; None unknown
-    origin: str = ""  # of its settings and definitions file (`cluster/core/differences.py`); empty from older releases
-    covers: tuple[str, ...] = ()  # the origins that `stamp` stands for
-    drained: bool = False  # in maintenance: no client, no leader
-    notes: tuple[QueueNote, ...] = ()  # of the lease holder: the results of its last queue inspection
-    findings: tuple[Blocker, ...] = ()  # of the lease holder: why each wiped member is not replaced yet
-    whole: frozenset[str] = frozenset()  # of the lease holder: the instances when all queues were last fully replicated
+    state: str = ""  # a word or two for people, such as "joining"
+    held: Hold | None = None  # why it waits for the operator, if it does
+    # The members that were down when its broker last ran with a majority (see `mnesia.py`); None if unknown.
+    missed: frozenset[str] | None = None
+    wanted: str | None = None  # the stamp of what this member is configured to provision
+    stamp: str | None = None  # the stamp that its broker has stored; "" if there is none, None if unknown
+    # The hashes of its settings and its definitions file (see `differences.py`); "" from older releases.
+    origin: str = ""
+    covers: tuple[str, ...] = ()  # the origins that count as provisioned by `stamp`
+    drained: bool = False  # it is in maintenance mode, without clients or queue leaders
+    notes: tuple[QueueNote, ...] = ()  # lease holder only: the results of its last queue inspection
+    findings: tuple[Blocker, ...] = ()  # lease holder only: why each wiped member is not replaced yet
+    # Lease holder only: the instances that served when an inspection found all queues fully replicated. It is empty if
+    # that is not the case now.
+    whole: frozenset[str] = frozenset()
     trouble: str = ""  # what keeps this supervisor from working, as text
     crash_loop: bool = False  # its trouble is that its broker exits again and again
-    size: int = 0  # the RMQCLUSTER_SIZE that it is configured with; 0 unknown
-    hosts: tuple[str, ...] = ()  # "node host": where each member's good disk was last seen
-    inspected_seconds: int | None = None  # of the lease holder: since its last queue inspection, rounded up
-    beat_sequence: int = 0  # rises with every heartbeat: if it stops, the owner is dead
-    generation: int | None = None  # of its disk; None unknown
-    generations: tuple[tuple[str, int], ...] = ()  # what its disk remembers of the others' disks
-    flags: frozenset[str] | None = None  # RabbitMQ's feature flags that are enabled on its disk; None unknown
-    restart_seconds: int | None = None  # until its frozen broker is restarted, rounded up; None: no restart is coming
+    size: int = 0  # the RMQCLUSTER_SIZE that it is configured with; 0 if unknown
+    hosts: tuple[str, ...] = ()  # "NODE HOST" for each member: where its good disk was last seen
+    inspected_seconds: int | None = None  # lease holder only: the age of its last inspection, rounded up
+    beat_sequence: int = 0  # rises with every heartbeat, so it stands still only if the supervisor is dead
+    generation: int | None = None  # its disk's generation; None if unknown
+    generations: tuple[tuple[str, int], ...] = ()  # the highest generation that its disk has recorded for each node
+    flags: frozenset[str] | None = None  # RabbitMQ's feature flags that are enabled on its disk; None if unknown
+    # The time until its frozen broker is restarted, rounded up; None if no restart is planned.
+    restart_seconds: int | None = None
     operations: frozenset[str] = frozenset()  # the kinds of operations that it knows; empty from older releases
     adopting: bool = False  # its disk waits for the operator's consent to the adoption
     tls: TlsState | None = None  # None without TLS
-    answers: bool | None = None  # does its ready broker answer its supervisor? None unknown
-    single_copies: SingleCopies | None = None  # of the lease holder. No note: older releases would be degraded by it
-    plugin_data: PluginData | None = None  # of the lease holder, likewise
-    seen_cluster_id: str | None = None  # a committed cluster that it has met, unless it has a member's data
-    cannot_boot: bool = False  # its broker cannot run with a member's data, which it moves aside if it is replaced
-    only_copies: tuple[OnlyCopies, ...] = ()  # of the lease holder, for each member that `replace` accepts
+    answers: bool | None = None  # whether its booted broker answers its supervisor; None if unknown
+    # Lease holder only. This is not one of the `notes`, because older releases would report an unknown note as a fault.
+    single_copies: SingleCopies | None = None
+    plugin_data: PluginData | None = None  # lease holder only, and not a note for the same reason
+    seen_cluster_id: str | None = None  # the id of a committed cluster that it has seen; None if it has a member's data
+    cannot_boot: bool = False  # its broker cannot run with its data, which is moved aside if the member is replaced
+    # Lease holder only: the queues that would be lost with each member that `replace` accepts.
+    only_copies: tuple[OnlyCopies, ...] = ()
     damage: str = ""  # the evidence that its files are damaged
-    accepted_damage: bool = False  # the operator has lately booted it with damaged files
+    accepted_damage: bool = False  # the operator has recently booted it with damaged files
     disk_health: DiskHealth | None = None
-    stuck_queues: tuple[str, ...] = ()  # of the lease holder: the labels of the first few
-    last_backup: LastBackup | None = None  # of the lease holder; also None if there was none
+    stuck_queues: tuple[str, ...] = ()  # lease holder only: the labels of the first few stuck queues
+    last_backup: LastBackup | None = None  # lease holder only; also None if there was no backup
     logins: tuple[LoginCheck, ...] | None = None  # empty if the check is off; None from older releases
 
     @property
     def has_identity(self) -> bool:
-        """Is there data behind this announcement that a founding must not ignore?"""
+        """Whether the node's disk belongs to an existing cluster, so that no new cluster may be founded beside it."""
         return self.disk in (DiskKind.DATA, DiskKind.UNMARKED, DiskKind.AMNESIC, DiskKind.RENAMED)
 
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """The right to found, for a limited time."""
+    """One instance's temporary right to found the cluster."""
 
     cluster_id: str
     node: str
@@ -133,7 +152,10 @@ class Claim:
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """The committed cluster. Redis's copy may be lost or stale; a majority of the disks outranks it."""
+    """The record in Redis that says that the cluster exists.
+
+    It may be lost or outdated, so a cluster id on a majority of the disks outranks it.
+    """
 
     cluster_id: str
     epoch: int
@@ -142,7 +164,7 @@ class Record:
 
 @dataclass(frozen=True, slots=True)
 class Lease:
-    """The right to act for the cluster, for a limited time."""
+    """One instance's temporary right to act for the whole cluster."""
 
     node: str
     instance: str
@@ -151,7 +173,10 @@ class Lease:
 
 @dataclass(frozen=True, slots=True)
 class NameOwner:
-    """Who uses a node name: the instance, and the last heartbeat sequence that it wrote."""
+    """The instance that currently uses a node name, and the number of its last heartbeat.
+
+    This exposes two supervisors that were started under the same name.
+    """
 
     instance: str
     sequence: int
@@ -159,41 +184,47 @@ class NameOwner:
 
 @dataclass(frozen=True, slots=True)
 class ChangeNote:
-    """Names a planned change that is under way. It only postpones a rebalance, so it may be lost."""
+    """A note in Redis that a planned change, such as a rollout, is under way.
+
+    It only postpones work such as a rebalance, so losing it does no harm.
+    """
 
     text: str
     node: str = ""  # the member that is being restarted now
-    command: str = ""  # set by one that may run within another change, to recognise its own note
+    command: str = ""  # lets a command that may run within another change recognise its own note
 
 
 @dataclass(frozen=True, slots=True)
 class StoreView:
     """One reading of everything that Redis holds under the prefix."""
 
-    members: frozenset[str] = frozenset()
+    members: frozenset[str] = frozenset()  # the registered members
     master: str | None = None
-    record: Record | None = None
+    record: Record | None = None  # the committed cluster
     claim: Claim | None = None
     lease: Lease | None = None
     operation: Operation | None = None
-    operation_left_seconds: float = 0.0  # until its deadline
-    operation_age_seconds: float = 0.0  # since it was requested, only by the clock of Redis
-    owner: NameOwner | None = None  # of my own node name
+    operation_left_seconds: float = 0.0  # the time until the operation's deadline
+    operation_age_seconds: float = 0.0  # the time since it was requested, measured by Redis' clock alone
+    owner: NameOwner | None = None  # the owner of the reader's own node name
     announcements: Mapping[str, Announcement] = field(default_factory=dict)
-    strangers: frozenset[str] = frozenset()  # nodes that announce themselves with another cookie's signature, or none
-    record_is_foreign: bool = False  # there is one, which was not written with our cookie
-    heartbeats: Mapping[str, float] = field(default_factory=dict)  # node -> seconds the heartbeat still lives
-    generations: Mapping[str, int] = field(default_factory=dict)  # node -> the highest generation of its disk: a hint
+    strangers: frozenset[str] = frozenset()  # nodes whose announcement is unsigned, or signed with another cookie
+    record_is_foreign: bool = False  # there is a cluster record, but it was not signed with our cookie
+    heartbeats: Mapping[str, float] = field(default_factory=dict)  # by node: seconds until its heartbeat expires
+    # By node: the highest generation of its disk that Redis has seen. The members' own records outrank this hint.
+    generations: Mapping[str, int] = field(default_factory=dict)
     epoch: int = 0
-    roll_call_seconds: float = 0.0  # how long ago the oldest roll call of an empty store began
-    written: Mapping[str, float] = field(default_factory=dict)  # node -> its last write, by the clock of Redis
-    went_back_epoch: int | None = None  # Redis went back lately; nothing disruptive begins up to this epoch
-    paused: str | None = None
-    next_expiry_seconds: float | None = None  # the soonest end of a heartbeat, claim or lease that was read
-    at: float = 0.0  # monotonic time at which the reading was asked for
+    roll_call_seconds: float = 0.0  # how long ago the roll call began
+    written: Mapping[str, float] = field(default_factory=dict)  # by node: the time of its last write, by Redis' clock
+    # Set if Redis recently went back to an older copy. No operation but `recover` begins until the epoch has risen
+    # above this one.
+    went_back_epoch: int | None = None
+    paused: str | None = None  # if the automatic actions are paused: until when, by whom and why
+    next_expiry_seconds: float | None = None  # the time until the first heartbeat, claim or lease expires
+    at: float = 0.0  # when the reading was requested
     warnings: tuple[str, ...] = ()
     change: ChangeNote | None = None
-    schedulers: int | None = None  # that a stack's `up` has deployed
+    schedulers: int | None = None  # how many task schedulers `up` has deployed in the stack
 
 
 @dataclass(frozen=True, slots=True)
@@ -202,9 +233,9 @@ class Exit:
 
     status: int | None
     reason: str
-    configuration: bool = False  # will fail the same way until a file changes
+    configuration: bool = False  # the configuration is at fault, so a boot fails alike until a file changes
     at: float = 0.0
-    damage: str = ""  # which of its own files a boot could not make sense of
+    damage: str = ""  # which of its own files the booting broker could not read
 
 
 @dataclass(frozen=True, slots=True)
@@ -212,25 +243,25 @@ class BrokerState:
     """This member's own broker process, as its supervisor sees it."""
 
     phase: BrokerPhase = BrokerPhase.DOWN
-    since: float = 0.0
+    since: float = 0.0  # when the current phase began
     purpose: Purpose | None = None
-    target: str | None = None  # the member that a joiner boots against
-    cluster_id: str | None = None  # the cluster or founding that this boot is meant for
+    target: str | None = None  # the member through which it joins
+    cluster_id: str | None = None  # the cluster or founding for which it was booted
     exits: tuple[Exit, ...] = ()  # unexpected exits, oldest first; cleared once a boot has lasted for a minute
     version: str | None = None
-    stamp: str | None = None  # provisioning stamp found in the broker; "" when there is none; None unknown
+    stamp: str | None = None  # the stamp that the broker has stored; "" if there is none, None if unknown
     broker_cluster_id: str | None = None  # RabbitMQ's own id of the cluster
-    covers: tuple[str, ...] = ()  # the origins that `stamp` stands for
-    was_ready: bool = False  # this boot was up before: what starts again now has stopped its application
+    covers: tuple[str, ...] = ()  # the origins that count as provisioned by `stamp` (see `differences.py`)
+    was_ready: bool = False  # this process was ready before, so STARTING means that only its application starts again
     waits_for: str = ""  # what a starting broker says it waits for
-    was_killed: bool = False  # a process that waits for its disk outlives SIGKILL
-    progressed_at: float = 0.0  # when it last wrote a new kind of line while it was starting
-    was_starved: bool = False  # it was lately refused a file: no space, inode, quota or descriptor
+    was_killed: bool = False  # it has had SIGKILL, which a process outlives while it waits for its disk
+    progressed_at: float = 0.0  # when it last logged a new kind of line while it was starting
+    was_starved: bool = False  # it recently could not create a file, for lack of space, inodes, quota or descriptors
 
 
 @dataclass(frozen=True, slots=True)
 class TablesCheck:
-    """What the checks of my broker's Mnesia tables find, and since when every check finds the same."""
+    """Why the booting broker's Mnesia tables were not loaded, and since when every check has given that reason."""
 
     why_not: str
     since: float
@@ -238,16 +269,16 @@ class TablesCheck:
 
 @dataclass(frozen=True, slots=True)
 class Silence:
-    """What members that are taken for lost answer to direct requests, in rounds without a gap."""
+    """The result of probing the members that the operator has declared lost, in rounds that follow without a gap."""
 
-    asked: frozenset[str]
-    since: float  # when the first round without any answer was asked
-    at: float  # when the last round was asked
-    answers: tuple[str, ...] = ()  # what answered in the last round, as text
+    asked: frozenset[str]  # the members that were probed
+    since: float  # when the present run of unanswered rounds began
+    at: float  # when the last round began
+    answers: tuple[str, ...] = ()  # a description of each sign of life in the last round
 
 
 class _Answered:
-    """What was asked about a record already; no field of it."""
+    """A base class that gives a frozen record the cache of `once`, without making that cache a dataclass field."""
 
     __slots__ = ("answers",)
     answers: dict[object, Any]
@@ -255,83 +286,99 @@ class _Answered:
 
 @dataclass(frozen=True, slots=True)
 class Observation(_Answered):
-    """Everything that one decision may depend on."""
+    """Everything on which the decisions of one tick may depend.
+
+    "The broker" and "the disk" are those of this member. A field that ends in `_since` holds the time since which its
+    condition has been true without interruption.
+    """
 
     now: float
     policy: Policy
-    me: str
+    me: str  # this member's node name
     instance: str
-    started_at: float
+    started_at: float  # when this supervisor started
     disk: Disk
     broker: BrokerState
-    store: StoreView | None  # None: not one timely reading so far, or the last is older than allowed
-    store_since: float = 0.0  # since when the store has been continuously in its state (readable, or None)
-    steady_since: float | None = None  # start of the present run of timely replies without a gap
-    store_trouble: str = ""
-    store_fix: str = ""
-    store_refused: bool = False  # Redis answers, but not to us: a wrong password or missing permission
-    view: View | None = None  # whom my own broker lists; None unknown
-    probe_failed: bool = False  # the last request to my own broker got no answer
-    frozen_since: float | None = None  # since when every tick has found my broker frozen
-    smaller_side_since: float | None = None  # the same of my broker on the smaller side of a partition
-    unchecked_since: float | None = None
-    fails_alone_since: float | None = None  # the same of my disk being unusable while a majority's are sound
+    store: StoreView | None  # the last reading of Redis; None if there is none yet, or if it is too old
+    store_since: float = 0.0  # since when Redis has been readable, or since when `store` has been None
+    steady_since: float | None = None  # since when Redis has replied in time without a gap
+    store_trouble: str = ""  # why Redis cannot be read
+    store_fix: str = ""  # what the operator can do about that
+    store_refused: bool = False  # Redis answers, but refuses our password or a permission
+    view: View | None = None  # what the broker says about the cluster; None if unknown
+    probe_failed: bool = False  # the last request to the broker got no answer
+    frozen_since: float | None = None  # the broker looks frozen
+    smaller_side_since: float | None = None  # the broker seems to be on the smaller side of a partition
+    unchecked_since: float | None = None  # the check of the broker's files is pending
+    fails_alone_since: float | None = None  # the disk is unusable, while those of a majority are sound
     disk_health: DiskHealth | None = None
-    files: FileCheck | None = field(default_factory=FileCheck)  # None: not checked since the broker's exit
-    damage_accepted_at: float | None = None  # when the operator last chose to boot with my files as they are
-    peer_views: Mapping[str, View] = field(default_factory=dict)  # asked of peers directly, when Redis is silent
-    peer_disks: Mapping[str, DiskReport] = field(default_factory=dict)  # the same of their supervisors
-    silence: Silence | None = None  # of the members that the operator gave up; None: not asked yet, or not possible
-    host: str | None = None
-    seen_cluster_id: str | None = None  # a committed id this process has met; it takes no part in a founding beside one
-    claim_safe_until: float = 0.0  # until when my claim can be trusted without asking Redis again
-    owner_moved_at: float = 0.0  # when the owner of my name last sent a heartbeat, or was first seen
-    owner_moves: int = 0  # how many heartbeats it has sent while I watched
-    stop_asked_at: float | None = None
-    stop_signalled: bool = False
-    stop_killed: bool = False
+    # None if they were not checked since the broker last exited.
+    files: FileCheck | None = field(default_factory=FileCheck)
+    damage_accepted_at: float | None = None  # when the operator last chose to boot with damaged files
+    # The views of other brokers, asked directly because Redis is silent or in doubt.
+    peer_views: Mapping[str, View] = field(default_factory=dict)
+    # What other supervisors say of their disks, also asked directly.
+    peer_disks: Mapping[str, DiskReport] = field(default_factory=dict)
+    silence: Silence | None = None  # the probes of members declared lost; None if not yet made, or impossible
+    host: str | None = None  # the id of the machine that this member runs on
+    # The id of a committed cluster that this process has seen. It then takes no part in founding another one.
+    seen_cluster_id: str | None = None
+    claim_safe_until: float = 0.0  # until when our claim can be trusted without asking Redis again
+    owner_moved_at: float = 0.0  # when another owner of our node name last sent a heartbeat, or was first seen
+    owner_moves: int = 0  # how many of that owner's heartbeats we have seen
+    stop_asked_at: float | None = None  # when this supervisor was asked to stop
+    stop_signalled: bool = False  # the broker has had SIGTERM for that stop
+    stop_killed: bool = False  # the broker has had SIGKILL for that stop
     busy: str | None = None  # the long action under way, if any
-    wanted_stamp: str | None = None  # hash of what should be provisioned; None when nothing is configured
+    wanted_stamp: str | None = None  # the stamp of what should be provisioned; None if nothing is configured
     act_failed_at: float | None = None  # when the last long action failed; None after a success
-    tables_asked_at: float | None = None  # when it was last checked whether the tables of my booting broker wait
-    tables_check: TablesCheck | None = None  # what the checks of my starting broker find
-    failures: int = 0  # how many failed in a row
+    tables_asked_at: float | None = None  # when the booting broker's Mnesia tables were last checked
+    tables_check: TablesCheck | None = None  # why those tables were not loaded
+    failures: int = 0  # how many long actions have failed in a row
     provision_failed_at: float | None = None
-    hopeless_since: float = 0.0  # since when no node founds or can be joined, and my broker is down
-    predecessor: str | None = None  # the instance that held the data directory's lock before; proven dead
-    was_registered: bool = False  # my last write carried a heartbeat
+    hopeless_since: float = 0.0  # the broker is down, and there is neither a founding nor a member to join
+    predecessor: str | None = None  # the instance that held the data directory's lock before us, and so is dead
+    was_registered: bool = False  # our last write to Redis included a heartbeat
     founding: Founding = field(default_factory=Founding)
-    strayed: bool = False  # this disk's broker was seen up outside the cluster it was to join (evidence.strayed)
-    lease_since: float | None = None  # since when my lease has been mine
-    roll_calls: int = 0  # how many began in quick succession
-    suspects: frozenset[str] = frozenset()  # members already reported as running without a heartbeat
-    operation_read_late_seconds: float = 0.0  # how old the current one already was at my last reading without it
-    handled: frozenset[str] = frozenset()  # operations that this process has begun to carry out
-    queues: QueueReport | None = None  # the result of the last queue inspection; None: none yet, or out of date
-    queues_at: float = 0.0
-    converting_at: float = 0.0  # when a conversion, or the step of a migration, was last seen; 0: never
-    members_changed_at: float = 0.0  # when the registered, live and serving members last changed
-    last_silence: tuple[float, float] | None = None  # from when until when a member was unheard, without a restart
-    rebalanced_at: float = 0.0
-    missed_since: Mapping[str, float] = field(default_factory=dict)  # members that my broker misses, since when
-    drained: bool = False
-    is_full: bool = False  # my broker is known to have reached its `connection_max`
-    stop_prepared: bool = False  # leaders were moved away, or an attempt was made
+    strayed: bool = False  # the broker was seen outside the cluster that it was to join (`evidence.strayed`)
+    lease_since: float | None = None  # this instance holds the lease
+    roll_calls: int = 0  # how many roll calls have begun in quick succession
+    suspects: frozenset[str] = frozenset()  # the suspects that were already reported
+    # How old the current operation already was at our last reading that lacked it (`evidence.operation_read_late`).
+    operation_read_late_seconds: float = 0.0
+    handled: frozenset[str] = frozenset()  # the steps of operations that this process has begun (`operations.step`)
+    queues: QueueReport | None = None  # the last queue inspection; None if there is none, or it is outdated
+    queues_at: float = 0.0  # when that inspection began
+    converting_at: float = 0.0  # when a conversion or another operation run by a command was last seen; 0 if never
+    members_changed_at: float = 0.0  # when the set of serving members last changed
+    # The start and end of the last silence from which a member came back without a restart.
+    last_silence: tuple[float, float] | None = None
+    rebalanced_at: float = 0.0  # the time of the inspection on which the last rebalance was based
+    missed_since: Mapping[str, float] = field(default_factory=dict)  # by member: since when the broker sees it down
+    drained: bool = False  # the broker is in maintenance mode
+    is_full: bool = False  # the broker is known to have reached its `connection_max`
+    stop_prepared: bool = False  # queue leaders were moved away for the stop, or that was attempted
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "answers", {})
 
     def waited(self, since: float, seconds: float) -> bool:
-        """Have so many seconds passed since `since`? Every condition that waits asks here, so `explain` can show it."""
+        """Tell whether `seconds` have passed since the time `since`.
+
+        Every condition that waits should use this method, so that `explain` can show what it waits for.
+        """
         return self.now - since >= seconds
 
     def but(self, **changes: Any) -> "Observation":
-        """The same with other facts, to see what would follow from them."""
+        """Return a copy with some fields changed, to find out what the rules would decide then."""
         return replace(self, **changes)
 
 
 def once(question: Callable[[Observation], T]) -> Callable[[Observation], T]:
-    """Answers a question about an observation once: the rules ask the same again and again."""
+    """Decorate a function of an observation, so that it is computed only once for each observation.
+
+    Many rules ask the same questions within a tick. The result is stored in the observation, and must not be changed.
+    """
 
     @functools.wraps(question)
     def ask(o: Observation) -> T:
@@ -344,11 +391,11 @@ def once(question: Callable[[Observation], T]) -> Callable[[Observation], T]:
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """What to do now, by which rule, and why; `actions` are carried out in order."""
+    """The outcome of a table of rules: the number of the rule that matched, its reason, and the actions in order."""
 
     rule: int
     reason: str
     actions: tuple[object, ...] = ()
-    state: str = ""  # one word for status
-    held: Hold | None = None  # when the operator must decide
-    code: Code | None = None
+    state: str = ""  # a word or two that `status` shows for this member
+    held: Hold | None = None  # set if the member has to wait for the operator
+    code: Code | None = None  # marks the decisions that other code has to recognise

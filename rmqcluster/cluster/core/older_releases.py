@@ -1,7 +1,8 @@
-"""Reads remarks as they travel: as text, with a code beside it. Pure.
+"""Decodes the holds, notes, blockers and events that members send, including those of older releases. Pure.
 
-Releases up to 3e90991c send no code, and match on these phrases themselves. So our texts keep the phrases, and only
-this module recognises them. It is called where records are read.
+Each is sent as text, with a code for its kind beside it. Releases up to commit 3e90991c send no code, and match certain
+phrases in the text instead. So our texts keep those phrases, and this module alone recognises them. It is called
+wherever such records are read.
 """
 
 import re
@@ -16,7 +17,8 @@ from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.remarks import DO, Blocker, BlockerKind, Code, Hold, HoldKind, NoteKind, QueueNote
 
 K = TypeVar("K", bound=StrEnum)
-HOLDS = {  # how the text begins; the first match wins
+# These three tables map a regular expression for the start of a text to its kind. The first match wins.
+HOLDS = {
     "FORGOTTEN": HoldKind.FORGOTTEN,
     ".*to keep the newer data.*rmqcluster accept": HoldKind.ROLLBACK,
     ".*rmqcluster accept": HoldKind.OLD_COPY,
@@ -34,7 +36,8 @@ NOTES = {
     r"\d+ dead letters?\b": NoteKind.DEAD_LETTERS,
     "": NoteKind.TROUBLE,
 }
-EVENTS = {  # by the event's kind
+# By an event's kind: a regular expression for the start of its text, and its code. The groups become its `values`.
+EVENTS = {
     "RemoveMember": (r"LOST ([^\s:]+):", Code.LOST),
     "SetMaster": (r"master (\S+) \(was (\S+)\)", Code.MOVED),
     "pause": (r"until (.{20})", Code.PAUSED),
@@ -47,17 +50,23 @@ EVENTS = {  # by the event's kind
 
 
 def hold(text: str, code: str | None = None, commands: Iterable[str] | None = None) -> Hold:
-    what, _, do = text.partition(DO)
-    return Hold(what, _advice(do, commands), _kind(text, code, HOLDS, HoldKind.OTHER))
+    """Decode a hold from its text, and from its code and its advice's commands if the sender included them."""
+    fact, _, advice = text.partition(DO)
+    return Hold(fact, _advice(advice, commands), _kind(text, code, HOLDS, HoldKind.OTHER))
 
 
 def note(text: str, code: str | None = None, commands: Iterable[str] | None = None) -> QueueNote:
-    what, _, do = text.partition(DO)
-    return QueueNote(what, _advice(do, commands), _kind(text, code, NOTES, NoteKind.UNKNOWN))
+    """Decode a note about queues from its text, and from its code and commands if the sender included them."""
+    fact, _, advice = text.partition(DO)
+    return QueueNote(fact, _advice(advice, commands), _kind(text, code, NOTES, NoteKind.UNKNOWN))
 
 
 def _advice(text: str, commands: Iterable[str] | None) -> Advice:
-    """Releases up to c3048f25 send no commands beside the text, and add in brackets what `status` works out itself."""
+    """Rebuild an `Advice` from its text and its commands.
+
+    Releases up to commit c3048f25 send no commands, so those are found in the text. They also append a hint for Swarm
+    in brackets, which is cut off because `status` works that out itself.
+    """
     if commands is None:
         text = text.partition(" (on Swarm: up")[0]
         commands = commands_in(text)
@@ -65,32 +74,42 @@ def _advice(text: str, commands: Iterable[str] | None) -> Advice:
 
 
 def blocker(text: str, code: str | None = None) -> Blocker:
-    node, _, what = text.partition(" ")
-    return Blocker(node, what, _kind(what, code, BLOCKERS, BlockerKind.OPERATOR))
+    """Decode a blocker from its text, which begins with the node's name, and from its code if there is one."""
+    node, _, reason = text.partition(" ")
+    return Blocker(node, reason, _kind(reason, code, BLOCKERS, BlockerKind.OPERATOR))
 
 
 def _kind(text: str, code: str | None, phrases: dict[str, K], unknown: K) -> K:
+    """Return the kind that `code` names, or `unknown` if there is none such. Without a code, match `phrases`."""
     if code is None:
         return next(kind for phrase, kind in phrases.items() if re.match(phrase, text))
     return next((kind for kind in type(unknown) if kind == code), unknown)
 
 
 def with_code(event: Event) -> Event:
+    """Return an event that was stored without a code, with the code and values that its kind and text imply, if any."""
     phrase, code = EVENTS.get(event.kind, ("", ""))
     match = re.match(phrase, event.text)
     return replace(event, code=code, values=match.groups()) if match else event
 
 
 def is_crash_loop(trouble: str) -> bool:
+    """Tell whether a member's announced trouble says that its broker keeps exiting."""
     return re.search(r"its broker exited \d+ times", trouble) is not None
 
 
 def redis_trouble(reasons: Iterable[object]) -> tuple[str, str]:
-    """Why a supervisor does not hear Redis, and the fix, among the reasons of its /status."""
+    """Return why a supervisor cannot reach Redis, and the fix, from the `reasons` in its `/status` document.
+
+    Each is "" if the reasons do not say.
+    """
     trouble = next((reason for reason in map(str, reasons) if reason.startswith("Redis at ")), "")
     return trouble, trouble.rpartition("; ")[2] if "; " in trouble else ""
 
 
 def seems_silent(said: Announcement) -> bool:
-    """Releases up to 444c79a do not announce whether their broker answers."""
+    """Tell whether a ready broker seems not to answer its supervisor, because no view is announced for it.
+
+    This is for releases up to commit 444c79a, which do not announce whether their broker answers.
+    """
     return said.broker is BrokerPhase.READY and said.view is None and said.answers is None

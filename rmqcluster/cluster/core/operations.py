@@ -1,6 +1,6 @@
-"""Operations: the one disruptive act that the cluster allows at a time, and a row for each kind of them.
+"""Operations, the disruptive actions of which the cluster allows one at a time, and the table of their kinds.
 
-What else a kind takes, and where, is in `docs/adding-an-operation.md`.
+An operation's *subject* is the member that it concerns. `docs/adding-an-operation.md` lists what else a new kind needs.
 """
 
 from dataclasses import dataclass
@@ -9,38 +9,44 @@ from uuid import NAMESPACE_OID, uuid5
 
 from rmqcluster.base.config.policy import Policy
 
-STOPPING_TAKES_SECONDS = 3.0  # of the stop budget: once its statistics have ended, RabbitMQ 3.10.8 needs 1 s when idle
-CATCH_UP_SECONDS = 60.0  # how long a forget waits for replicas on running members before it is refused
-FORGET_SECONDS = 310.0 + CATCH_UP_SECONDS  # its last attempt begins up to 10 s after them
+# The part of a stop's time limit that is kept for the shutdown itself, and not spent on moving leaders. Once its
+# statistics have ended, an idle RabbitMQ 3.10.8 needs 1 s.
+STOPPING_TAKES_SECONDS = 3.0
+CATCH_UP_SECONDS = 60.0  # how long a forget waits for replicas on running members to catch up before it is refused
+FORGET_SECONDS = 310.0 + CATCH_UP_SECONDS  # the last attempt may begin up to 10 s after that wait
 GROW_SECONDS = 600.0
 COMMAND_SECONDS = 300.0
-RELOCATE_SECONDS = 300.0  # how long one operation moves replicas; the next one continues
+RELOCATE_SECONDS = 300.0  # how long one operation moves replicas; the next one continues its work
 UNFINISHED = "more replicas have to move than one operation has time for"
-# Codes of refusals that no waiting helps: of a drain, and of a switch of the cookie.
-TOO_FEW_REPLICAS, NO_KEYRING = "too-few-replicas", "no-keyring"
+# The codes of two refusals that waiting does not resolve: of a drain, and of a switch to a new cookie.
+TOO_FEW_REPLICAS = "too-few-replicas"
+NO_KEYRING = "no-keyring"
+# The reason for refusing an operation whose record may be an old one (`evidence.operation_read_late`).
 LATE = "it was requested long before it was read here and may have been carried out: repeat it if it is still wanted"
 
 
 class OperationKind(StrEnum):
+    """The kinds of operation. `KINDS` describes each. The values are stored and announced."""
+
     JOIN = "join"
     REPLACE = "replace"  # a member whose disk is gone: forget the old member, join the new one, grow its replicas
     REJOIN = "rejoin"  # a forgotten member moves its old data aside and joins as a new one
     FORGET = "forget"
     GROW = "grow"
     REBALANCE = "rebalance"
-    PRUNE = "prune"  # what was provisioned and is no longer configured
-    APPLY = "apply"  # definitions that a command has handed to the brokers; `why` identifies them
+    PRUNE = "prune"  # removes what was provisioned and is no longer configured
+    APPLY = "apply"  # applies definitions that a command has handed to the brokers; `why` identifies them
     STOP = "stop"
     DRAIN = "drain"
     REVIVE = "revive"
     FAILOVER = "failover"
     RECOVER = "recover"
-    ACCEPT = "accept"  # an old copy of a disk is accepted: the newer one is gone for good
+    ACCEPT = "accept"  # a member boots with an old copy of its disk, or with damaged files
     RETIRE = "retire"  # a running member hands its replicas over and leaves for good
     SPREAD = "spread"  # replicas are spread evenly over the members, then the leaders
     ADOPT = "adopt"  # a cluster that rmqcluster did not found may be changed from now on
     CONVERT = "convert"  # queues get another type or other arguments, and keep their messages
-    MIGRATE = "migrate"  # a migration begins or ends; forwarding in between is no operation
+    MIGRATE = "migrate"  # a migration begins or ends; the forwarding in between is not an operation
     REPAIR_STREAMS = "repair-streams"
     RESTART_LISTENERS = "restart-listeners"
     RESTART_REPLICAS = "restart-replicas"
@@ -53,29 +59,32 @@ class OperationKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """The one disruptive act of the cluster: lock and request in one record, which outlives its writer (S5).
+    """The record in Redis of the operation under way, which both requests it and locks out all others.
 
-    It ends when it is done, or at its deadline, which is the worst case of the commands behind it.
+    The record outlives whoever wrote it, so that nothing else begins while a timed-out command may still be running
+    (promise S5 in `docs/promises.md`). It ends when the operation does, or at its deadline, which allows for the worst
+    case of all its commands.
     """
 
     id: str
     kind: OperationKind
-    subject: str  # node name; "" for the whole cluster
-    executor: str  # node whose supervisor carries it out; "" for the lease holder
+    subject: str  # the node that it concerns; "" for the whole cluster
+    executor: str  # the node whose supervisor carries it out; "" for the lease holder
     by: str  # who requested it, as text
     epoch: int
-    since: float  # Unix seconds, by the clock of Redis
-    seconds: float  # from `since` to the deadline
+    since: float  # Unix seconds, by Redis' clock
+    seconds: float  # the time from `since` to the deadline
     consent: bool = False  # the operator accepted the loss of data
     target: str | None = None  # the new master of a failover
-    why: str = ""
-    ready: bool = False  # for a join: nothing lists the subject's old self any more, so it may boot
-    lost: frozenset[str] | None = None  # for a recover or an accept: the members whose disks the operator gave up;
-    # for a retire: all members that leave
+    why: str = ""  # the lease holder's reason for beginning it, or what a command's operation works on
+    ready: bool = False  # for a join: nothing lists an earlier member of that name any more, so the subject may boot
+    # For a recover or an accept, the members whose disks the operator has given up. For a retire, all members that
+    # leave.
+    lost: frozenset[str] | None = None
 
 
 class By(Enum):
-    """The executor of an operation."""
+    """Who carries out an operation."""
 
     SUBJECT = "its subject's supervisor, whatever its broker does"
     SERVING = "its subject's supervisor, on a broker that serves"
@@ -85,22 +94,22 @@ class By(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """One row.
+    """The properties of one kind of operation: a row of `KINDS`.
 
-    `seconds` is the sum of the worst cases of the broker commands behind it, since many of them ignore `--timeout`.
-    With what `deadline_seconds` adds it is the deadline: when that has passed, nothing of it runs any more.
+    `seconds` is the sum of the worst cases of its broker commands, since many of them ignore `--timeout`.
+    `deadline_seconds` adds to that. Once the deadline has passed, no part of the operation is still running.
     """
 
     by: By
-    words: str
+    words: str  # how `status` describes it
     seconds: float = COMMAND_SECONDS
-    joins: bool = False  # ends when the subject is a registered member and its replicas are there
-    destructive: bool = False  # cannot be undone: never done because something is unknown
-    repairs: bool = False  # has a row in `core.repairs`: its tries are counted, and its end is notified
+    joins: bool = False  # it ends when the subject is a registered member and has its replicas
+    destructive: bool = False  # it cannot be undone, so it is never begun because something is unknown
+    repairs: bool = False  # it has a row in `repairs.py`: its tries are counted, and its end is notified
 
     @property
     def by_subject(self) -> bool:
-        """Not by the lease holder."""
+        """Whether anybody but the lease holder carries it out. That includes a command."""
         return self.by is not By.MONITOR
 
 
@@ -148,39 +157,46 @@ ON_A_SERVING_BROKER = frozenset(kind for kind, row in KINDS.items() if row.by is
 
 
 def deadline_seconds(kind: OperationKind, policy: Policy) -> float:
-    """How long an operation of this kind may take at most."""
+    """Return how long an operation of this kind may take at most, including a joiner's boot or a member's shutdown."""
     row = KINDS[kind]
-    joining = policy.slow_boot_seconds + 20.0 if row.joins else 0.0
-    return row.seconds + joining + (policy.stop_seconds if kind is OperationKind.STOP else 0.0)
+    boot_seconds = policy.slow_boot_seconds + 20.0 if row.joins else 0.0
+    return row.seconds + boot_seconds + (policy.stop_seconds if kind is OperationKind.STOP else 0.0)
 
 
 def executor_of(kind: OperationKind, subject: str) -> str:
-    """The `executor` that the record names."""
+    """Return the `executor` for a new record: the subject, or "" if the lease holder carries the operation out."""
     return subject if KINDS[kind].by_subject else ""
 
 
 def recovered_id(operation: Operation) -> str:
-    """The id of the cluster that a member continues alone; the same for the same request."""
+    """Return the new cluster id under which a member continues alone after this `recover`.
+
+    It is derived from the operation's id, so a repeated attempt gets the same one.
+    """
     return uuid5(NAMESPACE_OID, operation.id).hex
 
 
 def step(operation: Operation, part: int) -> str:
-    """What `Observation.handled` remembers of one step of an operation; the first step is the operation's id."""
+    """Return the key under which `Observation.handled` records step number `part` of an operation."""
     return operation.id if part == 1 else f"{operation.id}/{part}"
 
 
 def is_repair(operation: Operation) -> bool:
-    """Has the monitor begun it to heal a fault? Then its end is notified."""
+    """Tell whether the lease holder began this operation to heal a fault, in which case its end is notified."""
     is_unasked = operation.kind is OperationKind.REPLACE and not operation.consent and bool(operation.why)
     return is_unasked or KINDS[operation.kind].repairs
 
 
 def is_automatic(operation: Operation) -> bool:
-    """Has a supervisor requested it, which would do so again at once? The monitor always records why."""
+    """Tell whether a supervisor requested this operation, and so would request it again at once after a refusal.
+
+    The lease holder's own requests are recognised by their `why`, which it always sets. So any other operation with a
+    `why` counts too.
+    """
     return operation.kind in (OperationKind.JOIN, OperationKind.STOP) or bool(operation.why)
 
 
 def in_words(operation: Operation) -> str:
-    """`replace rabbit@b (by operator ann@host)`."""
-    what = f"{operation.kind} {operation.subject}".strip()
-    return f"{what} (by {operation.by})"
+    """Describe an operation, as in "replace rabbit@b (by operator ann@host)"."""
+    request = f"{operation.kind} {operation.subject}".strip()
+    return f"{request} (by {operation.by})"

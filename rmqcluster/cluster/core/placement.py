@@ -1,7 +1,10 @@
-"""Where replicas go when a member retires, or when they are spread over the members. Pure.
+"""Plans where replicas go when a member retires, or when they are spread evenly over the members. Pure.
 
-A replica moves in steps: a new one is added, it catches up, and only then the old one is removed. Each function returns
-the next step of every queue from one inspection alone, so an interrupted move continues from what is found.
+A replica moves in steps: a new one is added, it catches up, and only then is the old one removed. `evacuation` and
+`spreading` derive each queue's next step from one inspection alone, so an interrupted move continues from whatever is
+found.
+
+A queue's *target* is how many replicas it should have. A member's *load* is how many replicas it has.
 """
 
 from collections import Counter
@@ -14,60 +17,77 @@ from rmqcluster.cluster.core.queues.plugin_data import why_not_leave
 from rmqcluster.cluster.core.queues.room import DiskRoom, Withheld, reason, remedy
 from rmqcluster.cluster.core.upkeep import listed
 
-DEFAULT_TARGET = 3  # or all members, where there are fewer; the executor's own size may be the old one
-MOVING_MAX = 25  # queues that have an extra replica at a time while replicas are spread
-NAMED_MAX = 10
+# The target of a queue that declares none, or all members if there are fewer. It does not come from the executor's
+# configured size, which may still be the old one.
+DEFAULT_TARGET = 3
+MOVING_MAX = 25  # how many queues may have an extra replica at the same time while replicas are spread
+NAMED_MAX = 10  # how many classic queues a refusal names
 NOBODY_STAYS = "no member would be left"
 
-Replica = tuple[QueueFacts, str]
+Replica = tuple[QueueFacts, str]  # a queue, and the node that has or gets the replica
 
 
 @dataclass(slots=True)
 class Steps:
-    """What can be done now, at most one thing for each queue, and the queues that have to catch up first."""
+    """The changes that can be made now, at most one for each queue, and the queues that have to wait."""
 
     add: list[Replica] = field(default_factory=list)
-    lead: list[Move] = field(default_factory=list)
+    lead: list[Move] = field(default_factory=list)  # leaders to move, before their replicas are removed
     remove: list[Replica] = field(default_factory=list)
-    waiting: list[QueueFacts] = field(default_factory=list)
-    withheld: list[Withheld] = field(default_factory=list)  # final only once nothing else is left
+    waiting: list[QueueFacts] = field(default_factory=list)  # queues that have to elect a leader or catch up first
+    # Replicas for which no member has room. Other steps may still free some, so this is final only once none is left.
+    withheld: list[Withheld] = field(default_factory=list)
 
     @property
     def labels(self) -> tuple[str, ...]:
-        """The queues that are not finished."""
+        """The labels of the queues that are not finished, apart from those that are only withheld."""
         changed = [queue.label for queue, _ in (*self.add, *self.remove)]
-        return (*(queue.label for queue in self.waiting), *changed, *(f"{m.vhost} {m.name}" for m in self.lead))
+        return (
+            *(queue.label for queue in self.waiting),
+            *changed,
+            *(f"{move.vhost} {move.name}" for move in self.lead),
+        )
 
 
 def evacuation(report: QueueReport, node: str, staying: frozenset[str]) -> Steps:
-    """The next steps that take all replicas off `node`. New ones go to `staying` members with room only.
+    """Return the next steps that take all replicas off `node`.
 
-    A stream that keeps its redundancy does not hold `node` back when there is no room for a further replica.
+    New replicas go only to `staying` members that have room. By default a stream has a replica on every member. If
+    there is no room for that, it does not hold `node` back as long as it keeps its redundancy.
     """
-    steps, load, leaders, room = Steps(), _load(report), _leaders(report), DiskRoom(report)
+    steps = Steps()
+    load = _load(report)
+    leaders = _leaders(report)
+    room = DiskRoom(report)
     for queue in _replicated(report):
         if node not in queue.members:
             continue
-        rest, free = queue.members - {node}, staying - queue.members
-        members = len(staying) if room.with_room(queue, free) else 0
-        if queue.leader is None or not rest <= queue.caught_up:
+        other_replicas = queue.members - {node}
+        candidates = staying - queue.members
+        member_count = len(staying) if room.with_room(queue, candidates) else 0
+        if queue.leader is None or not other_replicas <= queue.caught_up:
             steps.waiting.append(queue)
-        elif not rest & staying or (free and len(rest) < _target(queue, members)):
-            _add(steps, queue, free, load, room)
+        elif not other_replicas & staying or (candidates and len(other_replicas) < _target(queue, member_count)):
+            _add(steps, queue, candidates, load, room)
         else:
-            _remove(steps, queue, node, rest & staying, leaders)
+            _remove(steps, queue, node, other_replicas & staying, leaders)
     return steps
 
 
 def spreading(report: QueueReport) -> Steps:
-    """The next steps towards the same number of replicas on all members, which have to run.
+    """Return the next steps towards the same number of replicas on every member. All members have to be running.
 
-    One replica more than the target is a move under way. A queue with even more was grown on purpose, and stays.
+    A queue with one replica more than its target is in the middle of a move. A queue with even more was grown on
+    purpose, and is left alone.
     """
-    steps, load, leaders, room = Steps(), _load(report), _leaders(report), DiskRoom(report)
-    complete, size = [], len(report.members)
+    steps = Steps()
+    load = _load(report)
+    leaders = _leaders(report)
+    room = DiskRoom(report)
+    at_target = []
+    member_count = len(report.members)
     for queue in _replicated(report):
-        extra = len(queue.members) - min(_target(queue, size), size)
+        extra = len(queue.members) - min(_target(queue, member_count), member_count)
         if extra > 1:
             continue
         if queue.leader is None or not queue.members <= queue.caught_up:
@@ -79,20 +99,20 @@ def spreading(report: QueueReport) -> Steps:
             load[node] -= 1
             _remove(steps, queue, node, queue.members - {node}, leaders)
         else:
-            complete.append(queue)
-    if not steps.labels:  # the load counts only when no move is under way
-        _begin_moves(steps, complete, report.members, load, room)
+            at_target.append(queue)
+    if not steps.labels:  # The loads are accurate only while no move is under way.
+        _begin_moves(steps, at_target, report.members, load, room)
     return steps
 
 
 def no_room(withheld: list[Withheld]) -> str:
-    """The queues that stay where they are, why, and what to do."""
+    """Describe the queues that got no new replica, with the reason and the remedy for the first of them."""
     labels = listed(tuple(replica.queue.label for replica in withheld))
     return f"no replica was added to {labels}: {reason(withheld[0])}; {remedy(withheld[0])}"
 
 
 def why_not_retire(report: QueueReport, node: str, leaving: frozenset[str]) -> str:
-    """Why `node` may not leave together with the others in `leaving`; "" if it may."""
+    """Return why `node` may not leave together with the others in `leaving`, or "" if it may."""
     if classic := classic_queues_on(report, leaving):
         return "; ".join(classic_refusal(holder, labels) for holder, labels in classic.items())
     if not report.members - leaving:
@@ -101,7 +121,7 @@ def why_not_retire(report: QueueReport, node: str, leaving: frozenset[str]) -> s
 
 
 def why_not_move(report: QueueReport, drained: frozenset[str]) -> str:
-    """Why no replica may move now; "" if they may."""
+    """Return why no replica may move now, or "" if they may. All members must run, and `drained` must be empty."""
     if down := ", ".join(sorted(report.members - report.running)):
         forget = Command("forget NODE")
         return f"replicas move only while all members run: start {down}, or if one is gone for good: {forget}"
@@ -109,18 +129,28 @@ def why_not_move(report: QueueReport, drained: frozenset[str]) -> str:
 
 
 def reviving(drained: Iterable[str]) -> Chain:
+    """Return the commands that end the maintenance of these members."""
     return Chain(*(Command(f"revive {node}") for node in sorted(drained)))
 
 
 def classic_queues_on(report: QueueReport, nodes: frozenset[str]) -> dict[str, tuple[str, ...]]:
-    """Node -> the classic queues that would be lost with it: durable ones, and others that hold messages."""
-    kept = [one for one in report.queues if not one.is_replicated and (one.durable or one.messages or one.size_bytes)]
-    found = {node: tuple(sorted(one.label for one in kept if one.leader == node)) for node in sorted(nodes)}
-    return {node: labels for node, labels in found.items() if labels}
+    """Return the labels of the classic queues that would be lost with each of `nodes`, for the nodes that have any.
+
+    Those are the durable queues, and any others that hold messages.
+    """
+    worth_keeping = [
+        queue
+        for queue in report.queues
+        if not queue.is_replicated and (queue.durable or queue.messages or queue.size_bytes)
+    ]
+    labels_by_node = {
+        node: tuple(sorted(queue.label for queue in worth_keeping if queue.leader == node)) for node in sorted(nodes)
+    }
+    return {node: labels for node, labels in labels_by_node.items() if labels}
 
 
 def classic_refusal(node: str, labels: tuple[str, ...]) -> str:
-    """Why `node` cannot retire, and what to do."""
+    """Explain that `node` cannot retire because of these classic queues, and what to do about it."""
     return (
         f"classic queues would be lost with {node}: {listed(labels, NAMED_MAX)}. Move their messages into quorum "
         f"queues with `{CONVERT_ALL}`. Declare any that remain classic on a member that stays, or delete them"
@@ -130,6 +160,7 @@ def classic_refusal(node: str, labels: tuple[str, ...]) -> str:
 def _begin_moves(
     steps: Steps, queues: list[QueueFacts], members: frozenset[str], load: Counter[str], room: DiskRoom
 ) -> None:
+    """Begin to move replicas from each queue's most loaded member to one that has at least two replicas fewer."""
     for queue in queues:
         source = _most(queue, load)
         emptier = frozenset(node for node in members - queue.members if load[source] > load[node] + 1)
@@ -138,11 +169,14 @@ def _begin_moves(
 
 
 def _add(steps: Steps, queue: QueueFacts, nodes: frozenset[str], load: Counter[str], room: DiskRoom) -> bool:
-    """Add a replica on the least loaded of `nodes` that has room. False: none has."""
-    if not (roomy := room.with_room(queue, nodes)):
+    """Plan a replica on the least loaded of `nodes` that has room, and return True.
+
+    If none has room, record the replica as withheld and return False.
+    """
+    if not (with_room := room.with_room(queue, nodes)):
         steps.withheld.append(room.withhold(queue, nodes))
         return False
-    node = _least(roomy, load)
+    node = _least(with_room, load)
     room.reserve(queue, node)
     load[node] += 1
     steps.add.append((queue, node))
@@ -150,7 +184,10 @@ def _add(steps: Steps, queue: QueueFacts, nodes: frozenset[str], load: Counter[s
 
 
 def _remove(steps: Steps, queue: QueueFacts, node: str, heirs: frozenset[str], leaders: Counter[str]) -> None:
-    """The leader of a quorum queue hands over first, which saves an election. A stream restarts in any case."""
+    """Plan to remove the queue's replica on `node`, or first to move its leader to one of `heirs`.
+
+    Handing over the leader of a quorum queue saves an election. A stream restarts in any case.
+    """
     if queue.kind is QueueKind.QUORUM and queue.leader == node:
         heir = _least(heirs, leaders)
         leaders[heir] += 1
@@ -160,26 +197,34 @@ def _remove(steps: Steps, queue: QueueFacts, node: str, heirs: frozenset[str], l
 
 
 def _target(queue: QueueFacts, members: int) -> int:
-    """A queue that RabbitMQ reconciles is never grown by the monitor, but it moves like any other."""
+    """Return how many replicas the queue should have among so many `members`.
+
+    The lease holder never grows a queue that RabbitMQ reconciles itself, but such a queue moves like any other.
+    """
     return max(1, target(replace(queue, reconciled=False), DEFAULT_TARGET, members))
 
 
 def _replicated(report: QueueReport) -> list[QueueFacts]:
-    return sorted((queue for queue in report.queues if queue.is_replicated), key=lambda one: (one.vhost, one.name))
+    return sorted(
+        (queue for queue in report.queues if queue.is_replicated), key=lambda queue: (queue.vhost, queue.name)
+    )
 
 
 def _load(report: QueueReport) -> Counter[str]:
+    """Count the replicas on each node."""
     return Counter(node for queue in report.queues for node in queue.members)
 
 
 def _leaders(report: QueueReport) -> Counter[str]:
+    """Count the leaders of quorum queues on each node."""
     return Counter(queue.leader for queue in report.queues if queue.kind is QueueKind.QUORUM and queue.leader)
 
 
 def _least(nodes: Iterable[str], load: Counter[str]) -> str:
+    """Return the node with the lowest count in `load`, and among equals the first by name."""
     return min(nodes, key=lambda node: (load[node], node))
 
 
 def _most(queue: QueueFacts, load: Counter[str]) -> str:
-    """Its member with the most replicas; among equals not its leader."""
+    """Return the queue's member that has the most replicas. Among equals, one that is not its leader is preferred."""
     return min(queue.members, key=lambda node: (-load[node], node == queue.leader, node))

@@ -1,34 +1,41 @@
-"""Records that packages pass to each other."""
+"""Small records that the supervisor, the store and the status pass to each other.
+
+They are here so that those packages need not import each other. The records on which rules decide are in `model.py`.
+"""
 
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
-from rmqcluster.cluster.core import actions as a
+from rmqcluster.cluster.core import actions
 from rmqcluster.cluster.core.model import Announcement, Decision, Observation, Purpose, View
 from rmqcluster.cluster.core.operations import Operation, OperationKind, is_repair
 from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.core.task_health import TaskHealth
 from rmqcluster.cluster.core.workload.report import WorkloadReport
 
-STOPPING = "stopping"  # state of a member whose stop was requested
-NO_MAJORITY = "without majority"  # state of a member whose broker paused (pause_minority)
-FROZEN = "frozen"  # state of a member whose broker does not answer, and was given up by a serving majority
+# The values of `Decision.state` and `Announcement.state` that several packages have to recognise.
+STOPPING = "stopping"  # the member was asked to stop
+NO_MAJORITY = "without majority"  # its broker has paused itself (`pause_minority`)
+FROZEN = "frozen"  # its broker does not answer, and a serving majority has given it up
 UNRESPONSIVE = "unresponsive"  # shown for any other member whose broker does not answer its supervisor
-EXITING = "exiting"  # state of a member whose broker shuts down before it has booted
-REPLACING = "replacing"  # state of a member that keeps its broker down until its old membership is forgotten
-OLD_DISK = "old disk"  # state of a member that waits to be replaced, as its data is an old copy
-DAMAGED = "damaged"  # the same, as its files are damaged
-DISK_FAILED = "disk failed"  # state of a member whose disk hangs, or answers with errors
-LoggedAction = a.StartOperation | a.EndOperation | a.SetMaster | a.StartOver
+EXITING = "exiting"  # its broker is shutting down before it has finished booting
+REPLACING = "replacing"  # it keeps its broker down until its old membership is forgotten
+OLD_DISK = "old disk"  # it waits to be replaced, because its data is an old copy
+DAMAGED = "damaged"  # it waits to be replaced, because its files are damaged
+DISK_FAILED = "disk failed"  # its disk hangs, or answers with errors
+
+# The actions that the store writes together with an event in the history.
+LoggedAction = actions.StartOperation | actions.EndOperation | actions.SetMaster | actions.StartOver
 
 
 @dataclass(frozen=True, slots=True)
 class Histogram:
-    """`counts` has, by each of the rising `bounds`, how many took no longer, but longer than the bound before it.
+    """An immutable histogram of durations in seconds, for the metrics.
 
-    What exceeds all bounds is counted by infinity. All are seconds.
+    `bounds` are the upper bounds of the buckets, in rising order. `counts` maps a bound to the number of durations in
+    that bucket alone, so it is not cumulative. Durations above all bounds are counted under infinity.
     """
 
     bounds: tuple[float, ...] = ()
@@ -36,133 +43,146 @@ class Histogram:
     sum_seconds: float = 0.0
 
     def plus(self, seconds: float) -> "Histogram":
-        """With one more."""
-        bound = next((one for one in self.bounds if seconds <= one), math.inf)
+        """Return a copy that also counts this duration."""
+        bound = next((upper for upper in self.bounds if seconds <= upper), math.inf)
         counts = {**self.counts, bound: self.counts.get(bound, 0) + 1}
         return Histogram(self.bounds, counts, self.sum_seconds + seconds)
 
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """Who this supervisor is; fixed for the life of the process."""
+    """The facts that identify this supervisor, which are fixed for the life of its process."""
 
-    me: str
-    instance: str
-    host: str | None = None
-    management: str | None = None
-    http: str | None = None
-    predecessor: str | None = None
-    wanted_stamp: str | None = None
-    origin: str = ""
+    me: str  # its node name
+    instance: str  # the id of this run of the supervisor
+    host: str | None = None  # the id of its machine
+    management: str | None = None  # "host:port" of its broker's management API
+    http: str | None = None  # "host:port" of its own HTTP server
+    predecessor: str | None = None  # the instance that held the data directory's lock before
+    wanted_stamp: str | None = None  # the stamp of what it is configured to provision
+    origin: str = ""  # the hashes of its settings and its definitions file (see `differences.py`)
 
 
 @dataclass(frozen=True, slots=True)
 class Heartbeat:
-    """One write to the store: my announcement, and what to keep alive with it.
+    """A supervisor's periodic write to Redis: its announcement, and which keys to renew with it.
 
-    `registered` also writes the heartbeat and the membership; `keep_lease` and `keep_claim` extend those that
-    are mine and do nothing to those that are not.
+    With `registered`, the heartbeat key is written too, and the node is added to the members. `keep_lease` and
+    `keep_claim` renew the lease and the claim, but only if this instance holds them.
     """
 
     announcement: Announcement
     registered: bool
     keep_lease: bool
     keep_claim: bool
-    operation: Operation | None = None  # the one I am carrying out: written again if Redis was emptied
-    operation_left_seconds: float = field(default=0.0, compare=False)  # falls with every tick, which is no change
-    written_at: float = 0.0  # my last write that I have read back: a Redis without it accepts no heartbeat
+    operation: Operation | None = None  # the operation that this member carries out, to restore it if Redis lost it
+    # The time until its deadline. It is left out of comparisons, because it falls with every tick.
+    operation_left_seconds: float = field(default=0.0, compare=False)
+    # The time of this member's last write that it has read back. A Redis that has gone back to before that write
+    # refuses the heartbeat.
+    written_at: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """One line of history: who did what, by which rule, in which epoch."""
+    """One entry in the cluster's history: who did what, by which rule, and in which epoch."""
 
     actor: str
     kind: str
     text: str
     rule: int = 0
     epoch: int = 0
-    operation: str = ""  # id of the operation that this is about
-    at: float = 0.0  # Unix time, given by the store when read
+    operation: str = ""  # the id of the operation that it concerns
+    at: float = 0.0  # Unix seconds; the store fills this in when it reads the event
     id: str = ""
     code: str = ""  # a `Code`, possibly of a later release
-    values: tuple[str, ...] = ()
+    values: tuple[str, ...] = ()  # the details that belong to that code, which `Code` lists
 
     @property
     def shown_kind(self) -> str:
-        """An interruption is stored as `failed`, since earlier releases would not take another kind for an end."""
+        """The kind to show to the operator.
+
+        An interrupted operation is stored as `failed`, because earlier releases would not recognise another kind as the
+        end of an operation.
+        """
         return "interrupted" if self.code == Code.INTERRUPTED else self.kind
 
 
 @dataclass(frozen=True, slots=True)
 class Boot:
-    """How to boot the broker this time."""
+    """The parameters of one boot of the broker, from which its configuration is generated."""
 
     purpose: Purpose
     cluster_id: str | None = None
-    target: str | None = None
-    committed: bool = False  # is there a committed cluster by now?
-    adopting: bool = False  # nothing that it is told may change accounts or replicas
-    has_khepri: bool | None = None  # unknown for a founder or a joiner, whose store RabbitMQ chooses while it boots
+    target: str | None = None  # the member through which it joins
+    committed: bool = False  # a committed cluster exists already
+    adopting: bool = False  # the cluster is not adopted yet, so no setting may change accounts or replicas
+    has_khepri: bool | None = None  # None for a founder or joiner, whose metadata store is chosen during the boot
 
 
 @dataclass(frozen=True, slots=True)
 class BrokerFacts:
-    """One reading of my own broker. Fields are None when unknown; only a command reads what was provisioned."""
+    """One reading of this member's own broker. A field is None if it is unknown.
+
+    What was provisioned (`stamp`, `covers`) is read only by a command against the broker, and not by every probe.
+    """
 
     view: View | None = None
-    stamp: str | None = None  # provisioning stamp in the broker, "" when there is none
-    broker_cluster_id: str | None = None
-    covers: tuple[str, ...] = ()
+    stamp: str | None = None  # the stamp that the broker has stored; "" if there is none
+    broker_cluster_id: str | None = None  # RabbitMQ's own id of the cluster
+    covers: tuple[str, ...] = ()  # the origins that count as provisioned by `stamp` (see `differences.py`)
     is_drained: bool | None = None
-    is_full: bool | None = None  # also None without a `connection_max`
+    is_full: bool | None = None  # it has reached its `connection_max`; also None if it has no such limit
 
 
 def event_for(action: LoggedAction, node: str) -> Event:
-    """The event for an operation's begin or end; written in the same step, so that neither exists alone."""
-    if isinstance(action, a.StartOver):
+    """Return the history's event for an action of `node` that begins, ends or drops an operation.
+
+    The store writes both in one step, so that neither exists without the other.
+    """
+    if isinstance(action, actions.StartOver):
         return Event(node, "StartOver", action.text, epoch=action.epoch, operation=action.dropped)
-    if isinstance(action, a.StartOperation):
-        to = f" to {action.target}" if action.target else ""
-        why = f": {action.why}" if action.why else ""
-        text = f"{action.kind} {action.subject}".strip() + to + why
+    if isinstance(action, actions.StartOperation):
+        target_suffix = f" to {action.target}" if action.target else ""
+        reason_suffix = f": {action.why}" if action.why else ""
+        text = f"{action.kind} {action.subject}".strip() + target_suffix + reason_suffix
         return Event(action.by, "operation", text, epoch=action.epoch, operation=action.id)
-    if isinstance(action, a.EndOperation):
+    if isinstance(action, actions.EndOperation):
         ended = action.operation
         code = Code.REPAIR if is_repair(ended) and action.outcome != "refused" else action.code
         return Event(node, action.outcome, action.text, action.rule, ended.epoch, ended.id, code=code)
-    operation = action.operation.id if action.operation is not None else ""
-    return Event(node, "done", action.reason, epoch=action.epoch, operation=operation)
+    operation_id = action.operation.id if action.operation is not None else ""
+    return Event(node, "done", action.reason, epoch=action.epoch, operation=operation_id)
 
 
 class Counted(Enum):
-    """What a supervisor counts of its own acts."""
+    """The events that a supervisor counts for its metrics."""
 
-    ELECTIONS = auto()
-    REMOVALS = auto()
+    ELECTIONS = auto()  # moves of the master label
+    REMOVALS = auto()  # members that it has unregistered
     REBALANCES = auto()
-    REFUSALS = auto()
-    STARTS = auto()  # of its broker
+    REFUSALS = auto()  # operations that it has refused
+    STARTS = auto()  # starts of its broker
 
 
-Counts = Mapping[tuple[Counted, int], int]  # with the number of the rule for refusals, else 0
+Counts = Mapping[tuple[Counted, int], int]  # keyed by the counter and a rule's number, which is 0 except for refusals
 
 
-def counted(action: a.StoreAction) -> tuple[Counted, int] | None:
-    """As what an action counts that Redis has accepted."""
-    if isinstance(action, a.EndOperation):
+def counted(action: actions.StoreAction) -> tuple[Counted, int] | None:
+    """Return the key in `Counts` to raise once Redis has accepted this action, or None if it is not counted."""
+    if isinstance(action, actions.EndOperation):
         if action.outcome == "refused":
             return Counted.REFUSALS, action.rule
         is_rebalance = action.operation.kind is OperationKind.REBALANCE and action.outcome == "done"
         return (Counted.REBALANCES, 0) if is_rebalance else None
-    if isinstance(action, a.SetMaster):
+    if isinstance(action, actions.SetMaster):
         return Counted.ELECTIONS, 0
-    return (Counted.REMOVALS, 0) if isinstance(action, a.RemoveMember) else None
+    return (Counted.REMOVALS, 0) if isinstance(action, actions.RemoveMember) else None
 
 
 @dataclass(frozen=True, slots=True)
 class Moved:
-    """The last move of the master label, from the history. `at` is Unix seconds."""
+    """The last move of the master label according to the history, from `was` to `to`. `at` is in Unix seconds."""
 
     was: str
     to: str
@@ -172,34 +192,35 @@ class Moved:
 
 @dataclass(frozen=True, slots=True)
 class Past:
-    """A summary of the history. All ages are in seconds."""
+    """A summary of the cluster's history, for the status. All ages are in seconds, and mappings are keyed by node."""
 
-    lost_seconds: Mapping[str, float] = field(default_factory=dict)  # since when a member has been lost
-    stopped_seconds: Mapping[str, float] = field(default_factory=dict)  # since when it has been stopped on request
-    restored_seconds: Mapping[str, float] = field(default_factory=dict)  # since it booted from an older copy
-    minority_seconds: float | None = None  # since when no broker has seen a majority
+    lost_seconds: Mapping[str, float] = field(default_factory=dict)  # how long ago a member was lost
+    stopped_seconds: Mapping[str, float] = field(default_factory=dict)  # how long ago it was stopped on request
+    restored_seconds: Mapping[str, float] = field(default_factory=dict)  # how long ago it booted from an old copy
+    minority_seconds: float | None = None  # for how long no broker has seen a majority
     moved: Moved | None = None
     failed: Mapping[str, tuple[float, str]] = field(default_factory=dict)  # age and cause of a supervisor's failure
-    retrying: frozenset[str] = frozenset()  # those of `failed` that were started again since
-    foundings: int = 0  # begun since the last commit
-    founding_end: str = ""  # why the last one that was given up ended
+    retrying: frozenset[str] = frozenset()  # the nodes in `failed` that have been started again since
+    foundings: int = 0  # how many foundings have begun since the last commit
+    founding_end: str = ""  # why the last abandoned founding ended
 
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """The newest observation and what was decided on it; `tick_at` is monotonic seconds."""
+    """The result of a supervisor's latest tick, which other threads read to serve the status and the metrics."""
 
-    tick_at: float
+    tick_at: float  # monotonic seconds
     observation: Observation
-    decision: Decision
-    monitor: Decision | None
+    decision: Decision  # the decision of the member's rules
+    monitor: Decision | None  # the decision of the lease holder's rules, if they ran
     said: Announcement  # what it announces, whether or not Redis receives it
     registered: bool
     bugs: int = 0  # unexpected errors since the start
-    counts: Counts = field(default_factory=dict)  # since the start, too
+    counts: Counts = field(default_factory=dict)  # also since the start
     redis_seconds: Histogram = field(default_factory=Histogram)  # how long readings of Redis took
-    recovery_seconds: Histogram = field(default_factory=Histogram)  # from a member's loss to full replication
+    # How long it took from a member's loss until all queues were fully replicated.
+    recovery_seconds: Histogram = field(default_factory=Histogram)
     past: Past = field(default_factory=Past)
-    events: tuple[Event, ...] = ()  # the newest, oldest first
+    events: tuple[Event, ...] = ()  # the newest events of the history, oldest first
     workload: WorkloadReport | None = None
     tasks: TaskHealth = field(default_factory=TaskHealth)

@@ -1,6 +1,7 @@
-"""What supervisors tell each other and the operator: a kind to decide by, and words that only people read.
+"""The remarks that supervisors make to each other and to the operator: holds, blockers and notes about queues.
 
-The values of the kinds are announced and stored, so none is ever renamed.
+Each has a kind, by which programs decide, and a text, which only people read. The values of the kinds are announced and
+stored, so none is ever renamed.
 """
 
 from dataclasses import dataclass
@@ -8,47 +9,51 @@ from enum import StrEnum, auto
 
 from rmqcluster.base.commands import Advice
 
-DO = " DO: "  # between a fact and its advice, where both travel as one text
+DO = " DO: "  # separates a fact from its advice, where both are sent as one text
 
 
 class HoldKind(StrEnum):
     """Why a member is held. For each, a test in `tests/sim/test_sim_holds.py` follows its advice to the end."""
 
-    OTHER = auto()  # that of an earlier or a later release: it permits nothing
-    FORGOTTEN = auto()  # it retired, or its peers no longer list it: it may rejoin
-    OLD_COPY = auto()  # of its disk, which may be accepted
-    ROLLBACK = auto()  # the same, and the old copies would outvote a newer disk
-    DAMAGED = auto()  # its files, which may be accepted as they are
-    FOREIGN = auto()  # its volume belongs to another cluster, or was given up by `recover`: it may be replaced
+    OTHER = auto()  # a hold of an earlier or later release that we do not recognise; it permits nothing
+    FORGOTTEN = auto()  # it has retired, or its peers no longer list it; it may rejoin
+    OLD_COPY = auto()  # its disk is an old copy, which the operator may accept
+    ROLLBACK = auto()  # as OLD_COPY, but the old copies would outvote a newer disk
+    DAMAGED = auto()  # its files are damaged, and the operator may accept them as they are
+    FOREIGN = auto()  # its volume belongs to another cluster, or was given up by `recover`; it may be replaced
     RENAMED = auto()  # its volume belongs to another node name
-    BLANK_DISK = auto()  # under a name that the cluster knows
-    ALL_BLANK = auto()  # Redis remembers a cluster, and no disk does
-    NO_PLACE = auto()
-    COOKIE = auto()
-    VERSION = auto()
-    NOT_ADOPTED = auto()
+    BLANK_DISK = auto()  # its disk is blank, but the cluster knows its name
+    ALL_BLANK = auto()  # Redis remembers a cluster, but no disk does
+    NO_PLACE = auto()  # the cluster already has as many members as its configured size
+    COOKIE = auto()  # the cluster in Redis uses another Erlang cookie
+    VERSION = auto()  # its RabbitMQ version does not suit its disk or its peers
+    NOT_ADOPTED = auto()  # the cluster is not adopted yet
     UNCHECKED = auto()  # the check of its files does not end
-    SPOILED_FOUNDING = auto()
-    UNPROVEN_JOIN = auto()
+    SPOILED_FOUNDING = auto()  # its founding broker repeatedly held things that no founding creates
+    UNPROVEN_JOIN = auto()  # it has joined, but its membership was never confirmed
 
 
 class BlockerKind(StrEnum):
     """Why the lease holder has not replaced a wiped member."""
 
-    NOTHING = auto()
-    WAITS = auto()  # it resolves by itself
-    OPERATOR = auto()  # also that of a later release
+    NOTHING = auto()  # nothing stands in the way
+    WAITS = auto()  # the obstacle resolves by itself
+    OPERATOR = auto()  # the operator has to decide; also used for a kind that only a later release knows
     NEEDED = auto()  # a queue has no majority without its disk, so not even the operator can replace it
 
     @property
     def holds(self) -> bool:
-        """Is the member held for it?"""
+        """Whether a member with this blocker is held."""
         return self in (BlockerKind.OPERATOR, BlockerKind.NEEDED)
 
 
 class NoteKind(StrEnum):
-    """What an inspection found. `harmless` degrades nothing; `disruptive` advises a restart or a deletion;
-    `follows` is what the monitor does about it as soon as it can."""
+    """The kinds of finding of a queue inspection.
+
+    Each is defined by its stored value, optionally a trait, and optionally a text. The trait `harmless` means that the
+    note does not degrade the verdict, and `disruptive` that its advice is a restart or a deletion. The text, `follows`,
+    says what the lease holder does about it as soon as it can.
+    """
 
     harmless: bool
     disruptive: bool
@@ -56,12 +61,14 @@ class NoteKind(StrEnum):
 
     def __new__(cls, code: str, trait: str = "", follows: str = "") -> "NoteKind":
         kind = str.__new__(cls, code)
-        kind._value_, kind.follows = code, follows
-        kind.harmless, kind.disruptive = trait == "harmless", trait == "disruptive"
+        kind._value_ = code
+        kind.follows = follows
+        kind.harmless = trait == "harmless"
+        kind.disruptive = trait == "disruptive"
         return kind
 
-    TROUBLE = "trouble"
-    UNKNOWN = "unknown", "disruptive"  # of a later release
+    TROUBLE = "trouble"  # any fault without a kind of its own
+    UNKNOWN = "unknown", "disruptive"  # a kind that only a later release knows
     STUCK = "stuck", "disruptive"
     LEADERLESS = "leaderless", "disruptive"
     SHORT = "short", "", "missing replicas are grown to each queue's target automatically"
@@ -72,42 +79,45 @@ class NoteKind(StrEnum):
     LEFTOVERS = "leftovers", "harmless"
     DEAD_LETTERS = "dead_letters", "harmless"
     DRIFT = "drift", "harmless"
-    OTHER_LEFTOVERS = "other_leftovers", "harmless"  # those that `provision --prune` does not remove
+    OTHER_LEFTOVERS = "other_leftovers", "harmless"  # leftovers that `provision --prune` does not remove
     MIGRATING = "migrating", "harmless"
-    LINK_DOWN = "link_down"  # of a migration
-    REFUSING = "refusing"  # members that run may refuse or block some clients
+    LINK_DOWN = "link_down"  # a migration's link to its source is down
+    REFUSING = "refusing"  # running members may refuse or block some clients
     REPAIR_DUE = "repair_due", "", "the monitor repairs this by itself, once no other operation runs"
 
 
-# Announced in a field of their own: releases up to 3e90991c take a note that they do not know for a fault.
+# These kinds are announced in a field of their own, because releases up to commit 3e90991c take any note that
+# they do not know for a fault.
 LATER_NOTES = frozenset({NoteKind.DRIFT, NoteKind.OTHER_LEFTOVERS, NoteKind.MIGRATING, NoteKind.LINK_DOWN})
 
 
 class Code(StrEnum):
-    """What others have to know of a decision or an event. An event's `values` are named here."""
+    """Marks a decision or an event that other code has to recognise without reading its text."""
 
-    LOST = auto()  # the member
-    MOVED = auto()  # the master now, and before
-    PAUSED = auto()  # until when, as `utc` writes it
-    MINORITY = auto()
+    LOST = auto()  # a member was lost; the event's `values` hold its name
+    MOVED = auto()  # the master label moved; `values` hold the new master and the previous one
+    PAUSED = auto()  # a pause began; `values` hold its end, as `utc` formats it
+    MINORITY = auto()  # the lease was given up for lack of a majority
     STOP_REQUESTED = auto()
-    RESTORED = auto()
-    LATE = auto()  # an operation was refused since it may have been carried out before
+    RESTORED = auto()  # a member booted from an older copy of its volume
+    LATE = auto()  # an operation was refused, because it may have been carried out before
     UNFINISHED = auto()  # another operation has to continue this one
-    INTERRUPTED = auto()  # the command of an operation ended early; another one or the lease holder continues
-    FIXABLE = auto()  # a wait that the operator can end, so it is announced as a trouble at once
-    REPAIR = auto()  # a repair was tried; the kind of the event is its outcome
+    INTERRUPTED = auto()  # an operation's command ended early; another command or the lease holder continues
+    FIXABLE = auto()  # the member waits for something that the operator can fix, which it announces at once
+    REPAIR = auto()  # a repair was tried; the event's kind is its outcome
     SLOW_DISK = auto()
 
 
 @dataclass(frozen=True, slots=True)
 class Remark:
+    """A fact for the operator (`what`), and the advice that goes with it (`do`)."""
+
     what: str
     do: str = ""  # an `Advice` if it names a command
 
     @property
     def commands(self) -> list[str]:
-        """The words of each command in `do`, as they are stored beside the text."""
+        """The arguments of each rmqcluster command in `do`, which are stored beside the text."""
         return [command.words for command in Advice(self.do).commands]
 
     def __str__(self) -> str:
@@ -116,16 +126,22 @@ class Remark:
 
 @dataclass(frozen=True, slots=True)
 class Hold(Remark):
+    """The reason why a node waits for the operator, and what the operator can do."""
+
     kind: HoldKind = HoldKind.OTHER
 
 
 @dataclass(frozen=True, slots=True)
 class QueueNote(Remark):
+    """One finding of a queue inspection."""
+
     kind: NoteKind = NoteKind.TROUBLE
 
 
 @dataclass(frozen=True, slots=True)
 class Blocker:
+    """The lease holder's reason for not replacing the wiped or damaged member `node` yet."""
+
     node: str
     what: str = ""
     kind: BlockerKind = BlockerKind.OPERATOR

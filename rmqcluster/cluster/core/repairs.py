@@ -1,7 +1,9 @@
-"""The repairs that the lease holder carries out by itself: when one is due, and how it is reported. Pure.
+"""The repairs that the lease holder makes by itself: when one is due, and how its fault is reported. Pure.
 
-Each is a kind of operation of its own, so that members announce which of them they know. The brokers remember the
-tries, so they still count when the lease moves.
+A queue inspection finds the faults, such as a listener that has died or a replica that keeps crashing. Each repair is a
+separate kind of operation, so that members can announce which of them their release knows. A repair is tried at most
+`TRIES_MAX` times for the same thing, and is then left to the operator. The brokers store the tries, so they still count
+after the lease has moved.
 """
 
 from collections.abc import Callable, Iterator
@@ -10,20 +12,20 @@ from functools import partial
 
 from rmqcluster.base.commands import HOW_TO_RESTART, Advice, Command, with_names
 from rmqcluster.base.steps import steps
-from rmqcluster.cluster.core import evidence as e
-from rmqcluster.cluster.core import upkeep as u
+from rmqcluster.cluster.core import evidence, upkeep
 from rmqcluster.cluster.core.model import Observation
 from rmqcluster.cluster.core.operations import KINDS, OperationKind
 from rmqcluster.cluster.core.queues import damaged_streams, part_faults
-from rmqcluster.cluster.core.queues import facts as q
+from rmqcluster.cluster.core.queues import facts as queue_facts
 from rmqcluster.cluster.core.queues.parts import DownPart, PartKind
 from rmqcluster.cluster.core.remarks import NoteKind, QueueNote
 
 TRIES_MAX = 3
-RETRY_SECONDS = 20.0  # from a try to the inspection that may start the next
-PLUGIN_COUNTED_SECONDS = 300.0  # most network cuts stop such a plugin again
-LIST_CHARACTERS = 80  # a note is cut at 400, and its command comes last
+RETRY_SECONDS = 20.0  # the least time between a try and the inspection that may start the next one
+PLUGIN_COUNTED_SECONDS = 300.0  # tries to restart a plugin are forgotten soon, because most network cuts stop it again
+LIST_CHARACTERS = 80  # a note is cut off at 400 characters, which must leave room for the command at its end
 COMMAND_CHARACTERS = 180
+# Erlang expressions that the advice tells the operator to run with `rabbitmqctl eval`.
 MOVE_COORDINATOR = (
     "{ok, All, Leader} = ra:members({rabbit_stream_coordinator, node()}), "
     "ra:transfer_leadership(Leader, hd(All -- [Leader]))."
@@ -32,7 +34,7 @@ START_REPLICAS = (
     "[ra:restart_server(quorum_queues, {R, node()}) || Q <- rabbit_amqqueue:list(), {R, _} <- [amqqueue:get_pid(Q)]]."
 )
 START_SHOVELS = "supervisor:restart_child(rabbit_shovel_sup, rabbit_shovel_dyn_worker_sup_sup)."
-# It moves the files of a vhost only if one more start fails.
+# This one tries once more to start each vhost, and moves its files aside only if that fails.
 SET_VHOSTS_ASIDE = (
     'S = fun rabbit_vhost_sup_sup:start_vhost/1, [{file:rename(D, lists:concat([D, ".kept-", os:system_time()])), '
     "S(V)} || V <- rabbit_vhost:list_names(), {error, {shutdown, _}} <- [S(V)], "
@@ -42,19 +44,24 @@ SET_VHOSTS_ASIDE = (
 
 @dataclass(frozen=True, slots=True)
 class Repair:
-    """One row. `affected` names what needs it, and only on evidence that has lasted."""
+    """One kind of fault and its repair: a row of `REPAIRS`.
+
+    `affected` returns the labels of the things that need the repair. It may rely only on evidence that has lasted over
+    several inspections.
+    """
 
     kind: OperationKind
-    affected: Callable[[q.QueueReport], tuple[str, ...]]
-    fault: str
-    by_hand: Callable[[str, str, str], str]  # for a node, a virtual host and a name
+    affected: Callable[[queue_facts.QueueReport], tuple[str, ...]]
+    fault: str  # describes the fault to the operator
+    # Returns the advice for a manual repair, given a node, a virtual host, and the name of a queue or port.
+    by_hand: Callable[[str, str, str], str]
     last_resort: QueueNote | None = None  # shown once the tries are used up
-    at_once: int = 200
+    at_once: int = 200  # how many things one operation repairs at most
     counted_seconds: float = 3600.0  # how long a try counts towards `TRIES_MAX`
-    caution: str = ""  # precedes `by_hand` wherever it is advised
+    caution: str = ""  # a condition that is put before the advice of `by_hand`
 
 
-# The smallest comes first.
+# The first repair that is due is made, so the least invasive ones come first.
 REPAIRS = (
     Repair(
         OperationKind.RESTART_LISTENERS,
@@ -96,7 +103,7 @@ REPAIRS = (
     ),
     Repair(
         OperationKind.REPAIR_STREAMS,
-        q.untracked_streams,
+        queue_facts.untracked_streams,
         "the stream coordinator has lost track of a replica",
         lambda *_: f"run on any member: rabbitmqctl eval '{MOVE_COORDINATOR}'",
     ),
@@ -126,33 +133,40 @@ REPAIRS = (
 
 @dataclass(frozen=True, slots=True)
 class Diagnosis:
-    """A repair that an inspection calls for, and the affected things that have had the same number of tries."""
+    """A repair that an inspection calls for, with those affected things that have had the same number of tries."""
 
     repair: Repair
     labels: tuple[str, ...]
-    parts: tuple[DownPart, ...]  # those with these labels; a stream is not a part
+    parts: tuple[DownPart, ...]  # the parts with these labels; empty for streams that the coordinator has lost track of
     tries: int
-    has_rested: bool
+    has_rested: bool  # every earlier try is at least `RETRY_SECONDS` old
 
     def __str__(self) -> str:
-        names = u.listed(self.labels)
+        names = upkeep.listed(self.labels)
         shown = names if len(names) <= LIST_CHARACTERS else f"{names[: LIST_CHARACTERS - 3]}..."
         return f"{self.repair.fault}: {shown}"
 
     @property
     def by_hand(self) -> str:
-        """The advice for the first part. Names that would be cut short are left for the operator to fill in."""
-        named = (self.repair.by_hand(part.node, part.vhost, part.name) for part in self.parts)
-        return next((do for do in named if len(do) <= COMMAND_CHARACTERS), self.repair.by_hand("NODE", "VHOST", "NAME"))
+        """The advice for a manual repair of the first part whose command is short enough.
+
+        If there is no such part, the advice has placeholders for the operator to fill in.
+        """
+        advice_per_part = (self.repair.by_hand(part.node, part.vhost, part.name) for part in self.parts)
+        return next(
+            (advice for advice in advice_per_part if len(advice) <= COMMAND_CHARACTERS),
+            self.repair.by_hand("NODE", "VHOST", "NAME"),
+        )
 
 
-@q.cache_last
-def diagnose(report: q.QueueReport) -> tuple[Diagnosis, ...]:
-    """Lists the repairs that this inspection calls for, in the order of `REPAIRS`."""
+@queue_facts.cache_last
+def diagnose(report: queue_facts.QueueReport) -> tuple[Diagnosis, ...]:
+    """Return the repairs that this inspection calls for, in the order of `REPAIRS`."""
     return tuple(diagnosis for repair in REPAIRS for diagnosis in _diagnoses(repair, report))
 
 
-def _diagnoses(repair: Repair, report: q.QueueReport) -> Iterator[Diagnosis]:
+def _diagnoses(repair: Repair, report: queue_facts.QueueReport) -> Iterator[Diagnosis]:
+    """Yield the things that need this repair, grouped by their number of tries and by whether they have rested."""
     groups: dict[tuple[int, bool], list[str]] = {}
     for label in repair.affected(report):
         ages = (report.repair_tries or {}).get((repair.kind, label), ())
@@ -163,8 +177,11 @@ def _diagnoses(repair: Repair, report: q.QueueReport) -> Iterator[Diagnosis]:
         yield Diagnosis(repair, tuple(labels), parts, tries, has_rested)
 
 
-def next_tries(report: q.QueueReport) -> Iterator[Diagnosis]:
-    """Lists what may be tried now, each cut to the size of one operation."""
+def next_tries(report: queue_facts.QueueReport) -> Iterator[Diagnosis]:
+    """Yield the repairs that may be tried now, each limited to what one operation handles.
+
+    Nothing is tried while the number of earlier tries is unknown.
+    """
     for diagnosis in diagnose(report):
         if report.repair_tries is not None and diagnosis.tries < TRIES_MAX and diagnosis.has_rested:
             size = diagnosis.repair.at_once
@@ -172,53 +189,60 @@ def next_tries(report: q.QueueReport) -> Iterator[Diagnosis]:
 
 
 def due(o: Observation) -> Diagnosis | None:
-    """Chooses the repair to begin now, if any."""
-    if o.queues is None or not u.is_current(o):
+    """Return the repair to begin now, or None."""
+    if o.queues is None or not upkeep.is_current(o):
         return None
     return next((diagnosis for diagnosis in next_tries(o.queues) if not _obstacle(o, diagnosis.repair.kind)), None)
 
 
 def is_awaited_by_join(o: Observation) -> bool:
-    """Is a repair due, and does the join under way wait only for queues that need one?"""
+    """Tell whether a repair is due, and the join under way waits only for queues that need a repair.
+
+    The join then has to end first, because only one operation runs at a time.
+    """
     if o.queues is None or due(o) is None:
         return False
     broken = {(vhost, name) for vhost, name, _ in part_faults.replicas_to_repair(o.queues)}
     sound = tuple(queue for queue in o.queues.queues if not queue.untracked and (queue.vhost, queue.name) not in broken)
-    return u.arrived_subject(replace(o, queues=replace(o.queues, queues=sound))) is not None
+    return upkeep.arrived_subject(replace(o, queues=replace(o.queues, queues=sound))) is not None
 
 
 def notes(o: Observation, diagnoses: tuple[Diagnosis, ...]) -> Iterator[QueueNote]:
-    """Reports each fault, with a command only if the monitor will not repair it."""
+    """Yield a note for each fault. It advises a manual repair only if the lease holder has given up, or may not act."""
     for diagnosis in diagnoses:
         repair = diagnosis.repair
         fault = f"STUCK, {diagnosis}"
         if diagnosis.tries >= TRIES_MAX:
-            source = Command("logs" if diagnosis.parts else "history")
-            do = steps(Advice("look for the cause: ", source), f"{repair.caution}{diagnosis.by_hand}")
-            yield QueueNote(f"{fault}; the monitor gave up after {TRIES_MAX} repairs", do, NoteKind.STUCK)
+            log_command = Command("logs" if diagnosis.parts else "history")
+            advice = steps(Advice("look for the cause: ", log_command), f"{repair.caution}{diagnosis.by_hand}")
+            yield QueueNote(f"{fault}; the monitor gave up after {TRIES_MAX} repairs", advice, NoteKind.STUCK)
             if repair.last_resort is not None:
                 yield repair.last_resort
         elif obstacle := _obstacle(o, repair.kind):
             caution = "only if its log shows damaged files, " if KINDS[repair.kind].destructive else ""
-            do_by_hand = (repair.caution or caution) + diagnosis.by_hand
-            yield QueueNote(f"{fault}; not repaired {obstacle}", do_by_hand, NoteKind.STUCK)
+            manual_advice = (repair.caution or caution) + diagnosis.by_hand
+            yield QueueNote(f"{fault}; not repaired {obstacle}", manual_advice, NoteKind.STUCK)
         else:
             yield QueueNote(fault, kind=NoteKind.REPAIR_DUE)
 
 
 def _obstacle(o: Observation, kind: OperationKind) -> str:
+    """Return why this kind of repair may not run, as words that follow "not repaired", or "" if it may."""
     if o.disk.adopting:
         return "before the cluster is adopted"
     if not _is_known_to_all(o, kind):
         return "beside an older or silent member"
-    versions = {o.broker.version, *(announced.version for announced in e.others(o).values())}
+    versions = {o.broker.version, *(announced.version for announced in evidence.others(o).values())}
     if KINDS[kind].destructive and (len(versions) > 1 or None in versions):
         return "while the RabbitMQ versions differ"
     return ""
 
 
 def _is_known_to_all(o: Observation, kind: OperationKind) -> bool:
-    """Has every member that runs announced this kind? An older release would take its record for absent."""
-    others = e.others(o)
-    are_heard = u.usable(o) - {o.me} <= others.keys()
+    """Tell whether every running member has announced that it knows this kind of operation.
+
+    An older release would ignore the operation's record, and might begin another operation beside it.
+    """
+    others = evidence.others(o)
+    are_heard = upkeep.usable(o) - {o.me} <= others.keys()
     return are_heard and all(kind.value in announced.operations for announced in others.values())

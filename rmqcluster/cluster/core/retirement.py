@@ -1,4 +1,8 @@
-"""Members that have left the cluster, as their disks and announcements show it. Pure."""
+"""Recognises nodes that are no longer members, from their markers and announcements. Pure.
+
+A node may have *retired* (it left on purpose), have been *forgotten* (its peers no longer list it), or be *foreign*
+(its volume belongs to another cluster).
+"""
 
 from dataclasses import replace
 
@@ -7,26 +11,36 @@ from rmqcluster.cluster.core.remarks import HoldKind
 
 
 def retiring(marker: Marker, node: str, members: frozenset[str]) -> Marker:
-    """The marker of `node` before it leaves: it lists the other members only. Every release can read that."""
+    """Return the marker that `node` writes before it retires, which lists only the other members.
+
+    This needs no new field, so every release can read it.
+    """
     return replace(marker, members=tuple(sorted(members - {node})))
 
 
 def retired(o: Observation) -> bool:
-    """Did this member begin to leave for good? If it is confirmed after all, its marker lists it again."""
+    """Tell whether this member has begun to retire, so that its marker no longer lists it.
+
+    If its membership is confirmed again after all, the marker is rewritten with its name.
+    """
     marker = o.disk.marker
     return marker is not None and marker.stage is Stage.MEMBER and bool(marker.members) and o.me not in marker.members
 
 
 def is_outside(announced: Announcement) -> bool:
-    """Is it held as retired, forgotten or foreign? It is no member then, and what its disk lists does not count."""
+    """Tell whether the node is held as retired, forgotten or foreign.
+
+    Such a node is no member, so the members that its disk lists do not count.
+    """
     return is_forgotten(announced) or is_foreign(announced)
 
 
 def is_foreign(announced: Announcement) -> bool:
-    """Is its broker kept down because the volume belongs to another cluster?"""
+    """Tell whether the node's broker is kept down because its volume belongs to another cluster."""
     is_held = announced.held is not None and announced.held.kind is HoldKind.FOREIGN
     return is_held and announced.broker is BrokerPhase.DOWN
 
 
 def is_forgotten(announced: Announcement) -> bool:
+    """Tell whether the node is held because it has retired, or because its peers no longer list it."""
     return announced.held is not None and announced.held.kind is HoldKind.FORGOTTEN

@@ -1,4 +1,4 @@
-"""Can tasks run? What a scheduler reports of that, and what a member concludes."""
+"""Records that say whether tasks can run: a scheduler's own report, and what a member concludes for the status."""
 
 from dataclasses import dataclass
 from enum import StrEnum
@@ -8,7 +8,10 @@ NOT_CONFIGURED = "not configured"
 
 
 class TaskState(StrEnum):
-    """Causes come before their effects. The values are sent over HTTP."""
+    """Whether tasks run, or the first reason why not. Causes are listed before their effects.
+
+    The values are sent over HTTP, so they must not change.
+    """
 
     NO_SCHEDULER = "no_scheduler"
     NO_DATABASE = "no_database"
@@ -21,24 +24,27 @@ class TaskState(StrEnum):
 
     @property
     def is_fault(self) -> bool:
+        """Whether tasks are known to be unable to run. Workers that were stopped are no fault."""
         return self not in (TaskState.WORKERS_STOPPED, TaskState.WORKING, TaskState.UNKNOWN)
 
 
 @dataclass(frozen=True, slots=True)
 class SchedulerReport:
-    """The document of a scheduler's `/health`."""
+    """What a scheduler answers at its HTTP path `/health`."""
 
     state: TaskState
     detail: str = ""
-    leads: bool = False
-    has_lasted: bool = True  # for longer than a start or a handover takes
+    leads: bool = False  # this scheduler is the one that dispatches tasks
+    has_lasted: bool = True  # the state has lasted longer than a start or a handover takes
 
 
 @dataclass(frozen=True, slots=True)
 class TaskHealth:
+    """What a member knows about the schedulers and their database."""
+
     report: SchedulerReport | None = None  # None if nothing suggests that this cluster has tasks
-    postgres: str = NOT_CONFIGURED  # or HEALTHY, or what is wrong
-    lost_at: str = ""  # when PostgreSQL started empty in place of a task database
+    postgres: str = NOT_CONFIGURED  # NOT_CONFIGURED, HEALTHY, or a description of what is wrong
+    lost_at: str = ""  # when PostgreSQL started empty although it had a task database before; "" if never
 
     @property
     def is_postgres_down(self) -> bool:

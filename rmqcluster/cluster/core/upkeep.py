@@ -1,76 +1,100 @@
-"""Questions the lease holder asks: are queues replicated, is the cluster settled, may a wiped member go."""
+"""Conclusions that the lease holder draws from an observation and its last queue inspection. Pure.
+
+They say whether all queues are fully replicated, when to inspect again, whether the cluster is calm enough to move
+leaders, and what keeps a wiped member from being replaced. A missing replica is *withheld* if no member is known to
+have disk space for it. A *long action* is one that runs beside the supervisor's loop, such as an inspection.
+"""
 
 from dataclasses import replace
 
-from rmqcluster.cluster.core import evidence as e
-from rmqcluster.cluster.core import generations as g
+from rmqcluster.cluster.core import evidence, generations
 from rmqcluster.cluster.core.hosts import host_name, is_same_host
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, Observation, StoreView
 from rmqcluster.cluster.core.operations import KINDS, Operation, OperationKind
-from rmqcluster.cluster.core.queues import facts as q
+from rmqcluster.cluster.core.queues import facts as queue_facts
 from rmqcluster.cluster.core.queues import growth
 from rmqcluster.cluster.core.remarks import Blocker, BlockerKind
 from rmqcluster.cluster.core.versions import join_refusal
 
 MISSING_MOUNT = "the empty directory may be a missing mount"
-# `status` calls no cluster healthy whose last inspection is a minute old.
-INSPECT_SECONDS_MIN, INSPECT_SECONDS_MAX = 2.0, 30.0
-SUSPECT_SECONDS = 6.0  # between inspections while a replica does not respond
-REBALANCE_AGAIN_SECONDS = (60.0, 600.0)
-GRACE_PERIODS_AFTER_STALL = 4  # before leaders are moved again
-ACCEPTED_SECONDS = 3600.0  # how long accepted damage explains why a member's replicas crash
-FAILED_SECONDS, FAILED_SECONDS_MAX = 10.0, 300.0  # after a command that failed, and after many
+# The limits of the interval between inspections. `status` calls no cluster healthy whose last inspection is a
+# minute old.
+INSPECT_SECONDS_MIN = 2.0
+INSPECT_SECONDS_MAX = 30.0
+SUSPECT_SECONDS = 6.0  # the interval while a replica does not respond
+REBALANCE_AGAIN_SECONDS = (60.0, 600.0)  # the shortest and the longest pause between two rebalances
+GRACE_PERIODS_AFTER_STALL = 4  # how long after a member's stall no leaders are moved
+ACCEPTED_SECONDS = 3600.0  # how long accepted damage counts as the reason why a member's replicas crash
+FAILED_SECONDS = 10.0  # the pause after a long action has failed
+FAILED_SECONDS_MAX = 300.0  # the pause after many have failed in a row
 
 
 def live_members(o: Observation) -> frozenset[str]:
-    """Registered, with a heartbeat."""
+    """Return the members that are registered in Redis and have a heartbeat."""
     return o.store.members & o.store.heartbeats.keys() if o.store is not None else frozenset()
 
 
 def serving(view: StoreView) -> frozenset[tuple[str, str]]:
-    """Members that announce that they take clients and leaders, each with the instance of its supervisor."""
-    said, beating = view.announcements, view.members & view.heartbeats.keys()
-    return frozenset((n, said[n].instance if n in said else "") for n in beating if n not in said or _serves(said[n]))
+    """Return the node name and the supervisor's instance of each live member that takes clients and queue leaders.
+
+    A live member without an announcement counts too, with "" as its instance.
+    """
+    announcements = view.announcements
+    live = view.members & view.heartbeats.keys()
+    return frozenset(
+        (node, announcements[node].instance if node in announcements else "")
+        for node in live
+        if node not in announcements or _serves(announcements[node])
+    )
 
 
 def _serves(announced: Announcement) -> bool:
+    """Tell whether a member takes clients. One whose confirmation is merely unknown at the moment still does."""
     return announced.broker is BrokerPhase.READY and announced.mutual is not False and not announced.drained
 
 
 def holds_lease(o: Observation) -> bool:
+    """Tell whether this instance holds the lease, according to the last reading of Redis."""
     return o.store is not None and o.store.lease is not None and o.store.lease.instance == o.instance
 
 
 def usable(o: Observation) -> frozenset[str]:
-    """Members that can take replicas and leaders: my broker sees them running, and they are not in maintenance."""
-    drained = {n for n, a in e.others(o).items() if a.drained} | ({o.me} if o.drained else set())
+    """Return the members that can take replicas and leaders: those that this broker sees running, unless drained."""
+    drained = {node for node, peer in evidence.others(o).items() if peer.drained} | ({o.me} if o.drained else set())
     drained |= o.queues.drained if o.queues is not None else frozenset()
     return o.view.running - drained if o.view is not None else frozenset()
 
 
 def failed_lately(o: Observation, longest_seconds: float = FAILED_SECONDS_MAX) -> bool:
-    """Did the last long action fail recently? More failures in a row lengthen the pause."""
-    pause = min(longest_seconds, FAILED_SECONDS * 2 ** max(0, min(o.failures, 10) - 1))
-    return o.act_failed_at is not None and not o.waited(o.act_failed_at, pause)
+    """Tell whether the pause after a failed long action still lasts.
+
+    The pause doubles with each failure in a row, up to `longest_seconds`.
+    """
+    pause_seconds = min(longest_seconds, FAILED_SECONDS * 2 ** max(0, min(o.failures, 10) - 1))
+    return o.act_failed_at is not None and not o.waited(o.act_failed_at, pause_seconds)
 
 
 def failed_just_now(o: Observation) -> bool:
-    """What the operator requested is retried after the shortest pause."""
+    """Tell whether a long action failed within the shortest pause. An operator's request waits no longer than that."""
     return o.act_failed_at is not None and not o.waited(o.act_failed_at, FAILED_SECONDS)
 
 
 def is_converting(o: Observation) -> bool:
-    operation = e.operation(o)
+    """Tell whether the operation under way is a conversion of queues."""
+    operation = evidence.operation(o)
     return operation is not None and operation.kind is OperationKind.CONVERT
 
 
 def is_current(o: Observation) -> bool:
-    """Were the queues inspected after the members last changed?"""
+    """Tell whether the queues were inspected after the serving members last changed."""
     return o.queues is not None and o.queues_at >= o.members_changed_at
 
 
 def inspect_again_seconds(o: Observation) -> float:
-    """The interval between inspections while something is unfinished: short after a change, then longer."""
+    """Return the interval between inspections while something is unfinished.
+
+    It is short right after the members have changed, and then grows. It stays short while a fault is suspected.
+    """
     if _may_be_stuck(o):
         return SUSPECT_SECONDS
     longest = SUSPECT_SECONDS if _suspects_a_part(o) else INSPECT_SECONDS_MAX
@@ -78,24 +102,30 @@ def inspect_again_seconds(o: Observation) -> float:
 
 
 def _suspects_a_part(o: Observation) -> bool:
+    """Tell whether a vhost, listener, replica or plugin is down, but not yet for long enough to count as a fault."""
     return o.queues is not None and not all(part.lasting for part in o.queues.down_parts)
 
 
 def _may_be_stuck(o: Observation) -> bool:
+    """Tell whether a replica did not respond, or the stream coordinator awaits an action that nobody works on."""
     return o.queues is not None and any(queue.unresponsive or queue.lost_actions for queue in o.queues.queues)
 
 
 def missing_replicas(o: Observation) -> int:
-    """Those that can be added now. One without room holds up nothing here: the status reports it."""
+    """Return how many replicas can be added now, or have to be removed from former members.
+
+    Withheld replicas are not counted, so they hold up nothing here. The status reports them.
+    """
     return growth.missing_count(o.queues, usable(o), o.policy.replicas) if o.queues is not None else 0
 
 
 def withholds_replicas(o: Observation) -> bool:
+    """Tell whether any missing replica is withheld for lack of disk space."""
     return o.queues is not None and bool(growth.plan(o.queues, usable(o), o.policy.replicas).withheld)
 
 
 def withholds_redundancy(o: Observation) -> bool:
-    """Is more withheld than further replicas of streams?"""
+    """Tell whether a withheld replica is needed for redundancy, unlike a stream's extra replica for its readers."""
     if o.queues is None:
         return False
     withheld = growth.plan(o.queues, usable(o), o.policy.replicas).withheld
@@ -103,49 +133,65 @@ def withholds_redundancy(o: Observation) -> bool:
 
 
 def is_fully_replicated(o: Observation) -> bool:
-    """A current inspection found every queue with its replicas on the running members, all caught up."""
+    """Tell whether a current inspection found no replica to add, and all replicas on usable members caught up."""
     if o.queues is None or not is_current(o):
         return False
-    return missing_replicas(o) == 0 and q.all_caught_up(o.queues, usable(o))
+    return missing_replicas(o) == 0 and queue_facts.all_caught_up(o.queues, usable(o))
 
 
 def rebalance_pending(o: Observation) -> bool:
-    """The leaders are not balanced, and were not rebalanced since the members changed, or not for a while.
+    """Tell whether the queue leaders are unbalanced, and another rebalance is due.
 
-    A restart that is too short to be noticed changes no member, but moves its leaders elsewhere; a network cut between
-    two others keeps them there. Attempts become rarer while they do not help.
+    One is due after each change of the members, and otherwise after a pause, because leaders also move without such a
+    change: a restart may be too short to be noticed, and a network cut between two other members can keep leaders from
+    moving back. The pause grows while the attempts do not help.
     """
-    spread = o.queues is None or not q.is_worth_rebalancing(o.queues, usable(o))
-    soonest, latest = REBALANCE_AGAIN_SECONDS
-    again_seconds = min(latest, max(soonest, o.rebalanced_at - o.members_changed_at))
-    return not spread and (o.rebalanced_at < o.members_changed_at or o.waited(o.rebalanced_at, again_seconds))
+    is_balanced = o.queues is None or not queue_facts.is_worth_rebalancing(o.queues, usable(o))
+    shortest_pause, longest_pause = REBALANCE_AGAIN_SECONDS
+    again_seconds = min(longest_pause, max(shortest_pause, o.rebalanced_at - o.members_changed_at))
+    return not is_balanced and (o.rebalanced_at < o.members_changed_at or o.waited(o.rebalanced_at, again_seconds))
 
 
 def is_unfinished(o: Observation) -> bool:
-    """Is anything pending that only another inspection can show to be done? A rebalance only waits for quiet."""
-    joins = e.operation(o)
-    joining = joins is not None and KINDS[joins.kind].joins
+    """Tell whether anything is pending that only another inspection can show to be done.
+
+    A pending rebalance does not count, because it only waits for the cluster to be quiet.
+    """
+    operation = evidence.operation(o)
+    is_joining = operation is not None and KINDS[operation.kind].joins
     is_suspect = _may_be_stuck(o) or _suspects_a_part(o) or (o.queues is not None and bool(o.queues.stranded))
-    return joining or not is_fully_replicated(o) or withholds_replicas(o) or bool(wiped(o)) or is_suspect
+    return is_joining or not is_fully_replicated(o) or withholds_replicas(o) or bool(wiped(o)) or is_suspect
 
 
 def is_quiet(o: Observation) -> bool:
-    """The settle time has passed since members last changed, none is missing or joining, and there is no alarm.
+    """Tell whether the cluster is calm enough to move queue leaders.
 
-    Nor is a rollout under way: its next drain would move the leaders back.
+    The settle time must have passed since the members last changed. No member may be missing, joining, stopping or
+    drained, and there may be no alarm. Nor may a rollout be under way, since its next drain would move the leaders
+    back.
     """
     if o.store is not None and o.store.change is not None:
         return False
     alarms = o.view.alarms if o.view is not None else ()
-    stopping = any(a.broker is BrokerPhase.STOPPING for a in e.others(o).values())
-    drained = any(a.drained for a in e.others(o).values()) or o.drained
-    settled = o.waited(o.members_changed_at, o.policy.settle_seconds)
-    missed = o.view is not None and not live_members(o) <= o.view.running
-    return not (alarms or stopping or drained or missed or not settled or e.membership_is_changing(o))
+    is_any_stopping = any(peer.broker is BrokerPhase.STOPPING for peer in evidence.others(o).values())
+    is_any_drained = any(peer.drained for peer in evidence.others(o).values()) or o.drained
+    has_settled = o.waited(o.members_changed_at, o.policy.settle_seconds)
+    is_any_missing = o.view is not None and not live_members(o) <= o.view.running
+    return not (
+        alarms
+        or is_any_stopping
+        or is_any_drained
+        or is_any_missing
+        or not has_settled
+        or evidence.membership_is_changing(o)
+    )
 
 
 def stalled_lately(o: Observation) -> bool:
-    """Has a member stalled a short while ago? If that repeats, each leader that went back to it pauses its clients."""
+    """Tell whether a member recently fell silent for less than the grace period, and came back.
+
+    Such a stall may repeat, and every leader that was moved back to that member would then pause its clients again.
+    """
     if o.last_silence is None:
         return False
     began_at, ended_at = o.last_silence
@@ -154,35 +200,46 @@ def stalled_lately(o: Observation) -> bool:
 
 
 def arrived_subject(o: Observation) -> Operation | None:
-    """The operation under way, if it is a join whose subject is registered and all queues are fully replicated."""
-    found = e.operation(o)
-    if found is None or not KINDS[found.kind].joins or found.subject not in live_members(o):
+    """Return the operation under way if it is a join that is complete, or else None.
+
+    A join is complete once its subject is registered and running, and all queues are fully replicated.
+    """
+    operation = evidence.operation(o)
+    if operation is None or not KINDS[operation.kind].joins or operation.subject not in live_members(o):
         return None
-    seen = o.view is not None and found.subject in o.view.running
-    return found if seen and is_fully_replicated(o) else None
+    is_running = o.view is not None and operation.subject in o.view.running
+    return operation if is_running and is_fully_replicated(o) else None
 
 
 def wiped(o: Observation) -> list[str]:
-    """Members that announce a disk without its data, broker down, while the cluster or a queue still lists them.
+    """Return the other members that have lost their data, while the cluster or a queue still lists them.
 
-    A blank disk that is marked as joining this very cluster is an interrupted join: without replicas
-    it continues by itself.
+    Their brokers must be down, both by their own announcement and as the other brokers see it. A blank disk that is
+    marked as joining this very cluster is only an interrupted join. That continues by itself, so it counts only if a
+    queue lists a replica on it.
     """
     if o.view is None or o.store is None:
         return []
-    found = []
-    for node, a in e.others(o).items():
-        if a.broker is not BrokerPhase.DOWN or not e.is_gone(o, node):
+    wiped_nodes = []
+    for node, peer in evidence.others(o).items():
+        if peer.broker is not BrokerPhase.DOWN or not evidence.is_gone(o, node):
             continue
-        named = o.queues is not None and bool(q.replicas_on(o.queues, node))
-        lost = a.disk is DiskKind.AMNESIC or (a.disk is DiskKind.BLANK and a.cluster_id != o.disk.cluster_id)
-        if (lost and node in o.view.members) or (named and a.disk in (DiskKind.AMNESIC, DiskKind.BLANK)):
-            found.append(node)
-    return sorted(found)
+        has_replicas = o.queues is not None and bool(queue_facts.replicas_on(o.queues, node))
+        has_lost_data = peer.disk is DiskKind.AMNESIC or (
+            peer.disk is DiskKind.BLANK and peer.cluster_id != o.disk.cluster_id
+        )
+        if (has_lost_data and node in o.view.members) or (
+            has_replicas and peer.disk in (DiskKind.AMNESIC, DiskKind.BLANK)
+        ):
+            wiped_nodes.append(node)
+    return sorted(wiped_nodes)
 
 
 def replacement_blocker(o: Observation, node: str) -> Blocker | None:
-    """Why a wiped member is not replaced now."""
+    """Return why the wiped member `node` is not replaced now, or None if it may be.
+
+    The blocker's kind says whether it resolves by itself, or needs the operator.
+    """
     if o.queues is None or not is_current(o):
         return _waits(node, "the monitor to inspect its queues")
     if o.view is not None and node not in o.view.members:
@@ -191,14 +248,16 @@ def replacement_blocker(o: Observation, node: str) -> Blocker | None:
         return Blocker(node, refusal)
     if needed := needed_disk(o, node):
         return needed
-    if may_return := disk_may_return(o, node, e.others(o).get(node)):
+    if may_return := disk_may_return(o, node, evidence.others(o).get(node)):
         return Blocker(node, may_return)
-    dying = q.lost_with(o.queues, node)
-    if dying and damage_of(o, node):
-        return Blocker(node, f"only its disk holds {listed(dying)}")
-    if dying:
-        lost = "the newest copy may be on another volume" if g.is_current(o, node) is False else MISSING_MOUNT
-        return Blocker(node, f"{lost}, and only its old disk holds {listed(dying)}")
+    only_copies = queue_facts.lost_with(o.queues, node)
+    if only_copies and damage_of(o, node):
+        return Blocker(node, f"only its disk holds {listed(only_copies)}")
+    if only_copies:
+        doubt = (
+            "the newest copy may be on another volume" if generations.is_current(o, node) is False else MISSING_MOUNT
+        )
+        return Blocker(node, f"{doubt}, and only its old disk holds {listed(only_copies)}")
     if endangered := _endangered(o, o.queues, node):
         return endangered
     is_registered = o.store is not None and node in o.store.heartbeats
@@ -206,29 +265,37 @@ def replacement_blocker(o: Observation, node: str) -> Blocker | None:
 
 
 def damage_of(o: Observation, node: str) -> str:
-    """The evidence that another member announces against its own files."""
-    announced = e.others(o).get(node)
+    """Return the evidence that another member announces of damage to its own files, or "" if there is none."""
+    announced = evidence.others(o).get(node)
     return announced.damage if announced is not None else ""
 
 
 def has_accepted_damage(o: Observation) -> bool:
+    """Tell whether the operator has recently booted this member with damaged files."""
     return o.damage_accepted_at is not None and o.now - o.damage_accepted_at < ACCEPTED_SECONDS
 
 
-def with_known_damage(o: Observation, report: q.QueueReport) -> q.QueueReport:
-    """Adds which members the operator has lately booted with damaged files."""
-    accepted = {node: said.accepted_damage for node, said in e.others(o).items()} | {o.me: has_accepted_damage(o)}
+def with_known_damage(o: Observation, report: queue_facts.QueueReport) -> queue_facts.QueueReport:
+    """Return the report with the running members that the operator has recently booted with damaged files."""
+    accepted = {node: peer.accepted_damage for node, peer in evidence.others(o).items()} | {
+        o.me: has_accepted_damage(o)
+    }
     return replace(report, accepted_damage=frozenset(node for node in report.running if accepted.get(node)))
 
 
 def needed_disk(o: Observation, node: str) -> Blocker | None:
-    """Names the queues that have no majority without `node`, and will not get one by waiting."""
+    """Return a blocker that names the queues that cannot get a majority without the disk of `node`, or None.
+
+    Those are queues whose other members all run, so that waiting will not help them. Without a current inspection, the
+    result is None too.
+    """
     if o.queues is None or not is_current(o):
         return None
     report = o.queues
     crashed = {(part.vhost, part.name, part.node) for part in report.down_parts if part.has_crashed and part.lasting}
 
-    def needs_it(queue: q.QueueFacts) -> bool:
+    def needs_it(queue: queue_facts.QueueFacts) -> bool:
+        """Tell whether the queue stays without a majority although all its other members run."""
         others = queue.members - {node}
         if node not in queue.members or not others or not others <= report.running:
             return False
@@ -240,43 +307,51 @@ def needed_disk(o: Observation, node: str) -> Blocker | None:
 
 
 def disk_may_return(o: Observation, node: str, announced: Announcement | None) -> str:
-    """Why the good disk of a member that announces a blank one may still be somewhere; "" if it was on this host."""
-    here = announced.host if announced is not None else None
-    before = dict(o.disk.marker.hosts).get(node) if o.disk.marker is not None else None
-    if here is None or before is None:
+    """Return why the good disk of a member that announces a blank one may still exist, or "" if it is gone.
+
+    It counts as gone only if the member is on the same host as before. Otherwise it may still be on the earlier host.
+    """
+    present_host = announced.host if announced is not None else None
+    earlier_host = dict(o.disk.marker.hosts).get(node) if o.disk.marker is not None else None
+    if present_host is None or earlier_host is None:
         return "the host of its good disk is unknown (RMQCLUSTER_HOST_ID), it may return"
-    if is_same_host(here, before):
+    if is_same_host(present_host, earlier_host):
         return ""
-    if host_name(here) != host_name(before):
-        here, before = host_name(here), host_name(before)
-    return f"its disk was last on {before} and may return; this is {here}"
+    if host_name(present_host) != host_name(earlier_host):
+        present_host = host_name(present_host)
+        earlier_host = host_name(earlier_host)
+    return f"its disk was last on {earlier_host} and may return; this is {present_host}"
 
 
 def _waits(node: str, awaited: str) -> Blocker:
+    """Return a blocker that resolves by itself once `awaited` has happened."""
     return Blocker(node, f"waits for {awaited}", BlockerKind.WAITS)
 
 
-def _stray(report: q.QueueReport, node: str) -> Blocker:
-    """What keeps replicas of a forgotten node listed: they are removed where the queue has a leader."""
-    if node in report.members:  # the inspection is older than the forget
+def _stray(report: queue_facts.QueueReport, node: str) -> Blocker:
+    """Return why queues still list replicas on a node that the cluster has forgotten.
+
+    Such a replica can be removed only while its queue has a leader.
+    """
+    if node in report.members:  # The inspection was made before the node was forgotten.
         return _waits(node, "the monitor to inspect its queues")
-    waiting = [queue for queue in q.leaderless(report) if node in queue.members]
+    leaderless = [queue for queue in queue_facts.leaderless(report) if node in queue.members]
     hopeless = (
         queue.label
-        for queue in waiting
+        for queue in leaderless
         if queue.stays_leaderless or len(queue.members & report.members) <= len(queue.members) // 2
     )
-    if stuck := listed(tuple(sorted(hopeless))):
-        do = "restore other replicas, or delete them"
-        return Blocker(node, f"it was forgotten, but {stuck} still list it and have no leader: {do}")
-    if waiting:
-        return _waits(node, f"{listed(tuple(sorted(queue.label for queue in waiting)))} to elect a leader")
+    if hopeless_labels := listed(tuple(sorted(hopeless))):
+        advice = "restore other replicas, or delete them"
+        return Blocker(node, f"it was forgotten, but {hopeless_labels} still list it and have no leader: {advice}")
+    if leaderless:
+        return _waits(node, f"{listed(tuple(sorted(queue.label for queue in leaderless)))} to elect a leader")
     return _waits(node, "its old replicas to be removed")
 
 
-def _endangered(o: Observation, report: q.QueueReport, node: str) -> Blocker | None:
-    """Why `node` cannot be forgotten yet: queues that would lose their majority or lack replicas."""
-    critical = q.critical_without(report, node)
+def _endangered(o: Observation, report: queue_facts.QueueReport, node: str) -> Blocker | None:
+    """Return a blocker if forgetting `node` would cost a queue its majority, or replicas are still to be added."""
+    critical = queue_facts.critical_without(report, node)
     if critical:
         return _waits(node, f"other replicas of {listed(critical)} to be present and caught up")
     missing = missing_replicas(o)
@@ -284,6 +359,6 @@ def _endangered(o: Observation, report: q.QueueReport, node: str) -> Blocker | N
 
 
 def listed(names: tuple[str, ...], limit: int = 4) -> str:
-    """The first few names, and how many more there are."""
+    """Join the first `limit` names, and say how many more there are, as in "a, b, c, d and 2 more"."""
     rest = f" and {len(names) - limit} more" if len(names) > limit else ""
     return ", ".join(names[:limit]) + rest

@@ -1,4 +1,7 @@
-"""Which damaged replicas of streams are rebuilt, and what the operator is told about the others. Pure."""
+"""Decides which damaged replicas of streams are rebuilt, and what the operator is told about the others. Pure.
+
+To *rebuild* a replica is to delete it and copy it again from the stream's other members.
+"""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
@@ -8,40 +11,47 @@ from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
 from rmqcluster.cluster.core.queues.room import DiskRoom
 from rmqcluster.cluster.core.remarks import QueueNote
 
-LABEL_CHARACTERS = 100  # a note is cut at 400, and its advice comes last
+LABEL_CHARACTERS = 100  # a note is cut off at 400 characters, which must leave room for the advice at its end
 _BY_HAND = 'see "A stream\'s replica is damaged" in docs/disks.md'
 
 
 def to_rebuild(report: QueueReport) -> tuple[str, ...]:
-    """Names the damaged replicas whose streams are sound and current on all their other members."""
+    """Return the labels of the damaged replicas whose streams are sound and current on all their other members."""
     obstacles = _obstacles(report)
     return tuple(sorted(replica.label for replica in obstacles if replica.lasting and not obstacles[replica]))
 
 
 def notes(report: QueueReport) -> Iterator[QueueNote]:
-    """Reports the damaged replicas that are not rebuilt now. `core.repairs` reports the rest."""
+    """Yield notes about the damaged replicas that are not rebuilt now. `cluster/core/repairs.py` reports the rest."""
     obstacles = _obstacles(report)
     if recent := [replica for replica in obstacles if not replica.lasting]:
         yield QueueNote(f"a stream's replica is DAMAGED: {_first(recent)}", "wait for the next inspection")
     for obstacle in sorted(set(obstacles.values()) - {""}):
-        if held := [replica for replica in obstacles if replica.lasting and obstacles[replica] == obstacle]:
-            yield QueueNote(f"a stream's replica is DAMAGED and NOT REBUILT, as {obstacle}: {_first(held)}", _BY_HAND)
+        if blocked := [replica for replica in obstacles if replica.lasting and obstacles[replica] == obstacle]:
+            yield QueueNote(
+                f"a stream's replica is DAMAGED and NOT REBUILT, as {obstacle}: {_first(blocked)}", _BY_HAND
+            )
 
 
 @cache_last
 def _obstacles(report: QueueReport) -> Mapping[DownPart, str]:
-    """The damaged replicas, each with the reason why it must not be rebuilt, if there is one."""
+    """Return each damaged replica with the reason why it must not be rebuilt, or with "" if it may be."""
     damaged = [part for part in report.down_parts if part.kind is PartKind.STREAM]
     if not damaged:
         return {}
     streams = {(queue.vhost, queue.name): queue for queue in report.queues}
     room = DiskRoom(report)
-    listed = (replica for replica in damaged if (replica.vhost, replica.name) in streams)
-    return {replica: _obstacle(streams[replica.vhost, replica.name], replica.node, report, room) for replica in listed}
+    replicas = (replica for replica in damaged if (replica.vhost, replica.name) in streams)
+    return {
+        replica: _obstacle(streams[replica.vhost, replica.name], replica.node, report, room) for replica in replicas
+    }
 
 
 def _obstacle(stream: QueueFacts, node: str, report: QueueReport, room: DiskRoom) -> str:
-    """Any of the others may become the writer, from which the new replica copies. So all have to be sound."""
+    """Return why the stream's replica on `node` must not be rebuilt, or "" if it may be.
+
+    All other replicas have to be sound, because any of them may become the writer from which the new replica copies.
+    """
     others = stream.members - {node}
     parts = [part for part in report.down_parts if part.node in others]
     if not others:
@@ -57,5 +67,6 @@ def _obstacle(stream: QueueFacts, node: str, report: QueueReport, room: DiskRoom
 
 
 def _first(replicas: list[DownPart]) -> str:
+    """Describe the first replica with the evidence of its damage, and say how many more there are."""
     more = f" and {len(replicas) - 1} more" if len(replicas) > 1 else ""
     return f"{replicas[0].label[:LABEL_CHARACTERS]} ({replicas[0].evidence}){more}"

@@ -1,8 +1,11 @@
-"""Queues and their replicas as one inspection found them, and the questions that decisions ask about them. Pure.
+"""The result of a queue inspection (`QueueReport`), and the conclusions that decisions draw from it. Pure.
 
-A *replica* is a voter of a quorum queue or a replica of a stream; a classic queue lives on one node alone. The
-*target* of a queue is how many replicas it should have: its own declared number, else the default. A queue that
-RabbitMQ reconciles itself (its own target for continuous membership reconciliation) is never grown here.
+A *replica* is a voter of a quorum queue, or a replica of a stream; a classic queue lives on one node alone. A queue's
+`members` are the nodes that have its replicas. Its *target* is how many replicas it should have: its own declared
+number, or else the default. A queue that RabbitMQ *reconciles* has its own target for continuous membership
+reconciliation, and rmqcluster never adds replicas to it. A *label* names a queue as "VHOST NAME".
+
+One inspection cannot tell a fault from load or an election. `QueueHistory` compares successive ones for that.
 """
 
 import functools
@@ -17,29 +20,33 @@ from rmqcluster.cluster.core.queues.parts import HUNG_SECONDS, WORK_STEP, DownPa
 from rmqcluster.cluster.core.queues.plugin_data import PluginData
 from rmqcluster.cluster.core.queues.temporary import StrandedQueues
 
-METADATA_STORE = "the metadata store"
+METADATA_STORE = "the metadata store"  # stands for Mnesia or Khepri in a list of queues' labels
 LASTING_SECONDS = 60.0  # how long evidence must last before anything destructive is advised
 P = ParamSpec("P")
 T = TypeVar("T")
-STUCK_SECONDS = 10.0
-STRANDED_SECONDS = 4.0  # what the janitors get to remove a lost member's temporary queues
-STREAM_START_SECONDS = 120.0  # a stream's replica shows no progress while it starts
-CRASH_LOOP_STARTS = 3  # RabbitMQ never gives up on a replica that takes seconds to crash
-GAP_SECONDS = 90.0  # inspections further apart say nothing about the time between them
+STUCK_SECONDS = 10.0  # how long a replica may stand still, or a part of a broker be down, before that is a fault
+STRANDED_SECONDS = 4.0  # how long the janitors get to remove a lost member's temporary queues
+STREAM_START_SECONDS = 120.0  # how long a stream's replica may take to start; it shows no progress meanwhile
+# How many starts of a replica count as a crash loop. RabbitMQ itself never gives up on a replica that takes seconds to
+# crash.
+CRASH_LOOP_STARTS = 3
+GAP_SECONDS = 90.0  # inspections that are further apart say nothing about the time between them
 
 
 def cache_last(function: Callable[P, T]) -> Callable[P, T]:
-    """Reuses the last result while the arguments stay the same: every tick asks about the same queue inspection.
+    """Decorate a function so that its last result is reused while its arguments stay equal.
 
-    `lru_cache` would hash every queue at each call, whereas tuples compare identical elements at no cost.
+    Every tick asks about the same queue inspection. `lru_cache` would hash every queue at each call, whereas comparing
+    tuples costs nothing if their elements are identical.
     """
     last: tuple[object, T] | None = None
 
     @functools.wraps(function)
     def cached(*args: P.args, **kwargs: P.kwargs) -> T:
         nonlocal last
-        known, key = last, (args, kwargs)  # read once: other threads call it too
-        result = known[1] if known is not None and known[0] == key else function(*args, **kwargs)
+        previous = last  # Read it only once, because another thread may replace it.
+        key = (args, kwargs)
+        result = previous[1] if previous is not None and previous[0] == key else function(*args, **kwargs)
         last = (key, result)
         return result
 
@@ -54,40 +61,48 @@ class QueueKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class QueueFacts:
-    """One queue. `online` and `caught_up` are subsets of `members`; a node that could not be asked is in neither."""
+    """One queue or stream, as an inspection found it.
+
+    `online` and `caught_up` are subsets of `members`. A node that could not be asked is in neither.
+    """
 
     vhost: str
     name: str
     kind: QueueKind
     durable: bool = True
-    leader: str | None = None  # of a classic queue: the node it lives on, up or down
-    members: frozenset[str] = frozenset()
+    leader: str | None = None  # for a classic queue, the node that it lives on, even if that is down
+    members: frozenset[str] = frozenset()  # the nodes that have a replica
     online: frozenset[str] = frozenset()  # members whose replica runs
     caught_up: frozenset[str] = frozenset()  # members that have reached the leader's earlier commit index
-    declared_target: int | None = None  # x-quorum-initial-group-size, x-initial-cluster-size
-    reconciled: bool = False  # RabbitMQ grows it itself
+    declared_target: int | None = None  # from x-quorum-initial-group-size or x-initial-cluster-size
+    reconciled: bool = False  # RabbitMQ adds its replicas itself
     messages: int = 0  # ready for delivery
-    size_bytes: int = 0  # of all its messages
+    size_bytes: int = 0  # the size of all its messages
     limit: int | None = None  # x-max-length, if publishers are refused beyond it
     dead_letters: bool = False  # another queue's dead letters are routed here
-    behind: frozenset[tuple[str, int]] = frozenset()  # replicas that lag or do not answer, each with its position
-    unresponsive: frozenset[str] = frozenset()  # those of them that did not answer, or as leader committed nothing
-    stuck: frozenset[str] = frozenset()  # replicas on running members that stood still over several inspections
-    stays_leaderless: bool = False  # for LASTING_SECONDS, though a majority of its members runs
+    # Each replica that lags or does not answer, as its node and its position in the log.
+    behind: frozenset[tuple[str, int]] = frozenset()
+    # Those in `behind` that did not answer, or that lead and committed nothing.
+    unresponsive: frozenset[str] = frozenset()
+    stuck: frozenset[str] = frozenset()  # running members whose replica stood still over several inspections
+    stays_leaderless: bool = False  # it has had no leader for LASTING_SECONDS, though most of its members run
     unacknowledged: int = 0
     auto_delete: bool = False
-    mirrored: bool = False  # a classic queue of RabbitMQ 3 with a synchronised mirror
+    mirrored: bool = False  # it is a classic queue of RabbitMQ 3 with a synchronised mirror
     on_purpose: bool = False  # the operator has marked it as needing no second copy
-    # Node and Raft index of each action that the stream coordinator awaits and nobody works on. None: not known.
+    # For a stream, the node and Raft index of each action that the stream coordinator awaits but that nobody
+    # works on. None if that is unknown.
     lost_actions: frozenset[tuple[str, int]] | None = None
-    untracked: bool = False  # the same lost action was in several inspections
-    unproven: frozenset[str] = frozenset()  # replicas that are back, and have not yet caught up or advanced
-    ids: frozenset[int] = frozenset()  # a queue that is declared again under its name shares none. Empty: unknown
-    is_young: bool = False  # it was declared a moment ago, and may be gone as soon
+    untracked: bool = False  # the stream has had the same lost action in several inspections
+    unproven: frozenset[str] = frozenset()  # members whose replica is back, but has not yet caught up or advanced
+    # The ids of its replicas, or none if unknown. A queue that is declared again under the same name shares none of
+    # them.
+    ids: frozenset[int] = frozenset()
+    is_young: bool = False  # it was declared a moment ago, and may be deleted just as soon
 
     @property
     def label(self) -> str:
-        """`/fog tasks`."""
+        """The virtual host and the name, as in "/fog tasks"."""
         return f"{self.vhost} {self.name}"
 
     @property
@@ -95,7 +110,10 @@ class QueueFacts:
         return self.kind is not QueueKind.CLASSIC
 
     def is_interrupted_stream(self, running: frozenset[str]) -> bool:
-        """Is it a stream whose writer or replica is missing on the `running` members?"""
+        """Tell whether this is a stream whose writer, or one of whose replicas on a `running` member, is down.
+
+        A stream without any replica on a running member does not count.
+        """
         if self.kind is not QueueKind.STREAM or not self.members & running:
             return False
         return self.leader is None or not self.members & running <= self.online
@@ -105,41 +123,49 @@ class QueueFacts:
 class MemberDisk:
     """The disk of one member, measured before replicas are added."""
 
-    spare_bytes: int  # what is free above the limit of its alarm
+    spare_bytes: int  # the free space above the limit of its disk alarm
     machine: str = ""  # members on one machine may share their disk
-    replica_bytes: Mapping[tuple[str, str], int] = field(default_factory=dict)  # by virtual host and name
+    # The size of each replica's files, by virtual host and name.
+    replica_bytes: Mapping[tuple[str, str], int] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
 class QueueReport:
-    """All queues but exclusive ones, and the members that the queried broker lists and sees running."""
+    """The result of one queue inspection.
+
+    It has all queues except exclusive ones, the members that the queried broker lists and sees running, and whatever
+    else the lease holder checks on that occasion.
+    """
 
     queues: tuple[QueueFacts, ...] = ()
     members: frozenset[str] = frozenset()
     running: frozenset[str] = frozenset()
-    drained: frozenset[str] = frozenset()  # in maintenance: they get no leader and no new replica
-    room: Mapping[str, tuple[float, float]] = field(default_factory=dict)  # "disk rabbit@a": bytes free, and the limit
-    absent: tuple[str, ...] = ()  # queues that the definitions file declares and that do not exist
-    # The stamp of the last provisioning; accounts, permissions and queues that were ever provisioned and still exist.
+    drained: frozenset[str] = frozenset()  # members in maintenance, which get no leader and no new replica
+    # By the name of an alarm, such as "disk rabbit@a": the bytes of free disk or of used memory, and the alarm's limit.
+    room: Mapping[str, tuple[float, float]] = field(default_factory=dict)
+    absent: tuple[str, ...] = ()  # queues that the definitions file declares, but that do not exist
+    # The stamp of the last provisioning, and the accounts, permissions and queues that were ever provisioned and
+    # still exist.
     provisioned: tuple[str, frozenset[tuple[str, str, str]]] = ("", frozenset())
-    leftovers: tuple[str, ...] = ()  # those of them that are no longer configured
-    other_leftovers: tuple[str, ...] = ()  # of the kinds that `provision --prune` does not remove
-    drift: tuple[str, ...] = ()  # rows that are not as the definitions say, and wait for the operator
+    leftovers: tuple[str, ...] = ()  # the provisioned ones that are no longer configured
+    other_leftovers: tuple[str, ...] = ()  # leftovers of the kinds that `provision --prune` does not remove
+    drift: tuple[str, ...] = ()  # rows that differ from the definitions, and wait for the operator
     needs_provisioning: bool = False  # an exchange or a binding is missing, or the cluster's record is out of date
     backup_at: float | None = None  # Unix time of the last backup; None if there was none
     migration: MigrationFacts | None = None
     plugin_data: PluginData = field(default_factory=PluginData)
-    disks: Mapping[str, MemberDisk] = field(default_factory=dict)  # of the members that were measured and answered
-    down_parts: tuple[DownPart, ...] = ()
-    # By kind of repair and label of what it was for: the age in seconds of each try that still counts. None: unknown.
+    disks: Mapping[str, MemberDisk] = field(default_factory=dict)  # by member, if it was measured and answered
+    down_parts: tuple[DownPart, ...] = ()  # the vhosts, listeners, replicas and plugins that do not work
+    # By the kind of repair and the label of what was repaired: the age in seconds of each try that still counts.
+    # None if the tries are unknown.
     repair_tries: Mapping[tuple[str, str], tuple[float, ...]] | None = field(default_factory=dict)
-    stranded: tuple[StrandedQueues, ...] = ()
+    stranded: tuple[StrandedQueues, ...] = ()  # the temporary queues that lost members have left behind
     accepted_damage: frozenset[str] = frozenset()  # members that the operator has booted with damaged files
 
 
 @dataclass(frozen=True, slots=True)
 class Growth:
-    """Replicas to add on one node, in one virtual host."""
+    """The queues of one kind, in one virtual host, that are to get a replica on `node`."""
 
     kind: QueueKind
     node: str
@@ -149,7 +175,7 @@ class Growth:
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """A leader to move."""
+    """A planned move of one queue's leader, from the node `source` to the node `to`."""
 
     vhost: str
     name: str
@@ -158,9 +184,11 @@ class Move:
 
 
 def target(queue: QueueFacts, default: int = 3, members: int = 0) -> int:
-    """How many replicas it should have among so many `members`; for a queue that is not replicated, what it has.
+    """Return how many replicas the queue should have in a cluster of so many `members`.
 
-    An AMQP client can read a stream only through a member that has a replica, so by default all get one.
+    A classic queue has one, and a reconciled queue keeps what it has. An AMQP client can read a stream only through a
+    member that has a replica, so by default every member gets one. Without `members`, a stream's target is only what it
+    needs for redundancy.
     """
     if not queue.is_replicated:
         return 1
@@ -172,87 +200,109 @@ def target(queue: QueueFacts, default: int = 3, members: int = 0) -> int:
 
 
 def strays(report: QueueReport) -> tuple[tuple[QueueFacts, str], ...]:
-    """Replicas on nodes that are no longer members of the cluster: what an interrupted forget leaves.
+    """Return each replica that is listed on a node that is no longer a member, as its queue and that node.
 
-    A queue without a leader cannot remove any.
+    An interrupted `forget` leaves these. Queues without a leader are left out, because they cannot remove a replica.
     """
-    able = (q for q in sorted(report.queues, key=_order) if q.is_replicated and q.leader is not None)
-    return tuple((q, node) for q in able for node in sorted(q.members - report.members))
+    with_leader = (
+        queue for queue in sorted(report.queues, key=_order) if queue.is_replicated and queue.leader is not None
+    )
+    return tuple((queue, node) for queue in with_leader for node in sorted(queue.members - report.members))
 
 
 def replicas_on(report: QueueReport, node: str) -> tuple[str, ...]:
-    """The queues and streams that list a replica on `node`, member or not."""
-    return tuple(q.label for q in sorted(report.queues, key=_order) if q.is_replicated and node in q.members)
+    """Return the labels of the queues and streams that list a replica on `node`, whether or not it is a member."""
+    return tuple(
+        queue.label for queue in sorted(report.queues, key=_order) if queue.is_replicated and node in queue.members
+    )
 
 
 @cache_last
 def rebalance_moves(report: QueueReport, running: frozenset[str]) -> tuple[Move, ...]:
-    """Leader moves that balance the number of quorum queue leaders on `running` nodes; () when they are balanced.
+    """Return the moves that balance the number of quorum queue leaders on the `running` nodes; none if balanced.
 
-    A leader moves only to a caught-up replica on a running node, so a queue with one replica stays where it is and
-    does not count towards its node's movable load. No other queue moves to make up for young ones.
+    A leader moves only to a caught-up replica on a running node, so a queue with one replica stays where it is. Young
+    queues are balanced last, so that no other queue moves to make up for them.
     """
-    counts: Counter[str | None] = Counter()
-    quorum = [q for q in sorted(report.queues, key=_order) if q.kind is QueueKind.QUORUM]
-    moves = _balance([q for q in quorum if not q.is_young], counts, running)
-    return moves + _balance([q for q in quorum if q.is_young], counts, running)
+    leader_counts: Counter[str | None] = Counter()
+    quorum_queues = [queue for queue in sorted(report.queues, key=_order) if queue.kind is QueueKind.QUORUM]
+    moves = _balance([queue for queue in quorum_queues if not queue.is_young], leader_counts, running)
+    return moves + _balance([queue for queue in quorum_queues if queue.is_young], leader_counts, running)
 
 
 @cache_last
 def is_worth_rebalancing(report: QueueReport, running: frozenset[str]) -> bool:
-    """Would a queue move that is not young? Short-lived ones would call for one rebalance after another."""
-    young = {(q.vhost, q.name) for q in report.queues if q.is_young}
+    """Tell whether a rebalance would move any queue that is not young.
+
+    Short-lived queues would otherwise call for one rebalance after another.
+    """
+    young = {(queue.vhost, queue.name) for queue in report.queues if queue.is_young}
     return any((move.vhost, move.name) not in young for move in rebalance_moves(report, running))
 
 
 def _balance(queues: list[QueueFacts], counts: Counter[str | None], running: frozenset[str]) -> tuple[Move, ...]:
-    """Adds the leaders of these queues to `counts`, where the returned moves put them."""
-    counts.update(q.leader for q in queues)
-    at = {q: q.leader for q in queues if q.leader}
+    """Return the moves that balance these queues' leaders, and add the leaders to `counts` where they end up."""
+    counts.update(queue.leader for queue in queues)
+    placement = {queue: queue.leader for queue in queues if queue.leader}
     changed = True
-    while changed:  # each move makes the sum of squares smaller, so this ends
+    while changed:  # This ends, because each move lowers the sum of the squared counts.
         changed = False
-        for queue, source in at.items():
-            choice = min(queue.caught_up & running - {source}, key=lambda n: (counts[n], n), default=None)
-            if choice is not None and (source not in running or counts[choice] + 1 < counts[source]):
+        for queue, source in placement.items():
+            least_loaded = min(
+                queue.caught_up & running - {source}, key=lambda node: (counts[node], node), default=None
+            )
+            if least_loaded is not None and (source not in running or counts[least_loaded] + 1 < counts[source]):
                 counts[source] -= 1
-                counts[choice] += 1
-                at[queue] = choice
+                counts[least_loaded] += 1
+                placement[queue] = least_loaded
                 changed = True
-    return tuple(Move(q.vhost, q.name, str(q.leader), to) for q, to in at.items() if to != q.leader)
+    return tuple(
+        Move(queue.vhost, queue.name, str(queue.leader), destination)
+        for queue, destination in placement.items()
+        if destination != queue.leader
+    )
 
 
 @cache_last
 def all_caught_up(report: QueueReport, running: frozenset[str]) -> bool:
-    """Does every queue have a leader, and has every replica on a running member caught up with it?
+    """Tell whether every replicated queue has a leader, and every replica on a `running` member has caught up.
 
-    A queue without a majority of its replicas on running members is left out: it waits for an absent one.
+    A queue without a majority of its replicas on running members is left out, since it waits for an absent member.
     """
-    able = [q for q in report.queues if q.is_replicated and len(q.members & running) > len(q.members) // 2]
-    return all(q.leader is not None and q.members & running <= q.caught_up for q in able)
+    with_majority = [
+        queue
+        for queue in report.queues
+        if queue.is_replicated and len(queue.members & running) > len(queue.members) // 2
+    ]
+    return all(queue.leader is not None and queue.members & running <= queue.caught_up for queue in with_majority)
 
 
 def critical_without(report: QueueReport, node: str, *, in_the_end: bool = False) -> tuple[str, ...]:
-    """Queues that would have no majority of voters on other, caught-up members without `node`.
+    """Return the labels of the queues that would have no majority of caught-up replicas without `node`.
 
-    `in_the_end`: those that would have none even if every replica on a running member had caught up.
-    A queue whose only replica is on `node` is not among them: waiting does not help it (`dies_with` names it).
+    `METADATA_STORE` is added if the cluster itself would lose its majority. With `in_the_end`, every replica on a
+    running member that is not drained counts as caught up, which gives the queues for which waiting does not help.
+
+    A queue whose only replica is on `node` is never included; `dies_with` returns those.
     """
-    found = [q.label for q in sorted(report.queues, key=_order) if _needs(q, report, node, in_the_end)]
-    left = report.running & report.members - {node}
-    if len(report.members) > 1 and node in report.members and len(left) <= len(report.members) // 2:
-        found.append(METADATA_STORE)
-    return tuple(found)
+    labels = [queue.label for queue in sorted(report.queues, key=_order) if _needs(queue, report, node, in_the_end)]
+    remaining = report.running & report.members - {node}
+    if len(report.members) > 1 and node in report.members and len(remaining) <= len(report.members) // 2:
+        labels.append(METADATA_STORE)
+    return tuple(labels)
 
 
 def lost_with(report: QueueReport, node: str) -> tuple[str, ...]:
-    """What may not be given up with the disk of `node` without consent: queues, and the Mnesia tables of plugins."""
+    """Return the labels of what may be given up with the disk of `node` only if the operator consents.
+
+    Those are the queues, and the Mnesia tables of plugins, that have no other copy.
+    """
     tables = report.plugin_data.only_on(frozenset({node}))
     return (*dies_with(report, node), *(table.label for table in tables if table.in_mnesia))
 
 
 def dies_with(report: QueueReport, node: str) -> tuple[str, ...]:
-    """The queues that are lost with the disk of `node`: durable classic queues on it, and sole replicas."""
+    """Return the labels of the queues whose only copy is on `node`: durable classic queues, and single replicas."""
     return tuple(
         queue.label
         for queue in sorted(report.queues, key=_order)
@@ -261,26 +311,36 @@ def dies_with(report: QueueReport, node: str) -> tuple[str, ...]:
 
 
 def short(report: QueueReport, default: int = 3) -> tuple[QueueFacts, ...]:
-    """Queues with fewer running replicas than they should have on the present members.
+    """Return the queues that have fewer running replicas than they should have on the present members.
 
-    A stream is not short of further replicas that it never got: they serve its readers, not its redundancy.
+    A stream is not short of extra replicas that it never got, because those serve its readers, not its redundancy.
     """
-    size, replicated = len(report.members), (q for q in report.queues if q.is_replicated)
-    return tuple(q for q in replicated if len(q.online) < max(min(target(q, default), size), len(q.members)))
+    member_count = len(report.members)
+    replicated = (queue for queue in report.queues if queue.is_replicated)
+    return tuple(
+        queue
+        for queue in replicated
+        if len(queue.online) < max(min(target(queue, default), member_count), len(queue.members))
+    )
 
 
 def leaderless(report: QueueReport) -> tuple[QueueFacts, ...]:
-    return tuple(q for q in report.queues if q.is_replicated and q.leader is None)
+    """Return the quorum queues and streams that have no leader."""
+    return tuple(queue for queue in report.queues if queue.is_replicated and queue.leader is None)
 
 
 def stalled(report: QueueReport) -> tuple[QueueFacts, ...]:
-    """Queues that have a leader and confirm nothing: it is stuck, or too many of its followers are."""
-    stuck = (q for q in sorted(report.queues, key=_order) if q.stuck)
-    return tuple(q for q in stuck if q.leader in q.stuck or len(q.online - q.stuck) <= len(q.members) // 2)
+    """Return the queues that have a leader but confirm nothing, because it or too many of its followers are stuck."""
+    with_stuck_replica = (queue for queue in sorted(report.queues, key=_order) if queue.stuck)
+    return tuple(
+        queue
+        for queue in with_stuck_replica
+        if queue.leader in queue.stuck or len(queue.online - queue.stuck) <= len(queue.members) // 2
+    )
 
 
 def untracked_streams(report: QueueReport) -> tuple[str, ...]:
-    """Names the streams with a replica or a writer that the stream coordinator has lost track of."""
+    """Return the labels of the streams with a replica or a writer that the stream coordinator has lost track of."""
     return tuple(sorted(queue.label for queue in report.queues if queue.untracked))
 
 
@@ -289,50 +349,67 @@ def _order(queue: QueueFacts) -> tuple[str, str]:
 
 
 def _needs(queue: QueueFacts, report: QueueReport, node: str, in_the_end: bool) -> bool:
+    """Tell whether the queue needs its replica on `node` for a majority. See `critical_without`."""
     if not queue.is_replicated or node not in queue.members or len(queue.members) == 1:
         return False
-    there = queue.members - report.drained if in_the_end else queue.online & queue.caught_up
-    return len(there & report.running - {node}) <= len(queue.members) // 2
+    voters = queue.members - report.drained if in_the_end else queue.online & queue.caught_up
+    return len(voters & report.running - {node}) <= len(queue.members) // 2
 
 
 def wanted(queue: QueueFacts, report: QueueReport, default: int) -> int:
-    """Its target, limited by the number of members; existing replicas are never too many."""
-    members = len(report.members)
-    return max(min(target(queue, default, members), members), len(queue.members))
+    """Return the queue's target, but no more than the cluster has members, and no fewer than the replicas it has."""
+    member_count = len(report.members)
+    return max(min(target(queue, default, member_count), member_count), len(queue.members))
 
 
 class QueueHistory:
-    """Since when each symptom is in every inspection. A single one cannot tell it from load or an election."""
+    """Tracks since when each symptom has appeared in every inspection.
+
+    A single inspection cannot tell a fault from load or an election, so a symptom counts only once it has lasted.
+    """
 
     def __init__(self) -> None:
-        self._since: dict[tuple[object, ...], float] = {}
-        self._starts: dict[str, frozenset[str]] = {}  # the processes of each replica that has not finished loading
-        self._unproven: dict[tuple[str, str, str], int | None] = {}  # each with its first position since it was down
+        self._since: dict[tuple[object, ...], float] = {}  # by symptom: when it was first seen
+        # By the label of each replica that has not finished loading: the Erlang processes that it has had.
+        self._starts: dict[str, frozenset[str]] = {}
+        # The replicas that were down or stuck, by virtual host, queue and node. Each has its first position in
+        # the log since it came back, or None until then.
+        self._unproven: dict[tuple[str, str, str], int | None] = {}
         self._last_at = 0.0
 
     def judge(self, report: QueueReport, now: float) -> QueueReport:
-        """The report with `stuck`, `unproven`, `untracked`, `stays_leaderless` and `lasting` filled in."""
-        nodes = (report.members, report.running, report.drained)  # after a change, elections and starts take time
-        before = self._since if now - self._last_at <= GAP_SECONDS else {}
+        """Record an inspection, and return its report with the fields filled in that depend on earlier ones.
+
+        Those are `stuck`, `unproven`, `untracked` and `stays_leaderless` of queues, `lasting` and `is_hung` of parts,
+        and `is_recent` of stranded queues.
+        """
+        # This is part of some symptoms, so that their time starts again when the members change. Elections and
+        # starts take a while after that.
+        membership = (report.members, report.running, report.drained)
+        previous_since = self._since if now - self._last_at <= GAP_SECONDS else {}
         since: dict[tuple[object, ...], float] = {}
         usable = report.running - report.drained
 
         def lasts(seconds: float, *symptom: object) -> bool:
-            since[symptom] = before.get(symptom, now)
+            """Record that the symptom is present now, and tell whether it has lasted for so many seconds."""
+            since[symptom] = previous_since.get(symptom, now)
             return now - since[symptom] >= seconds
 
         def judged(queue: QueueFacts) -> QueueFacts:
+            """Return the queue with those of its symptoms marked that have lasted."""
             name = (queue.vhost, queue.name)
             if len(queue.members & usable) <= len(queue.members) // 2:
-                return queue  # it waits for an absent member, or is not replicated
-            lasting = [action for action in queue.lost_actions or () if lasts(STUCK_SECONDS, name, action, nodes)]
-            if lasting:
+                return queue  # It waits for an absent member, or is not replicated.
+            lasting_actions = [
+                action for action in queue.lost_actions or () if lasts(STUCK_SECONDS, name, action, membership)
+            ]
+            if lasting_actions:
                 queue = replace(queue, untracked=True)
             if queue.leader is None:
-                return replace(queue, stays_leaderless=lasts(LASTING_SECONDS, name, nodes))
+                return replace(queue, stays_leaderless=lasts(LASTING_SECONDS, name, membership))
             stuck = {node for node, index in queue.behind if lasts(STUCK_SECONDS, name, node, index)}
             down = queue.members & usable - queue.online
-            stuck |= {node for node in down if lasts(LASTING_SECONDS, name, node, nodes)}
+            stuck |= {node for node in down if lasts(LASTING_SECONDS, name, node, membership)}
             if queue.kind is QueueKind.STREAM:
                 starting = queue.online - queue.caught_up - {node for node, _ in queue.behind}
                 stuck |= {node for node in starting if lasts(STREAM_START_SECONDS, name, node, "starting")}
@@ -341,25 +418,33 @@ class QueueHistory:
         starts: dict[str, frozenset[str]] = {}
 
         def judged_part(part: DownPart) -> DownPart:
-            lasting = lasts(STUCK_SECONDS, part.label, part.state)
+            """Return the part with `lasting` and `is_hung` filled in."""
+            is_lasting = lasts(STUCK_SECONDS, part.label, part.state)
             if part.kind is PartKind.REPLICA and part.state is PartState.STARTING:
-                earlier = self._starts.get(part.label, frozenset()) if before else frozenset()
+                earlier = self._starts.get(part.label, frozenset()) if previous_since else frozenset()
                 starts[part.label] = earlier if len(earlier) >= CRASH_LOOP_STARTS else earlier | {part.process}
-                lasting = lasting and len(starts[part.label]) >= CRASH_LOOP_STARTS
+                is_lasting = is_lasting and len(starts[part.label]) >= CRASH_LOOP_STARTS
             is_hung = part.work is not None and lasts(HUNG_SECONDS, part.label, "work", part.work // WORK_STEP)
-            return replace(part, lasting=lasting, is_hung=is_hung)
+            return replace(part, lasting=is_lasting, is_hung=is_hung)
 
         queues = self._with_unproven(tuple(map(judged, report.queues)))
         parts = tuple(judged_part(part) for part in report.down_parts if part.node in usable)
         stranded = tuple(
-            replace(left, is_recent=not lasts(STRANDED_SECONDS, "stranded", left.node)) for left in report.stranded
+            replace(leftover, is_recent=not lasts(STRANDED_SECONDS, "stranded", leftover.node))
+            for leftover in report.stranded
         )
-        self._since, self._starts, self._last_at = since, starts, now
+        self._since = since
+        self._starts = starts
+        self._last_at = now
         return replace(report, queues=queues, down_parts=parts, stranded=stranded)
 
     def _with_unproven(self, queues: tuple[QueueFacts, ...]) -> tuple[QueueFacts, ...]:
-        """Under load some replicas always lag. One that was down has to show that it works."""
-        before = self._unproven
+        """Return the queues with `unproven` filled in: the replicas that were down, and have not advanced since.
+
+        Under load some replicas always lag, so lagging alone is no fault. But a replica that was down has to show that
+        it works again.
+        """
+        previous = self._unproven
         self._unproven = {}
 
         def judged(queue: QueueFacts) -> QueueFacts:
@@ -369,7 +454,7 @@ class QueueHistory:
                 replica = (queue.vhost, queue.name, node)
                 if node not in queue.online or node in queue.stuck:
                     self._unproven[replica] = None
-                elif replica in before and before[replica] in (None, positions.get(node)):
+                elif replica in previous and previous[replica] in (None, positions.get(node)):
                     self._unproven[replica] = positions.get(node)
                     unproven.add(node)
             return replace(queue, unproven=frozenset(unproven)) if unproven else queue

@@ -1,4 +1,9 @@
-"""Which missing replicas are added, and on which members. Pure."""
+"""Plans which missing replicas the lease holder adds, and on which members. Pure.
+
+A queue's *target* is how many replicas it should have, and `default` is the target of a queue that declares none. A
+stream also gets *extra* replicas beyond that, so that clients can read it through every member. A replica is *withheld*
+if no member is known to have disk space for it.
+"""
 
 from collections import Counter
 from dataclasses import dataclass
@@ -17,33 +22,35 @@ class GrowthPlan:
 
 @cache_last
 def plan(report: QueueReport, running: frozenset[str], default: int = 3) -> GrowthPlan:
-    """The replicas that are missing on `running` nodes, spread over the nodes, in a fixed order.
+    """Place the missing replicas evenly on the `running` nodes. The same report always gives the same plan.
 
-    A queue without a leader can take none. A replica on a node outside the cluster does not count. Room goes to
-    redundancy first, and to small queues before large ones. A stream then gets its further replicas one at a time:
-    each counts for its majority at once, and RabbitMQ refuses another while one lags.
+    A queue without a leader can take no replica, and a replica on a node outside the cluster does not count. Disk space
+    goes to redundancy first, and to small queues before large ones. A stream then gets its extra replicas one at a
+    time, because each counts towards its majority at once, and RabbitMQ refuses another while one lags.
     """
-    candidates, room = running & report.members, DiskRoom(report)
+    candidates = running & report.members
+    room = DiskRoom(report)
     load = Counter(node for queue in report.queues for node in queue.members)
     due: dict[tuple[QueueKind, str, str], set[str]] = {}
     without_room: list[Withheld] = []
 
     def place(queue: QueueFacts, count: int) -> None:
-        free = set(candidates - queue.members)
-        for _ in range(min(count, len(free))):
-            if roomy := room.with_room(queue, free):
-                node = min(roomy, key=lambda node: (load[node], node))
+        """Plan `count` more replicas of the queue, each on the least loaded candidate that has room."""
+        available = set(candidates - queue.members)
+        for _ in range(min(count, len(available))):
+            if with_room := room.with_room(queue, available):
+                node = min(with_room, key=lambda node: (load[node], node))
                 room.reserve(queue, node)
                 load[node] += 1
                 due.setdefault((queue.kind, node, queue.vhost), set()).add(queue.name)
             else:
-                without_room.append(room.withhold(queue, free))
+                without_room.append(room.withhold(queue, available))
                 node = without_room[-1].node
-            free.remove(node)
+            available.remove(node)
 
-    able = (queue for queue in report.queues if queue.is_replicated and queue.leader and not queue.reconciled)
-    short = (queue for queue in able if _count(queue, report) < target(queue, default, len(report.members)))
-    growing = sorted(short, key=lambda queue: (room.needed(queue) or 0, queue.vhost, queue.name))
+    growable = (queue for queue in report.queues if queue.is_replicated and queue.leader and not queue.reconciled)
+    below_target = (queue for queue in growable if _count(queue, report) < target(queue, default, len(report.members)))
+    growing = sorted(below_target, key=lambda queue: (room.needed(queue) or 0, queue.vhost, queue.name))
     for queue in growing:
         place(queue, target(queue, default) - _count(queue, report))
     for queue in growing:
@@ -54,30 +61,32 @@ def plan(report: QueueReport, running: frozenset[str], default: int = 3) -> Grow
 
 
 def missing(report: QueueReport, running: frozenset[str], default: int = 3) -> tuple[Growth, ...]:
-    """The replicas that can be added now."""
+    """Return the missing replicas that can be added now."""
     return plan(report, running, default).due
 
 
 @cache_last
 def missing_count(report: QueueReport, running: frozenset[str], default: int = 3) -> int:
-    """How many replicas to add, or to remove from nodes that are no members.
+    """Return how many replicas are to be added, or to be removed from nodes that are no longer members.
 
-    A member that arrived after the inspection was not measured: its replicas count, and the growth inspects again.
+    Withheld replicas do not count, except on a member that arrived after the inspection. Its disk was just not measured
+    yet, and the operation that adds replicas inspects again.
     """
     planned = plan(report, running, default)
-    unseen = sum(replica.node not in report.running for replica in planned.withheld)
-    return sum(len(growth.names) for growth in planned.due) + unseen + len(strays(report))
+    unmeasured = sum(replica.node not in report.running for replica in planned.withheld)
+    return sum(len(growth.names) for growth in planned.due) + unmeasured + len(strays(report))
 
 
 def withheld(report: QueueReport, default: int = 3) -> tuple[Withheld, ...]:
-    """The missing replicas that no running member is known to have room for."""
+    """Return the missing replicas for which no running member is known to have room."""
     return plan(report, report.running - report.drained, default).withheld
 
 
 def lacks_redundancy(queue: QueueFacts, report: QueueReport, default: int) -> bool:
-    """False for a stream that lacks only the further replicas through which it is read."""
+    """Tell whether the queue has fewer replicas than its target. A stream's extra replicas are not required."""
     return _count(queue, report) < target(queue, default)
 
 
 def _count(queue: QueueFacts, report: QueueReport) -> int:
+    """Count the queue's replicas on nodes that are still members of the cluster."""
     return len(queue.members & report.members)

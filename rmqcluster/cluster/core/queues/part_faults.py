@@ -1,4 +1,8 @@
-"""Which parts of the brokers are restarted, which are rebuilt, and which are left to the operator. Pure."""
+"""Decides which parts of the brokers are restarted, which are rebuilt, and which are left to the operator. Pure.
+
+A *part* is a vhost, a listener, a replica or a plugin (see `parts.py`). To *rebuild* a replica is to delete it and copy
+it again from the queue's other members.
+"""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
@@ -11,42 +15,47 @@ from rmqcluster.cluster.core.queues.parts import HUNG_SECONDS, DownPart, PartKin
 from rmqcluster.cluster.core.queues.room import DiskRoom
 from rmqcluster.cluster.core.remarks import NoteKind, QueueNote
 
-LABEL_CHARACTERS = 120  # a note is cut at 400, and its command comes last
-ADMITTING_CLIENTS = (PartKind.VHOST, PartKind.LISTENER)
+LABEL_CHARACTERS = 120  # a note is cut off at 400 characters, which must leave room for the command at its end
+ADMITTING_CLIENTS = (PartKind.VHOST, PartKind.LISTENER)  # while one of these is down, clients are refused
 
 
 def to_restart(kind: PartKind, report: QueueReport) -> tuple[str, ...]:
-    """Names the parts to start again. That stops nothing, so it is safe on any number of members."""
+    """Return the labels of the parts of this kind that should be started again.
+
+    That stops nothing, so it is safe on any number of members at once.
+    """
     down = {part.label for part in report.down_parts if part.kind is kind and part.needs_repair}
     return tuple(sorted(down.difference(to_rebuild(report))))
 
 
 def to_rebuild(report: QueueReport) -> tuple[str, ...]:
-    """Names the replicas that a restart has not helped, and that the others can safely replace."""
+    """Return the labels of the replicas that a restart has not helped, and that the others can safely replace."""
     return tuple(sorted(replica.label for replica, obstacle in _crashing(report).items() if not obstacle))
 
 
 def replicas_to_repair(report: QueueReport) -> set[tuple[str, str, str]]:
-    """Lists their virtual hosts, queues and nodes."""
+    """Return the virtual host, queue name and node of each quorum queue replica that needs a repair."""
     replicas = (part for part in report.down_parts if part.kind is PartKind.REPLICA and part.needs_repair)
     return {(replica.vhost, replica.name, replica.node) for replica in replicas}
 
 
 @cache_last
 def _crashing(report: QueueReport) -> Mapping[DownPart, str]:
-    """The replicas that keep crashing, each with the reason why it must not be rebuilt, if there is one."""
+    """Return each replica that keeps crashing with the reason why it must not be rebuilt, or with "" if it may be."""
     crashing = [part for part in report.down_parts if part.has_crashed and part.needs_repair]
     if not crashing:
         return {}
-    struck = {part.node for part in report.down_parts if part.kind is PartKind.REPLICA} - report.accepted_damage
-    struck |= {part.node for part in report.down_parts if part.state is PartState.UNKNOWN}
-    if len(struck) > max(1, len(report.members) // 2):
+    affected_nodes = {part.node for part in report.down_parts if part.kind is PartKind.REPLICA} - report.accepted_damage
+    affected_nodes |= {part.node for part in report.down_parts if part.state is PartState.UNKNOWN}
+    if len(affected_nodes) > max(1, len(report.members) // 2):
         return dict.fromkeys(crashing, "replicas are down or unknown on most members, which points to a common cause")
-    queues, room = {(queue.vhost, queue.name): queue for queue in report.queues}, DiskRoom(report)
+    queues = {(queue.vhost, queue.name): queue for queue in report.queues}
+    room = DiskRoom(report)
     return {part: _obstacle(queues[part.vhost, part.name], part.node, report, room) for part in crashing}
 
 
 def _obstacle(queue: QueueFacts, node: str, report: QueueReport, room: DiskRoom) -> str:
+    """Return why the queue's replica on `node` must not be rebuilt, or "" if it may be."""
     others = queue.members - {node}
     if len(others) <= len(queue.members) // 2:
         return "its queue has no majority without it"
@@ -59,7 +68,10 @@ def _obstacle(queue: QueueFacts, node: str, report: QueueReport, room: DiskRoom)
 
 
 def notes(report: QueueReport) -> Iterator[QueueNote]:
-    """Reports who refuses clients, and what no repair covers. `core.repairs` reports the rest."""
+    """Yield notes about members that refuse clients, and about faults that no repair covers.
+
+    `cluster/core/repairs.py` reports the rest.
+    """
 
     def parts_in(state: PartState) -> list[DownPart]:
         return [part for part in report.down_parts if part.state is state and part.kind in ADMITTING_CLIENTS]
@@ -74,42 +86,49 @@ def notes(report: QueueReport) -> Iterator[QueueNote]:
         )
         yield QueueNote(f"a listener was suspended or CLOSED: {_first(closed)}", advice, NoteKind.REFUSING)
     if unread := [part for part in parts_in(PartState.UNKNOWN) if part.lasting]:
-        do = Advice("check its load, and read its log: ", _logs(unread))
-        yield QueueNote(f"the vhosts and listeners of {unread[0].node} could not be checked", do, NoteKind.REFUSING)
+        log_advice = Advice("check its load, and read its log: ", _logs(unread))
+        yield QueueNote(
+            f"the vhosts and listeners of {unread[0].node} could not be checked", log_advice, NoteKind.REFUSING
+        )
     if silent := [part for part in report.down_parts if part.state is PartState.SILENT and part.lasting]:
-        do = Advice("check its load, and read its log: ", _logs(silent))
-        yield QueueNote(f"STUCK, a plugin does not answer: {_first(silent)}", do, NoteKind.STUCK)
+        log_advice = Advice("check its load, and read its log: ", _logs(silent))
+        yield QueueNote(f"STUCK, a plugin does not answer: {_first(silent)}", log_advice, NoteKind.STUCK)
     yield from damaged_streams.notes(report)
     crashing = _crashing(report)
     for obstacle in sorted(set(crashing.values()) - {""}):
-        held = [replica for replica in crashing if crashing[replica] == obstacle]
-        do = Advice("delete none of its files; look for the cause: ", _logs(held))
-        yield QueueNote(f"a replica keeps crashing and is NOT REBUILT, as {obstacle}: {_first(held)}", do)
+        blocked = [replica for replica in crashing if crashing[replica] == obstacle]
+        log_advice = Advice("delete none of its files; look for the cause: ", _logs(blocked))
+        yield QueueNote(f"a replica keeps crashing and is NOT REBUILT, as {obstacle}: {_first(blocked)}", log_advice)
 
 
 def _recoveries(starting: list[DownPart]) -> Iterator[QueueNote]:
-    """Advises a restart only of a member on which no vhost may still be making progress, and of one at a time."""
+    """Yield notes about vhosts that are still loading their data.
+
+    A restart is advised only for a member on which no vhost may still be making progress, and for one member at a time.
+    """
     loading = [part for part in starting if not part.is_hung]
     if loading:
         wait = (
             f"wait: a restart would repeat the recovery. It counts as hung after {HUNG_SECONDS:.0f} s without progress"
         )
-        do = Advice(f"{wait}. To follow it: ", _logs(loading))
-        yield QueueNote(f"clients are REFUSED while it loads its data: {_first(loading)}", do, NoteKind.REFUSING)
-    busy = {part.node for part in loading}
-    if hung := [part for part in starting if part.node not in busy]:
-        # Two notes, because `status` withholds the advice of a STUCK one while another member is away.
+        advice = Advice(f"{wait}. To follow it: ", _logs(loading))
+        yield QueueNote(f"clients are REFUSED while it loads its data: {_first(loading)}", advice, NoteKind.REFUSING)
+    progressing_nodes = {part.node for part in loading}
+    if hung := [part for part in starting if part.node not in progressing_nodes]:
+        # These are two notes, because `status` withholds the advice of a STUCK note while another member is away.
         yield QueueNote(f"clients are REFUSED, as its recovery HANGS: {_first(hung)}", kind=NoteKind.REFUSING)
         node = hung[0].node
-        do = Advice("restart that broker: ", Command(f"restart-broker {node}"))
+        advice = Advice("restart that broker: ", Command(f"restart-broker {node}"))
         yield QueueNote(
-            f"STUCK, the recovery on {node} has made no progress for {HUNG_SECONDS:.0f} s", do, NoteKind.STUCK
+            f"STUCK, the recovery on {node} has made no progress for {HUNG_SECONDS:.0f} s", advice, NoteKind.STUCK
         )
 
 
 def _logs(parts: list[DownPart]) -> Command:
+    """Return the command that shows the log of the first part's member."""
     return Command(f"logs {parts[0].node}")
 
 
 def _first(parts: list[DownPart]) -> str:
+    """Name the first part, and say how many more there are."""
     return parts[0].label[:LABEL_CHARACTERS] + (f" and {len(parts) - 1} more" if len(parts) > 1 else "")

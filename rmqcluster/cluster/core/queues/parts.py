@@ -1,28 +1,35 @@
-"""The parts of a running broker that can be down on their own: a vhost, a listener, a replica, a plugin."""
+"""The *parts* of a running broker that can be down on their own: a vhost, a listener, a replica or a plugin.
+
+A queue inspection reports them, and `part_faults.py` decides what is done about them.
+"""
 
 from dataclasses import dataclass
 from enum import StrEnum, auto
 
 from rmqcluster.base.commands import shell_word
 
-HUNG_SECONDS = 120.0
-WORK_STEP = 250  # an inspection itself adds about 6, and each file that is loaded at least 100
+HUNG_SECONDS = 120.0  # a vhost's recovery counts as hung after this long without progress
+# How many Erlang reductions count as progress of a recovery. An inspection itself adds about 6, and each file that is
+# loaded adds at least 100.
+WORK_STEP = 250
 
 
 class PartKind(StrEnum):
     VHOST = auto()
     LISTENER = auto()
-    REPLICA = auto()  # of a quorum queue
-    STREAM = auto()  # a replica of one
-    SHOVELS = auto()  # the process that runs the dynamic ones, and takes over those of a lost member
-    FEDERATION = auto()  # the processes that do the same for its links
+    REPLICA = auto()  # a replica of a quorum queue
+    STREAM = auto()  # a replica of a stream
+    SHOVELS = auto()  # the process that runs the dynamic shovels, and takes over those of a lost member
+    FEDERATION = auto()  # the processes that do the same for federation links
 
 
 class PartState(StrEnum):
+    """The way in which a part is down."""
+
     STOPPED = auto()
-    STARTING = auto()  # it loads its data
+    STARTING = auto()  # it is loading its data
     CLOSED = auto()  # a listener that was suspended or removed, perhaps on purpose
-    SILENT = auto()  # a plugin whose supervisor does not answer, as when a start hangs
+    SILENT = auto()  # a plugin whose Erlang supervisor does not answer, as when its start hangs
     DAMAGED = auto()  # a stream's replica whose readers would stop before its end
     UNKNOWN = auto()  # stands for all parts of a broker that could not list them
 
@@ -35,17 +42,20 @@ class DownPart:
     kind: PartKind
     state: PartState
     vhost: str = ""
-    name: str = ""  # of a replica's queue, or a listener's port
-    process: str = ""  # of a replica that is starting
-    has_crashed: bool = False  # a replica, after the monitor last started it and while its disk took writes
-    lasting: bool = False  # over several inspections; a replica that is starting also had to start over
-    work: int | None = None  # of a vhost that is starting: the reductions of its broker's processes that recover vhosts
-    is_hung: bool = False  # that work has stood still for `HUNG_SECONDS`
-    evidence: str = ""  # of damage
+    name: str = ""  # the name of a replica's queue, or a listener's port
+    process: str = ""  # the Erlang process of a replica that is starting
+    # The replica has crashed again since the lease holder last started it, and while its disk accepted writes.
+    has_crashed: bool = False
+    # It has been down over several inspections. A replica that is starting must also have started over repeatedly.
+    lasting: bool = False
+    # For a vhost that is starting: the Erlang reductions of its broker's processes that recover vhosts.
+    work: int | None = None
+    is_hung: bool = False  # `work` has stood still for `HUNG_SECONDS`
+    evidence: str = ""  # why it counts as damaged
 
     @property
     def label(self) -> str:
-        """Identifies it: `vhost /fog on rabbit@a`, `port 5672 on rabbit@a` or `queue /fog tasks on rabbit@a`."""
+        """The text that identifies the part, such as "port 5672 on rabbit@a" or "queue /fog tasks on rabbit@a"."""
         if self.kind is PartKind.VHOST:
             return f"vhost {self.vhost} on {self.node}"
         if self.kind is PartKind.LISTENER:
@@ -58,4 +68,5 @@ class DownPart:
 
     @property
     def needs_repair(self) -> bool:
+        """Whether the fault has lasted, and the part has stopped or is a quorum queue's replica."""
         return self.lasting and (self.state is PartState.STOPPED or self.kind is PartKind.REPLICA)

@@ -1,4 +1,7 @@
-"""The margins that are kept to a member's alarms, and whether its disk can take a new replica. Pure."""
+"""Estimates whether a member's disk can take a new replica without raising its disk alarm. Pure.
+
+The constants also include the margins that conversions and message moves keep to the alarms.
+"""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -6,9 +9,12 @@ from dataclasses import dataclass
 
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 
-RESERVE = 0.1  # of an alarm's limit, left to applications and to garbage collection
-MOVER_MARGIN_BYTES = 64 * 2**20  # eight batches of the mover inside the brokers, which no alarm holds back
-ALLOW_UNKNOWN_DISK = "rmqcluster_allow_unknown_disk"  # a global parameter, so that it outlasts a member's restart
+RESERVE = 0.1  # the share of an alarm's limit that is left to applications and to garbage collection
+# Enough for eight batches of messages that are moved inside the brokers, where no alarm holds them back.
+MOVER_MARGIN_BYTES = 64 * 2**20
+# With this parameter the operator allows work although a broker cannot measure its disk. It is a global parameter, so
+# that it outlasts a member's restart.
+ALLOW_UNKNOWN_DISK = "rmqcluster_allow_unknown_disk"
 UNKNOWN_DISK_REMEDY = (
     "see its log for why the disk monitor is off, or watch the disk yourself and run: "
     f"rabbitmqctl set_global_parameter {ALLOW_UNKNOWN_DISK} true"
@@ -16,95 +22,113 @@ UNKNOWN_DISK_REMEDY = (
 WAL_BYTES = 512 * 2**20  # what a quorum queue receives is also in the write-ahead log, up to this size
 MESSAGE_OVERHEAD_BYTES = 512
 EMPTY_REPLICA_BYTES = 64 * 2**10
-MARGIN = 1.1  # for what is published during the copy
-LABEL_CHARACTERS = 60  # a note is cut at 400, and its remedy comes last
+MARGIN = 1.1  # a factor that allows for what is published during the copy
+LABEL_CHARACTERS = 60  # a note is cut off at 400 characters, which must leave room for the remedy at its end
 UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
 
 
 @dataclass(frozen=True, slots=True)
 class Withheld:
-    """A replica that is not added. None: its size, or the room on `node`, could not be measured."""
+    """A replica that is not added, because `node` is not known to have room for it."""
 
     queue: QueueFacts
     node: str
-    needed_bytes: int | None
-    spare_bytes: int | None
+    needed_bytes: int | None  # None if the queue's size could not be measured
+    spare_bytes: int | None  # None if the free space on `node` could not be measured
 
 
 class DiskRoom:
-    """The room on each member during one plan. Copies that are planned or under way count for their whole machine."""
+    """Keeps account of each member's spare disk space while one plan is made.
+
+    Copies that are planned or under way count against all members on the same machine, since those may share a disk.
+    """
 
     def __init__(self, report: QueueReport) -> None:
         self._disks = report.disks
-        self._promised: Counter[str] = Counter()
+        self._promised: Counter[str] = Counter()  # by machine: the bytes that are reserved
         for queue in report.queues:
             for node in (queue.members - queue.caught_up) & self._disks.keys():
                 if self._size(queue) is not None:
                     self.reserve(queue, node)
 
     def with_room(self, queue: QueueFacts, nodes: Iterable[str]) -> frozenset[str]:
-        """Those of `nodes` that are known to have room for a replica of `queue`."""
+        """Return those of `nodes` that are known to have room for a replica of `queue`."""
         return frozenset(node for node in nodes if _fits(self.needed(queue, node), self._spare(node)))
 
     def reserve(self, queue: QueueFacts, node: str) -> None:
+        """Set aside the space for a replica of `queue` on `node`, whose disk must have been measured."""
         self._promised[self._disks[node].machine] += self.needed(queue, node) or 0
 
     def withhold(self, queue: QueueFacts, nodes: Iterable[str]) -> Withheld:
-        """The replica that none of `nodes` can take, named for the one that comes closest."""
+        """Describe a replica that none of `nodes` can take, for the node that has the most room."""
         node = min(nodes, key=lambda node: (-(self._spare(node) or 0), node))
         return Withheld(queue, node, self.needed(queue, node), self._spare(node))
 
     def needed(self, queue: QueueFacts, node: str = "") -> int | None:
-        """Bytes that a replica on `node` has yet to take, at the peak of its copy."""
+        """Return how many more bytes a replica on `node` takes at the peak of its copy, or None if that is unknown.
+
+        Without a `node`, this is the size of a whole new replica.
+        """
         if (size := self._size(queue)) is None:
             return None
-        copied = self._held(queue, node) if node in queue.members else 0  # other files there are being deleted
-        rest = max(0, size - (copied or 0))
-        logged = min(rest, WAL_BYTES) if queue.kind is QueueKind.QUORUM else 0
-        return int(rest * MARGIN) + logged + EMPTY_REPLICA_BYTES
+        # If the node is no member of the queue, any files that it has of it are being deleted.
+        copied = self._held(queue, node) if node in queue.members else 0
+        to_copy = max(0, size - (copied or 0))
+        in_wal = min(to_copy, WAL_BYTES) if queue.kind is QueueKind.QUORUM else 0
+        return int(to_copy * MARGIN) + in_wal + EMPTY_REPLICA_BYTES
 
     def _size(self, queue: QueueFacts) -> int | None:
-        """The leader's files; the newest messages of a quorum queue are not in those yet."""
-        files = self._held(queue, queue.leader or "")
-        if files is None or queue.kind is QueueKind.STREAM:
-            return files
-        return max(files, queue.size_bytes + (queue.messages + queue.unacknowledged) * MESSAGE_OVERHEAD_BYTES)
+        """Estimate the size of a full replica from the leader's files, or return None if those were not measured.
+
+        The newest messages of a quorum queue are not in its files yet, so the size of its messages counts if larger.
+        """
+        file_bytes = self._held(queue, queue.leader or "")
+        if file_bytes is None or queue.kind is QueueKind.STREAM:
+            return file_bytes
+        return max(file_bytes, queue.size_bytes + (queue.messages + queue.unacknowledged) * MESSAGE_OVERHEAD_BYTES)
 
     def _held(self, queue: QueueFacts, node: str) -> int | None:
+        """Return the size of the queue's files on `node`, or None if that is unknown."""
         disk = self._disks.get(node)
         return disk.replica_bytes.get((queue.vhost, queue.name)) if disk is not None else None
 
     def _spare(self, node: str) -> int | None:
+        """Return the node's free space above its alarm that is not reserved yet, or None if that is unknown."""
         disk = self._disks.get(node)
         return max(0, disk.spare_bytes - self._promised[disk.machine]) if disk is not None else None
 
 
 def reason(replica: Withheld) -> str:
-    """Why it is withheld."""
+    """Explain why the replica is withheld."""
     label = replica.queue.label[:LABEL_CHARACTERS]
     if replica.needed_bytes is None:
         return f"the size of {label} on {replica.queue.leader} could not be measured"
     if replica.spare_bytes is None:
         return f"the free disk space of {replica.node} could not be measured for {label}"
-    needed, spare = size_in_words(replica.needed_bytes), size_in_words(replica.spare_bytes)
+    needed = size_in_words(replica.needed_bytes)
+    spare = size_in_words(replica.spare_bytes)
     return f"{label} needs {needed} on {replica.node}, which has {spare} left above its disk alarm"
 
 
 def remedy(replica: Withheld) -> str:
+    """Say what the operator can do to get the withheld replica added."""
     is_stream = replica.queue.kind is QueueKind.STREAM
     if replica.needed_bytes is None or replica.spare_bytes is None:
         tool = "rabbitmq-streams add_replica" if is_stream else "rabbitmq-queues add_member"
         return f"if this lasts, check the room on {replica.node} and add the replica with {tool}"
-    other = "shorten the stream's retention, or set its initial-cluster-size by policy"
-    return f"free disk space on {replica.node}, or {other if is_stream else 'work off the queue'}"
+    stream_remedy = "shorten the stream's retention, or set its initial-cluster-size by policy"
+    return f"free disk space on {replica.node}, or {stream_remedy if is_stream else 'work off the queue'}"
 
 
 def size_in_words(size: float) -> str:
+    """Format a number of bytes, as in "1.5 GiB"."""
     unit = 0
     while size >= 1024 and unit < len(UNITS) - 1:
-        size, unit = size / 1024, unit + 1
+        size = size / 1024
+        unit = unit + 1
     return f"{size:.1f} {UNITS[unit]}" if unit else f"{size:.0f} B"
 
 
 def _fits(needed: int | None, spare: int | None) -> bool:
+    """Tell whether both sizes are known, and the needed one fits."""
     return needed is not None and spare is not None and needed <= spare

@@ -1,4 +1,7 @@
-"""The exclusive and transient queues of a lost member, which RabbitMQ 4.2 and newer leave in place."""
+"""Records about a lost member's temporary queues, which are its exclusive and its transient ones.
+
+RabbitMQ 4.2 and newer leave those queues in place, where they block their clients. The janitors remove them.
+"""
 
 from dataclasses import dataclass
 
@@ -9,19 +12,19 @@ SETTING = "RMQCLUSTER_REMOVE_TEMPORARY_QUEUES"
 
 @dataclass(frozen=True, slots=True)
 class StrandedQueues:
-    """The temporary queues of a member that does not run."""
+    """The temporary queues that are left of one member that is down."""
 
     node: str
     count: int
-    labels: tuple[str, ...]  # of the first few
-    exchanges: tuple[str, ...] = ()  # the labels of the first few that route to any of the queues
+    labels: tuple[str, ...]  # "VHOST NAME" of the first few queues
+    exchanges: tuple[str, ...] = ()  # the same for the first few exchanges that route to any of the queues
     is_recent: bool = False  # the janitors may be removing them right now
 
 
 @dataclass(frozen=True, slots=True)
 class JanitorNote:
-    """Something that a broker's janitor did, or keeps failing to do."""
+    """A report of something that a broker's janitor did, or keeps failing to do."""
 
-    serial: int  # grows within one boot
-    kind: str  # of its event in the history
+    serial: int  # rises with each note during one boot of the broker
+    kind: str  # the kind of the event that it becomes in the history
     text: str

@@ -1,4 +1,7 @@
-"""One observation of what applications do to the brokers. Rates are per second, since the previous sample."""
+"""One `Sample` of what applications do to the brokers, as the meters in all brokers deliver it.
+
+The rules in `cluster/workload` turn samples into warnings. Rates are per second, measured since the previous sample.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -9,7 +12,7 @@ from rmqcluster.cluster.core.workload.report import Client, LimitUsage, Subject,
 
 @dataclass(frozen=True, slots=True)
 class ClientShare:
-    """A client's part of a rate or a count."""
+    """One client's part of a rate or a count."""
 
     client: Client
     amount: float
@@ -17,17 +20,19 @@ class ClientShare:
 
 @dataclass(frozen=True, slots=True)
 class MessageHolder:
-    """A channel whose oldest unacknowledged delivery was the same in the previous sample."""
+    """A channel whose oldest unacknowledged delivery from a queue is still the same as in the previous sample."""
 
-    id: str  # of the channel and that delivery
+    id: str  # identifies the channel and that delivery
     client: Client | None
-    messages: int
-    held_seconds: int  # since that delivery has been its oldest
-    silent_seconds: int  # since it settled any message of this queue, at most `held_seconds`
+    messages: int  # how many unacknowledged messages it holds
+    held_seconds: int  # for how long that delivery has been its oldest
+    silent_seconds: int  # the time since it last settled any message of this queue, at most `held_seconds`
 
 
 @dataclass(frozen=True, slots=True)
 class QueueSample:
+    """The counts, rates and settings of one queue."""
+
     vhost: str
     name: str
     type: str = "quorum"
@@ -44,16 +49,18 @@ class QueueSample:
     publishers: tuple[ClientShare, ...] = ()
     redelivered_to: tuple[ClientShare, ...] = ()
     holders: tuple[MessageHolder, ...] = ()
-    disk_bytes: int | None = None  # on its leader; measured only if it has holders
-    deliveries: int = 0  # of a quorum queue: the most returns of a message that is held or next
-    lowest_moves: int = 0  # of a classic queue: how often its oldest held message was seen to be delivered again
-    head_expires: bool = False
+    disk_bytes: int | None = None  # its size on its leader; measured only if it has `holders`
+    deliveries: int = 0  # for a quorum queue: the most redeliveries of any message that is held, or next in line
+    lowest_moves: int = 0  # for a classic queue: how often its oldest held message was seen to be delivered again
+    head_expires: bool = False  # its first messages have an expiry time
     has_ttl: bool = False
     dead_letters: bool = False  # it has a dead-letter exchange
-    drops_head: bool = False  # at a length limit
+    drops_head: bool = False  # it discards its oldest messages at a length limit
     delivery_limit: int | None = None
-    policy: str = ""
-    fixed_overflow: str = ""  # which no policy overrides: a classic queue's argument, or an operator policy's
+    policy: str = ""  # the name of the policy that applies to it
+    # An `overflow` setting that no policy can override, because it is a classic queue's argument or comes from an
+    # operator policy.
+    fixed_overflow: str = ""
 
     @property
     def subject(self) -> Subject:
@@ -66,6 +73,8 @@ class QueueSample:
 
 @dataclass(frozen=True, slots=True)
 class PolicySample:
+    """A RabbitMQ policy, which a remedy may have to extend."""
+
     vhost: str
     name: str
     priority: int
@@ -74,7 +83,7 @@ class PolicySample:
 
 @dataclass(frozen=True, slots=True)
 class Footprint:
-    """What a queue takes on one member, and how fast that grows."""
+    """The disk space and memory that a queue takes on one member, and how fast they grow."""
 
     vhost: str
     name: str
@@ -85,10 +94,10 @@ class Footprint:
 
 
 class RefusalCause(StrEnum):
-    """Apart from the logins, these are the names of AMQP's errors."""
+    """Why a broker refused a client. Apart from the two for logins, these are the names of AMQP's errors."""
 
     LOGIN = auto()
-    UNKNOWN_LOGIN = auto()  # with a name that is no account, which never leaves the broker
+    UNKNOWN_LOGIN = auto()  # a login with a name that is no account; that name never leaves the broker
     ACCESS_REFUSED = auto()
     RESOURCE_LOCKED = auto()
     PRECONDITION_FAILED = auto()
@@ -98,54 +107,62 @@ class RefusalCause(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ClientRefusal:
-    """The latest of `count` that an account got for one cause, since the previous sample."""
+    """The latest of `count` refusals that one account got for one cause since the previous sample."""
 
     cause: RefusalCause
     client: Client
     count: int
     vhost: str = ""
     operation: str = ""  # such as queue.declare
-    reason: str = ""  # RabbitMQ's, which may name the account
+    reason: str = ""  # RabbitMQ's own text, which may name the account
 
 
 @dataclass(frozen=True, slots=True)
 class MemberSample:
-    """Sizes are bytes. None is unknown."""
+    """One member's use of its resources. Sizes are in bytes, and None means unknown."""
 
     node: str
-    seconds: float | None = None  # that its rates cover; None in its first sample, which has none
-    counts_messages: bool = True  # `collect_statistics` is `fine`
-    unread: frozenset[str] = frozenset()  # the parts that failed: clients, room, queues, links
+    seconds: float | None = None  # the time that its rates cover; None in its first sample, which has no rates
+    counts_messages: bool = True  # its `collect_statistics` is `fine`, which message rates need
+    unread: frozenset[str] = frozenset()  # the parts of the meter that failed: clients, room, queues or links
     disk_free: int | None = None
     disk_limit: int | None = None
     memory_used: int | None = None
     memory_limit: int | None = None
-    log_bytes: int | None = None  # of the write-ahead log that its quorum queues share
-    log_limit: int = 0  # at which that is flushed
+    log_bytes: int | None = None  # the size of the write-ahead log that its quorum queues share
+    log_limit: int = 0  # the size at which that log is flushed
     live_bytes: int = 0  # what the flush will keep on disk
     unflushed_memory: int = 0  # what the flush will free
+    # The size of each stream that has a size limit, and how large it can get.
     bounded_streams: tuple[LimitUsage, ...] = ()
     descriptors: LimitUsage | None = None
     processes: LimitUsage | None = None
     queue_count: int = 0
-    most_connections: tuple[ClientShare, ...] = ()
-    most_channels: tuple[ClientShare, ...] = ()
-    dropped_at_limit: int = 0  # by a delivery limit without a dead-letter exchange, since the previous sample
-    footprints: tuple[Footprint, ...] | None = None  # the largest, from the second sample that weighs the queues
-    refusals: tuple[ClientRefusal, ...] | None = ()  # the commonest
+    most_connections: tuple[ClientShare, ...] = ()  # the clients with the most connections
+    most_channels: tuple[ClientShare, ...] = ()  # the clients with the most channels
+    # How many messages were dropped since the previous sample, because they reached a delivery limit and had no
+    # dead-letter exchange.
+    dropped_at_limit: int = 0
+    # The largest queues' footprints, which are known from the second sample that measures the queues' files.
+    footprints: tuple[Footprint, ...] | None = None
+    refusals: tuple[ClientRefusal, ...] | None = ()  # the most frequent ones
 
 
 @dataclass(frozen=True, slots=True)
 class DroppingExchange:
+    """An exchange that discards messages because it cannot route them."""
+
     vhost: str
     name: str
     drop_rate: float
-    had_subscriber: bool  # a lasting queue or an exchange is or was bound to it
+    had_subscriber: bool  # a lasting queue or an exchange is bound to it, or was earlier
     publishers: tuple[ClientShare, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class ClientSample:
+    """The connections, channels and rates of one account from one address."""
+
     account: str
     address: str | None  # None for the sum of the account's least busy addresses
     connections: int = 0
@@ -154,11 +171,14 @@ class ClientSample:
     channel_rate: float = 0.0
     publish_rate: float = 0.0
     deliver_rate: float = 0.0
-    main_connections: Mapping[str, str] = field(default_factory=dict)  # by field: the name that has most of it
-    is_worker: bool = False  # the account has the tag of our workers
+    # By the name of a field above: the connection name that accounts for more than half of it.
+    main_connections: Mapping[str, str] = field(default_factory=dict)
+    is_worker: bool = False  # the account has the tag of rmqcluster's task workers
 
 
 class LimitScope(StrEnum):
+    """What a limit on connections or channels applies to."""
+
     ACCOUNT = auto()
     VHOST = auto()
     MEMBER = auto()
@@ -167,35 +187,41 @@ class LimitScope(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class LimitSample:
+    """How much of one limit on connections or channels is in use."""
+
     scope: LimitScope
     name: str
-    measure: str  # connections or channels
+    measure: str  # "connections" or "channels"
     used: int
     limit: int
-    users: tuple[ClientShare, ...]  # the largest
+    users: tuple[ClientShare, ...]  # the clients that use most of it
 
 
 @dataclass(frozen=True, slots=True)
 class DownLink:
+    """A shovel or a federation link that does not run."""
+
     type: SubjectType
     vhost: str
-    name: str  # of the shovel, or of the federation's upstream
-    reason: str = ""  # it names no account
-    reply: str = ""  # of a broker, which may name one
+    name: str  # the name of the shovel, or of the federation's upstream
+    reason: str = ""  # why it is down, without naming any account
+    reply: str = ""  # a broker's own reply, which may name an account
 
 
 @dataclass(frozen=True, slots=True)
 class Sample:
+    """Everything that was measured in the whole cluster at one time."""
+
     members: tuple[MemberSample, ...]
     down: frozenset[str] = frozenset()  # members that cannot be reached, or are starting or stopping
-    silent: frozenset[str] = frozenset()  # others that gave no answer
+    silent: frozenset[str] = frozenset()  # other members that gave no answer
     queues: tuple[QueueSample, ...] = ()  # all but those that are known to be empty and idle
-    omitted_queues: int = 0  # the least busy of very many
+    omitted_queues: int = 0  # how many of the least busy queues were left out, because there are very many
     policies: tuple[PolicySample, ...] = ()
     exchanges: tuple[DroppingExchange, ...] = ()
     clients: tuple[ClientSample, ...] = ()
     limits: tuple[LimitSample, ...] = ()
     links: tuple[DownLink, ...] = ()
-    intended: object = None  # the value of that global parameter
-    is_converting: bool = False  # according to the operation record in Redis
-    is_changing: bool = False  # an operation or a rollout runs, or the accounts have yet to be made
+    intended: object = None  # the value of the global parameter that `intended.py` reads
+    is_converting: bool = False  # a conversion is under way, according to the operation record in Redis
+    is_changing: bool = False  # an operation or a rollout is under way, or the accounts are yet to be created
