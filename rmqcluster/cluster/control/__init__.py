@@ -1,1 +1,4 @@
-"""What an operator may request of the cluster, and how: shared by the command line and HTTP."""
+"""Checks and submits an operator's requests for operations. The command line and the HTTP API share this code.
+
+`plans` and `scaling` prepare a request, `guards` say whether it is refused, and `request` writes it to Redis.
+"""

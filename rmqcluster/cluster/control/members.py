@@ -1,51 +1,62 @@
-"""Named questions about one reading of Redis, for operators' commands. Pure; unknown counts as no evidence."""
+"""Answers questions about the members from one reading of Redis (`view`), for the operator's commands. Pure.
+
+A broker *lists* the nodes that it regards as members, whether they run or not. What is unknown counts as no evidence.
+"""
 
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, StoreView, View
 from rmqcluster.cluster.core.operations import OperationKind
 
-BLANKS = (DiskKind.BLANK, DiskKind.AMNESIC)
-DATA = (DiskKind.DATA, DiskKind.UNMARKED)
+BLANKS = (DiskKind.BLANK, DiskKind.AMNESIC)  # the kinds of disk that have no usable data
+DATA = (DiskKind.DATA, DiskKind.UNMARKED)  # the kinds of disk that have a cluster's data
 
 
 def broker_views(view: StoreView) -> dict[str, View]:
-    """Whom each running broker lists and sees."""
-    said = view.announcements.items()
-    return {node: a.view for node, a in said if a.view is not None and a.broker is BrokerPhase.READY}
+    """Return the view that each ready broker announces, by node name."""
+    announcements = view.announcements.items()
+    return {
+        node: member.view
+        for node, member in announcements
+        if member.view is not None and member.broker is BrokerPhase.READY
+    }
 
 
 def listed(view: StoreView) -> frozenset[str]:
-    """Whom the brokers list; only those of proven members if there are any."""
+    """Return the nodes that any broker lists. If there are confirmed members, only their brokers count."""
     views = broker_views(view)
-    proven = {node: one for node, one in views.items() if view.announcements[node].mutual}
-    return frozenset().union(*(one.members for one in (proven or views).values()))
+    confirmed_views = {node: broker_view for node, broker_view in views.items() if view.announcements[node].mutual}
+    return frozenset().union(*(broker_view.members for broker_view in (confirmed_views or views).values()))
 
 
 def known(view: StoreView) -> frozenset[str]:
-    """All nodes that Redis, a broker or a disk names."""
-    said = view.announcements.values()
-    names = (a.listed | (a.view.members if a.view is not None else frozenset()) for a in said)
-    return frozenset(view.announcements) | view.members | frozenset(view.heartbeats) | frozenset().union(*names)
+    """Return every node that Redis, a broker or a disk names."""
+    announcements = view.announcements.values()
+    member_lists = (
+        member.listed | (member.view.members if member.view is not None else frozenset()) for member in announcements
+    )
+    return frozenset(view.announcements) | view.members | frozenset(view.heartbeats) | frozenset().union(*member_lists)
 
 
 def seen_running_by(view: StoreView, node: str) -> list[str]:
-    """Members whose brokers see the broker of `node` running."""
-    return sorted(other for other, one in broker_views(view).items() if other != node and node in one.running)
+    """Return the other members whose brokers see the broker of `node` running."""
+    return sorted(
+        other for other, broker_view in broker_views(view).items() if other != node and node in broker_view.running
+    )
 
 
 def not_serving(view: StoreView, node: str) -> str:
-    """Why `node` does not count as a serving member, as text after its name; "" if it does."""
-    said = view.announcements.get(node)
-    if said is None:
+    """Return why `node` does not count as a serving member, as words to follow its name, or "" if it does."""
+    announcement = view.announcements.get(node)
+    if announcement is None:
         return "does not report to Redis"
-    if said.held is not None:
+    if announcement.held is not None:
         return "is held"
     if is_stopping(view, node):
         return "is stopping"
-    if said.broker is not BrokerPhase.READY:
-        return f"has a broker that is {said.broker}"
-    if said.drained:
+    if announcement.broker is not BrokerPhase.READY:
+        return f"has a broker that is {announcement.broker}"
+    if announcement.drained:
         return "is in maintenance"
-    if said.mutual is not True:
+    if announcement.mutual is not True:
         return "is not a confirmed member"
     if node not in view.members:
         return "is not registered"
@@ -53,31 +64,45 @@ def not_serving(view: StoreView, node: str) -> str:
 
 
 def serving(view: StoreView) -> frozenset[str]:
+    """Return the listed members that serve."""
     return frozenset(node for node in listed(view) if not not_serving(view, node))
 
 
 def is_stopping(view: StoreView, node: str) -> bool:
-    said = view.announcements.get(node)
-    return said is not None and (said.broker is BrokerPhase.STOPPING or said.state == "stopping")
+    """Tell whether `node` announces that it was asked to stop, or that its broker is shutting down."""
+    announcement = view.announcements.get(node)
+    return announcement is not None and (
+        announcement.broker is BrokerPhase.STOPPING or announcement.state == "stopping"
+    )
 
 
 def is_drained(view: StoreView, node: str) -> bool:
-    said = view.announcements.get(node)
-    return said is not None and said.drained
+    """Tell whether `node` announces that it is in maintenance."""
+    announcement = view.announcements.get(node)
+    return announcement is not None and announcement.drained
 
 
 def on_the_way(view: StoreView) -> list[str]:
-    """Members whose broker boots, or runs and is not confirmed yet."""
-    waiting = (BrokerPhase.STARTING, BrokerPhase.READY)
-    said = view.announcements.items()
-    return sorted(node for node, a in said if a.broker in waiting and a.mutual is not True and a.held is None)
+    """Return the nodes whose broker is booting or running, but which are neither confirmed yet nor held."""
+    active_phases = (BrokerPhase.STARTING, BrokerPhase.READY)
+    announcements = view.announcements.items()
+    return sorted(
+        node
+        for node, member in announcements
+        if member.broker in active_phases and member.mutual is not True and member.held is None
+    )
 
 
 def unaware_of(view: StoreView, kind: OperationKind) -> list[str]:
-    """Nodes whose rmqcluster does not know this kind of operation: they would take its record for absent."""
-    return sorted(node for node, said in view.announcements.items() if kind.value not in said.operations)
+    """Return the nodes whose release of rmqcluster does not know this kind of operation.
+
+    They would ignore its record, and might begin another operation beside it.
+    """
+    return sorted(
+        node for node, announcement in view.announcements.items() if kind.value not in announcement.operations
+    )
 
 
 def alarms(view: StoreView) -> list[str]:
-    """`disk rabbit@a`, each once."""
-    return sorted({alarm for one in broker_views(view).values() for alarm in one.alarms})
+    """Return the resource alarms that any broker reports, each once, as in "disk rabbit@a"."""
+    return sorted({alarm for broker_view in broker_views(view).values() for alarm in broker_view.alarms})

@@ -1,4 +1,4 @@
-"""Resolves a node by its full name, its host, its short name, or the number at its end."""
+"""Finds the node that an operator means by its full name, its host, its short name, or the number at its end."""
 
 from collections.abc import Iterable
 
@@ -8,27 +8,33 @@ from rmqcluster.errors import WrongArgument
 
 
 def resolve(text: str, known: Iterable[str]) -> str:
-    """The one known node that `text` means: `rabbit@rabbitmq2`, `rabbitmq2`, `2`. Raises WrongArgument."""
+    """Return the one node in `known` that `text` means, such as "rabbit@rabbitmq2" for "rabbitmq2" or "2".
+
+    Raises WrongArgument if `text` matches no node, or several.
+    """
     names = sorted(known)
     if text in names:
         return text
-    found = [name for name in names if text in _calls(name)]
-    if len(found) == 1:
-        return found[0]
-    listed = ", ".join(shown(name, 120) for name in found or names) or "none"
-    what = "matches more than one node" if found else "matches no known node"
-    raise WrongArgument(f"{shown(text, 120)!r} {what}; {'these' if found else 'known'}: {listed}")
+    matches = [name for name in names if text in _aliases(name)]
+    if len(matches) == 1:
+        return matches[0]
+    candidates = ", ".join(shown(name, 120) for name in matches or names) or "none"
+    problem = "matches more than one node" if matches else "matches no known node"
+    raise WrongArgument(f"{shown(text, 120)!r} {problem}; {'these' if matches else 'known'}: {candidates}")
 
 
 def resolve_any(text: str, known: Iterable[str]) -> str:
-    """Like `resolve`, but a full node name need not be known: its node may have left."""
+    """Resolve `text` like `resolve`, but accept any full node name, since its node may have left the cluster."""
     return text if is_node_name(text) else resolve(text, known)
 
 
-def _calls(node: str) -> set[str]:
-    """All names that mean a node; its first part alone may be shared by all, and then means none."""
-    first, _, host = node.partition("@")
-    label = host.partition(".")[0]
-    short = first if label in ("", "localhost") else label
-    number = short[len(short.rstrip("0123456789")) :]
-    return {host, label, first, short, number} - {""}
+def _aliases(node: str) -> set[str]:
+    """Return the short names by which an operator may call this node.
+
+    Among them is the part before the "@". All nodes may share that, in which case `resolve` finds it ambiguous.
+    """
+    prefix, _, host = node.partition("@")
+    short_host = host.partition(".")[0]
+    short_name = prefix if short_host in ("", "localhost") else short_host
+    number = short_name[len(short_name.rstrip("0123456789")) :]
+    return {host, short_host, prefix, short_name, number} - {""}

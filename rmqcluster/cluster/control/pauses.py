@@ -1,4 +1,7 @@
-"""Pauses of the automatic actions. Each ends by itself, so none is forgotten, and is in the history."""
+"""Pauses and resumes the cluster's automatic actions.
+
+Every pause ends by itself, so that none can be forgotten, and is recorded in the history.
+"""
 
 from datetime import UTC, datetime
 
@@ -12,16 +15,22 @@ WHY_CHARACTERS = 200
 
 
 def pause(store: OperatorStore, seconds: float, why: str, by: str) -> dict[str, object]:
-    """Begin one, or replace the one that lasts. Returns it for a program; raises StoreUnavailable."""
+    """Pause the automatic actions for so many seconds, replacing any current pause. `by` names the operator.
+
+    Returns a description of the pause for JSON output. Raises StoreUnavailable if Redis does not answer.
+    """
     until = datetime.now(UTC).timestamp() + seconds
-    words = f"until {utc(until)} by {by}" + (f": {shown(why, WHY_CHARACTERS)}" if why else "")
-    store.pause(words, seconds)
-    store.record_event(Event(by, "pause", words, code=Code.PAUSED, values=(utc(until),)))
-    return {"paused": words, "until": until, "seconds": seconds}
+    description = f"until {utc(until)} by {by}" + (f": {shown(why, WHY_CHARACTERS)}" if why else "")
+    store.pause(description, seconds)
+    store.record_event(Event(by, "pause", description, code=Code.PAUSED, values=(utc(until),)))
+    return {"paused": description, "until": until, "seconds": seconds}
 
 
 def resume(store: OperatorStore, by: str) -> str | None:
-    """End it. Returns what it was, None if there was none; raises StoreUnavailable."""
+    """End the pause, and return its description, or None if there was none. `by` names the operator.
+
+    Raises StoreUnavailable if Redis does not answer.
+    """
     paused = store.snapshot().paused
     store.resume()
     if paused is not None:

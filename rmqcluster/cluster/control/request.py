@@ -1,4 +1,7 @@
-"""The one way to request an operation: its record in Redis, written only if no other operation is under way."""
+"""Requests an operation for an operator, by writing its record to Redis unless another operation is under way.
+
+Commands and the HTTP API both call `submit`. The executor then finds the record, and carries the operation out.
+"""
 
 import uuid
 from collections.abc import Sequence
@@ -15,14 +18,14 @@ from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.status.format import shown
 from rmqcluster.errors import Busy, OperationRefused, StoreUnavailable
 
-ID_DIGITS = 12  # as the store draws them
-SENTENCE_CHARACTERS = 1000
-EVENTS_SEARCHED = 200  # far more than are written while one reply is awaited
+ID_DIGITS = 12  # the length of an operation's id, the same as of those that the store generates
+SENTENCE_CHARACTERS = 1000  # the longest refusal that is shown
+EVENTS_SEARCHED = 200  # far more events than are written while one reply is awaited
 JUST_NOW = "busy: an operation has just ended, or Redis has lost what it knew and all register. Try again"
 
 
 class OperatorStore(Protocol):
-    """What a request needs of Redis. Each call raises StoreUnavailable."""
+    """The part of the store that an operator's commands need. Each method may raise StoreUnavailable."""
 
     def snapshot(self) -> StoreView: ...
 
@@ -39,22 +42,26 @@ class OperatorStore(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class OperationRequest:
-    """What the operator requests."""
+    """An operation that the operator requests. The fields become those of the `Operation` in Redis."""
 
     kind: OperationKind
-    subject: str = ""  # "" for the whole cluster
-    consent: bool = False
-    target: str | None = None
+    subject: str = ""  # the node that it concerns; "" for the whole cluster
+    consent: bool = False  # the operator accepts the loss of data
+    target: str | None = None  # the new master of a failover
     why: str = ""
-    lost: frozenset[str] | None = None  # members given up for good
+    lost: frozenset[str] | None = None  # the members that are given up, or that leave, for good
 
     @property
     def words(self) -> str:
-        to = f" to {self.target}" if self.target else ""
-        return f"{self.kind} {self.subject}".strip() + to
+        """A short description, such as "drain rabbit@b" or "failover to rabbit@c"."""
+        target_suffix = f" to {self.target}" if self.target else ""
+        return f"{self.kind} {self.subject}".strip() + target_suffix
 
     def as_json(self, operation: str | None, by: str, outcome: str, text: str) -> dict[str, object]:
-        """How it stands, the same everywhere; `operation` is the id of the record, if there is one."""
+        """Describe the request and its outcome, in the one form that both `--json` and the HTTP API use.
+
+        `operation` is the id of its record, or None if none was written.
+        """
         return {
             "operation": operation,
             "kind": self.kind.value,
@@ -67,22 +74,23 @@ class OperationRequest:
 
 
 def refuse(words: str | None) -> None:
-    """Raises OperationRefused if a guard returned a reason."""
+    """Raise OperationRefused if `words`, the result of a guard, is a reason and not None."""
     if words is not None:
         raise OperationRefused(f"refused: {shown(words, SENTENCE_CHARACTERS)}. Nothing was changed")
 
 
 def check_free(view: StoreView) -> None:
-    """Raises Busy while an operation is under way."""
-    words = guards.busy(view)
-    if words is not None:
-        raise Busy(words)
+    """Raise Busy if an operation is under way."""
+    reason = guards.busy(view)
+    if reason is not None:
+        raise Busy(reason)
 
 
 def submit(store: OperatorStore, wanted: OperationRequest, by: str, seconds: float) -> str:
-    """Write the record, which expires after so many seconds; returns its id.
+    """Write the record of the `wanted` operation, which expires after `seconds`, and return its id.
 
-    Raises Busy when another operation is under way, and StoreUnavailable when Redis is silent.
+    `by` names the operator. Raises Busy if another operation is under way, and StoreUnavailable if Redis does not
+    answer.
     """
     start = StartOperation(
         kind=wanted.kind,
@@ -102,19 +110,23 @@ def submit(store: OperatorStore, wanted: OperationRequest, by: str, seconds: flo
 
 
 def _write(store: OperatorStore, start: StartOperation, wanted: OperationRequest) -> bool:
-    """Was the record written? After a lost reply the history tells: the record of a quick operation is gone by then."""
+    """Write the operation's record, and tell whether Redis accepted it.
+
+    If the reply is lost, the write is repeated once, unless the history shows that it has arrived. The record itself
+    would not tell, because that of a quick operation is gone by then.
+    """
     with suppress(StoreUnavailable):
         return store.apply(start)
     try:
         has_arrived = any(event.operation == start.id for event in store.recent_events(EVENTS_SEARCHED))
         return has_arrived or store.apply(start)
     except StoreUnavailable as error:
-        words = f"{error}. {wanted.words} may have been requested all the same: see {STATUS} before you try again"
-        raise StoreUnavailable(words) from error
+        message = f"{error}. {wanted.words} may have been requested all the same: see {STATUS} before you try again"
+        raise StoreUnavailable(message) from error
 
 
 def executor_in_words(view: StoreView, wanted: OperationRequest) -> str:
-    """Who carries it out."""
+    """Say who will carry out the operation, as in "the supervisor of rabbit@b"."""
     executor = executor_of(wanted.kind, wanted.subject)
     if executor:
         return f"the supervisor of {executor}"

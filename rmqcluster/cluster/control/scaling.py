@@ -1,13 +1,12 @@
-"""Whether members may retire, or replicas be spread, by one reading of Redis. Pure.
+"""Decides the next step in retiring members or spreading replicas, from one reading of Redis (`view`). Pure.
 
-Both take several operations, so each answer is one of three: refused, not yet, or the request that comes next.
+Both take several operations, so the caller asks repeatedly. Each answer is a `Turn`.
 """
 
 from dataclasses import dataclass
 
 from rmqcluster.base.commands import Command
-from rmqcluster.cluster.control import guards
-from rmqcluster.cluster.control import members as m
+from rmqcluster.cluster.control import guards, members
 from rmqcluster.cluster.control.request import OperationRequest
 from rmqcluster.cluster.core.evidence import majority_of
 from rmqcluster.cluster.core.model import BrokerPhase, StoreView
@@ -18,81 +17,108 @@ from rmqcluster.cluster.core.retirement import is_forgotten
 
 @dataclass(frozen=True, slots=True)
 class Turn:
-    """What comes next; all is empty when nothing is left to do."""
+    """The next step: a request to submit, a reason to wait, or a refusal. If all are empty, nothing is left to do."""
 
     request: OperationRequest | None = None
-    waits: str = ""  # what may pass by itself
+    waits: str = ""  # an obstacle that may pass by itself
     refusal: str | None = None
 
 
 def retirement(view: StoreView, leaving: frozenset[str]) -> Turn:
-    """The members among `leaving` go one after the other, the last by name first."""
-    if waits := _unsettled(view):
-        return Turn(waits=waits)
-    members = m.listed(view)
-    if not (left := members & leaving):
+    """Return the next step in retiring the members in `leaving`.
+
+    They go one after the other: a drained member first, and otherwise the last by name. An alarm on a member that
+    leaves is no reason to wait.
+    """
+    if wait_reason := _unsettled(view):
+        return Turn(waits=wait_reason)
+    listed = members.listed(view)
+    if not (still_leaving := listed & leaving):
         return Turn()
-    refusal = _too_few(view, members - left) or _down(view, left) or _older(view, members, OperationKind.RETIRE)
+    refusal = (
+        _too_few(view, listed - still_leaving)
+        or _down(view, still_leaving)
+        or _older(view, listed, OperationKind.RETIRE)
+    )
     if refusal:
         return Turn(refusal=refusal)
-    node = max(left, key=lambda one: (m.is_drained(view, one), one))
-    absent = _absent(view, members - {node} if _only_drained(view, node) else members)
-    alarms = [alarm for alarm in m.alarms(view) if alarm.rpartition(" ")[2] not in left]
+    node = max(still_leaving, key=lambda member: (members.is_drained(view, member), member))
+    absent = _absent(view, listed - {node} if _only_drained(view, node) else listed)
+    alarms = [alarm for alarm in members.alarms(view) if alarm.rpartition(" ")[2] not in still_leaving]
     if absent or alarms:
         return Turn(waits=absent or f"there is an alarm ({', '.join(alarms)}): new replicas make it worse")
-    return Turn(OperationRequest(OperationKind.RETIRE, node, lost=left))
+    return Turn(OperationRequest(OperationKind.RETIRE, node, lost=still_leaving))
 
 
 def spreading(view: StoreView) -> Turn:
-    if waits := _unsettled(view):
-        return Turn(waits=waits)
-    members = m.listed(view)
-    if refusal := _older(view, members, OperationKind.SPREAD):
+    """Return the next step in spreading the replicas evenly over the members."""
+    if wait_reason := _unsettled(view):
+        return Turn(waits=wait_reason)
+    listed = members.listed(view)
+    if refusal := _older(view, listed, OperationKind.SPREAD):
         return Turn(refusal=refusal)
-    waits = _absent(view, members) or guards.grow(view) or ""
-    return Turn(waits=waits) if waits else Turn(OperationRequest(OperationKind.SPREAD))
+    wait_reason = _absent(view, listed) or guards.grow(view) or ""
+    return Turn(waits=wait_reason) if wait_reason else Turn(OperationRequest(OperationKind.SPREAD))
 
 
 def _unsettled(view: StoreView) -> str:
+    """Return a reason to wait if an operation runs or no confirmed member reports its view, and "" otherwise."""
     if view.operation is not None:
         return f"{in_words(view.operation)} is under way"
-    proven = any(view.announcements[node].mutual for node in m.broker_views(view))
-    return "" if proven else "no confirmed member reports whom its broker lists"
+    is_any_confirmed = any(view.announcements[node].mutual for node in members.broker_views(view))
+    return "" if is_any_confirmed else "no confirmed member reports whom its broker lists"
 
 
 def _too_few(view: StoreView, staying: frozenset[str]) -> str | None:
-    """Those that stay have to be a majority of their own size, or they would no longer count as a cluster."""
+    """Refuse unless the members that stay are a majority of the size that each of them is configured with.
+
+    They would otherwise no longer count as a cluster.
+    """
     if not staying:
         return NOBODY_STAYS
-    sizes = {node: said.size for node, said in view.announcements.items() if node in staying}
-    if larger := sorted(node for node, size in sizes.items() if len(staying) < majority_of(size)):
+    sizes = {node: announcement.size for node, announcement in view.announcements.items() if node in staying}
+    if with_larger_size := sorted(node for node, size in sizes.items() if len(staying) < majority_of(size)):
         return (
-            f"{len(staying)} would be left, too few for RMQCLUSTER_SIZE={sizes[larger[0]]}: "
-            f"first restart {', '.join(larger)} with the new size"
+            f"{len(staying)} would be left, too few for RMQCLUSTER_SIZE={sizes[with_larger_size[0]]}: "
+            f"first restart {', '.join(with_larger_size)} with the new size"
         )
     return None
 
 
 def _down(view: StoreView, leaving: frozenset[str]) -> str | None:
-    """One whose broker boots is waited for, and so is one that has left while a member's report is still old."""
+    """Refuse if one of the leaving members is down, since it then cannot hand over its replicas.
+
+    A member whose broker may still boot is waited for instead. So is one that has already left, while another member's
+    outdated view still lists it.
+    """
     for node in sorted(leaving):
-        said = view.announcements.get(node)
-        is_busy = said is not None and (is_forgotten(said) or (said.held is None and said.disk in m.DATA))
-        if not is_busy and not m.seen_running_by(view, node):
+        announcement = view.announcements.get(node)
+        is_worth_waiting = announcement is not None and (
+            is_forgotten(announcement) or (announcement.held is None and announcement.disk in members.DATA)
+        )
+        if not is_worth_waiting and not members.seen_running_by(view, node):
             return f"{node} is down: start it, or if it is gone for good: {Command('forget')} {node}"
     return None
 
 
-def _older(view: StoreView, members: frozenset[str], kind: OperationKind) -> str | None:
-    older = ", ".join(node for node in m.unaware_of(view, kind) if node in members)
+def _older(view: StoreView, nodes: frozenset[str], kind: OperationKind) -> str | None:
+    """Refuse if one of `nodes` runs a release that does not know this kind of operation."""
+    older = ", ".join(node for node in members.unaware_of(view, kind) if node in nodes)
     return f"an older rmqcluster runs on {older}, which does not know this command: update it first" if older else None
 
 
-def _absent(view: StoreView, members: frozenset[str]) -> str:
-    found = "; ".join(f"{node} {words}" for node in sorted(members) if (words := m.not_serving(view, node)))
-    return f"all members have to serve, and {found}" if found else ""
+def _absent(view: StoreView, nodes: frozenset[str]) -> str:
+    """Say which of `nodes` do not serve and why, or return "" if all do."""
+    problems = "; ".join(f"{node} {reason}" for node in sorted(nodes) if (reason := members.not_serving(view, node)))
+    return f"all members have to serve, and {problems}" if problems else ""
 
 
 def _only_drained(view: StoreView, node: str) -> bool:
-    said = view.announcements.get(node)
-    return said is not None and said.drained and said.broker is BrokerPhase.READY and said.mutual is True
+    """Tell whether `node` is in maintenance, but otherwise a running and confirmed member."""
+    announcement = view.announcements.get(node)
+    return (
+        announcement is not None
+        and announcement.drained
+        and announcement.broker is BrokerPhase.READY
+        and announcement.mutual is True
+    )
