@@ -8,7 +8,7 @@ FIXES = {  # Each key is a regular expression, and the first one that matches wi
     "requires the feature flag": "run its previous RabbitMQ version, enable all feature flags, then upgrade",
     "feature flags are incompatible": "run the same RabbitMQ version as the other members",
     "host name .* does not resolve": "make that name resolve on every member (DNS, network alias or /etc/hosts)",
-    "no space left|enospc": "free space on its volume",
+    "no space left|enospc": "free space on its volume, or enlarge it, but delete none of RabbitMQ's files",
     "quota exceeded|edquot": "raise the disk quota of its volume",
     "input/output error|the disk of .* has not answered": "check its disk: see docs/disks.md",
     "read-only": "make its volume writable",

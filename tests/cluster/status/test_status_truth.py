@@ -121,7 +121,7 @@ STATES: dict[str, tuple[Status, Verdict, str, str, str]] = {
         Verdict.UNAVAILABLE,
         "rabbit@a WAITING for any 1 of: rabbit@b, rabbit@c",
         "the cluster serves within seconds",
-        "rabbit@c: free space on its volume",
+        "rabbit@c: free space on its volume, or enlarge it, but delete none of RabbitMQ's files",
     ),
     "a member that joined has no replicas before somebody saw them": (
         status(coordinator(operation=REPLACE, operation_left_seconds=9.0)),
