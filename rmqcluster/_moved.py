@@ -8,8 +8,10 @@ from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder
 from types import CodeType, ModuleType
 
-# Maps old paths to present ones, both below `rmqcluster`. A package's entry also covers the modules in it. A
-# module that has left a moved package is listed under that package's present name.
+# Maps old paths to present ones, both below `rmqcluster`. A path is translated part by part, so a package's entry
+# also covers the modules in it: `core.model` becomes `cluster.core.model`. A module that has left a moved package
+# is therefore listed under that package's present name: `config.app_env` first becomes `base.config.app_env`,
+# whose entry leads to `tasks.application.app_env`.
 MOVED = {
     "agent": "supervisor.agent",
     "api": "supervisor.api",

@@ -28,8 +28,8 @@ from rmqcluster.errors import ConfigurationError, ExitCode
 class CheckResult:
     """The problems and warnings that a check has found.
 
-    `version` is that of the RabbitMQ that checked the files, if one did. `of_plugins` lists those problems that
-    enabling another plugin might solve.
+    `version` is that of the RabbitMQ that checked the files, if one did. `problems` fail the check, and `warnings` do
+    not. `of_plugins` repeats those of the `problems` that a missing plugin may have caused.
     """
 
     version: str | None = None
@@ -51,6 +51,7 @@ def validate(as_json: bool) -> int:
 def examine_member() -> CheckResult:
     """Check this machine's settings and files as those of a member. If this process runs as root, it gives that up."""
     version, findings = _examine(dict(os.environ))
+    # `problems` joins `refused`, which keep a member from starting, and `mistakes`, which only block a change.
     return CheckResult(version, findings.problems, findings.warnings, findings.of_plugins)
 
 
@@ -78,7 +79,9 @@ def _examine(environment: Mapping[str, str]) -> tuple[str | None, Findings]:
         settings = load(environment)
         setup_findings.warnings += settings.warnings
     if settings is None:
-        with suppress(ConfigurationError):  # the files can still be checked, if their paths are known
+        # The error is recorded. The role "client" tolerates missing and invalid settings of a member, so loading again
+        # usually still gives the paths of the files, which can then be checked in the same run.
+        with suppress(ConfigurationError):
             settings = load(environment, role="client")
     # Give up root as a member does, so that files that only root can read are reported.
     with suppress(ConfigurationError):
@@ -88,6 +91,7 @@ def _examine(environment: Mapping[str, str]) -> tuple[str | None, Findings]:
     file_findings = Findings()
     if settings is not None:
         file_findings = validation.validate(settings, scripts, environment) if scripts else review.files(settings, None)
+    # The setup yields only refusals and warnings, so the other fields are those of `file_findings`.
     merged = replace(
         file_findings,
         refused=setup_findings.refused + file_findings.refused,

@@ -3,7 +3,8 @@
 Each replica has a directory with a `config` file, numbered segment files that hold its log entries, and snapshots.
 `log_progress.py` uses this module to find out how far those files reach.
 
-A file that is not recognised counts as empty. So in an unknown format no progress is recorded, and no loss is reported.
+That module records how far each log reaches, and reports a loss if the files later fall short of that. A file that is
+not recognised counts as empty. So if a later Ra uses another format, nothing is recorded that could seem to be lost.
 """
 
 import os
@@ -19,7 +20,7 @@ _CHUNK_BYTES = 64 * 1024
 _SEGMENT_HEADER = struct.Struct(">4sHH")  # magic, version, the number of index records
 _INDEX_RECORDS = {1: struct.Struct(">QQIII"), 2: struct.Struct(">QQQII")}  # index, term, offset, length, checksum
 _SNAPSHOT_MAGIC = b"RASN\x01"
-_SNAPSHOT_NAME = re.compile(r"[0-9A-Fa-f]{16}_([0-9A-Fa-f]{16})")  # term and index
+_SNAPSHOT_NAME = re.compile(r"[0-9A-Fa-f]{16}_([0-9A-Fa-f]{16})")  # the Raft term and the log index
 _DETS_MAGIC = b"\x00\xab\xcd\xef"
 _DETS_BUCKET = re.compile(rb"(.{4})\x12\x34\x56\x78", re.DOTALL)  # a bucket's size, and the mark of one that is in use
 # A binary in Erlang's external term format. The groups are its length and its text.
@@ -74,7 +75,8 @@ def is_table(path: Path) -> bool:
 def names_in_table(path: Path) -> set[str]:
     """Return the names that a `dets` table currently holds.
 
-    The bytes of deleted names stay in the file, so only the buckets that are in use are searched.
+    The table is not parsed: every short Erlang binary in it that looks like a name is returned. The bytes of deleted
+    entries stay in the file, so only the hash buckets that are in use are searched.
     """
     content = content_of(path)
     names: set[str] = set()
@@ -85,12 +87,12 @@ def names_in_table(path: Path) -> set[str]:
 
 
 def has_config(replica: Path) -> bool:
-    """Tell whether the replica's `config` file is complete.
+    """Tell whether the replica's `config` file looks complete: the text of an Erlang map, without NUL bytes.
 
-    Without it, Ra starts the replica empty under its old name.
+    Without that file, Ra starts the replica empty under its old name.
     """
-    term = content_of(replica / "config").strip()
-    return term.startswith(b"#{") and term.endswith(b"}.") and b"\0" not in term
+    config = content_of(replica / "config").strip()
+    return config.startswith(b"#{") and config.endswith(b"}.") and b"\0" not in config
 
 
 def snapshots(replica: Path) -> dict[int, Path]:
@@ -113,7 +115,11 @@ def is_snapshot(path: Path) -> bool:
 
 
 def reach(replica: Path, snapshot_index: int) -> Extent:
-    """Follow the replica's segments from the snapshot up to the first gap, and return how far they reach."""
+    """Return how far the replica's segments continue the log after its snapshot, without a gap.
+
+    A segment that begins beyond a gap is skipped. Later segments are still examined, because a new leader may have
+    rewritten the log from an earlier index, so that one of them connects again.
+    """
     last = snapshot_index
     highest = snapshot_index
     last_segment = 0

@@ -29,6 +29,7 @@ def history(session: Session, follow: bool, count: int, as_json: bool) -> int:
     With --follow, JSON is line by line.
     """
     events = list(session.store.recent_events(count))
+    # Members sign each event with the Erlang cookie. Without it, a forged event cannot be told from a real one.
     if not session.settings.cookie:
         click.echo(f"{UNSIGNED}: these lines are not verified", err=True)
     if not follow:
@@ -39,6 +40,7 @@ def history(session: Session, follow: bool, count: int, as_json: bool) -> int:
         return 0
     with suppress(KeyboardInterrupt):
         _print(events, as_json)
+        # "0-0" is the id before the first entry of a Redis stream.
         _follow(session, events[-1].id if events else "0-0", as_json)
     return 0
 
@@ -49,11 +51,12 @@ def _follow(session: Session, last_id: str, as_json: bool) -> None:
     Raises StoreUnavailable if Redis stays silent for `RETRY_SECONDS_MAX`.
     """
     retry = Retry(RETRY_SECONDS_MAX, 1.0, (StoreUnavailable,))
+    # During an outage every retry fails with the same error, which is printed only once.
     report_if_changed = changes(partial(click.echo, err=True))
     while True:
         wait_for_events = partial(session.store.wait_for_event, last_id, WAIT_SECONDS)
         events = retry.call(wait_for_events, lambda error: report_if_changed(shown(str(error))))
-        report_if_changed("")
+        report_if_changed("")  # Prints nothing, but forgets the last error, so that the next outage is reported too.
         _print(events, as_json)
         last_id = events[-1].id if events else last_id
 

@@ -1,6 +1,10 @@
 """The hidden command `survey`, with which a rollout reads the members' state between two steps.
 
-It can also leave a *note* in Redis, which makes `status` show that a change is under way.
+A rollout runs it inside the cluster's network, and also uses its options for what else it needs there:
+
+`--note` writes a *note* to Redis, which makes `status` show that a change is under way, and `--node` adds which member
+is being restarted. `--end-note` removes the note. `--schedulers` records how many task schedulers are deployed.
+`--login` tests a login at one address, and prints that result instead of the members' state.
 """
 
 from contextlib import suppress
@@ -43,7 +47,7 @@ def survey(
 def surveyed(
     session: Session, note: str | None, node: str, end_note: bool, login: tuple[str, str] | None = None
 ) -> dict[str, Any]:
-    """Record or end the note about a change, and return the members' state as a JSON document.
+    """Write or remove the note about a change in Redis, if asked to, and return the members' state for JSON.
 
     With `login`, which is a listener and an address, only try to log in there, and return the result of that.
     """

@@ -19,13 +19,16 @@ def is_near_end(kind: RiskKind, not_before: int, not_after: int, now: float) -> 
 class TlsState:
     """A member's TLS mode, and how many days its certificates have left.
 
-    Days are whole ones, so they are 0 from the last day on. None means unknown.
+    Days are rounded down and never negative: 0 means that less than a day is left, or that the certificate has expired.
+    None means unknown.
     """
 
     mode: str  # the value of RMQCLUSTER_TLS
     certificate_days: int | None = None
     ca_days: int | None = None  # for whichever CA in the certificate's chain expires first
-    public_certificate_days: int | None = None  # also None if there is no public certificate
+    # For the optional second certificate, which clients get if they ask for one of its names by SNI. It is also None
+    # if there is no such certificate.
+    public_certificate_days: int | None = None
     # The `RiskKind` of each certificate that is near its end. It is None from earlier releases, or if a file is
     # unreadable.
     expiring: tuple[str, ...] | None = None
@@ -40,7 +43,8 @@ class TlsState:
     def is_expiring(self, kind: RiskKind) -> bool | None:
         """Tell whether this certificate is near its end, or return None if that is unknown.
 
-        The member's own verdict counts if it has announced one. Otherwise the days that are left decide.
+        `expiring` decides if it is set, because the member has computed it with `is_near_end`, from the whole lifetime.
+        Otherwise the days that are left are compared with `WARNING_DAYS`.
         """
         if self.expiring is not None:
             return kind in self.expiring

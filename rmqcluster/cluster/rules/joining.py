@@ -3,6 +3,10 @@
 The *target* is the master or founder through which it joins. It normally joins by peer discovery during its boot. With
 `RMQCLUSTER_JOIN=rabbitmqctl`, it boots alone and then joins *by command*.
 
+Two conditions from `evidence` overlap. `stands_alone` means that the broker is ready and lists only itself, which is
+expected before a join by command. `strayed` includes that case, and also a broker that its target does not list. The
+rules for `stands_alone` come first, so a broker is killed as strayed only if no join by command is due or under way.
+
 Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
 all files, and the matching row with the lowest number decides.
 """
@@ -28,12 +32,19 @@ from rmqcluster.errors import ExitCode
 
 
 def joining_boot(o: Observation) -> bool:
-    """Tell whether this disk is still marked as joining."""
+    """Tell whether the disk's marker has the stage JOINING: this node was told to join, and is not confirmed yet.
+
+    Every rule in this file requires this, in addition to its own conditions.
+    """
     return evidence.stage(o) is Stage.JOINING
 
 
 def meant_for_another_cluster(o: Observation) -> bool:
-    """Tell whether this node set out to join another cluster than the current one, whose members do not list it."""
+    """Tell whether the cluster id on this disk differs from that of the cluster that a node would join now.
+
+    That happens if the founding that it began to join was replaced by another. The result is False if Redis cannot be
+    read, or if a member of the committed cluster lists this node anyway (`arrived`).
+    """
     current_id = evidence.target_cluster_id(o)
     return (
         o.store is not None and current_id is not None and current_id != o.disk.cluster_id and not evidence.arrived(o)
@@ -41,7 +52,11 @@ def meant_for_another_cluster(o: Observation) -> bool:
 
 
 def meant_for_nothing(o: Observation) -> bool:
-    """Tell whether the founding that this node set out to join is gone, with no cluster or claim in its place."""
+    """Tell whether the founding that this node began to join is gone, with no cluster or claim in its place.
+
+    A Redis that was merely emptied looks the same. So all peers must have reported whom they list, none may list this
+    node, and this process must not have seen its cluster committed.
+    """
     has_no_target = o.store is not None and evidence.target_cluster_id(o) is None
     return (
         has_no_target
@@ -136,14 +151,19 @@ def hold_unproven(o: Observation) -> Outcome:
 
 # fmt: off
 RULES = section(joining_boot,
+    # A prefix in Redis belongs to one cluster, so a broker that joins any other, or none, has to start over.
     Rule(570, (meant_for_another_cluster,), kill_misdirected, "one prefix, one cluster"),
     Rule(575, (meant_for_nothing,), kill_misdirected, "the founding that it was to join is gone"),
+    # The target is written into the broker's configuration, so another target needs another boot.
     Rule(580, (broker_starting, target_moved), kill_and_retarget, "a joiner never waits for a dead target"),
     Rule(583, (broker_starting, join_overdue), exit_join_overdue, "every wait has a timeout"),
+    # A join by command is a long action. Wait while one runs, pause after one has failed, and otherwise start one.
     Rule(585, (stands_alone, busy), wait_for_proof, "one long action at a time"),
     Rule(586, (stands_alone, join_failed_lately), wait_after_failure, "a failed join is not retried in a tight loop"),
     Rule(587, (stands_alone, joins_by_command), join_by_command, "RMQCLUSTER_JOIN asks for it"),
+    # This broker was never a member, so it has sent no publisher confirm, and discarding its data loses nothing.
     Rule(590, (strayed,), kill_standalone, "a node that booted alone has confirmed no message"),
+    # Nothing shows that this broker is outside the cluster. It may hold replicas, so it is held instead of killed.
     Rule(593, (broker_ready, unproven_for_long), hold_unproven,
          "unknown is not false: a possible member is not killed"),
     Rule(595, (broker_ready,), wait_for_proof, "membership is proven by both sides"),

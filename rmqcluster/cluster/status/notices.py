@@ -1,4 +1,4 @@
-"""Status checks for what is not a fault, but needs attention: a planned change, an upgrade or an adoption.
+"""Status checks for three planned states: a change by a rollout, an unfinished upgrade, and a pending adoption.
 
 A *check* takes a `Picture` of the cluster and yields `Note`s (both in `picture.py`). A note has a fact, what happens
 next by itself, and what the operator should do. `summary.py` runs the checks.
@@ -25,17 +25,24 @@ def change(picture: Picture) -> Iterator[Note]:
     """
     if picture.change is None:
         return
+    # A `harmless` note does not degrade the verdict, and an `essential` one is never left out for brevity.
     yield Note(f"CHANGE {shown(picture.change.text)}", "the change continues", harmless=True, essential=True)
     for member in picture.members:
+        # A held member is reported by another check, and one that serves again needs no note.
         if picture.is_restarted(member.node) and member.held is None and not (member.proven and member.takes_clients):
             reason = f"{member.node} is out of service for this change: {member.state or 'state unknown'}"
+            # A node that no broker lists, such as one that is being added, takes no redundancy away.
             yield Note(reason, harmless=member.node not in picture.listed)
 
 
 def versions(picture: Picture) -> Iterator[Note]:
-    """Report mixed RabbitMQ versions, protections that a version turns off, and feature flags still to be enabled."""
+    """Report mixed RabbitMQ versions, and feature flags that are still to be enabled.
+
+    Also warn if some of rmqcluster's features are off because a member's RabbitMQ is too new for them.
+    """
     store = picture.sources.store
     reported = differences(store.announcements.values() if store else ())
+    # If the members' differing settings are already explained by their versions, that note is enough.
     if len(set(picture.versions.values())) > 1 and not any(difference.of_versions for difference in reported):
         advice = "" if picture.change else "finish the upgrade, so that all members run the same RabbitMQ"
         yield Note(shown(f"{VERSIONS_DIFFER} ({by_node(picture.versions)})"), do=advice, harmless=True)
@@ -58,6 +65,8 @@ def _finalizing(flags: frozenset[str], data: PluginData | None) -> str:
         return Advice("see whether the upgrade can be ended without a loss: ", Command("finalize --plan"))
     if flags - {KHEPRI}:
         return Advice("to enable the other flags: ", Command("finalize --keep-mnesia"))
+    # Only Khepri's flag is left, and the move would delete rows of a plugin's Mnesia table. `DRAIN` says how to empty
+    # that table, and has nothing to do with draining a member.
     return f"before the move to Khepri, {DRAIN}: see {MANUAL}"
 
 
@@ -66,6 +75,8 @@ def pending(picture: Picture) -> Iterator[Note]:
     if not picture.is_adopting:
         return
     advice = Advice("see what would change, and confirm it: ", ADOPT)
+    # To convert a member is to restart it under a supervisor. `wait --whole` waits until every queue has all its
+    # replicas, so that the next restart is safe.
     if unconverted := sorted(picture.unconverted):
         advice = steps(
             Advice(f"convert {names(unconverted, ', then ')}. Before each of them, run: ", Command("wait --whole")),

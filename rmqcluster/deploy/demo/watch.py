@@ -1,7 +1,8 @@
 """Asks the demo's members for their state over HTTP, and waits for them with a deadline.
 
-A member counts as back when it reports that it is running, confirmed and registered with a heartbeat, and
-when the administrator can log in to its broker, which is possible once accounts and topology are provisioned.
+After a start or restart, `await_members` waits in two stages. First, each member has to report that it is running,
+confirmed and registered with a heartbeat. Then, unless the caller skips this, the administrator has to be able to log
+in to each broker, which is possible once accounts and topology are provisioned.
 """
 
 import time
@@ -129,10 +130,13 @@ def await_members(
         refusing = [number for number in numbers if not lets_admin_in(state, state.node(number))]
         return _check_alive(state, dict.fromkeys(refusing, "a member, but the administrator cannot log in yet"))
 
-    awaited = Retry(seconds, POLL_SECONDS).until_gone(unproven_members)
-    if provisioned and not awaited:
-        awaited = Retry(seconds - (time.monotonic() - began), LOGIN_POLL_SECONDS).until_gone(unprovisioned_members)
-    for number, reason in awaited.items():
+    still_missing = Retry(seconds, POLL_SECONDS).until_gone(unproven_members)
+    if provisioned and not still_missing:
+        still_missing = Retry(seconds - (time.monotonic() - began), LOGIN_POLL_SECONDS).until_gone(
+            unprovisioned_members
+        )
+    # `until_gone` returns the members that were still missing at the deadline. Only the first of them is reported.
+    for number, reason in still_missing.items():
         raise NotRunning(
             f"{state.node(number).name}: {with_log(state, number, f'not back after {seconds:.0f} s: {reason}')}"
         )
@@ -147,7 +151,10 @@ def _check_alive(state: DemoState, awaited: dict[int, str]) -> dict[int, str]:
 
 
 def await_healthy(state: DemoState, seconds: float) -> bool:
-    """Wait until a member reports the cluster healthy, which takes a first queue inspection. Tell whether one did."""
+    """Wait until any member reports the cluster healthy, and return False if none does in time.
+
+    This takes longer than membership, because the lease holder first has to inspect the queues.
+    """
 
     def healthy() -> bool:
         reports = (read_report(node) for node in state.nodes if node.is_up)

@@ -1,7 +1,8 @@
 """Computes Erlang's `erlang:phash2(Term, 1 bsl 32)` for the terms that occur in an AMQP table.
 
-RabbitMQ puts this hash of a binding's arguments into its `properties_key`, and `binding_types.py` uses it to check
-guessed types. Erlang keeps the function the same in every release.
+The management API's JSON omits the AMQP types of a binding's arguments, but the binding's `properties_key` contains
+this hash of the typed arguments. `binding_types.py` guesses the types, and checks each guess by its hash. Erlang
+guarantees that a term has the same `phash2` in every release, so the source's version does not matter.
 
 A str stands for an ASCII atom, and bytes stand for a binary. Lists must hold no integers, because Erlang would hash
 those as strings.
@@ -14,7 +15,7 @@ _MASK = 0xFFFFFFFF
 _GOLDEN_RATIO = 0x9E3779B9
 # Each kind of term is mixed in with its own multiple of the golden ratio.
 _SMALL = 1
-_NIL = 2
+_NIL = 2  # the empty list, which ends every list
 _ATOM = 3
 _TUPLE = 9
 _NEGATIVE = 10
@@ -22,14 +23,15 @@ _POSITIVE = 11
 _FLOAT = 12
 _BINARY = 13
 _SMALL_MAX = 2**27  # integers beyond this are hashed as big numbers
-_NIL_TAG = 2
+_NIL_TAG = 2  # the value that is mixed in for the empty list, whereas `_NIL` is its multiple
 _BLOCK = struct.Struct("<III")
 
 
 def phash2(term: Term, state: int = 0) -> int:
-    """Return the hash of `term`, which is a list that begins with a tuple.
+    """Return the hash of `term`. It equals Erlang's for an AMQP table: a list of (name, type, value) tuples.
 
-    For the terms inside that list, the function calls itself with the hash so far as `state`.
+    Other outermost terms may get a different hash, because Erlang's special cases for an atom or an empty list at the
+    very start are left out. For the terms inside, the function calls itself with the hash so far as `state`.
     """
     if isinstance(term, list | tuple):
         state = _added(state, _TUPLE, len(term)) if isinstance(term, tuple) else state
@@ -42,6 +44,7 @@ def phash2(term: Term, state: int = 0) -> int:
         seed = (_BINARY * _GOLDEN_RATIO + state) & _MASK
         return _block_hash(term, seed) if term else seed
     if isinstance(term, float):
+        # `or 0.0` turns -0.0 into 0.0, as Erlang does. The 64 bits are mixed in as two words.
         return _added(state, _FLOAT, *struct.unpack(">II", struct.pack(">d", term or 0.0)))
     if -_SMALL_MAX <= term < _SMALL_MAX:
         if term < 0:  # Erlang mixes a negative number in twice.

@@ -36,10 +36,12 @@ def _operation(route: Route) -> dict[str, object]:
         if status >= 400
     }
     security: list[dict[str, list[str]]] = []
-    if route.changes:
+    if route.changes:  # A route that changes something requires the HTTP token.
         security = [{TOKEN: []}]
     elif route.names_clients:
-        security = [{}, {TOKEN: []}]  # The empty alternative makes the token optional.
+        # This route answers everybody, but shows clients' accounts and addresses only to a request with the token.
+        # In OpenAPI, an empty alternative makes the token optional.
+        security = [{}, {TOKEN: []}]
     return {
         "summary": route.meaning,
         "parameters": [_parameter(parameter) for parameter in route.parameters],
@@ -49,6 +51,7 @@ def _operation(route: Route) -> dict[str, object]:
 
 
 def _parameter(parameter: Parameter) -> dict[str, object]:
+    """Describe a query parameter. It is a whole number if it has a maximum (`most`), and otherwise text."""
     text_schema = {"type": "string", "minLength": 1, "maxLength": TEXT_CHARACTERS}
     value_schema = (
         text_schema if parameter.most is None else {"type": "integer", "minimum": 1, "maximum": parameter.most}
@@ -78,6 +81,7 @@ def schema(shape: Any) -> dict[str, object]:
             "required": list(shape),
         }
     if isinstance(shape, list) or origin is tuple:
+        # An array is written as `[X]` or as `tuple[X, ...]`. Either way, the first element is the shape of its items.
         return {"type": "array", "items": schema((type_arguments or shape)[0])}
     if is_dataclass(shape):
         return schema(shape.__annotations__)

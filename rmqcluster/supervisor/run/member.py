@@ -7,8 +7,11 @@ The order of the start matters:
 3. Give up root.
 4. Open the HTTP port, so that the health check is answered during any wait.
 5. Lock the data directory.
-6. Write files to it.
+6. Write the cookie and the other files to it.
 7. Only then start the loop, which registers in Redis and boots the broker.
+
+One step touches the volume before 4 and 5: `volume.prepare()` creates the directory that holds the lock file, and
+finishes moving old data aside if that was interrupted.
 
 A `Stepper` is a worker thread that calls one `step` function again and again.
 """
@@ -127,18 +130,19 @@ class LockingSpawner:
 
 def run_entrypoint(environ: Mapping[str, str] | None = None) -> int:
     """Run one member until it stops, and return the exit code. An expected error is logged without a traceback."""
-    # Commands in a member's messages are typed elsewhere, so they must not be tailored to this shell.
+    # Advice normally spells its commands for the shell of this process, with options such as `--demo`. A member's
+    # advice is read elsewhere, so it uses the plain spelling, which the program that shows it then adapts.
     Here.shell = PLAIN
     environment = dict(os.environ if environ is None else environ)
     journal = Journal(environment.get("RABBITMQ_NODENAME", socket.gethostname()), environment.get("RMQCLUSTER_LOG", ""))
     # Install the signal handlers first, because the kernel drops a SIGTERM to a PID 1 that has no handler for it.
     with Wakeup() as wakeup, closing(Interpreter()) as python:
-        share_heap()
+        share_heap()  # All threads share one malloc arena, to save memory. It has to precede the first thread.
         journal.start()
         try:
             settings = load(environment)
             step_down(BROKER_USER, [settings.paths.home, settings.paths.mnesia_base])
-            confine()
+            confine()  # No core dumps, which would hold secrets, and no privileges through setuid programs.
             raise_if_stopped(wakeup, "before anything was started")
             with failure_recorded(settings):
                 return _supervise(settings, environment, journal, wakeup, python)
@@ -181,9 +185,12 @@ def _supervise(
     settings: Settings, environment: Mapping[str, str], journal: Journal, wakeup: Wakeup, python: Interpreter
 ) -> int:
     """Check the configuration, take over the volume, and run the supervisor. Return its exit code."""
+    # `raise_limit` raises the limit on file descriptors, which the broker inherits, and warns if it stays too low.
     for warning in (*settings.warnings, *raise_limit()):
         journal.say(warning, kind="warning")
-    sift(settings.paths)  # Refuse settings that would move the broker's data, before the volume is touched.
+    # `sift` reads the operator's rabbitmq.conf, and is called here only for its errors: settings that would move the
+    # broker's data have to be refused before the volume is touched.
+    sift(settings.paths)
     review.check_tls(settings, settings.host)
     instance = uuid.uuid4().hex
     volume = DataVolume(settings)
@@ -202,6 +209,7 @@ def _supervise(
         # lock.
         if disk.adopting and (signs := signs_of_life({settings.node: ()}, settings.epmd_port)):
             raise IdentityRefused(f"{signs[0]}. Stop it before rmqcluster takes over its data")
+        # Write the Erlang cookie for the broker. During a rotation, this chooses between the old and the new one.
         settle_cookie(settings, disk.marker, journal)
         notify = stack.enter_context(closing(NotifySocket()))
         systemd = stack.enter_context(closing(ServiceManager(environment)))
@@ -250,7 +258,9 @@ def _run(site: Site, python: Interpreter) -> int:
     definitions = operator_files.checked_file(settings, scripts)
     for warning in review.warnings(settings, scripts):
         site.journal.say(warning, kind="warning")
-    commands = Provisioner(settings, definitions, ctl, partial(operator_files.provisioned, settings, scripts.version))
+    provisioner = Provisioner(
+        settings, definitions, ctl, partial(operator_files.provisioned, settings, scripts.version)
+    )
     connect = partial(store_client.connect, retries_soon=True)
     store = RedisStore(
         settings, node=settings.node, instance=site.instance, connect=connect, follow_seconds=LISTEN_SECONDS
@@ -260,9 +270,10 @@ def _run(site: Site, python: Interpreter) -> int:
     long_acts = LongActRunner(site.wakeup.wake, site.journal)
     broker = _broker_process(site, scripts, ctl, prober)
     volume = TimedVolume(site.volume, settings.paths.mnesia_base)
-    parts = Parts(store, worker, prober, volume, broker, commands, long_acts, site.journal, time)
-    agent = Agent(_identity(site, commands), policy, parts)
-    commands.members = lambda: member_files(agent.snapshot.observation) if agent.snapshot else MemberFiles()
+    # The provisioner is the agent's `Commands` port, through which it runs all its commands on the broker.
+    parts = Parts(store, worker, prober, volume, broker, provisioner, long_acts, site.journal, time)
+    agent = Agent(_identity(site, provisioner), policy, parts)
+    provisioner.members = lambda: member_files(agent.snapshot.observation) if agent.snapshot else MemberFiles()
     watcher = Watcher(store, lambda: worker.wake())
     steppers = _steppers(site, store, worker, prober, watcher) + _disk_steppers(site, agent)
     steppers += _name_and_certificate_steppers(site, agent)
@@ -284,12 +295,16 @@ def _run(site: Site, python: Interpreter) -> int:
             latest, past=watcher.past(), events=watcher.events, workload=workload.report, tasks=tasks
         )
 
+    # The courier delivers each notification in a child process. `lasting_health` omits brief faults of the tasks.
     courier = Courier(site.children, python, site.environment, ca=settings.notify_ca)
     notifier = Notifier(settings, lambda: snapshot(task_watch.lasting_health), courier, worker.submit, site.journal)
     steppers += notifier.steppers()
     routes = lookups(only_when_ready(api.ask_own, lambda: prober.active), _scheduler(settings.scheduler))
+    # The witness answers HAProxy's question whether the brokers have dropped their links to another member.
     witness = Witness(ctl.unlinked_from, worker.submit)
     site.http.attach(lambda: snapshot(task_watch.health), store, routes, witness.answer)
+    # Each keeper runs one background process when it is needed: the forwarder moves a migration's messages, the heir
+    # signs the journal of an earlier release's migration, and the finisher completes an abandoned conversion.
     jobs = (forwarder(), heir(settings), finisher())
     keepers = [Keeper(job, settings, site.environment, python, site.children, site.journal) for job in jobs]
     _follow_ticks(agent, site, [*keepers, janitor_watch, khepri_watch, login_watch])
@@ -382,6 +397,7 @@ def _workload_watch(site: Site, agent: Agent, ctl: Ctl, store: RedisStore) -> Wo
         store,
         site.journal,
         patience=site.settings.warning_patience,
+        # With TLS between the brokers, each sample has to start an Erlang VM, so samples are taken half as often.
         is_costly=not ctl.speaks_plain_tcp,
         is_plain_container=site.settings.setup.is_plain,
     )
@@ -428,7 +444,11 @@ def _identity(site: Site, provisioner: Provisioner) -> Identity:
 
 
 def _steppers(site: Site, store: RedisStore, worker: StoreWorker, prober: Prober, watcher: Watcher) -> list[Stepper]:
-    """Create the threads that talk to Redis and the brokers. Each wakes whoever needs its results."""
+    """Create the threads that read Redis, probe the brokers, and listen for Redis' events and expired keys.
+
+    This also sets callbacks on `worker` and `prober`: `wake` makes their threads step at once, and a new reading or
+    answer wakes the main loop.
+    """
     store_stepper = Stepper("store", worker.step, site.journal)
     broker_stepper = Stepper("prober", prober.step, site.journal)
     peers_stepper = Stepper("prober of peers", prober.step_peers, site.journal)

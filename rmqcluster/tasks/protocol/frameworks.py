@@ -36,8 +36,11 @@ def set_up_django() -> None:
 def check_django_connections(is_starting: bool, is_alone: bool) -> None:
     """Tidy this thread's database connections before or after a task, as Django does around a request.
 
-    With `is_starting`, a connection that was kept open is also tested, and closed if it is broken. A working one is
-    closed for its age only with `is_alone`, which says that no other task may be using it.
+    `is_alone` says that no other task is running that may use them. Only then is the log of queries reset, and a
+    connection closed if Django finds it unusable or older than CONN_MAX_AGE.
+
+    `is_starting` is true before a task, and false after it. Before a task, each open connection is also tested, and
+    closed if it is broken, so that Django connects again.
     """
     database = import_module("django.db")
     if is_alone:
@@ -79,7 +82,8 @@ def release_connections() -> None:
         if (cache := sys.modules.get("django.core.cache")) is not None:
             cache.close_caches()
     if (sqlalchemy := sys.modules.get("sqlalchemy")) is not None:
-        # isinstance would evaluate lazy objects, so look at the type instead.
+        # SQLAlchemy has no list of its engines, so all objects are searched. `isinstance` would read `__class__`,
+        # which makes a lazy proxy such as Django's `SimpleLazyObject` load its target. `type` does not.
         for engine in [
             candidate for candidate in gc.get_objects() if issubclass(type(candidate), sqlalchemy.engine.Engine)
         ]:
@@ -90,17 +94,20 @@ def release_connections() -> None:
 
 
 def open_connections() -> list[str]:
-    """Return the peers of this process's open stream sockets, such as "10.0.0.5 port 5432".
+    """Return the remote addresses of this process's connected stream sockets, such as "10.0.0.5 port 5432".
+
+    Callers use this to find connections that an application's imports have left open, and that forks would share.
 
     Sharing a datagram socket between forks does no harm, so those are left out.
     """
-    gc.collect()
+    gc.collect()  # closes the sockets that nothing refers to any more
     peers = set()
     for name in os.listdir("/proc/self/fd" if sys.platform == "linux" else "/dev/fd"):  # noqa: PTH208 - only the names
         with suppress(OSError):  # the descriptor is not a socket, or is not connected
             was_blocking = os.get_blocking(int(name))
             sock = socket.socket(fileno=int(name))
             try:
+                # Standard input, output and error may be sockets too, but are not the application's connections.
                 if int(name) > 2 and sock.type == socket.SOCK_STREAM and (peer := sock.getpeername()):
                     peers.add(f"{peer[0]} port {peer[1]}" if isinstance(peer, tuple) else ascii(peer))
             finally:

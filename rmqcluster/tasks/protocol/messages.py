@@ -32,10 +32,12 @@ RANGES = {
 LOG_SECONDS = 2.0  # how long a task runs before its log is first sent, and the pause between updates
 LOGS_MAX = 100  # logs in one report
 # The optional features that a worker can list in the `abilities` of its report:
-VALUES = "values"  # it reads payloads in the extended form of `values`
+VALUES = "values"  # it reads payloads with values that plain JSON cannot carry (see `values.py`)
 CONCURRENCY = "concurrency"  # it runs several tasks in one slot
 RESERVED_OFFERS = "reserved-offers"  # it accepts offers that already reserve the task for it
-# It reports at once from each new channel, so the end of its last channel can mean that the worker is lost.
+# It supports idempotent tasks. For those, it sends a report as soon as it has reconnected. So if its reply
+# address disappears and no report follows, the scheduler may take it for lost without waiting for its lease to
+# end.
 IDEMPOTENT = "idempotent"
 LIST_MAX = 10_000  # items in one field
 # Limits for the line of JSON. The longest valid one is an offer whose environment consists of escaped characters,
@@ -123,13 +125,13 @@ class TaskMessage(Part):
 class Offer(TaskMessage):
     """The scheduler's offer of a task, which a worker may claim, and start once its claim is granted.
 
-    It goes to any worker of a tier through that tier's queues, or directly to one worker if not every worker can run
-    it.
+    An offer usually goes into a queue that all workers of a tier (small, medium or large) share. A *direct* offer goes
+    to one worker's reply address instead, as for a task that needs a function or secret that not every worker has.
     """
 
     kind = "offer"
     ticket: Ticket
-    name: str  # the name of the task's definition
+    name: str  # the name of the task's definition, which says what to run and with which limits
     run: str  # the name of the executable
     key: str  # the key under which the task was submitted, or ""
     limits: Limits
@@ -140,8 +142,9 @@ class Offer(TaskMessage):
     may_reserve: bool = False  # it may be claimed before a slot is free for it
     concurrency: int = 1  # how many tasks of its definition may share a slot
     failures: int = 0  # how many retries it has used up
-    # Set if the task is already reserved for this worker, as if it had claimed it. The value is the `at` of its
-    # last report.
+    # Set in a direct offer if the scheduler has already reserved the task for this worker, which then needs no
+    # claim. The value repeats the `at` of the worker's last report, so the worker can tell by its own clock
+    # whether the reservation has expired.
     reserved_at: float | None = None
     is_idempotent: bool = False  # once it is reserved, it may start without an announcement
 
@@ -150,7 +153,8 @@ class Offer(TaskMessage):
 class RunLog(TaskMessage):
     """The last part of what a running task has written so far.
 
-    It reaches the scheduler inside other messages, because earlier releases would refuse a new kind of message.
+    It reaches the scheduler in the `logs` of a `WorkerReport` or a `Release`. Schedulers of earlier releases ignore an
+    unknown field, but would refuse a new kind of message.
     """
 
     kind = "log"
@@ -186,7 +190,9 @@ class WorkerReport(TaskMessage):
     claimed: tuple[Ticket, ...]  # its claims that have not been answered yet
     at: float  # when it was sent, by the worker's own clock, as in a claim
     protections: str  # how it confines its tasks, in words for the operator
-    trusts: str = ""  # the account from which it currently takes direct offers, or ""
+    # The scheduler's RabbitMQ account, from which this worker currently accepts direct offers, or "" if there is
+    # none.
+    trusts: str = ""
     functions: tuple[str, ...] = ()
     secrets: tuple[str, ...] = ()  # the names of the secrets that it has
     draining: bool = False  # it takes no new tasks, and exits when those it has have ended
@@ -213,7 +219,9 @@ class Result(TaskMessage):
     log: str  # the end of its standard error
     output: bytes
     raised: bool = False  # `output` is a function's exception: a JSON object of type, message and traceback
-    announces: tuple[Ticket, ...] = ()  # the reserved task that takes over the slot, which saves a separate claim
+    # The reserved task that the worker is about to start in the slot that has become free. Announcing it here
+    # saves a separate message.
+    announces: tuple[Ticket, ...] = ()
     is_final: bool = False  # it has failed, and no retry can help
     retry_seconds: float | None = None  # the delay before its next try, in place of the backoff
     is_shared_failure: bool | None = None  # another task of its process may be the cause; None from earlier releases
@@ -281,8 +289,9 @@ def encode(message: TaskMessage) -> bytes:
 
 
 def decode(kind: str | None, body: bytes) -> TaskMessage:
-    """Parse the body of an AMQP message whose type is `kind`. Raises ValueError if it is no valid message of that
-    kind.
+    """Parse the body of an AMQP message whose type is `kind`.
+
+    Raises ValueError if it is no valid message of that kind.
     """
     message_class = KINDS.get(kind or "")
     if message_class is None:

@@ -47,13 +47,17 @@ class RunOutcome:
         """Return the message for the scheduler, with the error and the log masked and shortened."""
         error = shortened(masker.clean(self.error), ERROR_CHARACTERS)
         log = masker.clean(self.log)[-LOG_CHARACTERS:]
+        # These follow the order of `Result`'s fields. The `()` between them is `announces`, which a slot leaves empty.
         run_fields = self.again, self.code, seconds, cpu_seconds, memory_bytes, log, self.output, self.raised
         retry_fields = self.is_final, self.retry_seconds, self.is_shared_failure
         return Result(worker, offer.ticket, offer.name, error, *run_fields, (), *retry_fields)
 
 
 def read_exception(one: RunOutcome, masker: Masker) -> None:
-    """Complete the outcome `one` of a function from its output: a result, an exception as JSON, or nothing.
+    """Interpret the output of a function's run, and update its outcome, `one`, in place.
+
+    After a success, the output is the result, and a missing one is an error. After a failure, it may be an exception as
+    JSON.
 
     An exception is masked and becomes the error, and its traceback is added to the log. The function's process is not
     trusted to keep to this format, so output that cannot be parsed is dropped.
@@ -67,7 +71,9 @@ def read_exception(one: RunOutcome, masker: Masker) -> None:
         with suppress(ValueError, TypeError, KeyError):
             exception = parse_json(output)
             masked = masker.exception(*(str(exception[name]) for name in ("type", "message", "traceback")))
-            if not one.again:  # Also after the time limit, when the traceback shows where the function was.
+            # A task that only asked to be postponed needs no traceback. One that was cut short by its time limit gets
+            # it, to show where the function was, but keeps the limit as its error.
+            if not one.again:
                 line_end = "\n" if one.log and not one.log.endswith("\n") else ""
                 one.log += line_end + shortened(masked["traceback"], 6000)
             if not one.was_cut_short:
@@ -80,22 +86,30 @@ def read_exception(one: RunOutcome, masker: Masker) -> None:
 
 
 def variables_of(offer: Offer, home: Home, here: Path) -> dict[str, str]:
-    """Return the environment that all tasks of the offer's definition have, without their secrets.
+    """Return the environment variables that are the same for every task of the offer's definition.
 
-    `here` is the temporary directory. Raises NotAllowed if an entry of the definition's environment is malformed.
+    These are the slot's basic variables, overridden by the definition's own. Secrets are left out. `here` is the run's
+    temporary directory.
+
+    Raises NotAllowed if an entry of the definition's environment is malformed.
     """
     pairs = [entry.partition("=") for entry in offer.environment]
     if not all(name and separator for name, separator, _ in pairs):
         raise NotAllowed("its environment has an entry that is not like NAME=value")
     defined = {name: value for name, _, value in pairs}
     names = {*defined, *map(variable_of, offer.secrets)}
-    # If the definition names a database, blank the URL that the worker provides, which would override it.
+    # CONNECT_LATER shows that the deploy has set up the task database for `Tasks()` inside tasks
+    # (`app_env.with_database`). If the definition brings its own URL or password, that provided URL is blanked,
+    # because it would take precedence.
     has_own_database = CONNECT_LATER in home.environment and not names.isdisjoint(_NAMES_OF_A_DATABASE)
     return home.variables(here) | ({table.DATABASE_URL.name: ""} if has_own_database else {}) | defined
 
 
 def environment_of(offer: Offer, home: Home, here: Path, secrets: dict[str, str]) -> dict[str, str]:
-    """Return the whole environment of one run: its definition's variables, its secrets, and its identity."""
+    """Return the whole environment of one run: `variables_of`, its secrets, and the task's id, attempt and key.
+
+    `here` is the run's temporary directory, and `secrets` maps the names of variables to their values.
+    """
     ticket = offer.ticket
     identity = {TASK_ID: ticket.task, "RMQCLUSTER_TASK_ATTEMPT": str(ticket.attempt), "RMQCLUSTER_TASK_KEY": offer.key}
     return variables_of(offer, home, here) | secrets | identity

@@ -1,4 +1,8 @@
-"""The Unix users as whom a root worker runs its tasks: one for each slot, and shared with no other worker."""
+"""The Unix users as whom a root worker runs its tasks: one for each slot.
+
+A slot reserves its user id by binding an abstract Unix socket. That excludes the other workers in the same network
+namespace, but a worker in a container with its own network may use the same id.
+"""
 
 import errno
 import os
@@ -11,8 +15,8 @@ from pathlib import Path
 
 from rmqcluster.errors import ConfigurationError
 
-# Workers up to 0.4 use the ids 60000 to 60999 without claiming them, and a container may map no ids much above
-# these.
+# The range begins above 60000 to 60999, which workers of releases up to 0.4 use without reserving them. It ends
+# below 65536, because a container with a user namespace often has no higher ids.
 USERS = range(61_000, 65_000)
 NAME = "rmqcluster-task"  # the name of a user that has no account
 

@@ -1,7 +1,11 @@
 %% Makes MQTT and AMQP 1.0 clients wait at their login while their vhost is fenced for a conversion.
-%% These protocols have no channels that the gate (see rmqcluster_fence) could hold back. Only two hooks run in a
-%% client's process during its login and know its vhost: an authentication backend for MQTT, and a log filter for AMQP
-%% 1.0. Where an older RabbitMQ gives the vhost to neither, the login waits while any vhost is fenced.
+%%
+%% A gate is the process that exists on each member for as long as a vhost is fenced (see rmqcluster_fence). AMQP 0-9-1
+%% clients wait for its end when they open a channel, but these protocols have no such channels. So they wait in one of
+%% two hooks, which run in the client's own process during its login:
+%% - An authentication backend holds MQTT logins, and on RabbitMQ 4.0 also those of AMQP 1.0.
+%% - A log filter holds AMQP 1.0 logins from RabbitMQ 4.1 on.
+%% Where an older RabbitMQ does not tell the hook the vhost, the login waits while any vhost is fenced.
 -module(rmqcluster_logins).
 -export([hook/0, unhook_after/1, user_login_authentication/2, hold_login/2, filter/2]).
 
@@ -27,7 +31,8 @@ unhook() ->
     logger:remove_primary_filter(rmqcluster_logins),
     [logger:unset_module_level(Module) || {Module, info} <- logger:get_module_level(rabbit_amqp_reader)].
 
-%% Runs Fun under a lock on this member, because the next vhost's gate may start while the hooks are being removed.
+%% Runs Fun under a mutex that is local to this member, so that installing and removing the hooks never overlap.
+%% The next vhost's gate may start, and call hook/0, while the previous gate's hooks are being removed.
 alone(Fun) -> global:trans({rmqcluster_logins, self()}, Fun, [node()]).
 
 backends() -> {ok, Backends} = application:get_env(rabbit, auth_backends), Backends.
@@ -44,6 +49,8 @@ hold_login(_, #{vhost := VHost, client_id := _}) ->
     hold_mqtt(rmqcluster_fence:gates_of(VHost));
 hold_login("3." ++ _, Properties) when map_size(Properties) =:= 0 ->  % a login by certificate alone
     {Module, _, _} = proc_lib:translate_initial_call(self()),
+    %% Such a login names neither protocol nor vhost, so the kind of process has to tell whether it is MQTT:
+    %% rabbit_mqtt_reader serves plain MQTT, and cowboy_tls a WebSocket over TLS, as Web MQTT uses it.
     lists:member(Module, [rabbit_mqtt_reader, cowboy_tls]) andalso hold_mqtt(all_gates());
 hold_login("4.0." ++ _, _) ->  % In 4.0, only an AMQP 1.0 reader has `connection` in its log metadata.
     [wait_at(Gate) || #{connection := _} <- [logger:get_process_metadata()], Gate <- all_gates()];
@@ -53,9 +60,11 @@ hold_mqtt(Gates) -> [begin wait_at(Gate), hang_up_unless_silent() end || Gate <-
 all_gates() -> lists:flatmap(fun rmqcluster_fence:gates_of/1, rmqcluster_fence:fenced()).
 
 %% Closes this MQTT connection, unless its client has been silent while it waited.
-%% What a client has published without waiting for our answer would overtake the messages that it resends after that
-%% answer. And the login of a client that has given up would end its newer connection. A WebSocket is not read during
-%% the login, so it is always closed.
+%% - A client may publish before it has the CONNACK. Those messages would overtake the older ones that it resends after
+%%   the CONNACK.
+%% - A client that has closed this socket may have connected again. Completing the old login would take over its client
+%%   id, and so disconnect the newer connection.
+%% A WebSocket is not read during the login, so its silence cannot be checked, and it is always closed.
 hang_up_unless_silent() ->
     element(1, proc_lib:translate_initial_call(self())) =:= rabbit_mqtt_reader orelse hang_up(),
     receive
@@ -66,6 +75,7 @@ hang_up_unless_silent() ->
 %% The log filter: makes an AMQP 1.0 login wait for the gate, and never changes what is logged.
 %% From RabbitMQ 4.1 on, a reader logs a line with its vhost before it answers `open`.
 filter(#{level := info, meta := #{mfa := {rabbit_amqp_reader, handle_connection_frame, _}, vhost := VHost}}, _) ->
+    %% RabbitMQ's table connection_created has the connections that are open already. Only a new one has to wait.
     [wait_at(Gate) || Gate <- rmqcluster_fence:gates_of(VHost), not ets:member(connection_created, self())],
     ignore;
 filter(_, _) -> ignore.

@@ -16,9 +16,12 @@ BYTES_MAX = {"secrets": 500 * 1024, "configs": 1000 * 1024}  # Swarm's limits
 
 
 def file_hash(directory: Path, stack: str, kind: str, file: str) -> str:
-    """Return a short hash of the file of a secret or config. A secret gets a slow hash, since the result is public.
+    """Return a short hash of the file of a secret or config. `kind` is "secrets" or "configs".
 
-    Raises ConfigurationError for a file that Swarm would not take.
+    The hash becomes part of a name that everybody with access to Swarm can list. So a secret's hash is slow to compute
+    on purpose, which hinders guessing a weak password from it.
+
+    Raises ConfigurationError if the file is unreadable, empty or too large for Swarm.
     """
     try:
         content = read_bytes(directory / file, BYTES_MAX[kind])
@@ -61,8 +64,10 @@ def resolve_environment(
 ) -> None:
     """Write all of a service's variables into its `environment`, so that a change to any of them is noticed.
 
-    This adds the variables of each `env_file`, and takes the value of a name that has none from `variables`. Raises
-    ConfigurationError.
+    Each `env_file` is merged in and removed from the service, and `environment` overrides it. A variable that is listed
+    without a value gets the one in `variables`, if there is one, as Compose takes it from the shell.
+
+    Raises ConfigurationError if an `env_file` is unreadable or malformed.
     """
     environment: dict[str, Any] = {}
     for env_file in service.pop("env_file", ()):
@@ -72,6 +77,7 @@ def resolve_environment(
     environment |= service["environment"]
     for name, value in environment.items():
         if value is None and name in variables:
+            # The result is a str that remembers its variable, so that messages can name it, and hide a secret value.
             environment[name] = filled_from(variables[name], [name], is_secret=is_secret(name, variables[name]))
     service["environment"] = environment
 

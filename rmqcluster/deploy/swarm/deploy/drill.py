@@ -1,6 +1,7 @@
-"""Runs `rmqcluster drill` inside the stack, in a one-shot container: a temporary copy of a member's service.
+"""Runs `rmqcluster drill` for a stack. A drill publishes messages while the operator causes failures or changes.
 
-A member's own container will not do, because a change during the drill replaces it.
+It needs the stack's network and secrets, but cannot run in a member's own container, which a restart or rollout during
+the drill would replace. So it runs in a *one-shot* container: a temporary copy of a member's service.
 
 A container's secrets never change, so the drill reads the administrator's password from a copy, which is updated after
 a rotation. The password passes through this process, but appears in no command line.
@@ -25,6 +26,8 @@ LIFE_SECONDS = 90_000  # enough for the longest drill, plus an hour for counting
 PASSWORD_KEY = "mq_admin_pass"  # noqa: S105 - the name of a secret
 _COPY = "/tmp/drill.password"  # noqa: S108 - in a container of its own
 _PID = "/tmp/drill.pid"  # noqa: S108 - in a container of its own
+# A prefix for a command line: the shell writes its pid to a file and then becomes the command, which keeps that pid.
+# `_INTERRUPT` reads the file. The last "sh" is the shell's $0.
 _RECORDING_PID = ("sh", "-c", f'echo $$ >{_PID}; exec "$@"', "sh")
 _REPLACE_COPY = f"umask 077 && cat >{_COPY}.new && mv {_COPY}.new {_COPY}"
 _INTERRUPT = f"pid=$(cat {_PID}) && kill -INT $pid && while kill -0 $pid; do sleep 1; done"
@@ -42,6 +45,7 @@ def run(inside: Inside, arguments: Sequence[str], warn: Say, *, terminal: bool) 
     argv = ("sleep", str(LIFE_SECONDS))
     with containers.one_shot(engine, inside.stack, member, argv, overrides=overrides) as container:
         if secret:
+            # The first copy comes from the secret that is mounted in this same container.
             _copy_password(inside, container, container)
         try:
             with _following_rotations(inside, container, secret, warn):
@@ -59,7 +63,7 @@ def run(inside: Inside, arguments: Sequence[str], warn: Say, *, terminal: bool) 
 def _following_rotations(inside: Inside, container: str, first_secret: str, warn: Say) -> Iterator[None]:
     """Keep the container's copy of the password up to date from a background thread, while the block runs."""
     ended = Event()
-    warn_once = changes(warn)
+    warn_if_changed = changes(warn)  # The same error at every poll is printed only once.
 
     def follow(copied_secret: str) -> None:
         while copied_secret and not ended.wait(POLL_SECONDS):
@@ -71,11 +75,12 @@ def _following_rotations(inside: Inside, container: str, first_secret: str, warn
             if (secret := common_secret(members)) in ("", copied_secret):
                 continue
             try:
+                # Only a new container has the new secret mounted.
                 with containers.one_shot(inside.engine, inside.stack, members[0].name) as source:
                     _copy_password(inside, source, container)
                 copied_secret = secret
             except PlatformUnavailable as error:
-                warn_once(f"the drill has not got the new password yet; trying again: {error}")
+                warn_if_changed(f"the drill has not got the new password yet; trying again: {error}")
 
     thread = Thread(target=follow, args=(first_secret,), name="password", daemon=True)
     thread.start()
