@@ -76,7 +76,7 @@ stack_option: Decorator = click.option(
     metavar="DIR|NAME",
     expose_value=False,
     callback=_on_stack_option,
-    help="Use this stack on Swarm; by default that of this directory.",
+    help="Use this stack on Swarm. The default is the stack of the current directory.",
 )
 
 

@@ -24,10 +24,14 @@ from rmqcluster.errors import ExitCode, OperationRefused, WrongArgument
 F = TypeVar("F", bound=Callable[..., Any])
 consent_option = click.option("--yes", is_flag=True, help="Agree to the steps that need consent.")
 reuse_secrets_option = click.option(
-    "--reuse-secrets", is_flag=True, help="Put back a stack's secrets that were rotated out; --yes does not."
+    "--reuse-secrets",
+    is_flag=True,
+    help="Allow a stack to go back to secrets that a rotation has replaced. --yes does not allow that.",
 )
 reclaim_volumes_option = click.option(
-    "--reclaim-volumes", is_flag=True, help="After a stack's .env was lost: use a new one with the old data."
+    "--reclaim-volumes",
+    is_flag=True,
+    help="Start a stack on its old volumes with a new .env, after the old .env was lost.",
 )
 
 
@@ -56,7 +60,7 @@ def plan_options(function: F) -> F:
         return function(*args, options=PlanOptions(only_plan, as_json, yes), **more)
 
     decorated: Any = consent_option(with_options)
-    decorated = click.option("--json", "as_json", is_flag=True, help="The plan as JSON.")(decorated)
+    decorated = click.option("--json", "as_json", is_flag=True, help="With --plan, print the plan as JSON.")(decorated)
     plan_option = click.option("--plan", "only_plan", is_flag=True, help="Show what would happen, and change nothing.")
     return plan_option(decorated)  # type: ignore[no-any-return]
 
@@ -70,13 +74,13 @@ def up_options(function: F) -> F:
             *args, options=replace(options, offers_correction=True, remove_leftovers=remove_leftovers), **more
         )
 
-    help_text = "Also remove what has left the definitions, except vhosts and what is in use."
+    help_text = "Also remove objects that are no longer in the definitions, except vhosts and objects in use."
     return plan_options(click.option("--remove-leftovers", is_flag=True, help=help_text)(with_options))  # type: ignore[return-value]
 
 
 def rotation_options(function: F) -> F:
     """Add `NAME...` and `--all` to a command, which gets them as `names` and `everything`."""
-    decorated = click.option("--all", "everything", is_flag=True, help="Every secret except the CA.")(function)
+    decorated = click.option("--all", "everything", is_flag=True, help="Rotate every secret except the CA.")(function)
     return click.argument("names", metavar="[NAME]...", nargs=-1)(decorated)
 
 
@@ -84,10 +88,19 @@ def app_options(function: F) -> F:
     """Add `[MODULE]...`, `--from`, `--secrets` and `--env-file` to a command."""
     directory = click.Path(exists=True, file_okay=False)
     file = click.Path(exists=True, dir_okay=False)
-    source_help = "Your project's directory. By default here; for a stack, as last time or its own directory."
-    env_file_help = "NAME=value lines for the imports and every task; by default as last time."
+    source_help = (
+        "Take the application's code from this directory. The default is the current directory; "
+        "for a stack, it is the directory given last time, or else the stack's own."
+    )
+    env_file_help = (
+        "Set the environment variables in this file of NAME=value lines for the imports and for every task. "
+        "The default is the file given last time."
+    )
     function = click.option("--env-file", type=file, help=env_file_help)(function)
-    secrets_help = "One file for each secret; by default as last time."
+    secrets_help = (
+        "Read the tasks' secrets from this directory, which has one file for each. "
+        "The default is the directory given last time."
+    )
     function = click.option("--secrets", type=directory, help=secrets_help)(function)
     function = click.option("--from", "source", type=directory, help=source_help)(function)
     return click.argument("modules", metavar="[MODULE]...", nargs=-1)(function)

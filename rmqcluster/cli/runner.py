@@ -135,7 +135,7 @@ def run_options(function: F) -> F:
         return function(*args, options=RunOptions(only_plan, yes, as_json), **others)
 
     plan_option = click.option("--plan", "only_plan", is_flag=True, help="Show what would happen, and change nothing.")
-    return plan_option(click.option("--yes", is_flag=True, help="Do not ask.")(with_options))  # type: ignore[return-value]
+    return plan_option(click.option("--yes", is_flag=True, help="Do not ask for confirmation.")(with_options))  # type: ignore[return-value]
 
 
 def carry_out(proposal: Proposal, options: RunOptions) -> int:

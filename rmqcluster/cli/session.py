@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from rmqcluster.operate.targets.stack import StackTarget
 
 F = TypeVar("F", bound=Callable[..., Any])
-json_option = click.option("--json", "as_json", is_flag=True, help="JSON instead of text.")
+json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON instead of text.")
 
 
 def target_options(endpoint: Endpoint = Endpoint.REDIS) -> Callable[[F], F]:

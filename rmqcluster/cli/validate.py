@@ -39,7 +39,7 @@ class CheckResult:
 
 
 @click.command()
-@click.option("--json", "as_json", is_flag=True, help="JSON instead of text.")
+@click.option("--json", "as_json", is_flag=True, help="Print JSON instead of text.")
 def validate(as_json: bool) -> int:
     """Check a member's settings, rabbitmq.conf, plugins and definitions with RabbitMQ's own parser.
 

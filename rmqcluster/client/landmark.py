@@ -10,11 +10,14 @@ from pika.adapters.blocking_connection import BlockingChannel
 from rmqcluster.client.servers import Servers
 from rmqcluster.client.topology import through_any
 
-NOT_FOUND = 404
+NOT_FOUND = 404  # AMQP's reply code for an exchange that does not exist
 
 
 def declare(servers: Servers, name: str) -> None:
-    """Create the landmark `name`, unless it exists. Raises as `through_any` does."""
+    """Create the landmark `name`, unless it exists.
+
+    Raises `Refused` if the brokers refuse the login or the declaration, and TimeoutError if no broker answers in time.
+    """
 
     def act(channel: BlockingChannel) -> None:
         channel.exchange_declare(name, "fanout", durable=True)
@@ -23,11 +26,16 @@ def declare(servers: Servers, name: str) -> None:
 
 
 def exists(servers: Servers, name: str) -> bool:
-    """Tell whether the landmark `name` exists. Raises as `through_any` does."""
+    """Tell whether the landmark `name` exists, which may declare and delete a temporary exchange of that name.
+
+    See `_is_surely_absent` for why it writes. Raises `Refused` if the brokers refuse the login or the lookup, and
+    TimeoutError if no broker answers in time.
+    """
     is_present = False
 
     def act(channel: BlockingChannel) -> None:
         nonlocal is_present
+        # Use a second channel, because the broker closes it if the landmark exists.
         if _is_surely_absent(channel.connection.channel(), name):
             return
         try:
@@ -42,11 +50,14 @@ def exists(servers: Servers, name: str) -> bool:
 
 
 def _is_surely_absent(channel: BlockingChannel, name: str) -> bool:
-    """Tell whether the landmark is missing, without making the broker log an error.
+    """Declare and delete a direct exchange `name`, and return True if that works, which proves there is no landmark.
 
-    A passive declaration of a missing exchange logs one, and that would happen at every first start. So this declares
-    the name with another type, which succeeds only if there is no landmark, and deletes it again. If it is interrupted
-    in between, the next call deletes the leftover.
+    The obvious test, a passive declaration, makes the broker log an error if the exchange is missing, and that would
+    happen at every first start. This test logs nothing then. If the landmark exists, the broker refuses the declaration
+    because the types differ, closes `channel` and logs that error instead. The result is then False. Since a refusal
+    may have other causes, the caller checks with a passive declaration.
+
+    If this is interrupted before the deletion, the next call deletes the direct exchange that is left.
     """
     try:
         channel.exchange_declare(name, "direct", durable=True)

@@ -86,6 +86,7 @@ def _risk(queue: Row, exchanges: Collection[tuple[object, object]], has_default:
             fix = OWN_QUEUE_FIX
     elif operator_policy := queue.get("operator_policy"):
         limit = DEFAULT_LIMIT
+        # Both fixes below lift RabbitMQ's default limit, since DELIVERY_LIMIT is so high that it means "unlimited".
         fix = f'add "delivery-limit": {DELIVERY_LIMIT} to the operator policy {shown(str(operator_policy))}'
     else:
         limit = DEFAULT_LIMIT

@@ -21,6 +21,7 @@ PolicyName = tuple[str, str, str]  # section, vhost, name
 _Pairs = Sequence[Sequence[Row]]  # each pair holds the definition of a policy and that of an operator policy
 _SECTIONS = ("policies", "parameters")  # an export lists operator policies as parameters
 _UNSET = "not set"
+# What each limit does to messages, in the words of the warning.
 _CONSEQUENCES = {
     "max-length": "drops the oldest messages above that number",
     "max-length-bytes": "drops the oldest messages above that size",
@@ -32,7 +33,7 @@ _CONSEQUENCES = {
 _OF_CLASSIC = ("max-length", "max-length-bytes", "expires", "message-ttl")
 # The limits that each type of queue supports.
 _KEYS = {"classic": _OF_CLASSIC, "quorum": (*_OF_CLASSIC, "delivery-limit"), "stream": ("max-length-bytes", "max-age")}
-_AGE_SECONDS = {"Y": 365 * 86400, "M": 30 * 86400, "D": 86400, "h": 3600, "m": 60, "s": 1}
+_AGE_SECONDS = {"Y": 365 * 86400, "M": 30 * 86400, "D": 86400, "h": 3600, "m": 60, "s": 1}  # by unit of max-age
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,13 +57,13 @@ class LowerLimit:
         """Tell whether the limit is certain to drop messages that the queue holds now. `consumers` is None if
         unknown.
 
-        A lower TTL is not, because a message keeps the TTL that it got on arrival. Nor is a stream's limit, because a
-        stream drops only whole segments.
+        A lower TTL gives False, because a message keeps the TTL that it got on arrival. So does any limit of a stream,
+        because a stream drops only whole segments.
         """
         if self.kind == "stream" or not messages:
             return False
         if self.key == "expires":
-            return consumers == 0
+            return consumers == 0  # only a queue without consumers counts as unused, and is deleted
         return {"max-length": messages, "max-length-bytes": size_bytes}.get(self.key, 0) > self.value
 
 
@@ -108,9 +109,10 @@ def queue_limits(parameters: Iterable[Row]) -> dict[str, float]:
 def _affected(
     queues: Iterable[Row], present: Sections, imported: Sections, version: str
 ) -> Iterator[tuple[Row, _Pairs, _Pairs, frozenset[PolicyName]]]:
-    """Yield each queue whose policies the import changes.
+    """Yield each queue whose policies the import changes, as a tuple of four.
 
-    It comes with its possible pairs before and after the import, and the new or changed policies among the latter.
+    The tuple holds the queue, the pairs of policy and operator policy that may apply to it before the import, those
+    that may apply afterwards, and the names of the new or changed policies that may apply afterwards.
     """
     before = _policies(present)
     changed = {name: policy for name, policy in _policies(imported).items() if policy != before.get(name)}
@@ -204,11 +206,13 @@ def _limit(queue: Row, key: str, policies: Sequence[Row]) -> float:
         if winner == "reject-publish" or (is_classic and winner == "reject-publish-dlx"):
             return math.inf
     limit = min(map(_number, _values(queue, key, policies)), default=math.inf)
+    # DELIVERY_LIMIT is the huge number that rmqcluster sets to mean "unlimited".
     return math.inf if key == "delivery-limit" and limit >= DELIVERY_LIMIT else limit
 
 
 def _number(value: object) -> float:
     """Convert a limit to a number: an age such as "7D" to seconds, and a negative or invalid value to infinity."""
+    # The check of the length keeps an absurdly long number from reaching `int`, which may refuse it.
     if isinstance(value, str) and value[:-1].isdecimal() and len(value) < 20 and value[-1] in _AGE_SECONDS:
         return int(value[:-1]) * _AGE_SECONDS[value[-1]]
     return value if isinstance(value, int) and value >= 0 else math.inf

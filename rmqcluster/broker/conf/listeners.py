@@ -28,22 +28,27 @@ _PLAIN = re.compile(
 # The settings in advanced.config that configure a plain listener, and those that configure TLS.
 _PLAIN_TERM = re.compile(r"rabbit\w*\.(tcp_listeners|tcp_config|listener)")
 _TLS_TERM = re.compile(r"rabbit\w*\.(ssl_listeners|ssl_options|ssl_config)")
+# The plugins that can only listen on a plain port, and are therefore refused in the mode `only`.
 _WITHOUT_TLS = ("rabbitmq_web_mqtt_examples", "rabbitmq_web_stomp_examples")
 # From this version on, the Prometheus plugin's plain port has to be closed with `none`. Older versions lack that
 # key, and open no plain port beside a TLS port anyway.
 _PROMETHEUS_NONE_SINCE = (3, 13)
-_CLOSED = "RMQCLUSTER_TLS=only closes the plain ports"
+_CLOSED = "RMQCLUSTER_TLS=only closes the plain ports"  # the reason that several messages give
 
 
 def applying(settings: Settings, given: Sequence[ConfSetting]) -> tuple[ConfSetting, ...]:
-    """Return the operator's settings, without those for plain listeners if RMQCLUSTER_TLS is `only`."""
+    """Return those of the operator's settings that take effect.
+
+    These are all of them, unless RMQCLUSTER_TLS is `only`: then the settings for plain listeners are left out.
+    """
     return tuple(setting for setting in given if not (settings.tls.is_only and _PLAIN.fullmatch(setting.key)))
 
 
 def closed(settings: Settings, version: str | None) -> list[str]:
-    """Return the lines that close the plain ports if RMQCLUSTER_TLS is `only`.
+    """Return the lines of rabbitmq.conf that close the plain ports, or none unless RMQCLUSTER_TLS is `only`.
 
-    The management plugin needs no such line, because it opens no plain port if it has only TLS settings.
+    `version` is RabbitMQ's, or None if it is unknown. The management plugin needs no such line, because it opens no
+    plain port if it has only TLS settings.
     """
     if not settings.tls.is_only:
         return []
@@ -55,10 +60,11 @@ def closed(settings: Settings, version: str | None) -> list[str]:
 
 
 def encrypted(settings: Settings, given: Sequence[ConfSetting]) -> Iterator[str]:
-    """Yield the lines that set the certificate files and open the TLS ports, or nothing if TLS is off.
+    """Yield the lines of rabbitmq.conf that set the certificate files and open the TLS ports, unless TLS is off.
 
-    Each TLS port listens on the same address as its plain port. A TLS listener that the operator has configured keeps
-    its port, except for that of the management API.
+    A TLS listener binds to the same IP address as the plain listener of its protocol. If the operator has configured a
+    TLS listener, no port is set for it here, so the operator's port applies. The exception is the management API, whose
+    TLS port always comes from rmqcluster's settings.
     """
     tls = settings.tls
     if not tls.is_on:
@@ -118,6 +124,7 @@ def review(settings: Settings, given: Sequence[ConfSetting], found: Findings) ->
             found.refused.append(f"{advanced} line {line}: {term} is refused; {_CLOSED}: remove it")
     if not tls.is_only:
         return
+    # A `.tcp.ip` setting gets no warning, because `encrypted` uses its address for the TLS listener.
     found.warnings += [
         f"{setting.place}: {setting.key} is not used; {_CLOSED}"
         for setting in given

@@ -17,7 +17,7 @@ from rmqcluster.broker.account import HASHING_ALGORITHM, MONITOR_TAGS, MONITOR_U
 from rmqcluster.broker.definitions import leftovers
 from rmqcluster.broker.definitions.reading import SHIPPED_VHOST, Definitions
 from rmqcluster.broker.version import as_numbers
-from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT as DELIVERY_LIMIT
+from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT as DELIVERY_LIMIT  # means "unlimited"
 
 # The name of our policies, and of our global parameter, the cluster's record of its provisioning. That has the
 # fields "cluster_id", "stamp", "made", "covers" and "applied".

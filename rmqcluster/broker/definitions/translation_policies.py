@@ -30,7 +30,7 @@ from rmqcluster.cluster.core.versions import is_older
 
 PREFIX = "rmqcluster-quorum"  # how the names of all added policies begin
 _LIMIT = "delivery-limit"
-_NO_LIMIT = {_LIMIT: DELIVERY_LIMIT}
+_NO_LIMIT = {_LIMIT: DELIVERY_LIMIT}  # DELIVERY_LIMIT is so high that it means "unlimited"
 # Keys that only classic queues use.
 _OF_CLASSIC = frozenset({*MIRRORING, "max-priority", "queue-mode", "queue-version", "queue-master-locator"})
 # These keys cause no message to be dropped, so a converted queue may gain them.
@@ -187,6 +187,7 @@ class PolicyTranslation:
     def _is_lifted(self, policy: QueuePolicy) -> bool:
         """Tell whether the policy sets a delivery limit that amounts to none."""
         value = policy.definition.get(_LIMIT)
+        # DELIVERY_LIMIT is our number for "unlimited". From 4.0 on, RabbitMQ reads a negative limit that way too.
         return isinstance(value, int) and (value >= DELIVERY_LIMIT or (value < 0 and not is_older(self.version, "4.0")))
 
     def _effect(self, policy: QueuePolicy) -> dict[str, Any]:

@@ -11,7 +11,9 @@ from typing import Any, Self
 from rmqcluster.base.text import printable
 from rmqcluster.broker.node import broker_code
 
-SLICE_SECONDS = 120.0  # the timeout of a slice, which moves for 3 s and then has several waits of 20 s
+# How long a caller waits for the broker to answer one call; not how long a slice lasts. A slice moves messages for
+# 3 s, but may also have to wait several times, for up to 20 s each, for a queue to answer.
+SLICE_SECONDS = 120.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,7 +23,14 @@ class MoveSlice:
     messages: int
     bytes: int  # the size of their bodies
     left: int  # how many messages remain to be moved, which is the limit for the next slice
-    stop_code: str | None = None  # why it cannot go on: full, missing, alarm, locked, silent or refused
+    # Why the move cannot go on, or None if it can:
+    # - full: the target is full, or has no majority
+    # - missing: a queue is gone, or does not answer
+    # - alarm: a member is at or close to its memory or disk alarm, or its free disk space is unknown
+    # - locked: another command or consumer takes the source's messages
+    # - silent: the target does not confirm messages, or a member does not say how far it is from its alarms
+    # - refused: the target cannot store the next message
+    stop_code: str | None = None
     stop_words: str = ""  # that reason as text for the operator
 
     @classmethod

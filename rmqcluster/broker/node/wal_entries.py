@@ -12,12 +12,21 @@ from pathlib import Path
 
 from rmqcluster.broker.node import raft_files
 
-_MAGIC = b"RAWA\x01"
+_MAGIC = b"RAWA\x01"  # the bytes with which every log of this format begins
 _HEAD_BYTES = 128  # enough to include the name, checksum and index of the first entry
 _CHUNK_BYTES = 64 * 1024
-_RECORD = struct.Struct(">I3xIQ")  # two flags and the replica's number in 3 bytes, checksum, length, index
+# The header of an entry has these big-endian fields, and the entry's data follows it:
+#   3 bytes  the *reference*: two flag bits, and the replica's number in 22 bits
+#            (only in a replica's first entry, 2 bytes with the length of its name follow here, and then the name)
+#   4 bytes  a checksum
+#   4 bytes  the length of the data
+#   8 bytes  the Raft index
+#   8 bytes  the Raft term
+# `struct` has no 3-byte integer. So `_RECORD` reads the reference together with the first byte of the checksum, skips
+# the checksum's other 3 bytes, and reads the length and the index.
+_RECORD = struct.Struct(">I3xIQ")
 _RECORD_BYTES = 27  # the size of an entry's header, including the Raft term that `_RECORD` leaves out
-_NAME_LENGTH = struct.Struct(">3xH")
+_NAME_LENGTH = struct.Struct(">3xH")  # skips the reference, and reads the length of the name
 _IS_KNOWN = 1 << 22  # the flag for a replica that the log has named before; without it, the name follows the number
 _NUMBER = _IS_KNOWN - 1  # the mask for the replica's number
 
@@ -26,9 +35,11 @@ _NUMBER = _IS_KNOWN - 1  # the mask for the replica's number
 class WalEntries:
     """A summary of the entries in a log, up to the byte position `end`."""
 
-    head: str = ""  # its first bytes in hex, which tell it from another log with the same number
-    end: int = len(_MAGIC)
-    replicas: tuple[str, ...] = ()  # their directories, in the order in which the log numbers them
+    # The log's first bytes in hex. They distinguish it from another log file with the same number in its name.
+    head: str = ""
+    end: int = len(_MAGIC)  # the offset after the last complete entry, where the next read continues
+    # The name of each replica, which is also that of its directory. A replica's number is its position here.
+    replicas: tuple[str, ...] = ()
     last_indexes: tuple[int, ...] = ()  # the index of each replica's last entry, in the same order
 
 
@@ -62,10 +73,11 @@ def _read_chunk(chunk: bytes, available: int, replicas: list[str], last_indexes:
     last_start = len(chunk) - _RECORD_BYTES
     while position <= last_start:
         first_word, length, index = _RECORD.unpack_from(chunk, position)
-        reference = first_word >> 8
+        reference = first_word >> 8  # drop the fourth byte, which is not part of the reference
         name = b""
         start = position
         if not reference & _IS_KNOWN:
+            # Shift `start` by the name and its length, so that `_RECORD` finds the later fields at their usual offsets.
             start += 2 + _NAME_LENGTH.unpack_from(chunk, position)[0]
             if start > last_start:
                 break
@@ -76,7 +88,7 @@ def _read_chunk(chunk: bytes, available: int, replicas: list[str], last_indexes:
             break
         if reference & _IS_KNOWN:
             last_indexes[reference & _NUMBER] = index
-        elif name and reference & _NUMBER == len(replicas):
+        elif name and reference & _NUMBER == len(replicas):  # a new replica gets the next free number
             replicas.append(name.decode())
             last_indexes.append(index)
         else:

@@ -105,7 +105,7 @@ def _value(text: str | None) -> Any:
 @bus.command()
 @click.argument("topic")
 @click.argument("value", required=False)
-@click.option("--to", help="Only to the instances of this name.")
+@click.option("--to", help="Send only to the instances that have this name.")
 @command_options(Endpoint.BROKERS)
 def send(session: Session, topic: str, value: str | None, to: str | None, as_json: bool) -> int:
     """Publish VALUE, JSON or a word, to all instances. Exits 1 if nobody is there."""
@@ -123,7 +123,9 @@ def send(session: Session, topic: str, value: str | None, to: str | None, as_jso
 @bus.command()
 @click.argument("topic")
 @click.argument("value", required=False)
-@click.option("--seconds", type=Seconds(0.1, 600), default=5.0, show_default=True, help="To wait for answers.")
+@click.option(
+    "--seconds", type=Seconds(0.1, 600), default=5.0, show_default=True, help="Wait this many seconds for answers."
+)
 @command_options(Endpoint.BROKERS)
 def ask(session: Session, topic: str, value: str | None, seconds: float, as_json: bool) -> int:
     """Ask all instances, and show what each answers. Exits 1 if one of them does not."""
@@ -170,7 +172,7 @@ def federation() -> None:
 
 
 @federation.command("show")
-@click.option("--queue", help="Count its messages, too.")
+@click.option("--queue", help="Also count the messages in this queue.")
 @command_options(Endpoint.BROKERS)
 def show_federation(session: Session, queue: str | None, as_json: bool) -> int:
     """Try each of RMQCLUSTER_SERVERS. Exits 1 if one cannot be used."""

@@ -38,9 +38,27 @@ def _drill_of_stack(target: "StackTarget", **_: object) -> int:
 
 
 @click.command()
-@click.option("--seconds", type=Seconds(1, 86400), default=60.0, show_default=True, help="Ctrl-C ends it, too.")
-@click.option("--queues", type=click.IntRange(1, 100), default=3, show_default=True, help="Quorum queues of its own.")
-@click.option("--publishers", type=click.IntRange(1, 100), default=3, show_default=True, help="Each has a connection.")
+@click.option(
+    "--seconds",
+    type=Seconds(1, 86400),
+    default=60.0,
+    show_default=True,
+    help="Publish for this many seconds. Ctrl-C ends the drill earlier.",
+)
+@click.option(
+    "--queues",
+    type=click.IntRange(1, 100),
+    default=3,
+    show_default=True,
+    help="Create this many quorum queues for the drill.",
+)
+@click.option(
+    "--publishers",
+    type=click.IntRange(1, 100),
+    default=3,
+    show_default=True,
+    help="Run this many publishers, each with its own connection.",
+)
 @command_options(Endpoint.BROKERS, on_stack=_drill_of_stack)
 def drill(session: Session, seconds: float, queues: int, publishers: int, as_json: bool) -> int:
     """Count every message while you kill members or pull cables. Exits 1 if a confirmed one is lost.

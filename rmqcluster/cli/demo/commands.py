@@ -38,7 +38,8 @@ HEALTHY_SECONDS = 30.0  # how long to wait for a healthy cluster before its stat
     "--dir",
     "directory",
     type=click.Path(path_type=Path),
-    help=f"Where the demo lives; {layout.DEFAULT_DIRECTORY} here, or what {layout.DIRECTORY_VARIABLE} names.",
+    help=f"Keep the demo in this directory. The default is ${layout.DIRECTORY_VARIABLE}, or else "
+    f"{layout.DEFAULT_DIRECTORY} in the current directory.",
 )
 def demo(directory: Path | None) -> None:
     """A real cluster and Redis on this machine, without containers."""
@@ -54,19 +55,22 @@ demo.add_command(dev)
 
 
 _SHAPE_OPTIONS = (
-    click.option("--nodes", metavar="1|3|5|7", help="How many members the demo has; 3 when it is new."),
+    click.option(
+        "--nodes", metavar="1|3|5|7", help="Run the demo with this many members. A new demo has 3 by default."
+    ),
     click.option(
         "--tasks/--no-tasks",
         default=None,
-        help="With PostgreSQL, a scheduler and two workers; without, they stop and keep their data.  [env var: TASKS]",
+        help="Also run PostgreSQL, a scheduler and two workers. --no-tasks stops them, and keeps their data.  [env "
+        "var: TASKS]",
     ),
     click.option(
         "--rabbitmq",
         envvar="RABBITMQ",
         show_envvar=True,
         metavar="3.13|4.1|4.2|system|auto",
-        help="A series from conda-forge, or the installed RabbitMQ (default of a new demo). auto: what an existing "
-        "demo has, else 4.2 if possible.",
+        help="Run this RabbitMQ series from conda-forge. `system` is the installed RabbitMQ, and the default for a "
+        "new demo. `auto` keeps what an existing demo has, and otherwise takes 4.2 if possible.",
     ),
     click.option(
         "--tls",
@@ -76,15 +80,15 @@ _SHAPE_OPTIONS = (
         envvar="TLS",
         show_envvar=True,
         metavar="[1|both|0]",
-        help="Encrypt everything; both keeps the plain ports open. A running demo reaches 1 or 0 by way of both, so "
-        "that takes two runs.",
+        help="Encrypt all connections. With `both`, the plain ports stay open too. A running demo has to pass "
+        "through `both` on its way to 1 or 0, so that change takes two runs.",
     ),
     click.option(
         "--quorum-vhosts",
         envvar=QUORUM_VHOSTS.name,
         show_envvar=True,
         metavar="NAMES|all|none",
-        help="Virtual hosts whose durable queues become quorum queues, also the existing ones.",
+        help="Make the durable queues of these virtual hosts quorum queues, including those that exist already.",
     ),
 )
 
@@ -225,7 +229,7 @@ def bring_up(request: DemoRequest, options: PlanOptions) -> int:
 
 
 @demo.command()
-@click.option("--json", "as_json", is_flag=True, help="The status as JSON.")
+@click.option("--json", "as_json", is_flag=True, help="Print the status as JSON.")
 def status(as_json: bool) -> None:
     """Show verdict, members, NEXT and DO; the exit code is the verdict's."""
     state.load(layout.default_directory())  # raises if there is no demo

@@ -44,7 +44,11 @@ def down(target: ClusterTarget, options: RunOptions) -> int:
 
 
 @click.command()
-@click.option("--name", metavar="NAME", help="The stack's name, or demo, to confirm in scripts; --yes does not.")
+@click.option(
+    "--name",
+    metavar="NAME",
+    help="Confirm without a question, by giving the stack's name or the word demo. --yes is not enough.",
+)
 @run_options
 @json_option
 @target_options()

@@ -49,13 +49,13 @@ def _checked_vhosts(_context: click.Context, _option: click.Parameter, text: str
 
 @click.command()
 @click.argument("directory", metavar="[DIR]", required=False, type=click.Path(path_type=Path, file_okay=False))
-@click.option("--overwrite", is_flag=True, help="Also replace files that were changed; never .env.")
-@click.option("--single-host", is_flag=True, help="Run everything on one host, without labels.")
+@click.option("--overwrite", is_flag=True, help="Also replace files that you have changed. .env is never replaced.")
+@click.option("--single-host", is_flag=True, help="Run everything on one host, so that no host needs a label.")
 @click.option(
     "--quorum-vhosts",
     metavar="NAMES",
     callback=_checked_vhosts,
-    help="Virtual hosts whose durable queues are quorum queues by default: names with commas, or all.",
+    help="Make durable queues quorum queues by default in these virtual hosts. Give names separated by commas, or all.",
 )
 @click.option("--no-tasks", is_flag=True, help="Leave out schedulers, workers and PostgreSQL.")
 @target_options()
@@ -118,7 +118,9 @@ def build(target: ClusterTarget) -> int:
 
 
 @click.command()
-@click.option("--before-build", is_flag=True, help="Without a stack's images.")
+@click.option(
+    "--before-build", is_flag=True, help="Do not check a stack's images, because they have not been built yet."
+)
 @json_option
 @target_options()
 def check(target: ClusterTarget, before_build: bool, as_json: bool) -> int:
@@ -192,7 +194,7 @@ def render(target: ClusterTarget) -> None:
     type=click.IntRange(0),
     default=0,
     metavar="N",
-    help="Listen on ports that are higher by N, for a host that runs a member.",
+    help="Add N to each port that HAProxy listens on, so that it can share a host with a member.",
 )
 @target_options()
 def haproxy(target: ClusterTarget, port_offset: int) -> None:

@@ -31,7 +31,7 @@ from rmqcluster.operate.broker_choice import own_first
     "--node",
     metavar="NAME",
     shell_complete=full_member_names,
-    help="The running member to inspect, like rabbit@host; default is this one.",
+    help="Inspect this running member, such as rabbit@host. The default is the local member.",
 )
 @operation_options()
 def adopt(session: Session, mode: Mode, node: str | None) -> int:

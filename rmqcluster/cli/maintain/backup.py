@@ -35,7 +35,9 @@ FILE = click.argument("file", type=click.Path(path_type=Path))
     metavar="N",
     help="Treat FILE as a directory: add a dated backup, and keep the newest N.",
 )
-@click.option("--only", type=click.Choice([DEFINITIONS]), help="Leave the task database out.")
+@click.option(
+    "--only", type=click.Choice([DEFINITIONS]), help="Back up only the definitions, without the task database."
+)
 @json_option
 @target_options()
 def backup(target: ClusterTarget, file: Path, only: str | None, as_json: bool, keep: int | None = None) -> int:
@@ -52,9 +54,11 @@ def backup(target: ClusterTarget, file: Path, only: str | None, as_json: bool, k
 @click.command()
 @FILE
 @click.option("--plan", is_flag=True, help="Check the file and show what would change.")
-@click.option("--only", type=click.Choice([DEFINITIONS, TASKS]), help="Restore this part alone.")
+@click.option("--only", type=click.Choice([DEFINITIONS, TASKS]), help="Restore only this part of the backup.")
 @click.option(
-    "--skip-refused", is_flag=True, help="Go on without the definitions, or their keys, that RabbitMQ refuses."
+    "--skip-refused",
+    is_flag=True,
+    help="Skip the definitions, or single keys of them, that RabbitMQ refuses, and restore the rest.",
 )
 @click.option("--yes", is_flag=True, help="Overwrite without asking.")
 @json_option

@@ -29,8 +29,12 @@ STATE = ("members", "master", "heartbeats")  # the parts that are always cleared
 
 
 @click.command()
-@click.option("--identity", is_flag=True, help="Also forget the cluster itself. Its id has to be typed.")
-@click.option("--id", "cluster_id", help="With --identity --yes: the cluster id.")
+@click.option(
+    "--identity",
+    is_flag=True,
+    help="Also delete the record that the cluster exists. You have to type the cluster's id to confirm.",
+)
+@click.option("--id", "cluster_id", help="Confirm --identity --yes by giving the cluster's id.")
 @command_options()
 @run_options
 def clear(session: Session, identity: bool, cluster_id: str | None, options: RunOptions) -> int:

@@ -46,10 +46,31 @@ def _keys(_context: click.Context, _option: click.Parameter, given: Sequence[str
 
 @click.command()
 @click.argument("queues", nargs=-1, metavar="[QUEUE]...", shell_complete=queue_names)
-@click.option("--all", "is_all", is_flag=True, help="Every durable classic queue that loses nothing by it.")
-@click.option("--vhost", metavar="V", shell_complete=vhost_names, help="Only in this vhost; default is every vhost.")
-@click.option("--set", "assigned", multiple=True, metavar="KEY=VALUE", callback=_assignments, help="Set an argument.")
-@click.option("--unset", "removed", multiple=True, metavar="KEY", callback=_keys, help="Remove an argument.")
+@click.option(
+    "--all", "is_all", is_flag=True, help="Convert every durable classic queue that loses nothing by the conversion."
+)
+@click.option(
+    "--vhost",
+    metavar="V",
+    shell_complete=vhost_names,
+    help="Convert only queues in this virtual host. The default is every virtual host.",
+)
+@click.option(
+    "--set",
+    "assigned",
+    multiple=True,
+    metavar="KEY=VALUE",
+    callback=_assignments,
+    help="Set this argument on the converted queue.",
+)
+@click.option(
+    "--unset",
+    "removed",
+    multiple=True,
+    metavar="KEY",
+    callback=_keys,
+    help="Remove this argument from the converted queue.",
+)
 @command_options()
 @run_options
 def convert(

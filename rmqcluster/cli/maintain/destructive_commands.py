@@ -22,12 +22,16 @@ from rmqcluster.operate.status_sources import read_status
 # The refusal if data may be lost and --accept-data-loss is missing.
 SAY_SO = "refused: this may lose data; confirm with --accept-data-loss. Nothing was changed"
 TYPE_THE_NAME = "Type the full node name to continue"
-accept_option = click.option("--accept-data-loss", is_flag=True, help="Accept the loss of what is listed as lost.")
+accept_option = click.option(
+    "--accept-data-loss", is_flag=True, help="Go ahead although the data that the plan lists as lost will be lost."
+)
 
 
 @click.command()
 @member_argument
-@click.option("--node", "typed", metavar="NAME", help="The full node name once more; required with --yes.")
+@click.option(
+    "--node", "typed", metavar="NAME", help="Confirm by repeating the full node name. This is required with --yes."
+)
 @accept_option
 @operation_options()
 def forget(session: Session, mode: Mode, node: str, typed: str | None, accept_data_loss: bool) -> int:
@@ -57,16 +61,23 @@ def forget(session: Session, mode: Mode, node: str, typed: str | None, accept_da
 
 @click.command()
 @click.option(
-    "--from", "source", metavar="N", required=True, shell_complete=member_names, help="The member whose disk is kept."
+    "--from",
+    "source",
+    metavar="N",
+    required=True,
+    shell_complete=member_names,
+    help="Continue with this member and the data on its disk.",
 )
 @click.option(
     "--lost",
     metavar="NAME",
     multiple=True,
     shell_complete=full_member_names,
-    help="A member that is lost for good; repeatable.",
+    help="Name a member that is lost for good. Repeat the option for each one.",
 )
-@click.option("--node", "typed", metavar="NAME", help="The full node name once more, instead of a question.")
+@click.option(
+    "--node", "typed", metavar="NAME", help="Confirm by repeating the full node name, instead of being asked for it."
+)
 @accept_option
 @operation_options()
 def recover(

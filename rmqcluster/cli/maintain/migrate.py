@@ -39,15 +39,29 @@ Run it again to copy what is new, and to see what remains. The password of the s
 
 
 @click.command(help=_HELP)
-@click.option("--from", "url", metavar="URL", help="The source's management API: https://USER@HOST:15671.")
-@click.option("--vhost", "vhosts", multiple=True, metavar="V", help="Only this vhost; may be repeated.")
-@click.option("--ca", type=_PATH, help="PEM certificates that verify the source; default: the system's.")
-@click.option("--amqp", multiple=True, metavar="URL", help="Its listener, amqps://HOST:PORT; one for each node.")
-@click.option("--write-definitions", "file", type=_PATH, help="Also write what is copied to this new file.")
+@click.option(
+    "--from",
+    "url",
+    metavar="URL",
+    help="Migrate from the broker whose management API is at this URL, such as https://USER@HOST:15671.",
+)
+@click.option("--vhost", "vhosts", multiple=True, metavar="V", help="Migrate only this virtual host. May be repeated.")
+@click.option(
+    "--ca",
+    type=_PATH,
+    help="Verify the source with the CA certificates in this PEM file. The default is the system's certificates.",
+)
+@click.option(
+    "--amqp",
+    multiple=True,
+    metavar="URL",
+    help="Reach the source's AMQP listener at this URL, such as amqps://HOST:PORT. Repeat the option for each node.",
+)
+@click.option("--write-definitions", "file", type=_PATH, help="Also write the copied definitions to this new file.")
 @click.option("--plan", "only_plan", is_flag=True, help="Only show what would happen.")
 @click.option("--finish", is_flag=True, help="Stop forwarding, if the source has no messages and no publishers.")
 @click.option("--abort", is_flag=True, help="Stop forwarding now. Definitions and messages stay where they are.")
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @json_option
 @target_options()
 def migrate(target: ClusterTarget, as_json: bool, file: Path | None, yes: bool, **given: Any) -> int:

@@ -71,7 +71,9 @@ def operation_options() -> Callable[[F], F]:
             mode = Mode(options.only_plan, options.yes, options.as_json, follow=not no_wait)
             return function(session, mode, *args, **others)
 
-        decorated: Any = click.option("--no-wait", is_flag=True, help="Request it and return at once.")(with_mode)
+        decorated: Any = click.option(
+            "--no-wait", is_flag=True, help="Request the operation, and return without waiting for it to end."
+        )(with_mode)
         return command_options()(run_options(decorated))  # type: ignore[no-any-return]
 
     return decorate
@@ -83,7 +85,7 @@ def operation_options() -> Callable[[F], F]:
     "target",
     metavar="N",
     shell_complete=member_names,
-    help="The member to become master; default is any other.",
+    help="Make this member the master. The default is any other member.",
 )
 @operation_options()
 def failover(session: Session, mode: Mode, target: str | None) -> int:
@@ -94,7 +96,13 @@ def failover(session: Session, mode: Mode, target: str | None) -> int:
 
 @click.command()
 @click.option("--replicas", is_flag=True, help="First spread the replicas of quorum queues and streams.")
-@click.option("--timeout", type=Seconds(0), default=TIMEOUT_SECONDS, show_default=True, help="For --replicas.")
+@click.option(
+    "--timeout",
+    type=Seconds(0),
+    default=TIMEOUT_SECONDS,
+    show_default=True,
+    help="With --replicas, give up after this many seconds.",
+)
 @operation_options()
 def rebalance(session: Session, mode: Mode, replicas: bool, timeout: float) -> int:
     """Spread the leaders of the quorum queues over the running members. Publishers may pause for a moment."""
@@ -110,8 +118,16 @@ def rebalance(session: Session, mode: Mode, replicas: bool, timeout: float) -> i
 
 @click.command()
 @member_argument
-@click.option("--wait", is_flag=True, help="While it is refused or another operation runs, retry until it is safe.")
-@click.option("--timeout", type=Seconds(0), default=DRAIN_SECONDS, show_default=True, help="For --wait.")
+@click.option(
+    "--wait", is_flag=True, help="If the drain is refused or another operation runs, keep trying until it is safe."
+)
+@click.option(
+    "--timeout",
+    type=Seconds(0),
+    default=DRAIN_SECONDS,
+    show_default=True,
+    help="With --wait, give up after this many seconds.",
+)
 @operation_options()
 def drain(session: Session, mode: Mode, node: str, wait: bool, timeout: float) -> int:
     """Take member N into maintenance: its leaders move away, its clients are disconnected and reconnect elsewhere."""
@@ -180,7 +196,7 @@ rejoin = _of_member(
     metavar="NAME",
     multiple=True,
     shell_complete=member_names,
-    help="A member whose newer disk is given up; repeatable.",
+    help="Give up the newer disk of this member. May be repeated.",
 )
 @operation_options()
 def accept(session: Session, mode: Mode, node: str, lost: tuple[str, ...]) -> int:

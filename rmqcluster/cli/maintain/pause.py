@@ -32,9 +32,15 @@ def seconds_of(_context: click.Context, _option: click.Parameter, text: str | No
 
 @click.command()
 @click.option(
-    "--for", "seconds", callback=seconds_of, metavar="D", default="1h", show_default=True, help="90s, 10m, 2h."
+    "--for",
+    "seconds",
+    callback=seconds_of,
+    metavar="D",
+    default="1h",
+    show_default=True,
+    help="Pause for this long, such as 90s, 10m or 2h.",
 )
-@click.option("--why", metavar="W", default="", help="The reason, shown in the status.")
+@click.option("--why", metavar="W", default="", help="Show this reason for the pause in the status.")
 @command_options()
 def pause(session: Session, seconds: float, why: str, as_json: bool) -> int:
     """Stop automatic actions for a while: no label moves, nothing is replaced, grown or rebalanced."""

@@ -48,11 +48,19 @@ class Asked(ProvisionOptions):
     "--file",
     type=click.Path(allow_dash=True),
     metavar="PATH",
-    help="Instead of RMQCLUSTER_DEFINITIONS; - is the standard input.",
+    help="Read the definitions from this file instead of RMQCLUSTER_DEFINITIONS. Give - for standard input.",
 )
-@click.option("--quorum-vhosts", metavar="NAMES|all|none", help="Instead of RMQCLUSTER_QUORUM_VHOSTS.")
-@click.option("--edits-only", is_flag=True, help="Leave drift as it is.")
-@click.option("--remove-leftovers", is_flag=True, help="Also remove what has left the definitions, of every kind.")
+@click.option(
+    "--quorum-vhosts", metavar="NAMES|all|none", help="Use this value instead of the setting RMQCLUSTER_QUORUM_VHOSTS."
+)
+@click.option(
+    "--edits-only",
+    is_flag=True,
+    help="Apply only the edits of the file, and do not undo changes that were made in the brokers (drift).",
+)
+@click.option(
+    "--remove-leftovers", is_flag=True, help="Also remove objects of every kind that are no longer in the definitions."
+)
 @click.option("--no-conversion", is_flag=True, help="Refuse an edit that needs a queue to be converted.")
 @click.option("--prune", is_flag=True, help="Only remove leftover accounts, permissions, and empty, unused queues.")
 @operation_options()

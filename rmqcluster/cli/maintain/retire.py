@@ -33,7 +33,13 @@ from rmqcluster.operate.waiting import TIMEOUT_SECONDS, OperationSeries, retirem
 
 @click.command()
 @click.argument("nodes", metavar="N...", nargs=-1, required=True, shell_complete=member_names)
-@click.option("--timeout", type=Seconds(0), default=TIMEOUT_SECONDS, show_default=True, help="For all of it.")
+@click.option(
+    "--timeout",
+    type=Seconds(0),
+    default=TIMEOUT_SECONDS,
+    show_default=True,
+    help="Give up if the whole retirement takes longer than this many seconds.",
+)
 @command_options()
 @run_options
 def retire(session: Session, nodes: tuple[str, ...], timeout: float, options: RunOptions) -> int:

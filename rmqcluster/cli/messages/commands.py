@@ -35,9 +35,11 @@ PROGRESS_SECONDS = 5.0
 QUEUE = click.argument("queue", shell_complete=queue_names)
 FILE = click.argument("file", type=click.Path(path_type=Path))
 VHOST = click.option(
-    "--vhost", shell_complete=vhost_names, help="Needed if several virtual hosts have a queue of this name."
+    "--vhost",
+    shell_complete=vhost_names,
+    help="Use the queue in this virtual host. This is needed if several have a queue of that name.",
 )
-LIMIT = click.option("--limit", type=click.IntRange(1), help="Only the first so many messages.")
+LIMIT = click.option("--limit", type=click.IntRange(1), help="Stop after this many messages.")
 FORCE = click.option(
     "--force", is_flag=True, help="Go on although a TTL, or a delivery or length limit, may drop messages."
 )
@@ -183,22 +185,29 @@ PARAMETERS: dict[Callable[..., int], tuple[Decorator, ...]] = {
             "--to-vhost",
             "target_vhost",
             shell_complete=vhost_names,
-            help="The virtual host of TARGET, if it is another.",
+            help="Look for TARGET in this virtual host. The default is the virtual host of QUEUE.",
         ),
-        click.option("--back", is_flag=True, help="Send dead letters back."),
+        click.option("--back", is_flag=True, help="Send each dead letter back to the queue that it died in."),
         click.option(
-            "--return-exchange", is_flag=True, help="Give them an exchange that leads to TARGET, for retries."
+            "--return-exchange",
+            is_flag=True,
+            help="Give the messages an exchange that leads to TARGET, so that a consumer's retry through that exchange "
+            "reaches TARGET too.",
         ),
         *(LIMIT, FORCE),
     ),
     export: (
         *(QUEUE, FILE, VHOST, LIMIT),
-        click.option("--remove", is_flag=True, help="Take them out of the queue once they are on the disk."),
+        click.option(
+            "--remove", is_flag=True, help="Remove the messages from the queue once they have been written to disk."
+        ),
         FORCE,
     ),
     import_: (
         *(QUEUE, FILE, VHOST),
-        click.option("--skip", type=click.IntRange(0), default=0, help="Leave out the first so many messages."),
+        click.option(
+            "--skip", type=click.IntRange(0), default=0, help="Skip this many messages at the start of the file."
+        ),
         FORCE,
     ),
 }

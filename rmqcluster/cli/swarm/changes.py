@@ -68,7 +68,7 @@ ADOPTION_PENDING = (
 
 
 @swarm.command("check")
-@click.option("--before-build", is_flag=True, help="Without the images.")
+@click.option("--before-build", is_flag=True, help="Do not check the images, because they have not been built yet.")
 def check(before_build: bool) -> None:
     """Report what is missing or invalid before `up`, with the command that fixes it."""
     result, service_count = examine(stack_target(), before_build=before_build)

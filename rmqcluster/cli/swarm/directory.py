@@ -19,7 +19,7 @@ from rmqcluster.errors import OperationRefused
 
 @swarm.command("init")
 @click.argument("place", metavar="DIR", type=click.Path(path_type=Path, file_okay=False))
-@click.option("--overwrite", is_flag=True, help="Also replace files that were changed; never .env.")
+@click.option("--overwrite", is_flag=True, help="Also replace files that you have changed. .env is never replaced.")
 def init(place: Path, overwrite: bool) -> None:
     """Write the stack's files, .env and .gitignore into DIR, to run the other commands there. Edits are kept."""
     write_files(place, overwrite=overwrite)

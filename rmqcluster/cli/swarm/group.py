@@ -75,7 +75,7 @@ def ask(question: str, *, yes: bool) -> None:
     confirm(Question(question), RunOptions(yes=yes))
 
 
-yes_option = click.option("--yes", is_flag=True, help="Do not ask.")
+yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 
 
 @click.group("swarm")
@@ -157,7 +157,7 @@ def warn_of_unfinished_rotation(target: StackTarget) -> None:
 
 
 @swarm.command("clean")
-@click.option("--stack", "typed", help="The stack's name, to confirm in scripts.")
+@click.option("--stack", "typed", help="Confirm without a question, by giving the stack's name.")
 def clean(typed: str | None) -> int:
     """Remove the stack and its volumes on all hosts: every message and every row is lost."""
     target = stack_target()
@@ -194,7 +194,9 @@ swarm.add_command(status)
 
 
 @swarm.command("health")
-@click.option("--watch", "again", is_flag=True, help=f"Show it again every {REFRESH_SECONDS:g} s until Ctrl-C.")
+@click.option(
+    "--watch", "again", is_flag=True, help=f"Refresh the output every {REFRESH_SECONDS:g} s until you press Ctrl-C."
+)
 def health(again: bool) -> int:
     """Show one line of health for each service, reachable or not."""
     with place() as inside:

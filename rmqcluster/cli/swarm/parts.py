@@ -23,8 +23,8 @@ from rmqcluster.deploy.swarm.facts import EngineUnavailable
 from rmqcluster.operate.targets.stack_commands import known_services, services_of
 
 DEBUG_LINES = 30  # how many log lines `debug` shows of each service
-DATABASE = click.option("--name", default="", help="Default is POSTGRES_DB.")
-yes_option = click.option("--yes", is_flag=True, help="Do not ask.")
+DATABASE = click.option("--name", default="", help="Act on the database of this name. The default is POSTGRES_DB.")
+yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 
 swarm.add_command(commands.shell, "cli")
 swarm.add_command(commands.show)
@@ -49,8 +49,14 @@ def task(arguments: tuple[str, ...]) -> int:
 
 
 @swarm.command("logs")
-@click.option("--follow", is_flag=True, help="Follow until Ctrl-C.")
-@click.option("--lines", type=click.IntRange(1), default=LINES, show_default=True, help="Per service.")
+@click.option("--follow", is_flag=True, help="Print new lines as they come, until Ctrl-C.")
+@click.option(
+    "--lines",
+    type=click.IntRange(1),
+    default=LINES,
+    show_default=True,
+    help="Show this many of the last lines of each service.",
+)
 @click.argument("names", nargs=-1)
 def logs(follow: bool, lines: int, names: tuple[str, ...]) -> int:
     """Show the logs of all services, or of the named ones, merged by time."""

@@ -57,13 +57,22 @@ def _submit_to_stack(target: "StackTarget", payload: str, **_: object) -> int:
     "--payload",
     type=TextOrFile(),
     default="",
-    help="What it reads on its standard input; @FILE for a file, - for this one's own.",
+    help="Pass this text to the task on its standard input. Give @FILE to read it from a file, or - to read it "
+    "from this command's standard input.",
 )
-@click.option("--key", help="The same key with the same payload is the same task.")
-@click.option("--unique-key", help="Like --key, but free again once its task has ended.")
+@click.option(
+    "--key", help="Avoid duplicates: submitting the same key with the same payload again returns the existing task."
+)
+@click.option(
+    "--unique-key", help="Avoid duplicates as --key does, but allow the key to be used again once its task has ended."
+)
 @click.option("--priority", type=PRIORITY)
-@click.option("--not-before", help="A time like 2026-12-24T18:00, in UTC, or from now like +60 or +5m.")
-@click.option("--deadline", help="The same; after it the task expires.")
+@click.option(
+    "--not-before",
+    help="Do not start the task before this time. Give it in UTC, such as 2026-12-24T18:00, or from now, such as "
+    "+60 or +5m.",
+)
+@click.option("--deadline", help="Let the task expire after this time, which is written as for --not-before.")
 @click.option("--wait", is_flag=True, help="Wait until the task has ended, and print its output.")
 @command_options(Endpoint.DATABASE, on_stack=_submit_to_stack)
 def submit(
@@ -204,7 +213,7 @@ def audit(session: Session, limit: int, as_json: bool) -> int:
 
 
 @task.command("accept-empty")
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @command_options(Endpoint.DATABASE)
 def accept_empty(session: Session, yes: bool, as_json: bool) -> int:
     """Go on with a PostgreSQL that has started empty, instead of restoring a backup."""

@@ -41,8 +41,8 @@ def list_definitions(session: Session, as_json: bool) -> int:
 
 
 def _app_option() -> Callable[[Callable[..., int]], Callable[..., int]]:
-    help_text = "A module with functions under @task, like shop.jobs; it is imported, from this directory first."
-    help_text += " By default, the installed apps of the Django project here."
+    help_text = "Use the @task functions of this module, such as shop.jobs. It is looked for in this directory first."
+    help_text += " The default is the installed apps of the Django project here."
     return click.option("--app", "modules", metavar="MODULE", multiple=True, help=help_text)
 
 
@@ -83,7 +83,8 @@ def _apply_to_stack(
 @click.option(
     "--project",
     metavar="NAME",
-    help="These are all the definitions of this project: stop the schedules that it had before and has removed.",
+    help="Treat the definitions as the complete set of this project, and stop the schedules of those that the "
+    "project had before and no longer has.",
 )
 @command_options(Endpoint.DATABASE, on_stack=_apply_to_stack)
 @run_options
@@ -113,15 +114,21 @@ def apply(
             tasks.deploy(project_plan) if project_plan else tasks.apply(new_definitions)
             return Printout("", document)
 
+        # With --json --yes nobody reads the plan before answering, so its text is left out.
         is_only_json = options.as_json and options.yes
         lines = project_plan.lines() if project_plan else differences
         plan = Printout("" if is_only_json else "\n".join(lines) or "nothing differs", document)
+        # Ask only if something would change. A project may change nothing but stop a removed definition's schedule.
         questions = [Question("Apply this?")] if differences or (project_plan and project_plan.stopped) else []
         return carry_out(Proposal(plan, store, "the database", questions), options)
 
 
 def _document(differences: Sequence[str], deploy: "ProjectPlan | None") -> dict[str, object]:
-    """Return the JSON document of `apply`. `deploy` is the plan for `--project`, if that was given."""
+    """Return the JSON document of `apply`. `deploy` is the plan for `--project`, if that was given.
+
+    That plan adds which schedules stop, how many waiting tasks lose their function, and which schedules go on because
+    their project is unknown.
+    """
     removals = {"stopped": deploy.stopped, "waiting": deploy.waiting, "unclaimed": deploy.unclaimed} if deploy else {}
     return {"changed": differences, **removals}
 
@@ -168,7 +175,7 @@ def _switch(enabled: bool) -> Callable[..., int]:
 
 for _name, _enabled, _help in (
     ("enable", True, "Let the tasks of a definition run again."),
-    ("disable", False, "Let the tasks of a definition wait; what runs goes on."),
+    ("disable", False, "Keep the tasks of a definition from starting; those that already run go on."),
 ):
     definitions.command(_name, help=_help)(
         click.argument("name")(command_options(Endpoint.DATABASE)(_switch(_enabled)))
@@ -177,7 +184,10 @@ for _name, _enabled, _help in (
 
 @click.group()
 def dead() -> None:
-    """Manage the messages in `dlq` that no worker accepted and no scheduler knows."""
+    """Manage dead letters: the messages that ended up in the queue `dlq`.
+
+    No worker accepted them, and they belong to no task that the scheduler knows.
+    """
 
 
 @dead.command("list")
@@ -194,7 +204,7 @@ def list_dead(session: Session, as_json: bool) -> int:
 @command_options(Endpoint.DATABASE)
 def requeue(session: Session, number: int | None, everything: bool, as_json: bool) -> int:
     """Send the dead letter NUMBER, or with --all every one, to where it was first published."""
-    if (number is None) != everything:
+    if (number is None) != everything:  # both or neither of NUMBER and --all were given
         raise WrongArgument("give the number of one, or --all")
     with opened(session) as tasks:
         count = tasks.requeue(number)

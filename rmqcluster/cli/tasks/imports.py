@@ -19,7 +19,8 @@ env_file_option = click.option(
     "--env-file",
     type=click.File("rb"),
     metavar="FILE",
-    help="NAME=value lines that the modules have at import; - for standard input.",
+    help="Set the environment variables in this file of NAME=value lines while the modules are imported. Give - "
+    "for standard input.",
 )
 
 

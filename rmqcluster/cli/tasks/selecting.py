@@ -53,10 +53,28 @@ def _filter_options(function: F) -> F:
 
     state = click.Choice([state.value for state in State], case_sensitive=False)
     for option in (
-        click.option("--newer-than", type=AGE, metavar="AGE", help="Only those submitted within this time, like 2h."),
-        click.option("--older-than", type=AGE, metavar="AGE", help="Only those submitted longer ago, like 7d."),
-        click.option("--state", "states", type=state, multiple=True, help="Only those in this state; repeatable."),
-        click.option("--name", "names", metavar="NAME", multiple=True, help="Only this definition's; repeatable."),
+        click.option(
+            "--newer-than",
+            type=AGE,
+            metavar="AGE",
+            help="Select only tasks that were submitted within this time, such as 2h.",
+        ),
+        click.option(
+            "--older-than",
+            type=AGE,
+            metavar="AGE",
+            help="Select only tasks that were submitted longer ago than this, such as 7d.",
+        ),
+        click.option(
+            "--state", "states", type=state, multiple=True, help="Select only tasks in this state. May be repeated."
+        ),
+        click.option(
+            "--name",
+            "names",
+            metavar="NAME",
+            multiple=True,
+            help="Select only tasks of this definition. May be repeated.",
+        ),
     ):
         option(with_filter)
     return with_filter  # type: ignore[return-value]

@@ -58,13 +58,15 @@ def _modules(context: click.Context, parameter: click.Parameter, given: tuple[st
     metavar="MODULE",
     multiple=True,
     callback=_modules,
-    help="Run the @task functions of this module, found in the working directory or on PYTHONPATH. Repeatable.",
+    help="Run the @task functions of this module, which is found in the working directory or on PYTHONPATH. May "
+    "be repeated.",
 )
 @click.option(
     "--env-file",
     type=click.Path(path_type=Path),
     metavar="FILE",
-    help="Lines of NAME=value that the modules have at import, and every task. They are no settings of the worker.",
+    help="Set the environment variables in this file of NAME=value lines for the import of the modules, and for "
+    "every task. They do not configure the worker itself.",
 )
 def worker(modules: tuple[str, ...], env_file: Path | None) -> int:
     """Run the tasks that the scheduler offers, within their limits. Needs no database.

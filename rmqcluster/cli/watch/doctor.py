@@ -55,8 +55,14 @@ def _doctor_of_stack(
 
 @click.command()
 @click.option("--connect", is_flag=True, help="Also send a message through a broker and back.")
-@click.option("--account", metavar="NAME", help="With --connect: one of the accounts configured here.")
-@click.option("--at", metavar="HOST:PORT", help="With --connect: which broker; default is this member's.")
+@click.option(
+    "--account",
+    metavar="NAME",
+    help="With --connect, log in with this account, which has to be one of those configured here.",
+)
+@click.option(
+    "--at", metavar="HOST:PORT", help="With --connect, connect to this broker. The default is this member's broker."
+)
 @manager_options
 @command_options(on_stack=_doctor_of_stack)
 def doctor(

@@ -21,7 +21,9 @@ RETRY_SECONDS_MAX = 60.0  # how long --follow tolerates a silent Redis
 
 @click.command()
 @click.option("--follow", is_flag=True, help="Print each new event until Ctrl-C.")
-@click.option("--count", type=click.IntRange(1, 1000), default=50, show_default=True, help="How many past events.")
+@click.option(
+    "--count", type=click.IntRange(1, 1000), default=50, show_default=True, help="Show this many past events."
+)
 @command_options()
 def history(session: Session, follow: bool, count: int, as_json: bool) -> int:
     """Show what happened, oldest first: time (UTC), member, kind, rule, epoch and description.

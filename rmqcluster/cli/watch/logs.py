@@ -66,17 +66,32 @@ class Source:
 
 @click.command()
 @click.option("--follow", is_flag=True, help="Print new lines as they come, until Ctrl-C.")
-@click.option("--lines", type=click.IntRange(1), help=f"How many of the last; default is {LINES}, or all with --since.")
-@click.option("--since", "seconds", callback=seconds_of, metavar="D", help="Not older than 90s, 10m, 2h.")
+@click.option(
+    "--lines",
+    type=click.IntRange(1),
+    help=f"Show this many of the last lines. The default is {LINES}, or all lines with --since.",
+)
+@click.option(
+    "--since",
+    "seconds",
+    callback=seconds_of,
+    metavar="D",
+    help="Show only lines that are not older than this, such as 90s, 10m or 2h.",
+)
 @click.option(
     "--member",
     "members",
     metavar="N",
     multiple=True,
     shell_complete=member_names,
-    help="Only this member's; repeatable.",
+    help="Show only the log of this member. May be repeated.",
 )
-@click.option("--level", type=click.Choice(LEVELS), default="info", help="Of brokers, only this and worse.")
+@click.option(
+    "--level",
+    type=click.Choice(LEVELS),
+    default="info",
+    help="Leave out the brokers' lines that are less severe than this level.",
+)
 @click.argument("names", nargs=-1, shell_complete=member_names)
 @json_option
 @target_options()

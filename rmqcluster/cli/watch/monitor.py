@@ -62,7 +62,7 @@ def _monitor_of_stack(target: "StackTarget", http: bool, port: int | None, as_js
 
 @click.command()
 @click.option("--http", is_flag=True, help="Serve the status page, /status and /metrics on RMQCLUSTER_HTTP_PORT.")
-@click.option("--port", type=click.IntRange(1, 65535), help="Serve them on this port.")
+@click.option("--port", type=click.IntRange(1, 65535), help="Serve the status page, /status and /metrics on this port.")
 @command_options(on_stack=_monitor_of_stack)
 def monitor(session: Session, http: bool, port: int | None, as_json: bool) -> int:
     """Follow and log the cluster's health until stopped, also while all members or Redis are down.

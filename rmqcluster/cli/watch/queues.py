@@ -27,8 +27,12 @@ COLUMNS = ("QUEUE", "TYPE", "LEADER", "REPLICAS", "READY", "UNACKED", "CONSUMERS
 
 
 @click.command()
-@click.option("--problems", is_flag=True, help="Only those with a problem or a warning.")
-@click.option("--repair", is_flag=True, help="Add missing replicas now, which happens by itself unless it is paused.")
+@click.option("--problems", is_flag=True, help="List only the queues that have a problem or a warning.")
+@click.option(
+    "--repair",
+    is_flag=True,
+    help="Add missing replicas now. The cluster also does that by itself, unless it is paused.",
+)
 @command_options()
 def queues(session: Session, problems: bool, repair: bool, as_json: bool) -> int:
     """List the queues and streams, with their replicas, messages, consumers and problems.

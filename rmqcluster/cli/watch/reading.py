@@ -16,9 +16,24 @@ from rmqcluster.cluster.status.model import ProxyCount, Status
 from rmqcluster.operate.status_sources import read_status, read_tasks
 
 _OPTIONS = (
-    click.option("--stopped", multiple=True, hidden=True, help="From a manager: what Swarm should run, and does not."),
-    click.option("--swarm-error", default="", hidden=True, help="From a manager: why Swarm could not tell that."),
-    click.option("--proxies", type=(int, int), hidden=True, help="From a manager: how many run, and how many should."),
+    click.option(
+        "--stopped",
+        multiple=True,
+        hidden=True,
+        help="Report this service as one that Swarm should run, but does not. A command on a manager passes it.",
+    ),
+    click.option(
+        "--swarm-error",
+        default="",
+        hidden=True,
+        help="Report this reason why Swarm could not say which services run. A command on a manager passes it.",
+    ),
+    click.option(
+        "--proxies",
+        type=(int, int),
+        hidden=True,
+        help="Report how many proxies run, and how many should. A command on a manager passes it.",
+    ),
 )
 
 

@@ -34,7 +34,7 @@ REFRESH_SECONDS = 2.0
 PEERS_SECONDS = 0.5
 WITH_POSTGRES = "\0"  # The value of a bare `status --stack`. No real argument can contain a NUL.
 watch_option = click.option(
-    "--watch", is_flag=True, help=f"Show it again every {REFRESH_SECONDS:g} s until Ctrl-C or q."
+    "--watch", is_flag=True, help=f"Refresh the output every {REFRESH_SECONDS:g} s until you press Ctrl-C or q."
 )
 
 
@@ -84,7 +84,7 @@ def _status_of_stack(target: "StackTarget", watch: bool, fail_on_warning: bool, 
 @click.command()
 @watch_option
 @click.option(
-    "--fail-on-warning", is_flag=True, help="Exit 1 also if there is a warning, or if nothing could be checked."
+    "--fail-on-warning", is_flag=True, help="Also exit with 1 if there is a warning, or if nothing could be checked."
 )
 @manager_options
 @command_options(on_stack=_status_of_stack)
@@ -148,7 +148,12 @@ def _health_of_stack(target: "StackTarget", watch: bool, as_json: bool, **_: obj
 @click.command()
 @watch_option
 @manager_options
-@click.option("--without-grace", is_flag=True, hidden=True, help="From `up`: tasks must work by now.")
+@click.option(
+    "--without-grace",
+    is_flag=True,
+    hidden=True,
+    help="Count a fault of the tasks at once, not only after it has lasted a while. `up` passes it.",
+)
 @command_options(on_stack=_health_of_stack)
 def health(session: Session, watch: bool, manager: ManagerFacts, without_grace: bool, as_json: bool) -> int:
     """The health report: one line per service. Verdict and exit code are those of status."""
@@ -180,7 +185,7 @@ def health(session: Session, watch: bool, manager: ManagerFacts, without_grace: 
 
 
 @click.command()
-@click.option("--nodes", type=click.IntRange(1), help="How many members; default is RMQCLUSTER_SIZE.")
+@click.option("--nodes", type=click.IntRange(1), help="Wait for this many members. The default is RMQCLUSTER_SIZE.")
 @click.option("--whole", is_flag=True, help="Also wait until the cluster is healthy and all replicas have caught up.")
 @click.option("--timeout", "timeout_seconds", type=click.FloatRange(0), default=180.0, show_default=True)
 @command_options()

@@ -23,11 +23,15 @@ NOTE_SECONDS = 60.0
 
 
 @click.command()
-@click.option("--note", metavar="TEXT", help="Show this change in the status for a minute.")
-@click.option("--node", default="", metavar="N", help="The member that the change restarts now.")
-@click.option("--end-note", is_flag=True, help="The change has ended.")
-@click.option("--schedulers", type=click.IntRange(0), hidden=True, help="From `up`: how many it has deployed.")
-@click.option("--login", type=(str, str), hidden=True, help="From `up`: only log in at this listener and address.")
+@click.option("--note", metavar="TEXT", help="Show this description of a change in the status for a minute.")
+@click.option("--node", default="", metavar="N", help="With --note, name the member that the change is restarting now.")
+@click.option("--end-note", is_flag=True, help="Remove the note from the status, because the change has ended.")
+@click.option(
+    "--schedulers", type=click.IntRange(0), hidden=True, help="Record how many schedulers are deployed. `up` passes it."
+)
+@click.option(
+    "--login", type=(str, str), hidden=True, help="Only try to log in at this listener and address. `up` passes it."
+)
 @command_options()
 def survey(
     session: Session,

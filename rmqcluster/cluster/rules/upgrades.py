@@ -48,10 +48,17 @@ def hold_version(o: Observation) -> Outcome:
     """Hold this node, and say why its version is not supported and what to do."""
     refusal = _refusal(o)
     assert refusal is not None, "guarded by version_unsupported"
+    # The fix is plain text. Mark the commands in it, so that each reader sees them spelled for their own shell.
     advice = Advice.restored(refusal.fix, commands_in(refusal.fix))
     return holding(f"UNSUPPORTED VERSION: {refusal.why}. Its broker was not started.", advice, HoldKind.VERSION)
 
 
+# `section` adds `broker_down` to the conditions of each rule, so they apply only before a broker is started.
+# The last text of a rule says why the rule exists:
+# - 231: replacing a node begins with removing it from the cluster (forgetting it). That must not happen if its version
+#   would keep it from joining again.
+# - 315: the node is about to boot with its data.
+# - 440: the node is about to join, and knows through which member (its target).
 # fmt: off
 RULES = section(broker_down,
     Rule(231, (awaits_replacement, version_unsupported), hold_version,

@@ -1,7 +1,12 @@
-"""Advice for known causes of failure, which are recognised by the text of a supervisor, a broker or the kernel."""
+"""Maps the text of an error to advice on how to fix it, for the status.
+
+The text is what a member reports about its failure. It may have been written by the member's supervisor, by its broker
+or by the kernel. In all advice here, "it" and "its" refer to that member.
+"""
 
 import re
 
+# The advice for an error that `FIXES` does not know.
 SEE_LOG = "see its log for the cause, as the cluster knows no fix for this error"
 FIXES = {  # Each key is a regular expression, and the first one that matches wins.
     "broker configuration: ": "correct its configuration",
@@ -16,10 +21,13 @@ FIXES = {  # Each key is a regular expression, and the first one that matches wi
     "file descriptors|too many open files": "raise the nofile limit of its container",
     "port .*in use": "stop the process that uses that port",
     "memory": "give it more memory",
+    # A blank node refuses to found a new cluster, because it has seen an earlier one in Redis.
     "was seen before": (
         "start a member that has its disk; if that cluster was cleared on purpose, restart it, "
         "as it cannot tell that from an emptied Redis"
     ),
+    # The disk has data from before rmqcluster. Such a member is ready only once a majority of the members confirms
+    # it, and too high an RMQCLUSTER_SIZE puts that majority out of reach.
     "did not create.*RMQCLUSTER_SIZE": "set RMQCLUSTER_SIZE to the number of members that its broker lists",
 }
 

@@ -15,10 +15,11 @@ _UNKNOWN_QUEUE = Subject(SubjectType.RESOURCE, "", "delivery limit")  # the subj
 
 
 def findings(check: Check) -> Findings:
-    """Yield a warning for each exchange that drops messages, and for each member that drops some at a delivery
-    limit.
+    """Yield a warning for each exchange that drops messages, and for each member that drops at a delivery limit.
 
-    An exchange counts only if a lasting queue or another exchange is or was bound to it.
+    An exchange counts only if another exchange, or a queue that is neither exclusive nor auto-delete, is or was bound
+    to it. Subscribers with temporary queues come and go by design, so drops in their absence are no fault. The default
+    exchange always counts.
     """
     raised = check.raised(KIND)
     pause = check.scaled(PAUSE_SECONDS)
@@ -107,16 +108,22 @@ def _is_likely(check: Check, queue: QueueSample) -> bool:
 
     Either a message was seen close to the limit, or one has vanished unacknowledged after enough returns.
     """
+    # The messages that were delivered for the first time during this sample, less those that were acknowledged.
     unsettled = (queue.deliver_rate - queue.redeliver_rate - queue.ack_rate) * check.sample_seconds
+    # `deliveries` is the most redeliveries of any one message. More than half of the limit counts as close.
     is_close = 2 * queue.deliveries > (queue.delivery_limit or 0)
+    # An unsettled message that no consumer holds any more has vanished. Both thresholds stand for "at least one
+    # message", with some slack because the numbers are estimated from rates.
     return is_close or (unsettled - queue.unacknowledged > 0.5 and _suspicion(check, queue) > 0.9)
 
 
 def _suspicion(check: Check, queue: QueueSample) -> float:
     """Estimate how many dropped messages the queue's returns could explain; 0 if it cannot drop any."""
     limit = queue.delivery_limit
+    # DELIVERY_LIMIT means "unlimited". A queue with a dead-letter exchange passes messages on, and drops none.
     if limit is None or limit >= DELIVERY_LIMIT or queue.dead_letters:
         return 0.0
-    if limit == 0:
+    if limit == 0:  # the first return drops a message, so any unacknowledged delivery may have been dropped
         return max(0.0, queue.deliver_rate - queue.ack_rate) * check.sample_seconds + queue.unacknowledged
+    # Each dropped message has been redelivered `limit` times.
     return (queue.redeliver_rate * check.sample_seconds + queue.deliveries) / limit

@@ -187,6 +187,7 @@ def _check_source(queue: Row, limits: DropLimits, request: MessageRequest) -> No
     risk = "an interruption would count as one" if consumes else "looking at it counts as one"
     fix = "Raise the limit in its arguments or its policy"
     if "x-delivery-limit" not in (queue.get("arguments") or {}):
+        # DELIVERY_LIMIT is so high that it means "unlimited".
         fix = (
             "If no policy sets that limit, lift it:  rabbitmqctl set_operator_policy "
             f"-p {shell_word(queue['vhost'])} --apply-to queues --priority=-1 rmqcluster '.*' "

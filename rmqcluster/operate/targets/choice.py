@@ -23,8 +23,10 @@ DEFAULT_STACK = "fog"
 COMPOSE = "compose.yml"
 DOTENV = ".env"
 _STACK_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
+# Matches the key of the service `rabbitmq1` in a Compose file.
 _FIRST_MEMBER = re.compile(r"""[\r\n][ \t]+["']?rabbitmq1["']?[ \t]*:""")
 _ROLE_LABEL = "rmqcluster.role"  # In every release, `up` finds the members in its Compose file by this label.
+# The usual names of a Compose or stack file that runs members without `up`.
 _PLAIN_FILES = (COMPOSE, "compose.yaml", "docker-compose.yml", "docker-compose.yaml", "compose.dev.yml", "stack.yml")
 _NOTHING_DONE = "Nothing was done"
 
@@ -32,7 +34,10 @@ _NOTHING_DONE = "Nothing was done"
 class Endpoint(Enum):
     """The kind of server that a command connects to.
 
-    If a setting points to such a server outside the stack, that setting wins over the stack's directory.
+    It decides which settings count when no cluster is named. A command in a stack's directory normally acts on that
+    stack. But if a setting that counts points elsewhere, such as a REDIS_URL with another host, the command acts on the
+    cluster of the settings instead. Redis' address and the node name always count; the database's address counts only
+    for DATABASE, and the brokers' addresses only for BROKERS.
     """
 
     REDIS = auto()
@@ -91,7 +96,9 @@ class Directory:
 
 
 def chosen(named: Named, endpoint: Endpoint, path: Path, environ: Mapping[str, str]) -> Choice:
-    """Return the cluster for a command that is run in the directory `path`.
+    """Read the directories' files, and return the cluster for a command that is run in the directory `path`.
+
+    This function only gathers the facts. The decision is made by `choose`, which reads no files.
 
     Raises WrongArgument if the options and variables are ambiguous or contradict each other.
     """
@@ -154,7 +161,7 @@ def _text_of(file: Path) -> str:
 def choose(
     named: Named, endpoint: Endpoint, here: Directory, there: Directory | None, environ: Mapping[str, str]
 ) -> Choice:
-    """Choose the cluster from facts that have already been read.
+    """Choose the cluster from facts that have already been read. This is the part of `chosen` that does no I/O.
 
     `here` is the directory in which the command runs. `there` is the directory that `--stack` names, if it names one.
     Raises WrongArgument if the options and variables are ambiguous or contradict each other.
@@ -220,6 +227,8 @@ def _by_surroundings(endpoint: Endpoint, here: Directory, environ: Mapping[str, 
     """Choose from the current directory and the environment, for a command line that names no cluster."""
     if here.has_other_env_file:
         overriding = _outside(endpoint, environ)
+        # Settings are read from `.env`, not from ENV_FILE. So if there is a `.env`, following the variable would mix
+        # in the settings of a file that the operator did not name, and it is unclear which cluster is meant.
         if overriding and here.has_dotenv:
             raise WrongArgument(
                 f"ENV_FILE names a stack, and {overriding} names a cluster outside it. {_NOTHING_DONE}. "

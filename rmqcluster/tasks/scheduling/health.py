@@ -16,11 +16,16 @@ from rmqcluster.cluster.core.task_health import SchedulerReport, TaskState
 from rmqcluster.errors import RmqclusterError
 from rmqcluster.tasks.storage.database import connect, translated
 
-PROBE_SECONDS = 5.0
+PROBE_SECONDS = 5.0  # the pause between probes while there is no fault
 FAULT_PROBE_SECONDS = 0.5  # the pause between probes during a fault, so that a recovery shows at once
-GRACE_SECONDS = 20.0  # how long a state must hold to count as lasting, and how long a probe may hang
-FAILURE_SECONDS = 4.0  # how long a scheduler's failure is reported; one that persists has recurred by then
+# How long a state must stay the same before the report says `has_lasted`, and how long a probe may hang.
+GRACE_SECONDS = 20.0
+# For how long after `note_failure` the probes report that error. Nothing clears an error: if its cause persists,
+# the scheduler runs into it again within this time, and notes it anew.
+FAILURE_SECONDS = 4.0
 
+# Selects the fields of `HealthFacts`, in their order. Housekeeping deletes the rows of workers that have been silent
+# for a day, which is why the comments on those fields speak of a day.
 _FACTS = """
     with reported as (select seen_at, slots, draining from worker left join worker_extension using (id, seen_at))
     select current_setting('transaction_read_only')::bool as is_read_only,
@@ -43,13 +48,17 @@ class HealthFacts:
     is_read_only: bool
     leader: str | None  # the id of the leading scheduler, if there is one
     has_worker: bool  # a worker that takes tasks has reported in the last 15 seconds
-    was_last_worker_stopped: bool | None  # whether the last to report was draining; None if none has reported for a day
+    # Whether the worker that reported last was draining, which means that it was stopped on purpose and did not
+    # crash. None if no worker has reported for a day.
+    was_last_worker_stopped: bool | None
     is_task_due: bool | None  # whether a task is waiting to run; read only if no worker has reported for a day
 
 
 def read_facts(database: str) -> HealthFacts:
-    """Read the facts over a new connection, since whoever submits a task must log in too. Raises
-    DatabaseUnavailable.
+    """Connect to the database, check that its disk has room, and read the facts. Raises DatabaseUnavailable.
+
+    Each call opens a new connection. An old one might still work while PostgreSQL refuses new logins, and then nobody
+    could submit a task.
     """
     with closing(connect(database, "rmqcluster health")) as connection, translated():
         with suppress(psycopg.errors.ConfigurationLimitExceeded):  # hitting temp_file_limit is not a full disk
@@ -73,6 +82,7 @@ def judge(facts: HealthFacts, me: str, failure: SchedulerReport | None, *, has_b
         state = TaskState.NO_BROKER
     elif facts.has_worker:
         state = TaskState.WORKING
+    # Having no worker is a fault only if the last one vanished without draining, or if a task is waiting for one.
     elif facts.was_last_worker_stopped is False or facts.is_task_due:
         state = TaskState.NO_WORKER
     else:

@@ -15,8 +15,9 @@ from pathlib import Path
 
 from rmqcluster.errors import ConfigurationError
 
-# The range begins above 60000 to 60999, which workers of releases up to 0.4 use without reserving them. It ends
-# below 65536, because a container with a user namespace often has no higher ids.
+# The user ids that slots may reserve. The range leaves out the ids from 60000 to 60999, because workers of releases
+# up to 0.4 use those without reserving them, and such a worker may run on the same host. It ends below 65536,
+# because a container with a user namespace often has no higher ids.
 USERS = range(61_000, 65_000)
 NAME = "rmqcluster-task"  # the name of a user that has no account
 
@@ -50,7 +51,11 @@ def claim_user() -> tuple[int, socket.socket]:
 
 @cache
 def name_of(user: int | None) -> str:
-    """Return the value of USER and LOGNAME for a task of this user. None stands for this process's own user."""
+    """Return the value of the variables USER and LOGNAME for a task that runs with this user id.
+
+    A slot's id has no account, so it gets `NAME`. None means that the task runs as the worker's own user: it gets the
+    name of that account, or `NAME` if there is none.
+    """
     return (user is None and _account_of(os.geteuid())) or NAME
 
 

@@ -1,9 +1,14 @@
 %% Replaces this broker's replica of a stream with a new one. Returns #{kept => Directory}, where the old files are
 %% kept, or #{error => Text}.
 %%
-%% The replica is removed first, so that it never takes part in an election with an empty log. RabbitMQ then deletes its
-%% files, which live on as hard links. If this stops halfway, the next try or the lease holder's adding of missing
-%% replicas completes it.
+%% There are three steps:
+%% 1. Hard-link the replica's files into `kept-replicas`, so that their data survives step 2.
+%% 2. Remove the replica from the stream, upon which RabbitMQ deletes the original files. Merely emptying its directory
+%%    would let the replica take part in an election with an empty log.
+%% 3. Add a new replica on this broker, which copies the stream from the leader.
+%%
+%% If this function is interrupted, the rebuild is completed by the next try, or by the lease holder, which adds missing
+%% replicas by itself.
 fun(VHost, Name) ->
     Resource = rabbit_misc:r(VHost, queue, Name),
     ReadState = fun() -> {ok, Queue} = rabbit_amqqueue:lookup(Resource), amqqueue:get_type_state(Queue) end,

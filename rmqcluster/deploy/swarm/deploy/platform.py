@@ -74,7 +74,7 @@ from rmqcluster.errors import ExitCode, OperationRefused
 
 INTENT_LABEL = "rmqcluster.intent"
 EARLY = (REDIS, POSTGRES)  # the servers that have to run before the members start
-RUN_SECONDS = 300.0
+RUN_SECONDS = 300.0  # the timeout for a command in the probe, and for companions to start
 OF_ROLLOUT = "rollout"  # labels the probe of a command that holds the stack's lock
 LIFE_SECONDS = 86400  # such a probe ends by itself after this time
 
@@ -156,6 +156,7 @@ class SwarmPlatform:
         service = self._wanted.get(SCHEDULER_ROLE)
         count = stack_file.expected_tasks(service) if service else 0
         count = 1 if count is None else count  # the file gives no number, as for a global service
+        # `survey` normally only reads. With this option, it also writes the number to Redis.
         answer = self.invoke(("survey", f"--schedulers={count}"), RUN_SECONDS)
         if answer.code not in (ExitCode.OK, ExitCode.USAGE):  # an earlier release does not know the option
             self._say(f"the members could not be told whether to expect schedulers. Once Redis answers, type:  {UP}")
@@ -199,8 +200,9 @@ class SwarmPlatform:
         if self._prepared:
             replaced_tasks = replaced(engine, self._stack, names, partial(self._deploy, self._prepared, names))
             self._old_tasks |= replaced_tasks
-        # Force a member's restart only if Swarm replaces no task by itself. A rollback undoes just one update, so
-        # after two updates it would leave the first in place.
+        # Swarm restarts a member by itself if its template has changed, or if it has to move to another host. Force
+        # a restart only of the other members. Forcing counts as a second update of the service, and a rollback undoes
+        # only the last update, so it would no longer undo the real change.
         for name, new in engine.services(self._stack).items():
             old = before.get(name) if name in names and name in MEMBERS else None
             if old and new.template == old.template:
@@ -243,9 +245,9 @@ class SwarmPlatform:
 
     def await_companions(self, names: Sequence[str]) -> None:
         """Wait until these companions run, skipping any that are not meant to keep running. Raises NotRunning."""
-        lasting = [name for name in names if name not in MEMBERS and stack_file.expected_tasks(self._wanted[name])]
-        lasting += [name for name in names if stack_file.role(self._wanted[name]) == PROXY_ROLE]
-        await_running(self._engine, self._stack, lasting, RUN_SECONDS, self._say, self._old_tasks)
+        long_running = [name for name in names if name not in MEMBERS and stack_file.expected_tasks(self._wanted[name])]
+        long_running += [name for name in names if stack_file.role(self._wanted[name]) == PROXY_ROLE]
+        await_running(self._engine, self._stack, long_running, RUN_SECONDS, self._say, self._old_tasks)
 
     def _source(self, arguments: Sequence[str]) -> tuple[str, str]:
         """Return the member to copy the probe from, and a text that changes with its secrets or TLS stage.
@@ -284,11 +286,13 @@ class SwarmPlatform:
     def _due_credentials(
         self, services: Mapping[str, Service], seats: Sequence[Seat], intent: Intent
     ) -> dict[str, str]:
-        """Return the credentials whose server is still deployed with the old value.
+        """Return the credentials that their server has to be told to accept, because it may have another value.
 
-        Redis' password maps to the id of Redis' running task, because a restart would lose it. The others map to "".
+        The keys are the credentials' names. The value for Redis' password is the id of Redis' running task: Redis
+        forgets an installed password when it restarts, and a new id reveals that. The other values are "".
         """
-        # A server may already have taken the value of a rotation that the operator has since abandoned.
+        # A rotation is abandoned if `.env` no longer has the value that it began to install. The server may
+        # already have taken that value, so it needs the wanted one even if its service looks unchanged.
         abandoned = {
             name
             for name, fingerprint in intent.rotating.items()
@@ -298,10 +302,13 @@ class SwarmPlatform:
         if REDIS_PASS in self._changed_secrets(services.get(REDIS)) and any(seat.deployed for seat in seats):
             due[REDIS_PASS] = self._redis_task(services)
         login_changes = refusals.login_changes(self._prepared.stack, services) if self._prepared else []
+        # PostgreSQL's password is installed only if the rest of its login stays the same. A change of the rest is no
+        # rotation, and `refusals` deals with it.
         if login_changes == [POSTGRES_PASS] or (
             POSTGRES_PASS in abandoned and POSTGRES in services and not login_changes
         ):
             due[POSTGRES_PASS] = ""
+        # Only a secret that has a wanted value, and so a fingerprint, can be installed.
         return {name: task for name, task in due.items() if name in self._fingerprints}
 
     def _pending_credentials(self, due: Mapping[str, str]) -> tuple[Credential, ...]:

@@ -1,7 +1,11 @@
 """Provides a stack's TLS certificates, and decides which TLS stage the next `up` deploys.
 
-The certificates are either *generated* by a local CA, or *given* by the operator. A *leaf* says which host names a
-server's certificate has to cover.
+A running stack turns TLS on or off in steps, so that its services can always reach each other. A *TLS stage*
+(`TlsStage`) is one such step: it says which ports are open, and which of them the stack's own services use. The
+replacement of the local CA has stages of its own (`AuthorityStage`).
+
+The certificates are either *generated* by a local CA, or *given* by the operator. The imported function `given` is
+unrelated, and parses a variable of `.env`. A *leaf* says which host names a server's certificate has to cover.
 
 The functions raise ConfigurationError, and change nothing but the directory of the local CA. They import `pki` only
 when they need it, because the members' image has no `cryptography`.
@@ -25,6 +29,7 @@ from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.deploy.swarm.project.wiring import given
 from rmqcluster.errors import ConfigurationError
 
+# The names of variables in `.env`. The first three name PEM files, and the last lists more host names to certify.
 CA = "TLS_CA"
 CERT = "TLS_CERT"
 KEY = "TLS_KEY"
@@ -43,9 +48,10 @@ def is_generated(project: Project) -> bool:
 
 
 def settled(project: Project, engine: Engine) -> Project:
-    """Return the project with its field `tls` set to what can be deployed now, or unchanged if that is no TLS.
+    """Issue any certificates that are due, and return the project with the TLS setup that can be deployed next.
 
-    Missing certificates are issued, and all are checked, also against those that the running services have.
+    Issuing writes to the directory of the local CA. The setup is in the field `tls`; if the next stage has no TLS, the
+    project is returned unchanged. All certificates are checked, also against those that the running services have.
     """
     services = engine.services(project.stack)
     stage = tls_stages.next_stage(project.wanted_tls, services)
@@ -70,15 +76,16 @@ def settled(project: Project, engine: Engine) -> Project:
 
 def renew(project: Project, engine: Engine) -> None:
     """Issue new certificates from the same CA, for `up` to deploy."""
-    settled(project, engine)
+    settled(project, engine)  # called for its checks: it raises if this host's CA does not fit the deployed stack
     _generated_files(project, engine, engine.services(project.stack), anew=True)
 
 
 def advance_authority(project: Project, engine: Engine) -> AuthorityStage:
     """Take the replacement of the local CA one stage further, and return the stage that `up` has to deploy next.
 
-    It advances only once the current stage is deployed, so an interrupted replacement continues where it was. The last
-    stage is SINGLE.
+    The stages are: trust a new CA beside the old one, use certificates of the new CA, and stop trusting the old CA
+    (SINGLE). The CA's directory is advanced only once the services run with its current stage. Otherwise that stage is
+    returned again, so an interrupted replacement continues where it was.
     """
     from rmqcluster.deploy.pki import local
 
@@ -97,6 +104,7 @@ def warnings(project: Project, services: Mapping[str, Service]) -> Iterator[str]
     yield from public_certificate.warnings(project.tls, services)
     if variables.get(CA) and not variables.get(CERT):
         yield f"{CA} without {CERT} and {KEY}: it is trusted beside the local CA, which issues the certificates"
+    # The scheme `rediss://`, with a second s, means Redis over TLS. `given` returns a variable's parsed value.
     redis_has_tls = variables.get("REDIS_URL", "").startswith("rediss") or given(variables, "REDIS_TLS", parse.boolean)
     if not project.has_redis and not redis_has_tls:
         yield "TLS does not cover a Redis outside the stack: give a rediss:// URL, or REDIS_TLS=1"
@@ -177,6 +185,7 @@ def _generated_files(
             f"stack {project.stack} runs with certificates from {path}, and this host does not have that CA. Copy the "
             f"directory from the manager that deployed. If it is lost, accept an outage and a new CA:  {DOWN_UP}"
         )
+    # Turning TLS off takes several stages, and the operator has removed the certificate before the last one.
     if GIVEN in origins and not project.uses_tls:
         raise ConfigurationError(f"the TLS ports stay open for one more change. Until then keep {CA}, {CERT} and {KEY}")
     extra_ca = pem_file(project, CA) if project.variables.get(CA) else None

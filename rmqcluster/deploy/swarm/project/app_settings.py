@@ -24,8 +24,12 @@ def edits(
 ) -> dict[str, str]:
     """Return the variables that `.env` needs with a new value, so that the workers run these modules.
 
-    `source` is the directory of the code, `directory` that of the task secrets, and `env_file` the file with the
-    application's variables. Raises WrongArgument or ConfigurationError.
+    Nothing is written here. The parameters hold the options of `swarm app`, and are None if those were not given:
+    `source` is `--from`, the directory of the code; `directory` is `--secrets`, the directory of the tasks' secrets;
+    and `env_file` is `--env-file`, the file with the application's variables. `environ` is this process's environment.
+
+    The result includes a new random password if `.env` has none with which applications log in to PostgreSQL. Raises
+    WrongArgument or ConfigurationError.
     """
     if not project.has_tasks:
         raise ConfigurationError(
@@ -33,14 +37,15 @@ def edits(
         )
     try:
         names = parse.modules(" ".join(modules))
-    except ValueError as allowed:
-        raise WrongArgument(f"MODULE: give {allowed}") from None
+    except ValueError as valid_forms:  # a parser's error text describes the values that it accepts
+        raise WrongArgument(f"MODULE: give {valid_forms}") from None
     source = source or project.variables.get(APP_FROM) or "."
     for file in (name for name in names if name.endswith(".py") and (project.directory / source / name).is_file()):
         raise WrongArgument(f"{file} is a file: give the name of its module, {file.removesuffix('.py')}")
     wanted = {APP: ",".join(names), APP_FROM: source, **({SECRETS: directory} if directory else {})}
     if env_file:
         wanted[ENV_FILE] = env_file
+    # Applications submit tasks as a PostgreSQL user (a role) of their own. An older `.env` has no password for it.
     if project.lacks_application_role():
         wanted[APP_PASS] = secrets.token_urlsafe(SECRET_BYTES)
     changed = {name: value for name, value in wanted.items() if project.variables.get(name) != value}
