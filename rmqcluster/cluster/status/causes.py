@@ -23,8 +23,8 @@ FIXES = {  # Each key is a regular expression, and the first one that matches wi
     "memory": "give it more memory",
     # A blank node refuses to found a new cluster, because it has seen an earlier one in Redis.
     "was seen before": (
-        "start a member that has its disk; if that cluster was cleared on purpose, restart it, "
-        "as it cannot tell that from an emptied Redis"
+        "start a member that has its disk; if that cluster was cleared on purpose, restart this member, "
+        "which cannot tell that from an emptied Redis"
     ),
     # The disk has data from before rmqcluster. Such a member is ready only once a majority of the members confirms
     # it, and too high an RMQCLUSTER_SIZE puts that majority out of reach.

@@ -149,7 +149,7 @@ STATES: dict[str, tuple[Status, Verdict, str, str, str]] = {
         Verdict.UNAVAILABLE,
         "rabbit@a has trouble: cluster 4f1c was seen before",
         "running brokers are not touched; rabbit@a retries",
-        "if that cluster was cleared on purpose, restart it, as it cannot tell that from an emptied Redis",
+        "if that cluster was cleared on purpose, restart this member, which cannot tell that from an emptied Redis",
     ),
     "nothing is founded beside data": (
         status(only(BLANK_AND_DATA, **NEW)),
