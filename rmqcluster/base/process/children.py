@@ -60,7 +60,7 @@ class Ended:
 
 
 class Children:
-    """The children of this process. A process must have only one such object.
+    """The children of this process. A process that calls `reap` must have only one such object.
 
     With `adopt_orphans`, the process becomes the parent of its descendants' orphans even if it is not PID 1.
     """

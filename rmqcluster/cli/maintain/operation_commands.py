@@ -1,8 +1,8 @@
 """The commands that request one operation, and the helpers that other such commands share.
 
 The commands are `failover`, `rebalance`, `drain`, `revive`, `replace`, `rejoin` and `accept`. Each checks its *guard*,
-a function that says why the operation is not allowed now. It then asks for confirmation, writes the request to Redis,
-and follows the progress of the supervisor that carries it out.
+a function that says why the operation is not allowed now. It then asks for confirmation if there are consequences,
+writes the request to Redis, and follows the progress of the supervisor that carries it out.
 
 In a `Plan`, `follows` lists the consequences, and `is_so` says why there is nothing to do, if that is the case.
 """
@@ -156,6 +156,7 @@ def _of_member(kind: OperationKind, guard: Guard, help_text: str, *follows: str)
         loss_sentences = (
             losses(session, view, frozenset({node})).sentences if LOSSES in follows and refusal is None else ()
         )
+        # Confirming any consequence gives consent, which `replace` takes as permission to lose data.
         request = OperationRequest(kind, node, consent=bool(follows))
         consequences: list[str] = []
         for template in follows:

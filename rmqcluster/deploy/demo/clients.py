@@ -17,4 +17,5 @@ def servers(demo: DemoState) -> Servers:
     password = FilePassword.of(password_file.read_text().strip(), password_file)
     ports = [node.amqps_port if uses_tls else node.amqp_port for node in demo.nodes]
     context = client_context(TlsSettings(ca=demo.tls_file("ca"))) if uses_tls else None
+    # "/fog" is the default virtual host, which all accounts share.
     return Servers((Server(HOST, port, ADMIN_USER, password, "/fog", uses_tls) for port in ports), tls=context)

@@ -89,9 +89,10 @@ def install_redis(demo: DemoState, *, keep_old: bool) -> None:
 
 
 def install_postgres(demo: DemoState, owner: Owner) -> DemoState:
-    """Set the new password in PostgreSQL, and start that first if it does not run.
+    """Set the scheduler's new password in PostgreSQL, and start PostgreSQL first if it does not run.
 
-    Raises PlatformUnavailable if it cannot be reached.
+    The restarted scheduler sets the application's password itself. Raises PlatformUnavailable if PostgreSQL cannot be
+    reached.
     """
     from rmqcluster.tasks.storage.database import change_password
 

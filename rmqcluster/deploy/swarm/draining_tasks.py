@@ -1,7 +1,7 @@
 """Prints, as JSON, the tasks that are still running on draining workers.
 
-`up` runs it in a scheduler's container, to show what it is waiting for. It uses the name `python3 -m
-rmqcluster.swarm.draining_tasks`, because the container may be of another release.
+`up` runs it in a scheduler's container, to show what it is waiting for. The container may be of an earlier release,
+so `up` calls this module by its released name, `rmqcluster.swarm.draining_tasks`, which `_moved.py` still resolves.
 """
 
 import json

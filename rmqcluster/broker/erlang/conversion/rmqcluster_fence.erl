@@ -6,6 +6,8 @@
 %%
 %% `rmqcluster_logins` holds back the clients of protocols without channels, and `rmqcluster_shovels` stops local
 %% shovels. For the terms wave, helper and feeder, see `rmqcluster_conversion`.
+%%
+%% In this module, `guard` is the gate's loop. To hold or park a queue is to suspend its process.
 -module(rmqcluster_fence).
 -behaviour(rabbit_channel_interceptor).
 -export([raise_gate/1, lift/0, fenced/0, gates_of/1, gate/1, feeders/1, hold_feeders/2, hold/1, parked/2]).

@@ -1,5 +1,6 @@
 %% Asks the stream coordinator's leader to hand over to one of these nodes, and returns whether it agreed.
 %% This repairs lost actions (see lost_actions.erl), because a new leader repeats every action that is still open.
+%% An heir is a server that could lead next. It has to follow the same leader, and its `aux` lists its running actions.
 fun(HeirNames) ->
     Servers = [{rabbit_stream_coordinator, binary_to_existing_atom(Name, utf8)} || Name <- HeirNames],
     {ok, _, Leader} = ra:members(Servers, 1000),

@@ -1,5 +1,6 @@
 """Reads small secret files, such as the Erlang cookie, from a volume on any host of the Swarm.
 
+`up` uses it to learn whether volumes belong to this `.env`, and to reclaim them if that file was lost.
 A job on that host prints the files to its log, encrypted with a one-time pad that it gets as a Docker secret.
 """
 
@@ -13,7 +14,7 @@ from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.engine.client import Engine, docker_errors
 from rmqcluster.deploy.swarm.facts import EngineUnavailable, Missing, Node
 
-BYTES_MAX = 4096
+BYTES_MAX = 4096  # the length of the pad. With more content than this, the job fails.
 
 
 def read(engine: Engine, stack: str, image: str, node: Node, volume: str, files: Sequence[str]) -> bytes:
