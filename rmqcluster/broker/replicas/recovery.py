@@ -57,8 +57,9 @@ class Recovery:
     def settle(self, lost: frozenset[str]) -> tuple[str, ...]:
         """Forget the `lost` members, and make the local replicas the leaders. Call it once the broker serves.
 
-        The lost members' durable classic queues are deleted. Return the labels of the queues that still have no leader:
-        those without a replica here and, on 3.10, streams that a lost member led.
+        The lost members' durable classic queues are deleted, and so are the replicated queues whose only replica was on
+        one of them. Return the labels of the remaining queues that have no leader: those without a replica here and, on
+        3.10, streams that a lost member led.
         """
         lost_json = as_json(sorted(lost))
         failures = self._tools.eval_json(json_call(_SHRINK, lost_json), deadline_seconds=SHRINK_SECONDS)

@@ -1,8 +1,9 @@
-"""The actions that a rule can return, each a frozen record. `supervisor/agent/act.py` carries them out.
+"""A supervisor's actions, as frozen records. Rules return most, and `supervisor/agent/act.py` carries them out.
 
-Those in `StoreAction` are writes to Redis. Each has a condition, which is checked in the same atomic step as the write,
-so an action that was decided on an outdated reading does nothing. The others act on the member's own disk, broker or
-process.
+Those in `StoreAction` are writes to Redis. Most have a condition, which is checked in the same atomic step as the
+write, so an action that was decided on an outdated reading does nothing. `cluster/store` has the exact conditions; the
+docstrings here give the main ones. The other actions write to the history, or act on the member's disk, its process or
+its broker, and through that broker on the cluster.
 
 "Our lease" means that this instance holds the lease, with the action's `epoch`. A `reason` is text for the log and the
 history.
@@ -67,7 +68,7 @@ class TakeLease:
 
 @dataclass(frozen=True, slots=True)
 class StartOver:
-    """Delete the members, the lease and the operation from a Redis that has gone back to an older copy.
+    """Delete all that says who is alive or may act from a Redis that has gone back to an older copy.
 
     This requires that the write by which that was noticed is still missing. The cluster record, the master label, a
     pause and the history stay. All members then register again, under a higher epoch.

@@ -31,7 +31,7 @@ def admission(o: Observation, *, is_ready: bool) -> ProxyAdmission:
     """Decide whether the proxy should send clients to this member.
 
     Unless the member is drained, clients are sent away only if another member is known to serve them. So a cause that
-    all members share never closes the whole cluster.
+    all members share never closes the whole cluster. A *full* broker has reached its `connection_max`.
     """
     others_serve = any(map(_serves, evidence.others(o).values()))
     if others_serve and o.view is not None and not o.view.sees_majority():
