@@ -11,6 +11,7 @@ import pytest
 from ruamel.yaml import YAML
 
 from rmqcluster.cluster.core.workload.report import WarningKind
+from tests.support.common import PATIENCE_SECONDS
 
 TOP = Path(__file__).parents[2]
 MONITORING = TOP / "monitoring"
@@ -43,7 +44,7 @@ def test_every_alert_leads_to_a_chapter() -> None:
 def test_alerts_fire_when_they_should() -> None:
     """What `monitoring/alerts.test.yml` expects of each."""
     argv = ["promtool", "test", "rules", "alerts.test.yml"]
-    done = subprocess.run(argv, cwd=MONITORING, capture_output=True, text=True, timeout=60, check=False)
+    done = subprocess.run(argv, cwd=MONITORING, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
 

@@ -124,6 +124,7 @@ def unresponsive(picture: Picture) -> Iterator[Note]:
 def startable(picture: Picture) -> Iterator[Note]:
     """Report the members that the platform knows are not running, each with the command that starts it."""
     commands = picture.sources.start_commands
+    advised_for_redis = Advice(picture.sources.store_fix).commands  # on the demo, one command starts all
     for node, command in sorted(commands.items()):
         if picture.is_restarted(node) and not picture.is_overdue(node):
             continue
@@ -131,7 +132,8 @@ def startable(picture: Picture) -> Iterator[Note]:
         is_reported = picture.said(node) is None and any(member.node == node for member in picture.members)
         reason = "" if is_reported else f"{node} does not run"
         same_command = ", ".join(other for other in sorted(commands) if commands[other] == command)
-        yield Note(reason, do=Advice(f"start {same_command}: ", command), harmless=is_reported, essential=True)
+        advice = "" if command in advised_for_redis else Advice(f"start {same_command}: ", command)
+        yield Note(reason, do=advice, harmless=is_reported, essential=True)
 
 
 def majority(picture: Picture) -> Iterator[Note]:
