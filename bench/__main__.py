@@ -51,7 +51,7 @@ class Group:
 GROUPS = {
     "life": Group("Start and crash", life.measure, 3, "rounds"),
     "restraint": Group("Hiccups and rushes", restraint.measure, 1, "rounds"),
-    "idle": Group("An idle cluster", idle.measure, 2, "minutes"),
+    "idle": Group("An idle cluster", idle.measure, 1, "minutes"),
     "rest": Group("At rest", life.measure_rest, 2, "minutes"),
     "queues": Group("Many queues", queues.measure, 1500, "queues"),
     "watching": Group("The lease holder", watching.measure, 1500, "queues"),
@@ -90,7 +90,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
         group, times = GROUPS[name], max(1, getattr(asked, name))
         ticks = steal.cpu_ticks()
         rows = group.measure(times, lambda words: print(words, flush=True))
-        unit = group.unit.replace("rounds", "round") if times == 1 else group.unit
+        unit = group.unit.replace("rounds", "round").replace("minutes", "minute") if times == 1 else group.unit
         how = f"`--only {name}`, {times:,} {unit}{steal.caption_note(ticks, steal.cpu_ticks())}"
         print(how, *(row.with_verdict() for row in rows), sep="\n", flush=True)
         if not asked.dry:  # after each group: one that fails takes nothing away from those before
