@@ -1,11 +1,9 @@
 """What a whole idle cluster costs, beside three brokers alone: as a demo, and under Compose. As root."""
 
-import os
 import time
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
-from pathlib import Path
 
+from bench.cpu_time import cpu_seconds, with_descendants
 from bench.rivals import Say, laid_out, until
 from bench.table import Row
 from rmqcluster.base.process import procfs
@@ -38,10 +36,10 @@ def measure_demo(minutes: int, say: Say) -> list[Row]:
         supervisors = [node.supervisor.pid for node in ours.demo.nodes if node.supervisor]
         helpers = [process.pid for process in (*services.processes(ours.demo), ours.demo.proxy)]
         groups = {
-            "whole": lambda: _with_descendants([*supervisors, *helpers]),
-            "brokers": lambda: _with_descendants(ours.broker(number).pid for number in ours.numbers),
+            "whole": lambda: with_descendants([*supervisors, *helpers]),
+            "brokers": lambda: with_descendants(ours.broker(number).pid for number in ours.numbers),
             "helpers": lambda: helpers,
-            ALONE: lambda: _with_descendants(broker.pid for broker in alone.brokers.values()),
+            ALONE: lambda: with_descendants(broker.pid for broker in alone.brokers.values()),
         }
         percent = _percent_of_a_core(groups, minutes)
     say(f"idle demo: {percent}")
@@ -90,37 +88,17 @@ def _percent_of_engine(host: Host, minutes: int) -> float:
     def engine_pids() -> set[int]:
         directory = str(host.directory).encode()
         pids = (process.pid for process in procfs.everyone())
-        return _with_descendants(pid for pid in pids if directory in procfs.read_file(pid, "cmdline"))
+        return with_descendants(pid for pid in pids if directory in procfs.read_file(pid, "cmdline"))
 
     return _percent_of_a_core({"engine": engine_pids}, minutes)["engine"]
 
 
 def _percent_of_a_core(groups: Mapping[str, Callable[[], Iterable[int]]], minutes: int) -> dict[str, float]:
     time.sleep(SETTLE_SECONDS)
-    before = {name: _cpu_seconds(list_pids()) for name, list_pids in groups.items()}
+    before = {name: cpu_seconds(list_pids()) for name, list_pids in groups.items()}
     time.sleep(60 * minutes)
-    after = {name: _cpu_seconds(list_pids()) for name, list_pids in groups.items()}
+    after = {name: cpu_seconds(list_pids()) for name, list_pids in groups.items()}
     return {name: 100 * (after[name] - before[name]) / (60 * minutes) for name in groups}
-
-
-def _cpu_seconds(pids: Iterable[int]) -> float:
-    """Add up the user and system time of these processes and of the children that they have waited for."""
-    return sum(int(ticks) for pid in pids for ticks in _stat_fields(pid)[11:15]) / os.sysconf("SC_CLK_TCK")
-
-
-def _with_descendants(roots: Iterable[int]) -> set[int]:
-    parents = {process.pid: int(fields[1]) for process in procfs.everyone() if (fields := _stat_fields(process.pid))}
-    family = set(roots)
-    while children := {pid for pid, parent in parents.items() if parent in family} - family:
-        family |= children
-    return family
-
-
-def _stat_fields(pid: int) -> list[str]:
-    """Return the fields of /proc/PID/stat that follow the command's name, or none if the process has ended."""
-    with suppress(OSError):
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return []
 
 
 def _row(what: str, ours: float, alone: float, ratio_max: float) -> Row:

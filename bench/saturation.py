@@ -10,9 +10,9 @@ import time
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 from statistics import mean
 
+from bench.cpu_time import cpu_seconds
 from bench.sides import Side
 from tests.support import crowd
 from tests.support.common import PATIENCE_SECONDS
@@ -59,10 +59,10 @@ def _take_turn(floods: Sequence[Crowd], resting_pids: Sequence[int]) -> float:
         os.kill(flood.pid, signal.SIGCONT)
     time.sleep(WARM_UP_SECONDS)
     counts_before = [flood.counts for flood in floods]
-    resting_before = _cpu_seconds(resting_pids)
+    resting_before = cpu_seconds(resting_pids)
     time.sleep(TURN_SECONDS)
     counts_after = [flood.counts for flood in floods]
-    resting_share = (_cpu_seconds(resting_pids) - resting_before) / TURN_SECONDS / len(os.sched_getaffinity(0))
+    resting_share = (cpu_seconds(resting_pids) - resting_before) / TURN_SECONDS / len(os.sched_getaffinity(0))
     for flood in floods:
         os.kill(flood.pid, signal.SIGSTOP)
     rate = sum(
@@ -70,9 +70,3 @@ def _take_turn(floods: Sequence[Crowd], resting_pids: Sequence[int]) -> float:
         for before, after in zip(counts_before, counts_after, strict=True)
     )
     return float(rate / (1 - resting_share))
-
-
-def _cpu_seconds(pids: Sequence[int]) -> float:
-    """Add up the user and system time of these processes and of the children that they have waited for."""
-    ticks = (Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:15] for pid in pids)
-    return sum(int(count) for counts in ticks for count in counts) / os.sysconf("SC_CLK_TCK")
