@@ -146,14 +146,17 @@ in_own_order(Queues) ->
     Ranked = [{erlang:phash2({node(), amqqueue:get_name(Queue)}), Queue} || Queue <- Queues],
     [Queue || {_, Queue} <- lists:sort(Ranked)].
 
-%% Deletes the queues' records, a batch at a time in parallel. Fails if a deletion fails.
-remove([]) -> ok;
-remove(Queues) ->
-    {Batch, Rest} = lists:split(min(removed_at_once(), length(Queues)), Queues),
+%% Deletes the queues' records, a batch at a time in parallel. Fails if a deletion fails. The first is deleted alone:
+%% until one deletion has run on this broker, Khepri compiles the transaction again for each.
+remove(Queues) -> remove(Queues, 1).
+
+remove([], _) -> ok;
+remove(Queues, BatchSize) ->
+    {Batch, Rest} = lists:split(min(BatchSize, length(Queues)), Queues),
     Requests = [erpc:send_request(node(), fun() -> remove_record(Queue) end) || Queue <- Batch, is_recorded(Queue)],
     Replies = [try erpc:receive_response(Request, 60000) catch _:Reason -> Reason end || Request <- Requests],
     [] = lists:usort(Replies) -- [removed, gone],
-    remove(Rest).
+    remove(Rest, removed_at_once()).
 
 %% Deletes a queue's record and bindings, but only if the record still has this process: a client may have declared the
 %% name again. Returns `removed`, `gone` or an error.
