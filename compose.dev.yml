@@ -26,9 +26,9 @@ x-member: &member
     RMQCLUSTER_SETUP: compose
     RMQCLUSTER_MEMBERS_PER_HOST: "3"
     RMQCLUSTER_CONSOLE_URL: http://127.0.0.1:${DEV_MANAGEMENT_PORT:-15672}/
-  depends_on: [redis]
+  depends_on: [redis, rabbitmq-web]
   restart: unless-stopped
-  healthcheck: {interval: 20s} # only Swarm needs it more often, and each check starts a process
+  healthcheck: {interval: 1m} # only Swarm needs it more often, and each check starts a process
   ulimits: {nofile: 4096} # engines default to anything from 1024 to a billion
 
 x-haproxy: &haproxy
@@ -69,6 +69,7 @@ services:
     <<: *member
     hostname: rabbitmq1
     volumes: ["rabbitmq1:/var/lib/rabbitmq", *secrets]
+    ports: ["127.0.0.1::15672", "127.0.0.1::15680"] # any free ones, for `docker compose port rabbitmq1`
   rabbitmq2:
     <<: *member
     hostname: rabbitmq2
@@ -82,7 +83,6 @@ services:
     <<: *haproxy
     volumes: ["./image/web-proxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro,z"]
     ports: ["127.0.0.1:${DEV_MANAGEMENT_PORT:-15672}:15672", "127.0.0.1:${DEV_STATUS_PORT:-15680}:15680"]
-    depends_on: [rabbitmq1, rabbitmq2, rabbitmq3]
 
   ready: # exits when the accounts exist and every queue has its replicas
     <<: *image
@@ -100,7 +100,7 @@ services:
       # Free ports by default: a plugin that is off must not keep the cluster from starting beside another broker.
       - 127.0.0.1:${DEV_MQTT_PORT:-}:1883
       - 127.0.0.1:${DEV_STOMP_PORT:-}:61613
-    healthcheck: {test: test -S /run/haproxy.sock, interval: 5s, start_period: 1m}
+    healthcheck: {test: test -S /run/haproxy.sock, interval: 20s, start_period: 1m}
     depends_on: {ready: {condition: service_completed_successfully}}
 
 volumes: {secrets: {}, redis: {}, rabbitmq1: {}, rabbitmq2: {}, rabbitmq3: {}}

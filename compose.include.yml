@@ -3,7 +3,7 @@
 
 x-member: &member
   environment: {REDIS_HOST: rabbitmq-redis}
-  depends_on: !override [rabbitmq-redis]
+  depends_on: !override [rabbitmq-redis, rabbitmq-web]
 
 services:
   rabbitmq-secrets:

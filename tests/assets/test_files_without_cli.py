@@ -39,7 +39,7 @@ def test_members_keep_their_name_their_volume_and_the_liveness_check(file: str) 
     for member in MEMBERS:
         service = services(file)[member]
         assert (service["hostname"], service["volumes"][0]) == (member, f"{member}:/var/lib/rabbitmq")
-        assert service.get("healthcheck") == ({"interval": "20s"} if file == DEV else None)
+        assert service.get("healthcheck") == ({"interval": "1m"} if file == DEV else None)
 
 
 @pytest.mark.parametrize("file", [DEV, STACK, "docs/compose.md"])

@@ -22,7 +22,7 @@ from tests.support.swarm.hosts import Host
 from tests.support.swarm.images import IMAGE, PROJECT, Images
 from tests.swarm.documented_shell import LIST_QUEUES, STEP_SECONDS, Application, Shell, assert_replicated, blocks
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(1800)]
+pytestmark = pytest.mark.timeout(1800)
 COMPOSE = "docker compose -f compose.dev.yml"
 CURL = "curl -fsS --noproxy '*' --max-time 5"
 RELEASED = "a227bcef"
@@ -87,6 +87,7 @@ def assert_a_second_checkout_has_its_own_image(shell: Shell) -> None:
     assert "mqtt" in shell.type(f"{COMPOSE} {plugins}")
 
 
+@pytest.mark.release
 def test_the_shipped_compose_file(host: Host, images: Images, tmp_path: Path) -> None:
     shell = Shell(host, clone_as_on_windows(tmp_path), compose.client_variables(images))
     add_env_of_a_stack(shell.checkout)
@@ -137,6 +138,7 @@ def test_the_shipped_compose_file(host: Host, images: Images, tmp_path: Path) ->
     assert host.docker("volume", "ls", "--quiet", "--filter=name=rmqcluster-dev") == ""
 
 
+@pytest.mark.release
 def test_a_released_project_keeps_its_messages_and_secrets(host: Host, images: Images, tmp_path: Path) -> None:
     shell = Shell(host, releases.unpack(RELEASED, tmp_path / "checkout"), compose.client_variables(images))
     read_secrets = f"{COMPOSE} exec -w /run/secrets proxy cat cookie redis_pass admin_pass app1_pass amqp_url"
@@ -151,6 +153,7 @@ def test_a_released_project_keeps_its_messages_and_secrets(host: Host, images: I
     assert host.docker("ps", "--quiet", "--filter=ancestor=rmqcluster:dev") == ""
     assert_replicated(shell.type(f"{COMPOSE} exec rabbitmq1 {LIST_QUEUES}"))
     await_page_and_console(shell, secrets.split()[2])
+    assert shell.type(f"{CURL} http://$({COMPOSE} port rabbitmq1 15680)/readyz && echo served").endswith("served")
     application.has_lost_nothing()
 
 
@@ -219,6 +222,11 @@ def fixed_ports(project: Any) -> set[tuple[str, str, int]]:
     return {(port["host_ip"], port["published"], port["target"]) for port in ports if port.get("published")}
 
 
+def published_targets(service: Any) -> set[int]:
+    return {port["target"] for port in service.get("ports", ())}
+
+
+@pytest.mark.release
 @both_versions
 @pytest.mark.parametrize("ports", [{}, {"DEV_AMQP_PORT": "1", "DEV_STATUS_PORT": "2", "DEV_MANAGEMENT_PORT": "3"}])
 def test_the_released_names_and_ports_stay(version: str, ports: dict[str, str], tmp_path: Path) -> None:
@@ -229,6 +237,9 @@ def test_the_released_names_and_ports_stay(version: str, ports: dict[str, str], 
     assert current["services"].keys() >= released["services"].keys()
     assert (current["volumes"], current["networks"]) == (released["volumes"], released["networks"])
     assert fixed_ports(current) == fixed_ports(released)
+    for name, service in released["services"].items():
+        assert published_targets(current["services"][name]) >= published_targets(service)
+    assert "rabbitmq-web" in current["services"]["rabbitmq1"]["depends_on"]  # it has that member's fixed ports
 
 
 @both_versions
