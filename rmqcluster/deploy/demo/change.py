@@ -134,7 +134,8 @@ def validated(demo: DemoState, scripts: Scripts) -> tuple[list[str], list[str]]:
     """Validate the user's files, even unedited ones, and return the problems and warnings. Nothing is changed."""
     files = setups.wanted_files(demo)
     with_tasks = tasks.are_wanted(demo)
-    return _validated(demo, WantedDemo(demo.size, scripts, files, with_tasks, tls=demo.tls))
+    settings = passed_on.read(demo.settings_directory())
+    return _validated(demo, WantedDemo(demo.size, scripts, files, with_tasks, tls=demo.tls, settings=settings))
 
 
 def checked(demo: DemoState, wanted: WantedDemo) -> RolloutPlan:
@@ -229,7 +230,7 @@ def _series(demo: DemoState, member: NodeState) -> versions.Series:
 
 @contextmanager
 def _wanted_environment(demo: DemoState, wanted: WantedDemo) -> Iterator[dict[str, str]]:
-    """Provide the environment that a member would have with the user's files and the wanted RabbitMQ and TLS mode."""
+    """Provide the environment of a member with the user's files and the wanted RabbitMQ, settings and TLS mode."""
     scripts = wanted.scripts
     member = replace(demo.nodes[0], setup=None)  # without a setup, it reads the user's files instead of copies
     with_wanted_rabbitmq = replace(demo, rabbitmq_directory=str(scripts.directory), rabbitmq_series=scripts.series)
@@ -239,6 +240,10 @@ def _wanted_environment(demo: DemoState, wanted: WantedDemo) -> Iterator[dict[st
     if (demo.directory / setups.PLUGINS).exists():
         environment["RABBITMQ_ENABLED_PLUGINS_FILE"] = str(demo.directory / setups.PLUGINS)
     with tempfile.TemporaryDirectory(prefix="rmqcluster-validate-") as scratch:
+        owner = layout.find_owner()
+        settings_directory = layout.make_directory(Path(scratch), owner, 0o700)
+        passed_on.write(settings_directory, wanted.settings, owner)  # the demo stores them only once the user agrees
+        environment |= passed_on.environment(settings_directory)
         if wanted.tls is not TlsMode.OFF:
             environment |= _with_tls(demo, member, wanted.tls, Path(scratch))
         yield environment
