@@ -40,6 +40,7 @@ APP_USER = "app"  # the applications' role in PostgreSQL
 WORKER_SETTINGS: Sequence[table.Setting[Any]] = (table.WORKER_DRAIN, table.WORKER_SLOTS, table.WORKER_TIER)
 SECONDS = 60.0  # how long a service may take to come up
 POLL_SECONDS = 0.1
+POSTGRES_VERSIONS = Path("/usr/lib/postgresql")  # where Debian installs each version, such as 9.6 or 15
 INITDB = ("--auth=scram-sha-256", "--username=scheduler", "--encoding=UTF8", "--locale=C.UTF-8", "--no-sync")
 
 
@@ -314,15 +315,30 @@ def _url(demo: DemoState, login: str) -> str:
     return f"postgresql://{login}@localhost:{port}/postgres?{tls_options}"
 
 
-def _program(name: str) -> str:
+def _program(name: str, data: Path | None = None) -> str:
     """Return the path of one of PostgreSQL's programs. Raises NotRunning if it is not installed.
 
-    Debian keeps the server's programs outside PATH, in a directory for each version.
+    PATH comes first. Debian keeps the server's programs outside PATH, in a directory for each version. Among those, the
+    version that created the directory `data` is preferred, because no other can open it, and otherwise the newest.
     """
-    path = shutil.which(name) or max(map(str, Path("/usr/lib/postgresql").glob(f"*/bin/{name}")), default=None)
+    data_version = _data_version(data) if data else None
+
+    def preference(program: Path) -> tuple[bool, list[int]]:
+        version = program.parents[1].name
+        return version == data_version, [int(part) for part in version.split(".") if part.isdecimal()]
+
+    path = shutil.which(name) or max(POSTGRES_VERSIONS.glob(f"*/bin/{name}"), key=preference, default=None)
     if path is None:
         raise NotRunning(f"{name} is not installed. Type as root: apt-get install postgresql")
-    return path
+    return str(path)
+
+
+def _data_version(data: Path) -> str | None:
+    """Return the major version of PostgreSQL that created this data directory, or None if it cannot be read."""
+    try:
+        return (data / "PG_VERSION").read_text("ascii").strip()
+    except (OSError, ValueError):
+        return None  # PostgreSQL itself says what is wrong with the directory
 
 
 def _create_database(demo: DemoState, owner: Owner) -> None:
@@ -346,7 +362,7 @@ def _start_postgres(demo: DemoState, owner: Owner) -> DemoState:
             directory / "tls_only.conf", f"hostssl all all {HOST}/32 scram-sha-256\n", owner
         )
     argv = [
-        _program("postgres"),
+        _program("postgres", directory / "data"),
         "-D",
         str(directory / "data"),
         *(argument for setting in settings.items() for argument in ("-c", "=".join(map(str, setting)))),
