@@ -56,12 +56,12 @@ def exclusive(link: Path) -> Iterator[None]:
     """
     parent = link.absolute().parent
     parent.mkdir(parents=True, exist_ok=True)
-    try:
-        with atomic.opened(parent) as descriptor:
+    with atomic.opened(parent) as descriptor:
+        try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            yield
-    except BlockingIOError:
-        raise Busy(f"another demo command is running in {parent}: try again when it has finished") from None
+        except BlockingIOError:
+            raise Busy(f"another demo command is running in {parent}: try again when it has finished") from None
+        yield
 
 
 def node_number(text: str) -> int:

@@ -130,6 +130,15 @@ def test_two_commands_never_work_on_one_demo(place: Path) -> None:
         pass
 
 
+def test_an_error_under_the_lock_is_not_taken_for_another_command(place: Path) -> None:
+    """A fork at the limit of processes raises the same error as a lock that is taken."""
+    link = place / ".demo"
+    with pytest.raises(BlockingIOError, match="no more processes"), acts.exclusive(link):
+        raise BlockingIOError("no more processes")
+    with acts.exclusive(link):
+        pass
+
+
 def test_secrets_are_for_the_owner_alone_and_in_no_record(demo: state.DemoState) -> None:
     """Passwords and cookie are in files of mode 0600 below a closed directory, and nowhere else in the open."""
     values = []
