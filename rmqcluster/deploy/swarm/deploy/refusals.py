@@ -38,6 +38,8 @@ _OF_FIRST_START = {
     "POSTGRES_USER": "environment.POSTGRES_USER",
     "POSTGRES_DB": "environment.POSTGRES_DB",
 }
+# For each of those that names something in PostgreSQL, the query that lists the existing names.
+_EXISTING_NAMES = {"POSTGRES_USER": "select rolname from pg_roles", "POSTGRES_DB": "select datname from pg_database"}
 
 
 def refusals(prepared: Prepared, services: Mapping[str, Service], inside: Inside) -> Iterator[str]:
@@ -87,6 +89,10 @@ def _first_start(stack: stack_file.Stack, services: Mapping[str, Service], insid
     result = inside.run(POSTGRES, postgres_tool("psql", *login, "-qAtc", "select 1"))  # this uses the deployed password
     # If the password changes too, a login with the old one shows that the volume does not have the new one yet.
     is_out_of_step = result.code == 0 if "POSTGRES_PASS" in changed else "FATAL" in result.err
+    if "POSTGRES_PASS" in changed and not is_out_of_step:
+        # A failed login proves nothing then: PostgreSQL refuses an unknown user just as it does a wrong password.
+        changed = [name for name in changed if name in options and _is_missing(inside, name, environment[name])]
+        is_out_of_step = bool(changed)
     if is_out_of_step:
         return (
             f"{' and '.join(changed)} in .env differs from PostgreSQL's volume, which keeps those of its first start. "
@@ -94,6 +100,15 @@ def _first_start(stack: stack_file.Stack, services: Mapping[str, Service], insid
             f"(for the password: \\password), then type {UP}"
         )
     return None
+
+
+def _is_missing(inside: Inside, variable: str, value: str) -> bool:
+    """Tell whether PostgreSQL, asked with the deployed login, proves to lack this user or database.
+
+    If that login fails, nothing is proven: the change may be what corrects it.
+    """
+    result = inside.run(POSTGRES, postgres_tool("psql", "-qAtc", _EXISTING_NAMES[variable]))
+    return result.code == 0 and value not in result.out.splitlines()
 
 
 def _tls_with_rotation(stack: stack_file.Stack, services: Mapping[str, Service]) -> str | None:

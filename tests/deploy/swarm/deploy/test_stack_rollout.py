@@ -349,6 +349,31 @@ def test_what_postgres_would_not_open_with_is_refused(
     assert ("deploy postgres" in operator.swarm.changes) is not refused
 
 
+@pytest.mark.ci
+@pytest.mark.parametrize(("changed", "catalog"), [("POSTGRES_USER", "pg_roles"), ("POSTGRES_DB", "pg_database")])
+@pytest.mark.parametrize(
+    ("listing", "refused"),
+    [(Completed(0, b"first\nyet another\n"), True), (Completed(0, b"first\nanother\n"), False), (NO_LOGIN, False)],
+    ids=["missing", "created", "unknown"],
+)
+def test_a_new_password_does_not_hide_a_missing_user_or_database(
+    operator: Operator, changed: str, catalog: str, listing: Completed, refused: bool
+) -> None:
+    """The trial with the old password fails in any case, so only PostgreSQL's own lists can tell."""
+    usual_run = operator.swarm.run
+
+    def run(service: str, argv: list[str]) -> Completed:
+        if "-Uanother" in argv or "-danother" in argv:
+            return NO_LOGIN
+        return listing if argv[-1].endswith(catalog) else usual_run(service, argv)
+
+    operator.swarm.run = run
+
+    with pytest.raises(OperationRefused, match=f"{changed} in .env differs") if refused else nullcontext():
+        operator.up(**{changed: "another", "POSTGRES_PASS": "another-password"})
+    assert ("deploy postgres" in operator.swarm.changes) is not refused
+
+
 def test_up_says_when_postgres_has_another_password(swarm: FakeSwarm, tmp_path: Path) -> None:
     """A volume keeps what its first start was given; clients with the new password would be refused."""
     swarm.logged_in = Completed(2, b"", b"psql: password authentication failed\n")
