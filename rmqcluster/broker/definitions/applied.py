@@ -3,6 +3,11 @@
 They take precedence over the files that members were started with, so that a restart does not undo them. Each file is
 recognised by its *fingerprint*.
 
+A superseded file is *held* if, ever since the definitions were last applied, some member has had it or may have had it.
+That tells two cases apart in which all members have the same superseded file. If it is held, they may simply not have
+been given the new one yet, and the applied definitions stay in force. If it is not, the operator has gone back to that
+file, and it comes into force again. The word has nothing to do with a node that is held for the operator.
+
 The record is exported with every backup, and any policymaker can read it. So it is *sealed*: it holds digests in place
 of passwords and of the values of parameters. Policymakers can write it too, so it is signed. A record without a
 signature, as earlier releases wrote it, is still read, but is never the only reason for an import.
@@ -56,7 +61,7 @@ class Applied:
 
     source: DefinitionsSource  # with its secrets sealed
     files: tuple[str, ...]  # its fingerprint, followed by those of the files that it supersedes
-    held: tuple[str, ...] = ()  # those fingerprints whose files some members have had ever since
+    held: tuple[str, ...] = ()  # the fingerprints of the superseded files that are held; see the top of this file
     digests: Mapping[str, str] = field(default_factory=dict)  # A wanted row with another digest has been edited.
     pending: tuple[str, ...] = ()  # edits that have not taken effect, such as a conversion
     left: tuple[str, ...] = ()  # leftovers: rows that were applied once, are no longer wanted, and still exist

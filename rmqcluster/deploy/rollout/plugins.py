@@ -2,6 +2,9 @@
 
 The parameter `o` holds the reports of the platform and of the cluster. `in_use` is the list `plugins` in the output of
 `finalize --plan --json`, which says what data and exchanges depend on each plugin.
+
+A `PluginChange` describes the edit of one member's file `enabled_plugins`. Its `disabled` has the names that the edit
+removes. Its `enabled` has all the names that the file lists afterwards, not only the added ones.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -24,7 +27,8 @@ def refusals(o: Observed, in_use: InUse) -> Iterator[str]:
     RabbitMQ would start without the plugin, and only publishers would notice that it is missing.
     """
     for plugin in in_use or ():
-        # The plugin runs for as long as one of these is listed: itself, or a plugin that depends on it.
+        # The plugin runs for as long as one of these is listed: itself, or a plugin that depends on it. So it
+        # stops on a member whose edit removes one of them and leaves none.
         sources = set(plugin["brought_by"])
         if not any(sources & change.disabled and not sources & change.enabled for change in _changes(o)):
             continue
@@ -39,9 +43,10 @@ def refusals(o: Observed, in_use: InUse) -> Iterator[str]:
 
 
 def warnings(o: Observed, in_use: InUse) -> Iterator[str]:
-    """Yield a warning if it is unknown what depends on the disabled plugins.
+    """Yield one warning, which names the plugins to be disabled, if the brokers did not report what depends on them.
 
-    That is no reason to refuse, because disabling a plugin may be what fixes members that do not boot.
+    `refusals` then has nothing to check. The change is still allowed, because disabling a plugin may be what fixes
+    members that do not boot. Call this only if `disabled(o)` is not empty.
     """
     if in_use is None:
         names = ", ".join(disabled(o))

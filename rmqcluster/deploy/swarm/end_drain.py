@@ -2,8 +2,10 @@
 
 Swarm cannot shorten the stop grace period of a running container, but a second SIGTERM ends a worker's drain.
 
-It runs in a job on the workers' host, with access to that host's Docker engine. The command line starts it as `python3
--m rmqcluster.swarm.end_drain CONTAINER…`, because the job's image may be of another release.
+It runs in a job on the workers' host, with access to that host's Docker engine. The command line starts it as
+`python3 -m rmqcluster.swarm.end_drain CONTAINER…`, which is the name that this module had before it moved into
+`deploy`. The job uses the image of the workers that are draining, which may be of an earlier release that has only the
+old name. Later releases redirect the old name to this file (`rmqcluster/_moved.py`), so it works in both.
 """
 
 import sys

@@ -356,8 +356,12 @@ def _with_facts(broker: BrokerState, facts: BrokerFacts | None) -> BrokerState:
 def _wanted_stamp(identity: Identity, memory: Memory, broker: BrokerState, view: StoreView | None) -> str | None:
     """Return the stamp that the cluster should have according to this member's configuration.
 
-    That depends on the cluster's present stamp. Only the lease holder reads it from its broker, so other members take
-    it from the lease holder's announcement. While neither is available, the last result stands.
+    That is usually the stamp of its own settings and definitions file. But newer definitions may have been applied
+    without a restart, so `stamp_wanted` also needs the cluster's present stamp, and the origins that it covers.
+
+    A member reads those from its own broker if it holds the lease, if it is founding the cluster and knows of no lease
+    holder, or if its disk has no marker. A member without such a reading takes them from the lease holder's
+    announcement. While neither is available, the last result stands; before the first, the member's own stamp does.
     """
     holder = view.announcements.get(view.lease.node) if view and view.lease else None
     source = broker if broker.stamp is not None else holder

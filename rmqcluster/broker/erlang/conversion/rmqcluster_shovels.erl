@@ -6,6 +6,9 @@
 -import(rmqcluster_tools, [find/2, in_parallel/2]).
 
 %% Keeps stopping the local shovels that use this vhost, for ever. It runs in a process that is linked to the gate.
+%% The gate sets the flag `stopping_shovels` in its ETS table before it starts this process. The flag means that the
+%% first pass over the shovels has not ended yet, and rmqcluster_fence:raise_gate/1 waits until it is gone. It is
+%% deleted even if that pass fails, and never set again, although the passes go on.
 keep_stopped(VHost) -> keep_stopped(VHost, []).
 
 keep_stopped(VHost, Checked) ->
@@ -37,6 +40,8 @@ stop({Supervisor, Worker}) ->
 
 %% Returns {VHost, Facts} for each shovel and each vhost that it is known to use.
 %% Only local and direct ends count, because a network address does not show which cluster it leads to.
+%% In Facts, `is_local` tells whether it uses this vhost with the protocol `local`, so that a conversion stops it.
+%% `counts` tells whether it is set to delete itself after some messages; a restart begins that count again.
 describe() ->
     [{VHost, #{name => name(Name), is_local => lists:member(VHost, local_vhosts(Config)),
         restarts => restarts(Supervisor, Name), counts => maps:get(delete_after, Source, never) =/= never}}
