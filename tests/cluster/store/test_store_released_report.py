@@ -1,4 +1,4 @@
-"""Members of this release and of 0.14.0 read each other's report on the workload."""
+"""Members of this release and of an earlier one read each other's report on the workload."""
 
 import os
 from dataclasses import replace
@@ -10,28 +10,34 @@ from rmqcluster.cluster.store import codec, workload
 from tests.support import releases
 from tests.support.builders.shown_reports import troubled
 
-pytestmark = pytest.mark.release
 REWRITE = """
 import sys
 from rmqcluster import __version__
 from rmqcluster.config.settings import Secret
 from rmqcluster.store import codec, workload
-assert __version__ == "0.14.0"
+assert __version__ == sys.argv[2]
 report = codec.open_signed("key", sys.argv[1], Secret("cookie"), workload.read, (), workload.BYTES_MAX).value
 print(codec.sign("key", report, None, Secret("cookie")))
 """
 
 
-def test_a_report_passes_through_the_release_whole(tmp_path):
+@pytest.mark.parametrize(
+    ("commit", "version", "unknown_kinds"),
+    [
+        pytest.param("5bd46867", "0.14.0", [("refused",)], marks=pytest.mark.slow, id="0.14.0"),
+        pytest.param(releases.PREVIOUS, releases.PREVIOUS_VERSION, [], marks=pytest.mark.ci, id="previous"),
+    ],
+)
+def test_a_report_passes_through_the_release_whole(tmp_path, commit, version, unknown_kinds):
     cookie = Secret("cookie")
     signed = codec.sign("key", troubled(), None, cookie)
 
-    rewritten = releases.python(releases.unpack("5bd46867", tmp_path), os.environ, "-c", REWRITE, signed).strip()
+    rewritten = releases.python(releases.unpack(commit, tmp_path), os.environ, "-c", REWRITE, signed, version).strip()
 
     ours, theirs = (
         codec.open_signed("key", raw, cookie, workload.read, (), workload.BYTES_MAX).value
         for raw in (signed, rewritten)
     )
     assert len(theirs.warnings) == len(troubled().warnings) > 0
-    assert [gap.kinds for gap in theirs.unchecked] == [("refused",)], "that release does not look for refusals"
+    assert [gap.kinds for gap in theirs.unchecked] == unknown_kinds
     assert replace(theirs, unchecked=()) == ours
