@@ -8,7 +8,7 @@ import pytest
 from rmqcluster import __version__
 from rmqcluster.errors import ExitCode
 from tests.kinds.cluster_kinds import Operator, deploy, one_manager
-from tests.support.releases import unpack
+from tests.support.releases import PREVIOUS, PREVIOUS_VERSION, unpack
 from tests.support.swarm.images import IMAGE, PROJECT, member_on
 from tests.support.swarm.stack import MAKE_SECONDS
 
@@ -18,8 +18,9 @@ QUEUE = "orders"
 THIS = None
 CONTAINERS_AND_COMMANDS = [
     pytest.param(("a4d8dd7a", THIS), id="containers-0.9.1"),
-    pytest.param(("5bd46867", THIS), id="containers-0.14.0", marks=pytest.mark.release),
-    pytest.param((THIS, "5bd46867"), id="commands-0.14.0", marks=pytest.mark.release),
+    pytest.param(("5bd46867", THIS), id="containers-0.14.0"),  # the last images with the old module paths
+    pytest.param((PREVIOUS, THIS), id=f"containers-{PREVIOUS_VERSION}"),
+    pytest.param((THIS, PREVIOUS), id=f"commands-{PREVIOUS_VERSION}"),
 ]
 ITS_IMAGE = f"""\
 FROM {member_on("newest")}

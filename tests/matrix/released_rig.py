@@ -116,6 +116,13 @@ def run_instances(demo, manual):
         assert float(lines()[20]) - float(lines()[0]) > 1.5
 
 
+def run_shortest_application(demo, manual):
+    """It uses the application's own virtual host."""
+    environment = settings(demo)
+    environment["AMQP_URL"] = environment["AMQP_URL"].replace("%2Ffog", "app1")
+    assert python(ROOT, environment, "-c", manual.program("# The shortest application")) == "Hello\n"
+
+
 def run_celery(demo, manual):
     place, program = demo.top / "celery", manual.program("# An application, with Celery")
     place.mkdir()

@@ -29,13 +29,17 @@ from tests.support.lived_in import CLASSIC, EVERYTHING, PASSWORD, QUORUM, USER, 
 from tests.support.migration_rig import fill, take
 from tests.support.released_shop import MadeByHand, Manual
 from tests.support.released_values import ShopWithKeys, ShopWithValues
-from tests.support.releases import ROOT, checked_out, install_this_code, python
+from tests.support.releases import PREVIOUS, PREVIOUS_VERSION, ROOT, checked_out, install_this_code, python
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(1800), pytest.mark.xdist_group("stored")]
+pytestmark = [pytest.mark.timeout(1800), pytest.mark.xdist_group("stored")]
 RELEASES = {
     "0.9.1": ("a4d8dd7a", ShopWithValues, ["../fog.zip"]),
     "0.14.0": ("5bd46867", ShopWithKeys, ["../backups", "--keep", "3"]),
+    PREVIOUS_VERSION: (PREVIOUS, ShopWithKeys, ["../backups", "--keep", "3"]),
 }
+VERSIONS = [
+    pytest.param(version, marks=pytest.mark.release if version == PREVIOUS_VERSION else ()) for version in RELEASES
+]
 DEPOT, BACKLOG = "depot", 5000  # a virtual host of its own, since an unfinished conversion keeps its clients out
 POLICY = {"vhost": "/fog", "name": "brief", "pattern": "^brief$", "definition": {"message-ttl": 1000}}
 MARK = {"name": "rmqcluster_classic", "value": {VHOST: ["ma*"]}}
@@ -53,9 +57,10 @@ class UpdatedDemo:
     shop: ShopWithValues
     by_hand: MadeByHand
     backup: str
+    version: str
 
 
-@pytest.fixture(scope="module", params=RELEASES)
+@pytest.fixture(scope="module", params=VERSIONS)
 def updated(request):
     version = request.param
     commit, shop_class, backup_arguments = RELEASES[version]
@@ -77,7 +82,7 @@ def updated(request):
         install_this_code(installed)
         demo.run("demo", "up", "--yes")
         assert releases_of_members(demo.state) == [__version__]
-        yield UpdatedDemo(demo, installed, shop, by_hand, backup_arguments[0])
+        yield UpdatedDemo(demo, installed, shop, by_hand, backup_arguments[0], version)
         assert logs_with_bugs(demo.directory) == []
 
 
@@ -168,6 +173,8 @@ def test_k17_its_programs_run(updated):
     released.run_publishers_and_consumers(demo, manual)
     released.run_instances(demo, manual)
     released.run_celery(demo, manual)
+    if updated.version not in ("0.9.1", "0.14.0"):
+        released.run_shortest_application(demo, manual)
 
 
 @pytest.fixture

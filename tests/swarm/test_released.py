@@ -1,5 +1,6 @@
 """A stack that an earlier release deployed, from that release's own files, is taken over by this one."""
 
+import json
 import os
 import re
 import sys
@@ -11,11 +12,13 @@ from pathlib import Path
 import pytest
 
 from rmqcluster import __version__
+from rmqcluster.deploy.swarm.compose.by_hand import VOLUMES_LABEL
+from rmqcluster.deploy.swarm.deploy import changed_services
 from tests.support.drivers.on_swarm import SwarmDriver
 from tests.support.drivers.traffic import Traffic
 from tests.support.drivers.validator import validated
 from tests.support.released_shop import WITH_FUNCTIONS, MadeByHand, Manual, Shop
-from tests.support.releases import unpack
+from tests.support.releases import PREVIOUS, PREVIOUS_VERSION, unpack
 from tests.support.swarm import engine_suite
 from tests.support.swarm.hosts import Host
 from tests.support.swarm.images import IMAGE, PROJECT, SCHEDULER_IMAGE, Images, member_on, tag_member
@@ -23,7 +26,6 @@ from tests.support.swarm.stack import BROKERS, MAKE_SECONDS, POSTGRES, Stack, re
 from tests.support.swarm.swarms import Swarm
 
 RELEASE, SERIES = "8181eb3", "4.2"
-PREVIOUS = "5bd46867"
 ITS_IMAGE = f"""\
 FROM {member_on(SERIES)}
 USER root
@@ -69,14 +71,18 @@ def test_a_stack_of_the_previous_release_is_updated(images: Images, single: Swar
     typed(release, "up")
     task = typed(release, "task", "submit", "hello", "--payload", "Ada").strip()
     before = releases_in(host)
-    assert __version__ not in before.values()
+    assert set(before.values()) == {PREVIOUS_VERSION}
 
     driver = SwarmDriver(print, os.environ | host.environment() | variables, directory=place)
     with closing(driver), validated(driver, Traffic(driver.servers())) as allowance:
         allowance.restarted.update(driver.nodes())
+        volumes = volumes_by_label(driver)
+        assert volumes["rabbitmq1_data"] == "fog_rabbitmq1_data"
+        assert changed_services.read(driver.engine, "fog").changes == {}
         typed(PROJECT, "init", ".")
         typed(PROJECT, "build")
         said = typed(PROJECT, "up")
+        assert volumes_by_label(driver) == volumes
 
     assert "changed by hand" not in said
     assert sorted(restarted(said)) == list(BROKERS)
@@ -181,6 +187,12 @@ def build_images_of(release: Path, host: Host) -> None:
 def database_url(driver: SwarmDriver, user: str, password_variable: str) -> str:
     host, port = driver.address(DATABASE)
     return f"postgresql://{user}:{driver.project.variables[password_variable]}@{host}:{port}/schedulerdb"
+
+
+def volumes_by_label(driver: SwarmDriver) -> dict[str, str]:
+    """Return Docker's name for each volume of the stack file, as the services' labels record it."""
+    labels = [json.loads(service.labels.get(VOLUMES_LABEL, "{}")) for service in driver.engine.services("fog").values()]
+    return {key: name for label in labels for key, name in label.items()}
 
 
 def releases_in(host: Host) -> dict[str, str]:

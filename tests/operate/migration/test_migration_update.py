@@ -1,6 +1,5 @@
 """A migration that an earlier release began goes on across an update and cookie rotations, and can be finished."""
 
-import shutil
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -15,11 +14,10 @@ from tests.support.clusters.typed_demo import TypedDemo
 from tests.support.common import rabbitmq_of, wait_until
 from tests.support.conversion_rig import SECONDS
 from tests.support.migration_rig import BULK, PASSWORD, USER, VHOST
-from tests.support.releases import ROOT, checked_out, python
+from tests.support.releases import PREVIOUS, checked_out, install_this_code, python
 
-pytestmark = [pytest.mark.release, pytest.mark.broker, pytest.mark.timeout(1500)]
+pytestmark = [pytest.mark.slow, pytest.mark.broker, pytest.mark.timeout(1500)]
 WITHOUT_SIGNATURES = "a4d8dd7a"
-WITH_SIGNATURES = "5bd46867"
 DEMO_UP = (
     "import sys; from rmqcluster.demo import tcp_ports; from rmqcluster.cli.main import run;"
     "tcp_ports.FIRST_PORT, tcp_ports.LAST_PORT = {}, {}; sys.exit(run(['demo', 'up', '--nodes', '1']))"
@@ -43,7 +41,7 @@ def earlier_demo(release):
                 acts.down(demo.directory, print)
 
 
-@pytest.mark.parametrize("release", [WITHOUT_SIGNATURES, WITH_SIGNATURES])
+@pytest.mark.parametrize("release", [WITHOUT_SIGNATURES, PREVIOUS])
 def test_forwarding_goes_on_and_the_password_goes_only_to_a_named_source(earlier_demo, release):
     demo, installed = earlier_demo
     site = DemoSite(demo)
@@ -59,9 +57,7 @@ def test_forwarding_goes_on_and_the_password_goes_only_to_a_named_source(earlier
         site.migrate("--from", source.url, "--vhost", VHOST, "--yes")
         forwards_more()
 
-        shutil.copytree(ROOT / "rmqcluster", installed / "next", ignore=shutil.ignore_patterns("__pycache__"))
-        (installed / "rmqcluster").rename(installed / "previous")
-        (installed / "next").rename(installed / "rmqcluster")
+        install_this_code(installed)
         demo.run("demo", "up", "--yes")
         forwards_more()
         demo.run("demo", "rotate", "cookie", "--yes")
