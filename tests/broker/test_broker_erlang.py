@@ -64,7 +64,7 @@ def test_it_compiles_and_only_planted_calls_are_unguarded(tmp_path):
 
 
 @pytest.mark.erlang
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_warning_is_an_error(tmp_path):
     xref.write_fun(tmp_path, "planted", "%% A comment.\nfun(Unused) -> ok end.")
 
@@ -73,7 +73,7 @@ def test_a_warning_is_an_error(tmp_path):
 
 
 @pytest.mark.erlang
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("series", ["3.10", "3.13", "4.1", "4.2"])
 def test_every_call_exists_or_is_guarded(series, tmp_path):
     """The newest series is checked in its image, by the Swarm tests."""
@@ -81,7 +81,7 @@ def test_every_call_exists_or_is_guarded(series, tmp_path):
 
 
 @pytest.mark.erlang
-@pytest.mark.release
+@pytest.mark.slow
 def test_every_call_exists_or_is_guarded_on_4_0(tmp_path, monkeypatch):
     """Debian 13 has it. Its package is only unpacked, and read with the Erlang of 4.1, which is OTP 27 too."""
     list_mirrors = ["apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian"]

@@ -28,7 +28,7 @@ from tests.support.common import PATIENCE_SECONDS, release_first, wait_until
 
 pytestmark = pytest.mark.broker
 FIRST, LAST = map(int, os.environ.get("DIFFERENTIAL_SEEDS", "1-6").split("-"))
-SEEDS = release_first(range(FIRST, LAST + 1))
+SEEDS = range(FIRST, LAST + 1)
 ENABLED_PLUGINS = f"[rabbitmq_management,{','.join(PLUGINS)}].\n"
 PASSWORD_HASH = password_hash(Secret(PASSWORD))  # on both brokers, or a migration would take it for another account
 DEAD_LETTER_SECONDS = 5  # for the last ones to arrive, where the twins are meant to differ
@@ -152,7 +152,7 @@ def migrate(stack, member, ours, source, vhost):
 
 
 @pytest.mark.proves("H2")
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", release_first(SEEDS))
 def test_a_conversion_changes_only_what_its_plan_names(member, ours, version, seed):
     """Odd seeds name each queue, which also converts those that lose a feature."""
     topology, (control, changed) = topologies.generate(seed, version), (f"control-{seed}", f"converted-{seed}")
@@ -179,6 +179,7 @@ def test_a_conversion_changes_only_what_its_plan_names(member, ours, version, se
 
 
 @pytest.mark.proves("H2")
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_migration_changes_only_what_its_plan_names(member, ours, source, version, seed):
     topology, (control, changed) = topologies.generate(seed, version), (f"staying-{seed}", f"migrated-{seed}")
@@ -200,7 +201,7 @@ def celery_vhost(stack, broker, vhost):
     return broker.url(vhost)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_celery_retries_a_backlog_that_was_converted(member, ours, tmp_path):
     with ExitStack() as stack:
         url = celery_vhost(stack, ours, "celery-converted")

@@ -14,7 +14,7 @@ from tests.support.clusters.cluster import HOST, PERSISTENT, drain
 from tests.support.common import PATIENCE_SECONDS, never, wait_until
 from tests.support.drivers.traffic import SPARSE_SECONDS
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 MEMBERS, MASTER = "rabbitmq:cluster:members", "rabbitmq:cluster:master"
 QUEUES = {"plain": {}, "mirrored": {}, "targeted": {"x-queue-type": "quorum", "x-quorum-initial-group-size": 1}}
 

@@ -19,7 +19,7 @@ LOGS = "[sys:%s({ra_log_wal, Node}) || Node <- nodes()]."
 
 
 @pytest.mark.proves("L6")
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("block", "release", "writes"),
     [(FOLLOWERS, RESUME_FOLLOWERS, False), (LOGS % "suspend", LOGS % "resume", True)],
@@ -87,7 +87,7 @@ def test_a_start_that_is_refused_before_any_boot_is_shown(cluster):
 
 
 @pytest.mark.proves("L6")
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_member_that_a_playbook_has_drained_is_named_and_left_so(formed):
     def shown(part):
         return str((formed.status(1) or {}).get(part))

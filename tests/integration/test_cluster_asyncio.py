@@ -12,7 +12,7 @@ from rmqcluster.client.topology import messages_in
 from tests.support.clusters.cluster import Cluster
 from tests.support.common import PATIENCE_SECONDS
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.slow
 
 QUEUE = "app1.asyncio"
 MESSAGES = 1500

@@ -117,7 +117,7 @@ def test_what_a_short_program_changes_is_heard(formed: Cluster, instances: list[
     wait_until(lambda: all(cache.get() == 2 for cache in caches), PATIENCE_SECONDS, "everybody has read the new value")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.alone
 def test_all_know_each_other_again_after_each_kill(formed: Cluster, instances: list[Bus]) -> None:
     """Each member is killed, and returns: peers and copies are right again within 15 s."""
@@ -139,7 +139,7 @@ def test_all_know_each_other_again_once_a_hung_member_is_given_up(formed: Cluste
     formed.heal()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_flood_does_not_silence_the_others(instances: list[Bus]) -> None:
     """Somebody says more than a slow reader can take: what another says arrives all the same."""
     loud, quiet, reader, *_ = instances

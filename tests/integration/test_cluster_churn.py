@@ -7,7 +7,7 @@ import pytest
 from tests.support.churn import QUORUM, Churn
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(1500)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1500)]
 CHURN_SECONDS = 600
 STOP_REPLICA = (
     '{ok, Q} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"/fog">>, queue, <<"lasting">>)), '

@@ -35,7 +35,7 @@ def queue(formed: Cluster) -> Iterator[None]:
         channel.queue_delete(QUEUE)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_nothing_is_lost_while_each_member_is_killed(formed: Cluster) -> None:
     """Each publish is confirmed, and each message handed out; none comes again after it was acknowledged."""
     seen: Counter[str | None] = Counter()
@@ -159,7 +159,7 @@ def test_a_header_that_cannot_be_decoded_ends_no_connection(formed: Cluster) -> 
     assert (delivery.body, delivery.properties.headers, delivery.redelivered) == (b"x", None, False)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_work_that_ends_after_its_connection_is_not_done_twice(formed: Cluster) -> None:
     """The acknowledgement is remembered: the message comes again, and is settled without being handed out."""
     with Publisher(formed.servers()) as publisher, Consumer(QUEUE, formed.servers()) as consumer:

@@ -20,7 +20,7 @@ from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.jobs import JOBS_DIRECTORY, load_jobs
 
 # ruff: noqa: F811
-pytestmark = [pytest.mark.release, pytest.mark.alone, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.alone, pytest.mark.timeout(600)]
 jobs = load_jobs("idempotent_jobs")
 STALL_SECONDS = 8
 
@@ -78,6 +78,7 @@ def test_a_publisher_leaves_early_twice_and_then_waits(deployed):
         assert link.connections == 3
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("part", ["members", "workers", "scheduler", "postgres"])
 def test_a_running_task_outlasts_a_stall(deployed, client, part):
     """The task is idempotent, because those are taken from a worker soonest."""

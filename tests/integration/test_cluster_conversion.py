@@ -59,7 +59,7 @@ def take(home, queue, count):
         return [int(next(deliveries)[2]) for _ in range(count)]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_clients_and_dead_letters_lose_nothing(formed, home):
     addresses = [(HOST, node.amqp_port) for node in formed.demo.nodes]

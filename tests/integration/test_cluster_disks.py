@@ -90,7 +90,7 @@ def test_b19_a_member_without_its_log_is_rebuilt_by_itself(formed: Cluster) -> N
     shutil.rmtree(kept)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_b2_wiped_on_another_host_is_held_until_its_disk_returns(formed: Cluster) -> None:
     """S4: on another host than its disk it is held, with one command; the good disk makes it a member again."""
     before = formed.marker(2)

@@ -229,7 +229,7 @@ def await_results(log, *wanted):
     wait_until(lambda: set(results.findall(log())) == set(wanted), 2 * PATIENCE_SECONDS, f"the results are {wanted}")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_celery_delays_and_retries(formed, celery):
     """A retry that Celery cannot publish is kept, and a task for tomorrow waits in the broker."""
     send, log = celery

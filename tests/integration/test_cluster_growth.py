@@ -6,7 +6,7 @@ from tests.support.clusters.cluster import Cluster
 from tests.support.clusters.shared import shared
 from tests.support.common import PATIENCE_SECONDS, never, wait_until
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from tests.support import hanging_vhost
 from tests.support.clusters.cluster import PERSISTENT, Cluster, drain
 from tests.support.common import PATIENCE_SECONDS
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 BODIES = [bytes([number]) * 8192 for number in range(20)]
 
 

@@ -13,7 +13,7 @@ from tests.support.clusters.cluster import PERSISTENT, Cluster, await_ready
 from tests.support.clusters.shared import shared
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 SEGMENT_ENTRIES = 4096
 QUORUM = {"x-queue-type": "quorum"}
 

@@ -85,7 +85,7 @@ def all_run(status: dict[str, Any]) -> bool:
     return all(row["running"] for row in status["members"])
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.alone
 @pytest.mark.parametrize("number", [1, 2], ids=["its own supervisor", "another one"])
 def test_a_killed_broker_is_told_at_once(formed: Cluster, number: int) -> None:

@@ -16,7 +16,7 @@ from tests.support.common import wait_until
 from tests.support.jobs import JOBS_DIRECTORY, load_jobs
 
 # ruff: noqa: F811
-pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 idempotent_jobs = load_jobs("idempotent_jobs")
 cube = idempotent_jobs.cube
 linger = idempotent_jobs.linger

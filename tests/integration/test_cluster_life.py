@@ -168,7 +168,7 @@ def test_a9_a_fast_restart_is_not_a_twin(formed: Cluster) -> None:
     assert not formed.logged(2, "another instance sends heartbeats")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.proves("S6")
 def test_an_orderly_stop_leaves_and_returns(formed: Cluster) -> None:
     """SIGTERM: labels are taken away at once, the broker stops in order, exit 0 within the budget; then it returns."""
@@ -196,7 +196,7 @@ def test_a_changed_password_is_applied_on_the_next_start(formed: Cluster) -> Non
     wait_until(lambda: len(formed.history("provision")) > told, PATIENCE_SECONDS, "all of it is provisioned")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_the_same_content_is_not_provisioned_again(formed: Cluster) -> None:
     """A restart with unchanged settings writes nothing into the brokers: password hashes stay the same."""
     before = {user["name"]: user["password_hash"] for user in formed.api(1, "/api/users")[1]}
@@ -251,7 +251,7 @@ def test_doctor_proves_that_a_client_can_work(formed: Cluster) -> None:
     assert {queue["name"] for queue in formed.api(1, "/api/queues")[1]} == queues
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_queues_are_shown_with_what_is_wrong(formed: Cluster) -> None:
     """Each is listed by any running broker; while a member is away, those with a replica there say so."""
     name = formed.name(3)

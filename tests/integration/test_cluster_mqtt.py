@@ -61,7 +61,7 @@ def test_a_message_for_an_absent_mqtt_client_waits_in_a_quorum_queue(make_cluste
     assert queue_type(cluster, "display") == "quorum"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_classic_session_goes_on_when_new_ones_are_replicated(make_cluster):
     cluster = make_cluster(1, series=series_with_khepri())
     port = start_with_recipe(cluster, QUORUM_VHOST | {"RMQCLUSTER_MQTT_QUORUM_SESSIONS": ""})
@@ -103,7 +103,7 @@ def publish_as_the_subscriber_leaves(cluster, port, publisher):
     cluster.ctl(1, "eval", "sys:resume(worker_pool).")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_publisher_whose_acknowledgement_is_lost_in_a_drain_is_disconnected(make_cluster):
     cluster = make_cluster(1, series=series_with_khepri())
     port = start_with_recipe(cluster, QUORUM_VHOST)

@@ -13,7 +13,7 @@ from tests.support.clusters.network import why_impossible
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.everyday_clients import Harm
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.slow
 SHORT_GRACE = {"RMQCLUSTER_PEER_TIMEOUT_SECONDS": "1.5"}
 
 
@@ -26,6 +26,7 @@ def side():
         yield formed
 
 
+@pytest.mark.release
 @pytest.mark.proves("N3")
 def test_a_large_message_on_slow_links_is_confirmed(side):
     with side.everyday_clients() as clients:
@@ -53,6 +54,7 @@ def test_a_member_without_its_management_port_keeps_its_clients(side):
         assert clients.harm(PATIENCE_SECONDS) == Harm()
 
 
+@pytest.mark.release
 @pytest.mark.proves("N4")
 def test_a_member_that_was_cut_off_learns_which_clients_have_left(side):
     """These have no heartbeats, and the broker has nothing to send them. A direct client keeps its socket as it was."""

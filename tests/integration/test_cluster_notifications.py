@@ -18,7 +18,7 @@ def lease_holder(cluster):
     return next(number for number in cluster.numbers if cluster.name(number) == node)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_each_verdict_is_told_once_whatever_fails_and_the_heartbeat_stops_without_a_majority(cluster):
     expected = []

@@ -15,7 +15,7 @@ def modes(cluster):
     return {cluster.ctl(number, "eval", MODE).split()[-1] for number in cluster.numbers}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_cluster_that_is_founded_on_khepri_does_not_pause(make_cluster):
     cluster = make_cluster(3, series="4.2")
     cluster.form()
@@ -23,7 +23,7 @@ def test_a_cluster_that_is_founded_on_khepri_does_not_pause(make_cluster):
     wait_until(lambda: modes(cluster) == {"ignore"}, PATIENCE_SECONDS, "no broker has pause_minority")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_after_the_move_to_khepri_an_open_channel_confirms_in_a_minority(make_cluster):
     cluster = make_cluster(3, series="4.1")
     cluster.form()

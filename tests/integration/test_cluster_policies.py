@@ -61,7 +61,7 @@ def test_a_delivery_limit_costs_neither_failing_messages_nor_dead_letters(formed
     assert (dead.requeue(), dead.count(), messages_in(servers, queue)) == (10, 0, 10)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_a_full_dead_letter_queue_drops_nothing(servers, queue, set_policy, caplog):
     set_policy({"max-length": 2})

@@ -63,7 +63,7 @@ def test_only_the_clients_of_a_frozen_broker_are_disconnected(members):
         proxy.await_open(1, 2, 3)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_no_client_is_cut_off_while_the_brokers_serve(members):
     with proxy_of(members) as proxy:
         proxy.await_open(1, 2, 3)
@@ -96,7 +96,7 @@ def test_no_client_is_cut_off_while_the_brokers_serve(members):
                 assert survivors(connections + newcomers) == 6, "after an outage of Redis"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.timeout(200 + 2 * PATIENCE_SECONDS)
 def test_an_idle_connection_without_heartbeats_lasts(members):
     with proxy_of(members) as proxy, connected(members, proxy) as connections:
@@ -104,7 +104,7 @@ def test_an_idle_connection_without_heartbeats_lasts(members):
         assert survivors(connections) == 3
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_clients_are_served_although_no_check_gets_through(members):
     [closed] = free_ports(1, members.demo.ports())
     with proxy_of(members, management_port=closed, http_port=closed) as proxy:
@@ -115,7 +115,7 @@ def test_clients_are_served_although_no_check_gets_through(members):
             assert survivors(connections) == 3
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_the_log_leads_from_a_connection_at_the_broker_to_its_client(members):
     with proxy_of(members) as proxy, connected(members, proxy, 1) as [connection]:
         own_port = connection._impl._transport._sock.getsockname()[1]

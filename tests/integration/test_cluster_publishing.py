@@ -138,7 +138,7 @@ def test_a_slow_transfer_is_not_silence(servers, queue, count, size, rate):
                 assert (len(delivery.body), delivery.redelivered) == (size, False)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_an_idle_connection_stays_until_its_server_hangs(servers, queue):
     """Pings show both, long before a heartbeat is due."""
     with SlowLink(servers.listed[0]) as link, Consumer(queue, link.servers.with_heartbeat(3600)) as consumer:
@@ -149,7 +149,7 @@ def test_an_idle_connection_stays_until_its_server_hangs(servers, queue):
         wait_until(lambda: link.connections == 2, PATIENCE_SECONDS, "it connects again")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_handler_that_holds_the_gil_runs_once(formed, queue):
     """Also for several messages in a row, which together take longer than the broker waits."""
     with formed.channel(1) as channel:
@@ -231,7 +231,7 @@ def test_a_refused_message_fails_alone(formed, servers, queue):
     assert not wrong, "\n".join(wrong)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_message_that_is_too_large_fails_alone(servers, queue):
     with Publisher(servers) as publisher:
         error = outcome_among_others(publisher, queue, body=bytes(128 * 2**20 + 1))  # RabbitMQ 3's limit
@@ -239,7 +239,7 @@ def test_a_message_that_is_too_large_fails_alone(servers, queue):
     assert "message size" in str(error)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_forbidden_topic_fails_alone(formed, servers, queue):
     formed.ctl(1, "set_topic_permissions", "-p", "/fog", "app1", queue, "^(public.*)?$", ".*")
     with Publisher(servers) as publisher:
@@ -251,7 +251,7 @@ def test_a_forbidden_topic_fails_alone(formed, servers, queue):
     assert [(type(error), "access to topic" in str(error)) for error in errors] == [(Refused, True)] * 2
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_message_that_crashes_the_connection_fails_alone(servers, queue):
     with Publisher(servers) as publisher:
         error = outcome_among_others(publisher, queue, kind=Malformed, headers={"when": 1})

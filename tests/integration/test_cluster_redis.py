@@ -29,7 +29,7 @@ def test_c3_redis_killed_and_returned_empty(formed: Cluster) -> None:
         assert channel.basic_get("tasks.normal", auto_ack=True)[2] == b"without redis"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.alone
 def test_an_emptied_redis_soon_names_members_and_master_again(formed: Cluster) -> None:
     with formed.redis() as client:
@@ -78,7 +78,7 @@ def test_e5_a_paused_supervisor_is_only_marked(formed: Cluster) -> None:
     formed.await_members()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.proves("S3")
 def test_b3_all_down_in_order_and_up_without_redis(formed: Cluster) -> None:
     """All are stopped in order, Redis goes, all start: they serve without it, and register when it returns."""

@@ -15,7 +15,7 @@ from tests.support.clusters.shared import shared
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_wrong_key_is_told_in_the_brokers_words(make_cluster: Callable[..., Cluster]) -> None:
     """A key that RabbitMQ does not know: exit 78 within seconds, with the key's name in one message."""
     cluster = make_cluster(1)
@@ -57,7 +57,7 @@ def lone(request: pytest.FixtureRequest) -> Iterator[Cluster]:
         member.demo = first
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a9_the_same_volume_twice_is_refused(lone: Cluster) -> None:
     """A second supervisor on a locked data directory waits, then exits 76 naming the holder; the first is unharmed."""
     first, broker = lone.supervisor_pid(1), lone.broker_pid(1)
@@ -68,7 +68,7 @@ def test_a9_the_same_volume_twice_is_refused(lone: Cluster) -> None:
     assert lone.broker_pid(1) == broker
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a9_the_same_name_on_another_volume_is_refused(lone: Cluster) -> None:
     """A second supervisor of a living name on another volume exits 76 before it boots anything."""
     broker = lone.broker_pid(1)
@@ -107,7 +107,7 @@ def test_a6_a_wrong_redis_password_is_told(make_cluster: Callable[..., Cluster])
     assert "WRONGPASSWORDVALUE" not in text
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_b8_a_supervisor_killed_alone_leaves_no_twin(lone: Cluster) -> None:
     """kill -9 of the supervisor alone: its broker ends with it or is stopped by the next one; never two brokers."""
     old = lone.broker_pid(1)

@@ -25,7 +25,7 @@ QUEUES = {
 }
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.timeout(400)
 def test_the_meter_knows_workers_failed_links_and_which_limits_delete(make_cluster):
     cluster = make_cluster(1)

@@ -140,6 +140,7 @@ def test_a_recent_snapshot_does_not_outvote_the_newest_disk(cluster, before):
 
 
 @pytest.mark.release
+@pytest.mark.proves("S4")
 def test_two_restored_volumes_wait_and_the_newer_disk_is_kept(cluster, before, later):
     cluster.kill()
     restore(cluster, 1, 2)

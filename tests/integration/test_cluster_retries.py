@@ -89,7 +89,7 @@ def test_dead_letters_are_listed_and_requeued(formed, servers, queue):
     assert (dead.count(), messages_in(servers, f"{queue}.other")) == (0, 40)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_dead_letters_survive_deleted_queues_and_listings(formed, servers, queue):
     dead = DeadLetters(queue, servers)
     publish(servers, queue, 2)

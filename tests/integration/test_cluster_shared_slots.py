@@ -43,7 +43,7 @@ def retries_used(client, ids):
     return sum(client.look(task)["task"]["failures"] for task in ids)
 
 
-@pytest.mark.parametrize("how", [pytest.param("grow", marks=pytest.mark.release), "block", "crash", "fork", "burn"])
+@pytest.mark.parametrize("how", ["grow", "block", "crash", "fork", "burn"])
 def test_only_the_culprit_fails(client, how):
     ids, [culprit] = submit(client, "default_retries", how)
     assert failed(client, ids) == [culprit]
@@ -51,7 +51,6 @@ def test_only_the_culprit_fails(client, how):
     assert len(client.look(culprit)["attempts"]) <= 4 + 3
 
 
-@pytest.mark.release
 def test_several_culprits_fail_among_new_tasks_and_under_a_new_leader(deployed, client):
     ids, culprits = submit(client, "one_retry", "grow", "crash", "grow")
     wait_until(lambda: client.look(culprits[0])["attempts"], SECONDS, "the first failure")
@@ -72,14 +71,12 @@ def test_a_task_without_retries_starts_once(client):
     assert not any(line["rule"] == SEPARATION_RULE for task in ids for line in client.look(task)["history"])
 
 
-@pytest.mark.release
 def test_tasks_of_a_killed_process_are_separated_on_earlier_workers(deployed, client):
     with of_earlier_release(deployed, *tasks.WORKERS):
         ids, culprits = submit(client, "one_retry", "grow")
         assert failed(client, ids) == culprits
 
 
-@pytest.mark.release
 def test_an_earlier_scheduler_charges_each_task_a_retry(deployed, client):
     with of_earlier_release(deployed, "scheduler"):
         ids, [culprit] = submit(client, "one_retry", "crash")

@@ -17,7 +17,7 @@ from tests.support.clusters.cluster import PERSISTENT, Cluster, drain
 from tests.support.common import PATIENCE_SECONDS, never, wait_until
 from tests.support.drivers.volumes import LoopVolume
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(600), pytest.mark.proves("R6")]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.proves("R6")]
 
 BODIES = [b"message %d" % number for number in range(20)]
 LOCAL_CLASSIC = {"x-queue-type": "classic", "x-queue-leader-locator": "client-local"}

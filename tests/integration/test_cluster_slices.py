@@ -93,7 +93,7 @@ class Runners:
         return {number for _, _, number in self.seen(*names)}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_every_key_keeps_its_order_through_the_loss_of_runners(formed: Cluster, slices: Slices, tmp_path: Path) -> None:
     """One is killed, one hangs until others have taken over and goes on, a member is killed: nothing is lost."""
     runners, sent = Runners(formed, slices, tmp_path), list[Future[Receipt]]()
@@ -133,7 +133,7 @@ def test_every_key_keeps_its_order_through_the_loss_of_runners(formed: Cluster, 
     ]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_runner_that_was_stopped_begins_nothing_stale(formed: Cluster, slices: Slices) -> None:
     """Another one has handled its buffered message, and a later one, meanwhile."""
     for body in ("old", "later"):

@@ -62,7 +62,7 @@ def test_joining_by_rabbitmqctl(make_cluster: Callable[..., Cluster]) -> None:
     cluster.assert_one()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a11_the_founder_dies_while_founding(cluster: Cluster) -> None:
     """The founder is killed when others may join it, and returns: the others take over, one cluster in the end."""
     cluster.redis_start()

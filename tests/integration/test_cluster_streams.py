@@ -10,7 +10,7 @@ import pytest
 from tests.support.clusters.cluster import Cluster
 from tests.support.common import PATIENCE_SECONDS, never, wait_until
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 BODIES = [b"%04d" % number * 250 for number in range(600)]
 SMALL_SEGMENTS = {"x-queue-type": "stream", "x-stream-max-segment-size-bytes": 100_000}

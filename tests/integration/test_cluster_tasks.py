@@ -94,7 +94,7 @@ def test_an_operator_follows_a_task(trial: Trial) -> None:
     assert {"leads", "cancelled"} <= {row["what"] for row in json.loads(command(trial, "audit", "--json")[1])}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.alone
 def test_a_running_task_is_cancelled_at_once(trial: Trial, submitter: Tasks) -> None:
     """The scheduler has a second for it; the rest is for the command to start."""
@@ -203,7 +203,7 @@ def test_a_cancelled_function_is_ended(caller: Tasks, trial: Trial) -> None:
     assert (run["log"], run["error"].startswith("cancelled by")) == ("lingering\n", True)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_the_log_of_a_hung_function_is_shown(caller: Tasks, trial: Trial) -> None:
     task = caller.submit(cluster_jobs.linger, "notes")
     wait_until(lambda: "lingering" in command(trial, "logs", task)[1], PATIENCE_SECONDS, "its log")
@@ -211,7 +211,7 @@ def test_the_log_of_a_hung_function_is_shown(caller: Tasks, trial: Trial) -> Non
     caller.cancel(task)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_tasks_that_wait_for_subtasks_in_every_slot_all_end(caller: Tasks) -> None:
     """More of them wait for a slot, and are older than the subtasks."""
     [row] = caller.rows("select sum(slots) as slots from worker where seen_at > now() - interval '5 seconds'")
@@ -238,7 +238,7 @@ def test_a_secret_reaches_its_task_alone_and_no_table(caller: Tasks, trial: Tria
     assert API_KEY.encode().hex() not in dump
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_what_workers_and_strangers_say_is_checked(formed: Cluster, trial: Trial, submitter: Tasks) -> None:
     """A worker's account forges and spoils what it can: tasks end all the same, and only once."""
     trial.submit(0.5)  # meanwhile the scheduler buries what other tests have left in `dlq`

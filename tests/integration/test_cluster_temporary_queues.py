@@ -82,7 +82,7 @@ def test_default_clients_work_while_a_member_is_away(members, tmp_path):
     through_any(beside, delete, "not deleted")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_without_the_setting_only_the_temporary_queues_of_an_exited_broker_are_removed(make_cluster):
     members = make_cluster(settings={SETTING: ""}, series=series_with_khepri())
     members.form()
@@ -107,7 +107,7 @@ def test_without_the_setting_only_the_temporary_queues_of_an_exited_broker_are_r
             channel.connection.close()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_the_queues_of_a_broker_without_a_janitor_are_left_alone(members):
     """Its mark is of an earlier boot, as after going back to an earlier release."""
     await_janitors(members, "true")
@@ -122,7 +122,7 @@ def test_the_queues_of_a_broker_without_a_janitor_are_left_alone(members):
     through_any(members.servers(), delete, "not deleted")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.proves("C3")
 @pytest.mark.parametrize("auto_delete", [True, False])
 def test_the_cancelled_consumer_of_a_durable_queue_is_disconnected_when_it_can_start_over(members, auto_delete):
@@ -142,7 +142,7 @@ def test_the_cancelled_consumer_of_a_durable_queue_is_disconnected_when_it_can_s
         delete(bystander)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_durable_queue_survives_the_return_of_an_expired_queue_of_its_name(members):
     kinds = {"classic", "quorum", "stream"}
     await_janitors(members, "true")
@@ -174,7 +174,7 @@ def test_a_durable_queue_survives_the_return_of_an_expired_queue_of_its_name(mem
     never(lambda: kinds & names(members), 3, "a queue that a client had deleted came back")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_late_removal_spares_the_queue_that_was_declared_again(members):
     await_janitors(members, "true")
     record = 'element(2, rabbit_db_queue:get({resource, <<"/fog">>, queue, <<"lost.transient">>}))'
@@ -206,7 +206,7 @@ def test_the_consumer_of_a_removed_queue_that_answers_late_is_disconnected(membe
     wait_until(lambda: "disconnected 1 of" in evaluate(members, 1, notes), PATIENCE_SECONDS, "the client is counted")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_consumer_that_has_subscribed_again_stays_connected(members):
     await_janitors(members, "true")
     with members.channel(1) as channel:
@@ -224,7 +224,7 @@ def test_a_consumer_that_has_subscribed_again_stays_connected(members):
         delete(consumer)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.alone
 def test_a_stall_within_the_grace_period_costs_no_queue_and_no_consumer(members):
     await_janitors(members, "true")
@@ -243,7 +243,7 @@ def test_a_stall_within_the_grace_period_costs_no_queue_and_no_consumer(members)
         delete(owner)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_the_link_to_a_frozen_broker_is_dropped_only_by_a_majority(make_cluster):
     """With a grace period that is much shorter than Erlang's own limit."""
     members = make_cluster(settings={"RMQCLUSTER_PEER_TIMEOUT_SECONDS": "1.5"}, series=series_with_khepri())

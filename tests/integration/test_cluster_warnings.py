@@ -113,7 +113,7 @@ def test_the_meters_read_this_version_of_rabbitmq(formed):
 @pytest.mark.parametrize(
     ("series", "conf"),
     [
-        pytest.param(None, "", marks=pytest.mark.release, id="default"),
+        pytest.param(None, "", marks=pytest.mark.slow, id="default"),
         pytest.param("4.1", NO_STATISTICS, marks=pytest.mark.slow, id="4.1-without-statistics"),
         pytest.param("3.13", "", marks=pytest.mark.slow, id="3.13"),
     ],
@@ -176,7 +176,7 @@ def test_mistakes_are_named_among_normal_work_and_outlast_the_lease_holder(make_
     assert_told_once(webhook, topics)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_refused_applications_are_named_with_the_reason_and_the_remedy(make_cluster, webhook):
     cluster = make_cluster(1, {"RMQCLUSTER_TRANSIENT_QUEUES": "false"})
     permit = "deprecated_features.permit"
@@ -198,7 +198,7 @@ def test_refused_applications_are_named_with_the_reason_and_the_remedy(make_clus
     assert_told_once(webhook, topics)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_descriptors_processes_and_memory_run_short(make_cluster, webhook):
     cluster = make_cluster()
     limits = {"ERL_MAX_PORTS": "1024", "RABBITMQ_MAX_OPEN_FILES": "1024", "RABBITMQ_MAX_NUMBER_OF_PROCESSES": "8192"}
@@ -248,7 +248,7 @@ def small_volume(request):
 @pytest.mark.parametrize(
     ("small_volume", "rate", "is_pinned"),
     [
-        pytest.param(2600, 24, True, marks=pytest.mark.release, id="one-unacknowledged-message"),
+        pytest.param(2600, 24, True, marks=pytest.mark.slow, id="one-unacknowledged-message"),
         pytest.param(1150, 6, False, marks=pytest.mark.slow, id="backlog"),
     ],
     indirect=["small_volume"],

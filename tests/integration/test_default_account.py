@@ -15,7 +15,7 @@ DEFAULTS = {
 }
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.timeout(500)
 def test_the_default_account_is_made_at_the_founding_and_never_again(make_cluster):
     cluster = make_cluster(1, DEFAULTS)

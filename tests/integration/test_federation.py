@@ -16,7 +16,7 @@ from rmqcluster.client import Delivery, DeliveryLost, Federation, Servers
 from tests.support.clusters.cluster import HOST, Cluster
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.slow
 QUEUE = "admin.jobs"
 JOBS = 300
 

@@ -17,7 +17,7 @@ from tests.support.clusters.cluster import HOST, Cluster
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.public_ca import PublicCa, served_serial
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 NAMES = ("mq.example.org", "*.brokers.example.org", "localhost")
 PROTOCOLS, WEB_SERVERS = ("mqtt", "stomp", "stream"), ("prometheus", "web_mqtt", "web_stomp")
 OF_VARIABLES = ("AMQPS", "MANAGEMENT_TLS", "HTTP_LOGIN")

@@ -11,7 +11,7 @@ from rmqcluster.operate.status_sources import read_status
 from tests.support.common import PATIENCE_SECONDS
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_reading_the_status_makes_a_booting_founder_log_no_error(make_cluster):
     cluster = make_cluster(1)
     cluster.redis_start()

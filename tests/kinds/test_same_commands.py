@@ -15,10 +15,16 @@ from tests.kinds.cluster_kinds import KINDS, Operator
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
 # The first Swarm on a machine builds its images.
-pytestmark = [pytest.mark.release, pytest.mark.broker, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.broker, pytest.mark.timeout(1800)]
 
 # pytest runs those together whose parameters have the same index, so the Swarm is the first of the kinds.
 only_a_stack = pytest.mark.parametrize("kind", ["swarm"], indirect=True, scope="module")
+release_on_a_stack = pytest.mark.parametrize(
+    "kind",
+    [pytest.param(kind, marks=[pytest.mark.release] if kind == "swarm" else []) for kind in KINDS],
+    indirect=True,
+    scope="module",
+)
 
 QUEUE = "orders"  # classic, and empty between tests
 STATUS_KEYS = (
@@ -210,6 +216,7 @@ def test_a_stack_is_chosen_by_its_name_without_its_files(operator: Operator) -> 
 
 
 @pytest.mark.proves("H6")
+@release_on_a_stack
 def test_a_purge_names_its_cluster_and_never_falls_back_to_another(operator: Operator, kind: str) -> None:
     name, absent, error = NAMES[kind]
     operator.write_messages("spared.jsonl", ["spared"])
@@ -225,6 +232,7 @@ def test_a_purge_names_its_cluster_and_never_falls_back_to_another(operator: Ope
     assert operator.read_messages("still-there.jsonl") == ["spared"]
 
 
+@pytest.mark.release
 @pytest.mark.proves("H6")
 @only_a_stack
 def test_yes_does_not_put_back_a_secret_that_was_rotated_out(operator: Operator) -> None:

@@ -148,7 +148,6 @@ def test_k16_no_descriptor_is_left(planted: Cluster, load: Ledger) -> None:
     wait_until(lambda: not reasons(planted, 1, "descriptors"), TOLD_SECONDS, "the trouble is over")
 
 
-@pytest.mark.release
 def test_g4_k16_disks_that_take_nothing(planted: Cluster, load: Ledger) -> None:
     """Nothing that runs is harmed; who takes the lease and cannot remember its epoch gives it back, and says why."""
     brokers, high = planted.broker_pids(), epoch(planted)

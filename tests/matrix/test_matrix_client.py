@@ -93,7 +93,6 @@ def test_k32_an_application_works_while_each_member_is_drained(networked: NetClu
             networked.ask(number, "revive", networked.name(number), "--yes")
 
 
-@pytest.mark.release
 def test_k32_an_application_works_while_each_host_loses_its_power(networked: NetCluster, queue: str) -> None:
     """Nobody closes its connections."""
     with application(networked, queue) as await_progress:
@@ -111,7 +110,6 @@ def test_k32_an_application_outlasts_a_minute_without_any_member(networked: NetC
         networked.heal()
 
 
-@pytest.mark.release
 def test_k32_an_alarm_is_reported_and_is_no_loss(networked: NetCluster, queue: str) -> None:
     """The connection stays, nothing piles up in it, and what waited is confirmed without a second try."""
     with Publisher(networked.servers(1)) as publisher:

@@ -60,7 +60,6 @@ def is_replaced(cluster: Cluster, number: int) -> None:
 
 
 @pytest.mark.proves("S4", "S8")
-@pytest.mark.release
 def test_k1_an_old_copy_returns_with_who_died_early(formed: Cluster) -> None:
     """1 and the old copy of 3 are a majority that knows less than was confirmed: they wait for 2, and 3 is replaced."""
     sent = confirmed(formed, 1, "before the copy", 100)

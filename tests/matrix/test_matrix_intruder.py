@@ -76,7 +76,6 @@ def named_master(cluster: Cluster, by: int) -> int | None:
 
 
 @pytest.mark.proves("S13")
-@pytest.mark.release
 def test_k18_an_intruder_in_redis(formed: Cluster) -> None:
     """No broker stops, no message is lost, a dead master is replaced although he goes on, and what he wrote goes."""
     before, disks = formed.broker_pids(), identity(formed)

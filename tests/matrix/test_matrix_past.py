@@ -89,7 +89,6 @@ def asked_to_forget(cluster: Cluster, number: int) -> Iterator[None]:
 
 @pytest.mark.proves("S12", "S13")
 @pytest.mark.parametrize("copied", [keys_put_back, file_put_back])
-@pytest.mark.release
 def test_k8_redis_is_restored_from_an_older_copy(
     formed: Cluster, load: Ledger, copied: Callable[[Cluster], AbstractContextManager[Restore]]
 ) -> None:

@@ -85,7 +85,6 @@ def test_k6_nothing_is_taken_from_a_member_that_boots(formed: Cluster) -> None:
     assert queues(formed, 1).keys() == members
 
 
-@pytest.mark.release
 @pytest.mark.timeout(900)  # the deadlines of its steps add up to more than the default
 def test_k6_whoever_lost_the_majority_for_good_goes_on_alone(own: Cluster) -> None:
     """Two disks are gone, and one of their members waits with an empty one: the last goes on, then both join it."""

@@ -61,7 +61,6 @@ def _mnesia_has_ended(cluster: Cluster, number: int) -> bool:
 
 
 @pytest.mark.proves("S4")
-@pytest.mark.release
 # The wiped member boots twice if its join target is the one that dies. Beside a Swarm, one boot can take a minute.
 @pytest.mark.alone
 def test_b17_disks_are_wiped_too_fast(formed: Cluster) -> None:
@@ -107,7 +106,6 @@ def test_h3_a_wiped_member_with_a_classic_queue_is_held_until_it_is_given_up(for
 
 
 @pytest.mark.proves("S2")
-@pytest.mark.release
 def test_b14_a_member_that_was_forgotten_while_it_was_down(formed: Cluster) -> None:
     """Its old disk returns: held before any boot, with words; `rejoin` makes it a member and keeps the old data."""
     formed.kill(3)

@@ -14,7 +14,6 @@ SPLIT_SECONDS = 3.0
 GRACE_SECONDS = Policy().grace_seconds
 
 
-@pytest.mark.release
 def test_d9_a_short_split_neither_partitions_mnesia_nor_restarts_a_broker():
     if reason := why_impossible():
         pytest.skip(reason)

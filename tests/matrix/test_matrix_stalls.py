@@ -31,7 +31,6 @@ def readiness(cluster, number):
     return ask(connection, "GET", "/readyz")[1].decode().strip()
 
 
-@pytest.mark.release
 def test_k31_a_frozen_broker_is_restarted_while_the_others_stay_ready(cleanup):
     cluster = cleanup.enter_context(closing(Cluster(3, {"RMQCLUSTER_FROZEN_SECONDS": "10"})))
     cluster.form()

@@ -22,7 +22,6 @@ def is_healthy(cluster: Cluster) -> bool:
 
 
 @pytest.mark.proves("L6")
-@pytest.mark.release
 def test_k27_a_full_queue_is_no_health(formed: Cluster) -> None:
     """Publishers are refused: it is reported within a minute, with the queue's name, until it has room again."""
     wait_until(lambda: is_healthy(formed), SEEN_SECONDS, "the cluster is healthy")

@@ -37,7 +37,6 @@ def test_a1_five_blank_nodes_start_together(make_cluster: Callable[[int], Cluste
 
 
 @pytest.mark.proves("L1")
-@pytest.mark.release
 def test_a2_nodes_that_come_late(make_cluster: Callable[[int], Cluster]) -> None:
     """One node alone founds nothing; the second makes the majority; the third joins long after."""
     cluster = make_cluster(3)

@@ -54,7 +54,6 @@ def test_k34_a_high_task_takes_the_slot_of_a_low_one(trial: Trial, submitter: Ta
         submitter.cancel(one)
 
 
-@pytest.mark.release
 def test_k34_a_poison_task_uses_its_tries_and_no_more(submitter: Tasks) -> None:
     """What each of them wrote can be read."""
     submitter.apply([Definition("poison", "record", retries=2, backoff_seconds=0.1)])

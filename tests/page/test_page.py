@@ -25,7 +25,7 @@ from tests.page.page_checks import (
 )
 from tests.support.clusters.cluster import Cluster
 
-pytestmark = [pytest.mark.release, pytest.mark.alone]
+pytestmark = pytest.mark.alone
 
 SEEN_SECONDS = 2.0  # from the death of a broker to the page that shows it
 LOST_SECONDS = Policy().ttl_seconds + 2.0  # the same for a member that nobody is left to tell of

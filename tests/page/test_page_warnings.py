@@ -14,8 +14,6 @@ from tests.page.page_checks import PATIENCE_MS, assert_everybody_can_use, pictur
 from tests.support.builders.scenes import NOW, TOKEN, settings, snapshot
 from tests.support.builders.shown_reports import CLIENT, NO_LINKS, hostile, quiet, troubled
 
-pytestmark = pytest.mark.release
-
 
 @pytest.fixture
 def member() -> SimpleNamespace:

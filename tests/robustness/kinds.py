@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import pytest
 
 from rmqcluster.deploy.demo import setups
-from tests.robustness.faults import FAULTS, coordinator, damage, disks, members, monitor, network, swarm
+from tests.robustness.faults import coordinator, damage, disks, members, monitor, network, stuck
 from tests.robustness.scene import Fault, Scene
 from tests.support import lived_in
 from tests.support.common import series_with_khepri, series_with_mnesia
@@ -21,7 +21,8 @@ class Kind:
     name: str
     start: Callable[[], AbstractContextManager[Driver]]
     offers: tuple[type[Driver], ...]
-    in_release: Sequence[Callable[[Scene], None]]
+    in_release: Sequence[Callable[[Scene], None]] = ()
+    is_opt_in: bool = False  # its faults run only when they are asked for
 
     def can_bear(self, fault: Fault) -> bool:
         return set(fault.needs) <= set(self.offers)
@@ -42,37 +43,36 @@ def _swarm() -> AbstractContextManager[Driver]:
     return three_hosts()
 
 
-# Starved processors would also strike the other job of the release suite.
-_ALL = [fault.strike for fault in FAULTS if fault.strike is not disks.b21_the_processors_are_starved]
-# These are between the supervisors and Redis: what the brokers keep their metadata in plays no part.
-_SAME_ON_BOTH_STORES = (
-    coordinator.c1_redis_is_down_for_long,
-    coordinator.c3_redis_is_restarted,
-    coordinator.c11_redis_sends_no_notifications,
-    members.b8_a_supervisor_is_killed_while_its_broker_hangs,
-    members.g1_a_memory_alarm,
-    monitor.e2_the_lease_holder_sleeps_past_its_lease,
-    monitor.e4_the_lease_holder_dies_with_an_operation_to_do,
-    monitor.e5_a_supervisor_hangs_and_its_broker_runs,
-    network.d3_only_the_minority_reaches_redis,
-    network.d6_one_member_does_not_reach_redis,
-)
-# Those in which Docker's engine or its overlay network takes part.
-_ON_SWARM = (
+# Together they prove the guarantees that need a fault. The others run in `make test-all`.
+_IN_RELEASE = (
+    coordinator.c2_redis_is_flushed,
+    coordinator.c7_redis_hangs_for_longer_than_the_ttl,
+    coordinator.k18_rights_are_forged_and_a_member_dies,
+    damage.b19_a_log_is_damaged,
+    damage.b19_a_shortened_log_meets_a_member_that_is_behind,
+    damage.b19_the_only_copy_of_a_queue_is_saved,
+    disks.b20_a_disk_hangs,
+    disks.b21_all_disks_stall,
+    members.b1_a_member_restarts_without_redis,
     members.b2_h4_a_member_returns_with_an_empty_disk,
-    damage.b19_the_logs_are_deleted,
+    members.b3_all_stop_in_order_and_start_in_any,
+    members.b4_h1_all_members_and_redis_are_killed,
+    members.b5_all_are_killed_and_one_stays_away,
+    members.b10_a_member_is_stopped,
+    monitor.e1_the_lease_holder_is_lost,
+    monitor.e2_the_lease_holder_sleeps_past_its_lease,
+    monitor.e6_a_member_stays_away,
+    monitor.e8_the_master_is_lost,
+    network.b4_all_hosts_lose_their_power,
+    network.d1_a_host_is_cut_off,
     network.d1_a_host_loses_its_power,
-    swarm.x3_an_update_that_fails_is_rolled_back,
-    swarm.c3_the_host_of_redis_loses_its_power,
-    swarm.x5_a_members_label_moves_to_another_host,
-    swarm.d1_the_host_of_redis_is_cut_off,
-    swarm.x1_names_resolve_after_all_hosts_lost_their_power,
+    network.d3_only_the_minority_reaches_redis,
+    stuck.b30_a_vhost_is_down,
 )
-_ON_MNESIA = [strike for strike in _ALL if strike not in _SAME_ON_BOTH_STORES]
 
 KINDS = (
-    Kind("khepri", lambda: three_plain_hosts(series_with_khepri()), (Processes, Hosts, Links), _ALL),
-    Kind("mnesia", lambda: three_plain_hosts(series_with_mnesia()), (Processes, Hosts, Links), _ON_MNESIA),
-    Kind("swarm", _swarm, (Hosts, SwarmHosts), _ON_SWARM),
-    Kind("demo", _demo, (Processes,), ()),
+    Kind("khepri", lambda: three_plain_hosts(series_with_khepri()), (Processes, Hosts, Links), _IN_RELEASE),
+    Kind("mnesia", lambda: three_plain_hosts(series_with_mnesia()), (Processes, Hosts, Links), is_opt_in=True),
+    Kind("swarm", _swarm, (Hosts, SwarmHosts), (network.d1_a_host_loses_its_power,)),
+    Kind("demo", _demo, (Processes,)),
 )

@@ -55,6 +55,7 @@ def scenario(kind, fault):
     marks = [pytest.mark.xdist_group(kind.name)]
     marks += [pytest.mark.proves(*fault.proves)] if fault.proves else []
     marks += [pytest.mark.release] if fault.strike in kind.in_release else []
+    marks += [pytest.mark.opt_in] if kind.is_opt_in else []
     return pytest.param(kind, fault, marks=marks, id=f"{kind.name}_{fault.name}")
 
 

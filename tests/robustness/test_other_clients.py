@@ -25,7 +25,6 @@ from tests.support.proxy_rig import proxy_of
 
 pytestmark = [
     pytest.mark.broker,
-    pytest.mark.release,
     pytest.mark.timeout(1200),
     pytest.mark.xdist_group("other clients"),
     pytest.mark.proves("C1", "C2", "C3"),
@@ -113,6 +112,7 @@ def await_removal(scene, node):
     wait_until(lambda: "false" in scene.driver.rabbitmqctl(other, "eval", lookup), SOON_SECONDS, "its queue is removed")
 
 
+@pytest.mark.release
 def test_a_member_is_killed_and_stays_away(strike):
     with strike() as (scene, node, clients):
         returns_at = time.monotonic() + AWAY_SECONDS
@@ -154,6 +154,7 @@ def test_a_member_is_cut_off_and_its_clients_stay(strike):
         clients.assert_served("without Redis")
 
 
+@pytest.mark.release
 @pytest.mark.proves("C4")
 def test_a_member_is_drained(strike):
     with strike() as (scene, node, clients):

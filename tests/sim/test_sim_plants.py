@@ -120,7 +120,7 @@ def test_planted_bug_is_caught_where_it_shows(schedule: Schedule) -> None:
     assert {failure.rule for failure in schedule.run(schedule.plant)} == {schedule.rule}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @BY_NAME
 def test_same_schedule_without_the_bug(schedule: Schedule) -> None:
     """What catches a bug is the bug: the same schedules end well without it."""

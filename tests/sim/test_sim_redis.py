@@ -22,7 +22,7 @@ from rmqcluster.cluster.store.write_arguments import arguments
 from tests.sim import operator
 from tests.sim.plants import Plant
 from tests.sim.run import run_seed
-from tests.support.common import release_after
+from tests.support.common import slow_after
 from tests.support.memory_store import MemoryState, MemoryStore
 
 COOKIE = Secret("cookie")
@@ -121,7 +121,7 @@ def differences(one: Any, other: Any, where: str = "") -> Iterable[str]:
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("seed", release_after(2, range(int(os.environ.get("TWIN_SEEDS", "10")))))
+@pytest.mark.parametrize("seed", slow_after(2, range(int(os.environ.get("TWIN_SEEDS", "10")))))
 def test_the_real_store_answers_alike(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whole schedules of faults: each act is done or refused by both, and each reading is the same."""
     clocks: list[MemoryState] = []

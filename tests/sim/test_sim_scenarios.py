@@ -23,7 +23,7 @@ STEPS = pytest.mark.parametrize(
     ("every", "stride"),
     [
         pytest.param(False, SAMPLE, id="sample"),
-        pytest.param(False, 1, id="distinct", marks=pytest.mark.release),
+        pytest.param(False, 1, id="distinct", marks=pytest.mark.slow),
         pytest.param(True, 1, id="every", marks=pytest.mark.slow),
     ],
 )
@@ -143,7 +143,7 @@ def test_founder_killed_at_each_port_call(every: bool, stride: int) -> None:
 @pytest.mark.ci
 @pytest.mark.parametrize(
     ("broker_too", "stride"),
-    [(True, SAMPLE), pytest.param(True, 1, marks=pytest.mark.release), pytest.param(False, 1, marks=pytest.mark.slow)],
+    [(True, SAMPLE), pytest.param(True, 1, marks=pytest.mark.slow), pytest.param(False, 1, marks=pytest.mark.slow)],
 )
 def test_founder_paused_at_each_port_call(broker_too: bool, stride: int) -> None:
     """A founder paused at any step, who wakes after another took over, founds no second cluster (S1, S12)."""
@@ -252,7 +252,7 @@ def test_wiped_master_is_held(broker_only: bool) -> None:
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("stride", [SAMPLE, pytest.param(1, marks=pytest.mark.release)])
+@pytest.mark.parametrize("stride", [SAMPLE, pytest.param(1, marks=pytest.mark.slow)])
 def test_master_dies_while_others_join(stride: int) -> None:
     """The master is killed at any quarter second while the third node joins through it (A11, E8)."""
 
@@ -446,7 +446,7 @@ def test_master_moves_within_the_ttl() -> None:
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("minutes", [5, pytest.param(60, marks=pytest.mark.release)])
+@pytest.mark.parametrize("minutes", [5, pytest.param(60, marks=pytest.mark.slow)])
 def test_redis_back_after_an_hour_judges_nobody(minutes: int) -> None:
     """Redis returns empty after up to an hour: all members register again, nobody is removed or restarted (C1, E7)."""
     world = running_cluster()

@@ -3,11 +3,11 @@
 import pytest
 
 from tests.sim.run import run_seed
-from tests.support.common import release_after
+from tests.support.common import slow_after
 
 BLOCK = 25
 FIRST_SEEDS = [
-    *release_after(1, range(0, 100, BLOCK)),
+    *slow_after(1, range(0, 100, BLOCK)),
     *(pytest.param(n, marks=pytest.mark.slow) for n in range(100, 400, BLOCK)),
 ]
 

@@ -100,14 +100,13 @@ def series_with_khepri() -> str:
 
 def slow_after_first(cases: Iterable[object]) -> list[object]:
     """Parameters of which `make test` runs the first, and `make test-slow` the others."""
-    first, *others = cases
-    return [first, *(pytest.param(case, marks=pytest.mark.slow) for case in others)]
+    return slow_after(1, cases)
 
 
-def release_after(count: int, cases: Iterable[object]) -> list[object]:
-    """Parameters of which `make test` runs the first `count`, and `make test-release` all."""
+def slow_after(count: int, cases: Iterable[object]) -> list[object]:
+    """Parameters of which `make test` runs the first `count`, and `make test-slow` the others."""
     listed = list(cases)
-    return [*listed[:count], *(pytest.param(case, marks=pytest.mark.release) for case in listed[count:])]
+    return [*listed[:count], *(pytest.param(case, marks=pytest.mark.slow) for case in listed[count:])]
 
 
 def release_first(cases: Iterable[object]) -> list[object]:

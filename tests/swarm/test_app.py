@@ -156,7 +156,6 @@ def shop(single: Swarm, tmp_path_factory: pytest.TempPathFactory) -> Shop:
     return found
 
 
-@pytest.mark.release
 def test_a_function_with_a_dependency_and_a_secret_runs_over_200_inputs(shop: Shop) -> None:
     links = shop.ask("tasks.gather(tasks.map(download_link, range(200)), timeout=120)")
     tokens = shop.ask(f"[URLSafeSerializer({KEY!r}).dumps(order) for order in range(200)]")
@@ -187,7 +186,6 @@ def test_the_same_code_changes_nothing_and_broken_code_neither(shop: Shop) -> No
     )
 
 
-@pytest.mark.release
 def test_a_redeploy_lets_a_running_task_finish(shop: Shop, tmp_path: Path) -> None:
     task, old, log = shop.start("until_told"), shop.workers(), tmp_path / "said"
     (shop.code / "shop/more.py").write_text(MORE.replace("VERSION = 1", "VERSION = 2"))

@@ -9,7 +9,7 @@ from tests.support.common import wait_until
 from tests.support.swarm.stack import COMES_BACK_SECONDS, MAKE_SECONDS, NAME, POSTGRES, REDIS, Stack, restarted
 from tests.support.swarm.swarms import Swarm
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(900), pytest.mark.xdist_group("by-hand")]
+pytestmark = [pytest.mark.timeout(900), pytest.mark.xdist_group("by-hand")]
 UP_TO_DATE = "the running stack is up to date"
 REFUSAL = "another container uses the volume"
 READY = "eady to accept connections"  # Redis begins it with a capital

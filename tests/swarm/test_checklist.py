@@ -16,7 +16,7 @@ from tests.support.swarm.stack import BROKERS, WHOLE_SECONDS
 from tests.support.swarm.swarms import Swarm
 from tests.swarm.typed import Terminal
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(1500), pytest.mark.xdist_group("checklist")]
+pytestmark = [pytest.mark.timeout(1500), pytest.mark.xdist_group("checklist")]
 PUBLIC_NAME = "mq.example.org"
 
 

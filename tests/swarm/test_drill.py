@@ -23,7 +23,6 @@ def stack(single: Swarm, tmp_path_factory: pytest.TempPathFactory) -> Stack:
     return stack
 
 
-@pytest.mark.release
 def test_a_drill_counts_through_a_rotation(stack: Stack) -> None:
     with Terminal(*DRILL, **stack.swarm.manager.environment()) as terminal:
 

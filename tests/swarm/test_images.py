@@ -69,7 +69,6 @@ class Database:
         wait_until(lambda: not self.host.docker("ps", "--quiet"), START_SECONDS, "PostgreSQL has stopped")
 
 
-@pytest.mark.release
 def test_the_facts_of_the_images(engine: Engine, images: Images) -> None:
     member, postgres = (image_facts.inspect(engine, images.names[name]) for name in ("IMAGE", "POSTGRES_IMAGE"))
 
@@ -82,7 +81,6 @@ def test_the_facts_of_the_images(engine: Engine, images: Images) -> None:
     assert not engine.api.volumes()["Volumes"]
 
 
-@pytest.mark.release
 def test_a_task_can_write_to_no_volume_of_the_image(single: Swarm) -> None:
     """Whatever a stack's files mount: the volumes that a worker inherits lie on the host's disk."""
     writable = "find / /var/lib/rabbitmq -xdev -type d -writable -prune 2>/dev/null; touch /var/lib/rabbitmq/a 2>&1 ||:"

@@ -17,7 +17,7 @@ from tests.support.swarm.images import PROJECT, Images
 from tests.support.swarm.swarms import Swarm
 from tests.swarm.typed import Terminal
 
-pytestmark = [pytest.mark.timeout(1500), pytest.mark.release]
+pytestmark = pytest.mark.timeout(1500)
 
 INIT, RECLAIM = re.findall(r"```sh\n(.*?)```", (PROJECT / "docs/lost-env.md").read_text(), re.S)
 BY_HAND = ("by-hand", "a-password-in-no-file")

@@ -20,7 +20,7 @@ from tests.support.swarm.images import IMAGE
 from tests.support.swarm.stack import BROKERS, COMES_BACK_SECONDS, NAME, SERVE_SECONDS, Stack
 from tests.support.swarm.swarms import Swarm
 
-pytestmark = [pytest.mark.timeout(900), pytest.mark.alone, pytest.mark.release]
+pytestmark = [pytest.mark.timeout(900), pytest.mark.alone]
 
 PAUSE_SECONDS = Policy().grace_seconds + 18  # with Celery's own delays; without a proxy it takes minutes
 SHOP = """

@@ -10,7 +10,7 @@ from tests.support.common import wait_until
 from tests.support.swarm.stack import BROKERS, NAME, REDIS, WHOLE_SECONDS, Stack
 from tests.support.swarm.swarms import Swarm
 
-pytestmark = [pytest.mark.timeout(900), pytest.mark.release]
+pytestmark = pytest.mark.timeout(900)
 
 FOUNDS = "the founding claim is mine"
 

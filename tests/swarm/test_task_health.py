@@ -9,7 +9,7 @@ from tests.support.common import wait_until
 from tests.support.swarm.stack import MAKE_SECONDS, NAME, Stack
 from tests.support.swarm.swarms import Swarm
 
-pytestmark = [pytest.mark.timeout(900), pytest.mark.release]
+pytestmark = pytest.mark.timeout(900)
 
 SECONDS = 100
 WORKER_SERVICES = ("worker-small", "worker-medium", "worker-large")

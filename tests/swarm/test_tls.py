@@ -137,7 +137,6 @@ def public(undeployed: Operator) -> PublicCa:
     return authority
 
 
-@pytest.mark.release
 @pytest.mark.usefixtures("public")
 def test_a_new_stack_starts_without_plain_ports_and_replicates_streams(undeployed: Operator) -> None:
     operator, queue = undeployed, "queues/%2Ffog/log"
@@ -172,7 +171,6 @@ def gate_without_secrets(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(containers, "_one_shot_template", template_of)
 
 
-@pytest.mark.release
 @pytest.mark.usefixtures("gate_without_secrets")
 def test_a_public_certificate_is_renewed_under_load(undeployed: Operator, public: PublicCa) -> None:
     operator, stack = undeployed, undeployed.stack
@@ -194,7 +192,6 @@ def test_a_public_certificate_is_renewed_under_load(undeployed: Operator, public
     assert "up to date" in operator("up")
 
 
-@pytest.mark.release
 @pytest.mark.proves("C4")
 def test_one_setting_publishes_every_protocol(single: Swarm, tmp_path: Path) -> None:
     operator = Operator(Stack(single, tmp_path, PUBLISH_PROTOCOLS="1"), tmp_path)

@@ -15,7 +15,7 @@ from tests.support.swarm.images import Images
 from tests.support.swarm.swarms import Swarm
 from tests.swarm.typed import Terminal
 
-pytestmark = [pytest.mark.timeout(900), pytest.mark.release]
+pytestmark = pytest.mark.timeout(900)
 
 VOLUME = "fog_rabbitmq1_data"
 CLEAN = "rmqcluster --stack fog clean --name fog"

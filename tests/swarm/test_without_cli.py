@@ -14,7 +14,6 @@ from tests.support.swarm.swarms import Swarm
 from tests.swarm.documented_shell import LIST_QUEUES, STEP_SECONDS, Application, Shell, assert_replicated, blocks
 
 pytestmark = [
-    pytest.mark.release,
     pytest.mark.timeout(1800),
     pytest.mark.skipif(bool(engine_suite.SUITE), reason="the engine of a Debian suite is tested on one host only"),
 ]

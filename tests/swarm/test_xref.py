@@ -9,7 +9,6 @@ from scripts import xref
 CHECK = "cp /given/*.erl . && escript /check.escript /opt/rabbitmq/plugins"
 
 
-@pytest.mark.release
 @pytest.mark.timeout(900)
 def test_every_call_exists_or_is_guarded(single, images, tmp_path: Path) -> None:
     xref.write_modules(tmp_path)

@@ -38,7 +38,7 @@ from tests.support.application_rig import (  # noqa: F401
 from tests.support.backup_rig import PASSWORD, postgres
 from tests.support.common import wait_until
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.slow
 INSERT = "insert into task (id, definition, payload, submitted_by, {}) values (gen_random_uuid(), 'add', '', '', {})"
 FORBIDDEN = (
     "select token from task",

@@ -95,7 +95,7 @@ def test_a_due_run_prevents_it_only_while_a_scheduler_leads(tasks, filled):
     tasks.delete_definition("job")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_backup_keeps_deletions_and_projects(tasks, filled, ended):
     tasks.delete_definition("job")
     tasks.deploy(tasks.plan_deploy([Definition("nightly", "nightly", schedule="0 3 1 1 *")], "shop"))
@@ -130,7 +130,7 @@ with Tasks(url) as tasks, connect(url, "leader") as connection:
 """
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_an_earlier_release_works_beside_deletions_and_projects(tasks, filled, ended, tmp_path):
     tasks.delete_definition("job")
     tasks.deploy(tasks.plan_deploy([Definition("owned", "owned")], "blog"))

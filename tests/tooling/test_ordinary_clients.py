@@ -32,7 +32,7 @@ def test_the_ledger_notices_loss_change_disorder_and_duplicates():
     assert (len(result.changed), result.duplicates.total(), round(result.longest_pause)) == (1, 1, 7)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.broker
 def test_the_programs_outlast_closed_connections_but_no_purge_or_deletion():
     with rigs() as [rig]:

@@ -20,7 +20,6 @@ from tests.support.broker_rig import REPOSITORY, rigs
 pytestmark = [pytest.mark.broker, pytest.mark.slow]
 
 
-@pytest.mark.release
 def test_a_stored_password_stays_until_its_file_is_saved_anew(tmp_path: Path) -> None:
     """A new account gets the password alone. The client logs in to both with the same file."""
     file, definitions = tmp_path / "secret", load(REPOSITORY / "definitions.json")

@@ -8,9 +8,10 @@ from rmqcluster.broker.erlang import json_answer
 from rmqcluster.broker.node.existing import read_existing
 from tests.support.broker_rig import rigs
 
-pytestmark = [pytest.mark.release, pytest.mark.broker]
+pytestmark = [pytest.mark.slow, pytest.mark.broker]
 
 
+@pytest.mark.release
 def test_internal_exchanges_are_known_to_exist():
     common = {"vhost": "shop", "type": "topic", "durable": True, "auto_delete": False}
     exchanges = [{**common, "name": "inner", "internal": True}, {**common, "name": "front"}]

@@ -25,7 +25,7 @@ from rmqcluster.cluster.core.queues.growth import missing_count
 from rmqcluster.cluster.core.records import Boot
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed
 from tests.support.broker_rig import REPOSITORY, Rig, rigs
-from tests.support.common import PATIENCE_SECONDS, release_first, wait_until
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 pytestmark = pytest.mark.broker
 
@@ -88,7 +88,7 @@ def provisioner(rig: Rig, *accounts: Account, connections_max: int | None = None
     return Provisioner(settings, DEFINITIONS, rig.ctl)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_provisioning() -> None:
     """Accounts and topology come in once; a second run changes nothing; a new password is applied; leftovers can go."""
     with rigs() as [rig]:
@@ -249,7 +249,8 @@ def test_second_node_joins_while_booting() -> None:
         assert {len(queue.members) for queue in grower.queues().queues} == {2}
 
 
-@pytest.mark.parametrize("host", release_first(["localhost", "127.0.0.1"]), ids=["short names", "long names"])
+@pytest.mark.slow
+@pytest.mark.parametrize("host", ["localhost", "127.0.0.1"], ids=["short names", "long names"])
 def test_join_by_command(host: str) -> None:
     """A broker that booted alone becomes a member by stop_app, join_cluster, start_app."""
     with rigs(2, host=host) as [one, two]:
@@ -278,7 +279,7 @@ def test_bad_configuration_is_told(line: str, said: str) -> None:
         assert ended.configuration
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_port_in_use_is_told() -> None:
     """A broker whose AMQP port is taken says so; it may be free the next time, so it is no configuration error."""
     with rigs() as [rig], socket.create_server(("", rig.settings.amqp_port)):
@@ -297,7 +298,7 @@ def rig() -> Iterator[Rig]:
         yield one
 
 
-@pytest.mark.release
+@pytest.mark.slow
 class TestOnOneBlankBroker:
     """They share its boot; the last one ends it."""
 

@@ -12,7 +12,7 @@ from tests.support.broker_rig import Rig, rigs
 from tests.support.builders.remark_builder import notes_as_sent
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
-pytestmark = [pytest.mark.release, pytest.mark.broker]
+pytestmark = [pytest.mark.slow, pytest.mark.broker]
 USER, PASSWORD = "admin", "admin-password"
 DEFINITIONS = {
     "vhosts": [{"name": "/fog"}],

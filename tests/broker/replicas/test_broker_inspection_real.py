@@ -83,7 +83,7 @@ def test_a_synchronised_mirror_is_a_second_copy(monkeypatch):
         wait_until(lambda: "/fog early" in single(), 60, "its mirror is missed")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_queue_that_is_declared_again_has_other_ids():
     with rigs() as [rig]:
 

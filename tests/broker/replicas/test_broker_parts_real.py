@@ -12,7 +12,7 @@ from tests.broker.replicas.upkeep_rig import USER, channel, declare
 from tests.support.broker_rig import rigs
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
-pytestmark = [pytest.mark.broker, pytest.mark.release, pytest.mark.xdist_group("parts")]
+pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.xdist_group("parts")]
 
 PROTOCOLS = ("mqtt", "stomp", "stream")
 WEB = ("web_mqtt", "web_stomp", "prometheus")

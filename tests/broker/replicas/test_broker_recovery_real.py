@@ -14,7 +14,7 @@ from tests.support import hanging_vhost
 from tests.support.broker_rig import rigs
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
-pytestmark = [pytest.mark.broker, pytest.mark.release, pytest.mark.xdist_group("recovery")]
+pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.xdist_group("recovery")]
 MESSAGES = 3000
 INSPECTION_SECONDS = 30.0
 

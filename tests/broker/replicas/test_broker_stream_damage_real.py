@@ -13,7 +13,7 @@ from tests.broker.replicas.upkeep_rig import USER, channel, declare
 from tests.support.broker_rig import rigs
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
-pytestmark = [pytest.mark.broker, pytest.mark.release, pytest.mark.xdist_group("stream-damage")]
+pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.xdist_group("stream-damage")]
 
 
 @pytest.fixture(scope="module")

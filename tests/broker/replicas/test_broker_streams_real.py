@@ -9,7 +9,7 @@ from tests.broker.replicas.upkeep_rig import USER, channel, declare
 from tests.support.broker_rig import rigs
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
-pytestmark = [pytest.mark.broker, pytest.mark.release, pytest.mark.xdist_group("streams")]
+pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.xdist_group("streams")]
 
 NAME = 'rabbit_misc:r(<<"/fog">>, queue, <<"log">>)'
 FIELDS = '[{offset, 1, counter, ""}, {committed_offset, 2, counter, ""}, {epoch, 3, counter, ""}]'

@@ -78,7 +78,7 @@ def trio() -> Iterator[tuple[Rig, Rig, Rig]]:
         yield members
 
 
-@pytest.mark.release
+@pytest.mark.slow
 class TestOnOneCluster:
     """They share its formation; the last one deletes queues."""
 
@@ -126,6 +126,7 @@ class TestOnOneCluster:
             "all replicas run again",
         )
 
+    @pytest.mark.release
     def test_a_member_dies_is_forgotten_and_comes_back_blank(self, trio: tuple[Rig, Rig, Rig]) -> None:
         """Nothing lists it after the forget; grown replicas respect every queue's own target; then leaders are even."""
         one, two, other = trio

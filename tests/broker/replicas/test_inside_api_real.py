@@ -12,7 +12,7 @@ from tests.broker.replicas.upkeep_rig import USER, channel, declare
 from tests.support.broker_rig import rigs
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
-pytestmark = [pytest.mark.broker, pytest.mark.release, pytest.mark.xdist_group("inside_api")]
+pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.xdist_group("inside_api")]
 PATHS = (
     *("/api/definitions", "/api/global-parameters", "/api/nodes?disable_stats=true&columns=name,running", PATH),
     *(doctor_queues.OVERVIEW, doctor_queues.QUEUES, doctor_queues.EXCHANGES, doctor_queues.VHOSTS),

@@ -37,7 +37,7 @@ def definitions() -> bytes:
     return json.dumps(made).encode()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_h3_queues_of_a_node_that_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
     """They are named while it runs and after it died, as far as they are shown; the list is never called complete."""
     # An answer that comes late is reported as none, which is right and not what is looked at here.

@@ -150,7 +150,7 @@ def test_names_cannot_control_the_terminal(bench: Bench, run: Run) -> None:
     assert json.loads(run("top", "--json")[1])["queues"][0]["name"] == HOSTILE
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_top_refreshes_on_a_terminal(bench: Bench) -> None:
     publish(bench, quiet())
     with Terminal("-m", "rmqcluster", "top") as screen:

@@ -45,7 +45,6 @@ def writes_to(server, store, text):
     return False
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("loss", ["stop", "freeze"])
 def test_the_store_follows_the_sentinels_to_the_new_master(tmp_path, loss):
     """The first Sentinel is lost with the master, as on one host. A frozen master comes back as a second master."""

@@ -100,7 +100,7 @@ def everything(t, drawn, log_rate):
     ("days", "log_rate"),
     [
         (0.3, MIB // 2),
-        pytest.param(3, MIB // 2, marks=pytest.mark.release),
+        pytest.param(3, MIB // 2, marks=pytest.mark.slow),
         *(pytest.param(7, rate, marks=pytest.mark.slow) for rate in (20_000, 200_000, 3 * MIB, 35 * MIB)),
     ],
 )

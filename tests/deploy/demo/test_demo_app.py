@@ -165,7 +165,7 @@ def orders_of(links, key, libraries):
 
 
 @pytest.mark.broker
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_the_example_runs_and_follows_every_change(tmp_path):
     """From a directory that only its owner can enter, into a demo that has no tasks yet."""

@@ -5,7 +5,7 @@ import pytest
 from rmqcluster.errors import ExitCode
 from tests.support.clusters.typed_demo import typed_demo
 
-pytestmark = [pytest.mark.broker, pytest.mark.release]
+pytestmark = [pytest.mark.broker, pytest.mark.slow]
 SETTING = "management.disable_basic_auth"
 
 

@@ -142,7 +142,7 @@ def developing(demo):
 
 
 @pytest.mark.broker
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_the_development_worker_runs_in_place_reloads_and_gives_its_place_back(tmp_path):
     jobs, gate = tmp_path / "jobs.py", tmp_path / "gate"
@@ -186,7 +186,7 @@ def test_the_development_worker_runs_in_place_reloads_and_gives_its_place_back(t
 
 
 @pytest.mark.broker
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_a_failed_deploy_leaves_running_workers_and_status_misses_stopped_ones(tmp_path, monkeypatch):
     jobs, variables = tmp_path / "jobs.py", tmp_path / "vars"

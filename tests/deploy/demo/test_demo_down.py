@@ -6,7 +6,7 @@ import pytest
 from rmqcluster.deploy.demo import proc
 from tests.support.clusters.typed_demo import typed_demo
 
-pytestmark = [pytest.mark.broker, pytest.mark.release]
+pytestmark = [pytest.mark.broker, pytest.mark.slow]
 
 
 def test_a_message_outlasts_down_but_not_clean():

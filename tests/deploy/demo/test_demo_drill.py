@@ -13,7 +13,7 @@ from rmqcluster.deploy.demo.state import HOST
 from tests.support.clusters.typed_demo import typed_demo
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
-pytestmark = [pytest.mark.broker, pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(600)]
 DRILL = [
     *("env", "--default-signal=INT"),  # what is started in the background ignores the interrupt that ends it
     *(sys.executable, "-m", "rmqcluster", "drill", "--seconds", "600", "--queues", "1", "--publishers", "1"),
@@ -46,6 +46,7 @@ def drilling(demo, name, *options, **variables):
         print(f"--- {name}\n{out.read_text()}{err.read_text()}")
 
 
+@pytest.mark.release
 def test_a_drill_counts_through_a_rotation_or_says_what_is_unknown():
     with typed_demo(1, "4.2") as demo, ExitStack() as drills:
         file = demo.state.secret_file("admin")

@@ -63,7 +63,7 @@ def failed_tries(demo, pattern):
 
 
 @pytest.mark.broker
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_the_first_django_task_runs(demo, tmp_path):
     """The commands of "A first task", with the tests' own packages in place of its `pip install`."""

@@ -108,7 +108,6 @@ def test_a_follower_that_cannot_write_is_stuck(demo):
     await_healthy(demo)
 
 
-@pytest.mark.release
 @pytest.mark.proves("L6")
 def test_frozen_brokers_are_unavailable(demo):
     brokers = demo.brokers()

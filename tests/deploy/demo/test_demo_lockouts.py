@@ -17,7 +17,7 @@ from tests.support.clusters.typed_demo import COMMAND_SECONDS, typed_demo
 
 pytestmark = [
     pytest.mark.broker,
-    pytest.mark.release,
+    pytest.mark.slow,
     pytest.mark.timeout(2 * COMMAND_SECONDS),
     pytest.mark.skipif(not proxy.is_installed(), reason="HAProxy is not installed"),
 ]

@@ -10,7 +10,7 @@ from tests.support.clusters.typed_demo import COMMAND_SECONDS, typed_demo
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.directory_server import running_directory
 
-pytestmark = [pytest.mark.broker, pytest.mark.release, pytest.mark.timeout(2 * COMMAND_SECONDS)]
+pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(2 * COMMAND_SECONDS)]
 UP = ("--demo", "up", "--yes")
 
 
@@ -24,6 +24,7 @@ def put(demo, path, body):
     connection.close()
 
 
+@pytest.mark.release
 @pytest.mark.proves("N5", "N6")
 def test_a_lockout_can_be_meant_is_reported_and_can_be_taken_back():
     with typed_demo(1) as demo:

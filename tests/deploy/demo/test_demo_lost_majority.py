@@ -11,7 +11,7 @@ from tests.support.clusters.typed_demo import typed_demo
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.lived_in import PERSISTENT, QUORUM, VHOST, LivedIn
 
-pytestmark = [pytest.mark.release, pytest.mark.broker, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.broker, pytest.mark.timeout(900)]
 KHEPRI_TIMEOUT_SECONDS = 30
 PLUGINS = "[rabbitmq_management,rabbitmq_shovel,rabbitmq_federation,rabbitmq_federation_management].\n"
 SENT = [b"%d" % number for number in range(50)]

@@ -87,7 +87,7 @@ def test_the_record_of_an_earlier_release_has_none(tmp_path):
 
 
 @pytest.mark.broker
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("size", [1, 3])
 @pytest.mark.proves("C4")

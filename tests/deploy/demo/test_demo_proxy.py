@@ -10,7 +10,7 @@ from tests.support.clusters.typed_demo import typed_demo
 
 pytestmark = [
     pytest.mark.broker,
-    pytest.mark.release,
+    pytest.mark.slow,
     pytest.mark.skipif(not proxy.is_installed(), reason="HAProxy is not installed"),
 ]
 

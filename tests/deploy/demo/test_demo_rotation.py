@@ -10,7 +10,6 @@ from tests.support.drivers.traffic import counted, goes_on
 pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(1800)]
 
 
-@pytest.mark.release
 def test_a_rotation_continues_after_kills_of_the_command_and_a_member():
     with lived_in_demo(3, "4.2", with_tasks=True) as demo, counted(demo.servers()):
         old = Secrets(demo.state)

@@ -6,7 +6,7 @@ from tests.support.clusters.typed_demo import lived_in_demo
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.lived_in import PERSISTENT, QUORUM, VHOST
 
-pytestmark = [pytest.mark.release, pytest.mark.broker, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.broker, pytest.mark.timeout(900)]
 URI = f"amqp:///{VHOST}"
 SHOVEL = {"src-uri": URI, "src-exchange": "news", "src-exchange-key": "#", "dest-uri": URI, "dest-queue": "copies"}
 

@@ -19,7 +19,7 @@ from tests.support.clusters.typed_demo import typed_demo
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.frameworks_rig import INSTALL_SECONDS, own_environment
 
-pytestmark = [pytest.mark.broker, pytest.mark.release, pytest.mark.timeout(1500)]
+pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(1500)]
 
 WAGTAIL = "wagtail~=8.1.0"
 EDITOR = Path(__file__).with_name("wagtail_editor.py")

@@ -11,7 +11,7 @@ from rmqcluster.deploy.rollout.loop import request_restart
 from rmqcluster.deploy.rollout.model import SIZES
 from rmqcluster.errors import NotRunning, OperationRefused, PlatformUnavailable
 from tests.deploy.rollout.rollout_world import BROKEN, Killed, Spec, World
-from tests.support.common import release_after
+from tests.support.common import slow_after
 
 pytestmark = pytest.mark.ci
 
@@ -47,7 +47,7 @@ def up_again(world):
 def marks_of(old, new, edit):
     if (old, new, edit) in ((3, 3, "upgrade"), (3, 5, "size"), (1, 3, "size"), (3, 1, "config")):
         return []
-    return [pytest.mark.release if 3 in (old, new) and 7 not in (old, new) else pytest.mark.slow]
+    return [pytest.mark.slow]
 
 
 CHANGES = [pytest.param(*change, marks=marks_of(*change)) for change in product(SIZES, SIZES, EDITS)]
@@ -120,7 +120,7 @@ def test_a_bad_configuration_reaches_one_member_wherever_the_command_is_killed()
     assert point > 8
 
 
-@pytest.mark.parametrize("seed", release_after(5, range(20)))
+@pytest.mark.parametrize("seed", slow_after(5, range(20)))
 def test_a_life_of_changes_with_kills_and_a_platform_that_stumbles(seed):
     chance, world = random.Random(seed), World(Spec("3.13.7"), seed)
     versions = ["4.1.3", "4.2.5"]

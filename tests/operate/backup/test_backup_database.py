@@ -21,7 +21,7 @@ from rmqcluster.tasks.storage.schema import TABLES
 from tests.support.backup_rig import postgres
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.slow
 BACKUP, RESTORE = ("backup", "b.zip"), ("restore", "b.zip")
 TASKS = "select id, payload, state from task order by number"
 

@@ -388,7 +388,6 @@ def test_mqtt_logins_wait_for_the_fence_of_their_vhost(member, shop):
     assert MQTT_ACCEPTED in web_login().last_words(MQTT_ACCEPTED)
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("log_level", ["warning", "info"])
 @pytest.mark.proves("C4")
 def test_amqp10_logins_wait_for_the_fence_of_their_vhost(member, shop, log_level):
@@ -405,7 +404,6 @@ def test_amqp10_logins_wait_for_the_fence_of_their_vhost(member, shop, log_level
     assert AMQP_OPEN in patient.last_words(AMQP_OPEN)
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(
     ("version", "reader", "metadata", "waits"),
     [
@@ -430,7 +428,6 @@ def test_logins_that_tell_no_vhost_wait_for_any_fence(shop, version, reader, met
     await_waiting_logins(shop.member, 0)
 
 
-@pytest.mark.release
 def test_a_vhost_without_mqtt_clients_here_is_listed_for_retained_messages(member, shop):
     """Only that tells a plan that a dead member may have some."""
     rows = member.evaluate(f"""ReadPlugins = {plugin_tables.DEFINITION},

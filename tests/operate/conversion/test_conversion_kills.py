@@ -28,7 +28,6 @@ def site():
         yield DemoSite(demo)
 
 
-@pytest.mark.release
 def test_killed_at_each_step_and_a_member_once(site):
     rig.survives_kills(site)
 

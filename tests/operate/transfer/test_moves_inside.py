@@ -94,7 +94,7 @@ def test_a_conversion_keeps_exchanges_deaths_and_headers_larger_than_a_frame(pla
     assert (headers["filler"], headers["x-death"][0]["count"]) == (filler, 3)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_priorities_do_not_reorder_a_classic_queue_that_gets_other_arguments(place, capsys):
     place.queue("plain")
     for number in range(30):

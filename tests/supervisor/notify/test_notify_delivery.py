@@ -79,7 +79,7 @@ def test_the_settings_show_no_url_and_a_heartbeat_is_no_mail():
         loaded({HEARTBEAT: f"smtp://h?{ADDRESSES}"})
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_webhook_gets_json_and_its_login_only_with_a_trusted_certificate(courier, tls):
     with Webhook(tls=tls[0]) as hook:
         url = Secret(hook.url.replace("://", "://me:p%40ss@"))
@@ -90,7 +90,7 @@ def test_a_webhook_gets_json_and_its_login_only_with_a_trusted_certificate(couri
     assert hook.headers["Authorization"] == f"Basic {b64encode(b'me:p@ss').decode()}"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_ca_of_ones_own_verifies_webhooks_and_mail_servers(courier, tls, tmp_path):
     trusting = replace(courier, ca=Path(tls[1]["SSL_CERT_FILE"]))
     with Webhook(tls=tls[0]) as hook, MailServer(starttls=tls[0]) as server:
@@ -125,7 +125,7 @@ def test_a_waiting_child_shows_no_url_and_delays_no_heartbeat(courier):
 
 
 @pytest.mark.parametrize(("scheme", "offer"), [("smtp", "starttls"), ("smtps", "tls")])
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_mail_password_goes_only_to_a_verified_server(courier, tls, scheme, offer):
     trusting = replace(courier, environment=tls[1])
     with MailServer(**{offer: tls[0]}) as server:

@@ -66,7 +66,7 @@ def test_a_service_shows_whole_lines_with_names_as_text(courier, post_format):
     assert long >= {*LONG.lines[:2], *LONG.lines[-4:]}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["teams", "googlechat", "discord", "ntfy"])
 def test_the_mocks_do_not_show_the_json(courier, name):
     with Service(MOCKS[name]) as service:

@@ -81,7 +81,6 @@ def test_the_workload_is_checked(stack: Stack, images: Images) -> None:
     wait_until(lambda: stack.status().get("unchecked") == [], COMES_BACK_SECONDS, "every kind of warning is checked")
 
 
-@pytest.mark.release
 def test_a_directory_takes_the_place_of_a_checkout(stack: Stack, tmp_path: Path) -> None:
     """`swarm init` writes the same stack: with the same `.env`, `swarm up` there finds the running one up to date."""
     variables = {"PYTHONPATH": str(PROJECT), "ENV_FILE": str(stack.env_file), "SINGLE_HOST": "1"}
@@ -111,7 +110,6 @@ def test_all_checks_builds_and_deploys(stack: Stack, images: Images) -> None:
         assert words in said
 
 
-@pytest.mark.release
 @pytest.mark.proves("S10")
 def test_what_cannot_be_deployed_is_refused_before(stack: Stack) -> None:
     """Taken names and ports, and what PostgreSQL's volume does not have: with the fix, and nothing is touched."""
@@ -126,7 +124,6 @@ def test_what_cannot_be_deployed_is_refused_before(stack: Stack) -> None:
     assert [stack.container(name, host) for name in SERVICES] == before
 
 
-@pytest.mark.release
 def test_a_service_of_another_stack_connects_as_documented(stack: Stack, tmp_path: Path) -> None:
     """The compose file of docs/applications.md, with a drill as the application; and once by way of a supervisor."""
     host = stack.swarm.manager

@@ -32,7 +32,6 @@ def test_a_killed_container_comes_back_by_itself(stack: Stack) -> None:
     assert last in _said(host, new), "the last line is not of the container that runs"
 
 
-@pytest.mark.release
 def test_a_task_runs_whatever_was_killed_before(stack: Stack) -> None:
     """`make submit` prints its result, also right after the loss of a scheduler, a worker, PostgreSQL or a broker."""
     host = stack.swarm.manager
@@ -45,7 +44,6 @@ def test_a_task_runs_whatever_was_killed_before(stack: Stack) -> None:
     stack.await_whole()
 
 
-@pytest.mark.release
 def test_the_failover_test_passes_against_it(stack: Stack) -> None:
     """`make test-failover TARGET=swarm`: the master is killed under load, nothing is lost, all deadlines are met."""
     assert "passed" in stack.make("test-failover", TARGET="swarm").splitlines()
@@ -58,7 +56,6 @@ def test_tasks_come_through_random_faults(stack: Stack) -> None:
     assert "the running stack is up to date" in stack.make("up")
 
 
-@pytest.mark.release
 @pytest.mark.proves("S6")
 def test_x4_docker_stop_leaves_in_order(stack: Stack) -> None:
     """X4: `docker stop` gives ten seconds: the broker has left before, exits 0, and shows as stopped, not as lost."""
@@ -86,7 +83,6 @@ def test_x4_a_restart_of_the_engine_is_borne(stack: Stack) -> None:
     assert "kept" in stack.make("postgres")
 
 
-@pytest.mark.release
 def test_x6_a_second_task_on_the_volume_waits(stack: Stack) -> None:
     """X6: a task on a volume whose old task still runs touches nothing, waits for the lock and says so."""
     host = stack.swarm.manager
@@ -152,7 +148,6 @@ def test_redis_is_killed_and_flushed_without_harm(stack: Stack) -> None:
     assert "HEALTHY  3 of 3 members serve" in stack.make("status")
 
 
-@pytest.mark.release
 def test_postgres_keeps_what_it_confirmed(stack: Stack) -> None:
     """PostgreSQL is killed, then its host loses its power: each time it is back by itself with every row."""
     host = stack.swarm.manager

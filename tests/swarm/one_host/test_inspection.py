@@ -15,7 +15,6 @@ from tests.support.swarm.stack import (
 pytestmark = [pytest.mark.timeout(900), pytest.mark.xdist_group("one-host")]
 
 
-@pytest.mark.release
 def test_every_part_is_shown(stack: Stack) -> None:
     """The targets that look: each shows its part, and a shell in each is a shell in the right place."""
     assert "HEALTHY  3 of 3 members serve" in stack.make("status")
@@ -46,7 +45,6 @@ def test_what_goes_on_ends_with_ctrl_c(stack: Stack) -> None:
     assert not [target for target, said in seen.items() if "Traceback" in said], seen
 
 
-@pytest.mark.release
 def test_no_secret_is_to_be_seen(stack: Stack) -> None:
     """Not in what Docker tells, not in the logs, not in the image, not in the processes or their environment."""
     host = stack.swarm.manager

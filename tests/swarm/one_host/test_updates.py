@@ -73,7 +73,6 @@ def test_ports_are_published_one_broker_after_the_other(stack: Stack) -> None:
     assert answers == [401, 200]
 
 
-@pytest.mark.release
 def test_up_fails_if_a_new_proxy_does_not_stay_up(stack: Stack, images: Images) -> None:
     """The service is new, as in a first `up`, so there is no update that Swarm could pause."""
     host = stack.swarm.manager

@@ -16,7 +16,6 @@ GONE_SECONDS = 9.0
 pytestmark = [pytest.mark.timeout(900), pytest.mark.xdist_group("one-host")]
 
 
-@pytest.mark.release
 def test_what_destroys_asks_first(stack: Stack) -> None:
     """Without YES=1 a no, or no answer, changes nothing; `clean` takes nothing but the stack's name."""
     for target in ("down", "restart", "rabbitmq-purge", "redis-flush", "redis-clear-cluster", "postgres-drop-db"):

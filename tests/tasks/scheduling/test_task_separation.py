@@ -64,7 +64,7 @@ def run_with_culprits(seeds):
     return sum(World(seed, 60, shares=True, has_culprits=True).run() for seed in seeds)
 
 
-@pytest.mark.parametrize("seeds", [range(1), pytest.param(range(1, 40), marks=pytest.mark.release)])
+@pytest.mark.parametrize("seeds", [range(1), pytest.param(range(1, 40), marks=pytest.mark.slow)])
 def test_culprits_cost_others_no_retry_while_workers_and_schedulers_fail(seeds):
     assert run_with_culprits(seeds) == 60 * len(seeds)
 

@@ -11,7 +11,7 @@ from rmqcluster.tasks.scheduling.capacity import Room
 from rmqcluster.tasks.scheduling.leader import Leader
 from rmqcluster.tasks.worker import assignments
 from rmqcluster.tasks.worker.assignments import Assignments, AssignmentStage
-from tests.support.common import release_after, release_first
+from tests.support.common import slow_after
 from tests.tasks.task_world import World, run_seed
 from tests.tasks.task_world_workers import SLOTS, Broken, OldAssignments
 
@@ -20,20 +20,20 @@ pytestmark = pytest.mark.ci
 SEEDS, BUSY_SEEDS = 1000, 120
 
 
-@pytest.mark.parametrize("seeds", [range(50), *release_first([range(50, 250), range(250, SEEDS)])])
+@pytest.mark.parametrize("seeds", slow_after(1, [range(50), range(50, 250), range(250, SEEDS)]))
 def test_every_task_ends_once(seeds: range) -> None:
     """Processes die: one final state, success only after a run that succeeded, and what may run once runs once."""
     assert sum(map(run_seed, seeds)) > 20 * len(seeds)
 
 
-@pytest.mark.parametrize("seeds", release_after(1, [range(20), range(20, BUSY_SEEDS)]))
+@pytest.mark.parametrize("seeds", slow_after(1, [range(20), range(20, BUSY_SEEDS)]))
 def test_a_lost_worker_leaves_one_task_per_slot_in_doubt(seeds: range) -> None:
     """Among tasks of milliseconds, of which workers take many in advance; also beside earlier releases."""
     assert run_busy_seeds(seeds) == 100 * len(seeds)
     assert run_seed(981, is_busy=True) == 100  # a new leader reads announcements of a worker that never reports again
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_tasks_that_share_slots_end_once_and_leave_one_per_seat_in_doubt() -> None:
     worlds = [World(seed, 60, shares=True) for seed in range(20)]
     worlds += [World(seed, 100, 2, is_busy=True, shares=True) for seed in range(10)]
@@ -41,7 +41,7 @@ def test_tasks_that_share_slots_end_once_and_leave_one_per_seat_in_doubt() -> No
     assert max(world.most_shared for world in worlds) == 5
 
 
-@pytest.mark.parametrize("seeds", release_after(1, [range(6), range(6, 80)]))
+@pytest.mark.parametrize("seeds", slow_after(1, [range(6), range(6, 80)]))
 def test_idempotent_tasks_weaken_no_guarantee_of_the_others(seeds: range) -> None:
     worlds = [World(seed, has_idempotent=True) for seed in seeds]
     worlds += [World(seed, 100, 2, is_busy=True, has_idempotent=True) for seed in seeds]
@@ -122,7 +122,7 @@ def offers_functions_to_anybody(monkeypatch: pytest.MonkeyPatch) -> None:
     [
         *(believes_old_attempts, grants_twice, starts_without_a_grant, starts_on_an_old_grant),
         forgets_its_reservations,
-        *(pytest.param(forgets_its_memory_is_old, marks=pytest.mark.release), offers_functions_to_anybody),
+        *(pytest.param(forgets_its_memory_is_old, marks=pytest.mark.slow), offers_functions_to_anybody),
     ],
 )
 def test_a_planted_fault_is_found(plant: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch) -> None:
@@ -149,7 +149,7 @@ def starts_before_the_last_result_is_safe(monkeypatch: pytest.MonkeyPatch) -> No
     monkeypatch.setattr(Assignments, "_start_next", OldAssignments._start_next)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("plant", "words"),
     [

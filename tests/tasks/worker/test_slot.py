@@ -158,7 +158,7 @@ def test_an_order_ends_it(runner: Runner) -> None:
     assert not runner.run("sleep 0.3").error
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.alone
 def test_an_order_ends_it_within_a_second(runner: Runner) -> None:
     ticket = start_stubborn(runner)

@@ -110,7 +110,7 @@ def test_the_time_limit_is_an_exception_first(caller, notes, name, how):
     assert "sleep(600)" in result.log
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_function_that_goes_on_is_killed(caller, notes):
     result = run_past_limit(caller, "hang", "stubborn")
     assert (result.exit_code < 0, notes()[-1]) == (True, "interrupted")

@@ -134,7 +134,7 @@ def test_what_ends_the_process_fails_all_its_tasks(sharers, what, words):
     [
         ("stall", Limits(wall_seconds=0.5), True),
         ("spin", Limits(cpu_seconds=0.2), True),
-        pytest.param("hang", Limits(wall_seconds=10), False, marks=pytest.mark.release),  # long, for a busy machine
+        pytest.param("hang", Limits(wall_seconds=10), False, marks=pytest.mark.slow),  # long, for a busy machine
     ],
 )
 def test_a_limit_is_a_shared_failure_if_another_task_may_have_used_it_up(sharers, what, limits, is_shared):

@@ -56,7 +56,7 @@ def test_a_new_stack_has_only_tls_and_no_key_of_the_ca(operator):
     assert "up to date" in operator.up()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_on_and_off_take_two_changes_each_and_no_port_closes_early(operator, monkeypatch):
     operator.up(TASKS="1")
     plain, deploy = operator.descriptions(), WholeSwarm.deploy
@@ -119,7 +119,7 @@ def test_another_manager_makes_no_second_ca(operator):
     assert "does not trust the CA" in operator.refused(TLS="1")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_renewed_certificates_roll_and_an_old_copy_does_not_undo_that(operator, monkeypatch):
     operator.up(TLS="1")
     shutil.copytree("tls", "copy")
@@ -132,7 +132,7 @@ def test_renewed_certificates_roll_and_an_old_copy_does_not_undo_that(operator, 
     assert "the members have newer certificates" in operator.refused()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_members_whose_certificate_has_expired_restart_together(operator):
     operator.up(TLS="1")
     for name, one in operator.swarm.there.items():
@@ -144,7 +144,7 @@ def test_members_whose_certificate_has_expired_restart_together(operator):
     assert "together: their certificate has expired" in operator.up()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_new_ca_goes_on_only_when_the_stage_before_is_deployed(operator):
     operator.up(TLS="1")
     old = (LOCAL / "ca.pem").read_text()
@@ -155,7 +155,7 @@ def test_a_new_ca_goes_on_only_when_the_stage_before_is_deployed(operator):
     assert old not in (LOCAL / "ca.pem").read_text()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_the_operators_ca_replaces_the_local_one_in_three_steps(operator):
     operator.up(TLS="1")
     files = own("company")
