@@ -30,7 +30,6 @@ from rmqcluster.supervisor.api import metrics
 from rmqcluster.supervisor.api.routes import TABLE as ROUTES
 from rmqcluster.tasks.scheduling import metrics as task_metrics
 from rmqcluster.tasks.scheduling.rules import RULES as TASK_RULES
-from tests import guarantees
 
 TOP = Path(__file__).parent.parent
 SHARED_BY = 4  # a flag with the same help in so many commands is explained once
@@ -201,10 +200,6 @@ def layers() -> str:
     return "\n".join(["```", *next(one["layers"] for one in contracts if one["type"] == "layers"), "```"])
 
 
-def proofs() -> str:
-    return guarantees.table(guarantees.numbered(), guarantees.checked_cases())
-
-
 def api() -> str:
     """What the public packages export, with signatures as they are written in the source."""
     parts = []
@@ -271,7 +266,6 @@ BLOCKS = {
         "tasks": lambda: settings(TASK_SETTINGS),
     },
     "docs/rules.md": {"member": lambda: rules(MEMBER_RULES), "monitor": lambda: rules(MONITOR_RULES)},
-    "docs/testing.md": {"proofs": proofs},
 }
 
 

@@ -1,4 +1,7 @@
-"""The numbered guarantees of the manual, and the tests that are marked `proves`."""
+"""The numbered guarantees of the manual, and the tests that are marked `proves`.
+
+`python -m tests.guarantees` prints the release suite's tests of each guarantee.
+"""
 
 import re
 from collections.abc import Iterable, Sequence
@@ -9,6 +12,8 @@ from tests.past_faults.faults import all_faults
 from tests.suites.catalog import BY_DIRECTORY, Case, collect, path_of
 
 TOP = Path(__file__).parent.parent
+PAGES = ("promises.md", "tasks.md")
+OF_TASKS = "T"
 ROW = re.compile(r"^\| ([A-Z]\d+) \|", re.MULTILINE)
 # Their tests run real brokers without saying so. Elsewhere such a test is marked `broker`.
 REAL_DIRECTORIES = ("integration", *BY_DIRECTORY)
@@ -16,7 +21,7 @@ REAL_DIRECTORIES = ("integration", *BY_DIRECTORY)
 
 def numbered() -> list[str]:
     """In the order of the manual."""
-    return ROW.findall((TOP / "docs" / "promises.md").read_text())
+    return [number for page in PAGES for number in ROW.findall((TOP / "docs" / page).read_text())]
 
 
 @cache
@@ -38,35 +43,31 @@ def problems(known: Sequence[str], cases: Iterable[Case]) -> list[str]:
     ]
     for proof in proofs:
         unknown = [number for number in proof.proves if number not in known]
-        messages += [f"{proof.id} names {number}, which is not in docs/promises.md" for number in unknown]
-        if proof.directory not in REAL_DIRECTORIES and "broker" not in proof.markers:
+        messages += [f"{proof.id} names {number}, which is not in the manual" for number in unknown]
+        if not _is_real(proof):
             messages.append(f"{proof.id} proves nothing on real servers: it is not marked broker")
         if {"skip", "xfail"} & set(proof.markers):
             messages.append(f"{proof.id} proves nothing while it is marked skip or xfail")
     return messages
 
 
-def table(known: Sequence[str], cases: Iterable[Case]) -> str:
-    """The release suite's tests of each guarantee, a line for each directory."""
+def _is_real(proof: Case) -> bool:
+    """For a guarantee of tasks, PostgreSQL or a worker's processes can be all that takes part."""
+    if proof.directory in REAL_DIRECTORIES or "broker" in proof.markers:
+        return True
+    is_of_tasks = all(number.startswith(OF_TASKS) for number in proof.proves)
+    return is_of_tasks and ("postgres" in proof.markers or proof.directory == "tasks/worker")
+
+
+def listing(known: Sequence[str], cases: Iterable[Case]) -> list[str]:
+    """The lines that name each guarantee, and below it the ids of its tests in the release suite."""
     release = sorted((case for case in cases if case.is_release), key=lambda case: case.id)
-    lines = ["| | tests |", "|---|---|"]
+    lines = []
     for number in known:
-        proofs = [case for case in release if number in case.proves]
-        cells = [
-            f"{directory}: {_names([proof for proof in proofs if proof.directory == directory])}"
-            for directory in dict.fromkeys(proof.directory for proof in proofs)
-        ]
-        lines.append(f"| {number} | {'<br>'.join(cells) or '**none**'} |")
-    return "\n".join(lines)
+        ids = [case.id for case in release if number in case.proves]
+        lines += [number, *(f"  {test_id}" for test_id in ids or ["none"])]
+    return lines
 
 
-def _names(proofs: Sequence[Case]) -> str:
-    return ", ".join(f"`{name}`" for name in dict.fromkeys(map(_name, proofs)))
-
-
-def _name(proof: Case) -> str:
-    """The function's. In tests/robustness the parameter is the scenario, named once for all of its clusters."""
-    function, _, parameter = proof.id.removesuffix("]").partition("[")
-    if parameter and proof.directory == "robustness":
-        return parameter.removeprefix(f"{proof.group}_")
-    return function.rpartition("::")[2]
+if __name__ == "__main__":
+    print("\n".join(listing(numbered(), checked_cases())))

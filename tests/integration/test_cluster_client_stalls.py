@@ -80,6 +80,7 @@ def test_a_publisher_leaves_early_twice_and_then_waits(deployed):
 
 @pytest.mark.release
 @pytest.mark.parametrize("part", ["members", "workers", "scheduler", "postgres"])
+@pytest.mark.proves("T6")
 def test_a_running_task_outlasts_a_stall(deployed, client, part):
     """The task is idempotent, because those are taken from a worker soonest."""
     demo = deployed.demo

@@ -44,6 +44,7 @@ def retries_used(client, ids):
 
 
 @pytest.mark.parametrize("how", ["grow", "block", "crash", "fork", "burn"])
+@pytest.mark.proves("T4")
 def test_only_the_culprit_fails(client, how):
     ids, [culprit] = submit(client, "default_retries", how)
     assert failed(client, ids) == [culprit]

@@ -271,6 +271,7 @@ def test_what_workers_and_strangers_say_is_checked(formed: Cluster, trial: Trial
 
 
 @pytest.mark.release
+@pytest.mark.proves("T1", "T2", "T5", "T9")
 def test_every_task_ends_once_through_the_loss_of_each_process(formed: Cluster, trial: Trial) -> None:
     """Schedulers, workers and PostgreSQL are killed under load, and a member of the cluster."""
     for name in PROCESSES:

@@ -59,10 +59,12 @@ def running(cluster, release, command, account, **variables):
 @pytest.mark.parametrize(
     ("scheduler", "worker", "retries"),
     [
-        *((TODAY, TODAY, 0), (TODAY, TODAY, 3), (TODAY, WITH_FUNCTIONS, 0), (WITH_FUNCTIONS, TODAY, 0)),
+        pytest.param(TODAY, TODAY, 0, marks=pytest.mark.release),
+        *((TODAY, TODAY, 3), (TODAY, WITH_FUNCTIONS, 0), (WITH_FUNCTIONS, TODAY, 0)),
         *((TODAY, WITH_TASKS, 3), (WITH_TASKS, TODAY, 0)),
     ],
 )
+@pytest.mark.proves("T2", "T3")
 def test_k17_a_killed_worker_leaves_one_task_per_slot_in_doubt(cluster, scheduler, worker, retries):
     """All others run once, and use up no retry."""
     log, database = layout.write(cluster.demo.directory / "starts", "", cluster.owner, 0o666), tasks.url(cluster.demo)

@@ -43,6 +43,7 @@ def run(*argv: str, given: str = "") -> str:
 
 
 @pytest.mark.release
+@pytest.mark.proves("T8")
 def test_k34_a_high_task_takes_the_slot_of_a_low_one(trial: Trial, submitter: Tasks) -> None:
     """The low one says why it was ended, and has lost no try."""
     low = [submitter.submit("idle", "200") for _ in range(len(trial.workers) * len(os.sched_getaffinity(0)))]
@@ -62,6 +63,8 @@ def test_k34_a_poison_task_uses_its_tries_and_no_more(submitter: Tasks) -> None:
     assert ["sleep" in one["log"] for one in submitter.look(poison)["attempts"]] == [True] * 3
 
 
+@pytest.mark.release
+@pytest.mark.proves("T13")
 def test_k34_a_backup_is_restored_under_a_running_leader(trial: Trial, submitter: Tasks) -> None:
     """All that it has unfinished ends, without waiting for an offer to be given up; what is lost is said."""
     database = tasks.database(trial.demo.directory)
@@ -89,6 +92,7 @@ def test_k34_a_backup_is_restored_under_a_running_leader(trial: Trial, submitter
 
 
 @pytest.mark.release
+@pytest.mark.proves("T5", "T9")
 def test_k34_a_task_outlasts_the_loss_of_all_brokers(trial: Trial, submitter: Tasks) -> None:
     """For longer than its lease; it may run only once, so giving its worker up would fail it."""
     task = submitter.submit("once", str(LEASE_SECONDS))
@@ -97,6 +101,8 @@ def test_k34_a_task_outlasts_the_loss_of_all_brokers(trial: Trial, submitter: Ta
     assert submitter.wait(task, PATIENCE_SECONDS).state == "succeeded"
 
 
+@pytest.mark.release
+@pytest.mark.proves("T12")
 def test_k34_offers_that_a_worker_purges_or_drains_are_made_again(
     formed: Cluster, trial: Trial, submitter: Tasks
 ) -> None:
@@ -112,6 +118,8 @@ def test_k34_offers_that_a_worker_purges_or_drains_are_made_again(
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root mounts a small disk")
+@pytest.mark.release
+@pytest.mark.proves("T11")
 def test_k34_a_worker_with_a_full_disk_takes_nothing(formed: Cluster, trial: Trial, submitter: Tasks) -> None:
     """It says so, and goes on when there is room."""
     disk = trial.demo.directory / "small"

@@ -39,7 +39,7 @@ def test_no_other_page_numbers_a_guarantee() -> None:
     """The check would not see it."""
     pages = [guarantees.TOP / "SECURITY.md", *(guarantees.TOP / "docs").glob("*.md")]
 
-    assert {page.name for page in pages if guarantees.ROW.search(page.read_text())} == {"promises.md", "testing.md"}
+    assert {page.name for page in pages if guarantees.ROW.search(page.read_text())} == set(guarantees.PAGES)
 
 
 @pytest.mark.parametrize(
@@ -52,7 +52,7 @@ def test_no_other_page_numbers_a_guarantee() -> None:
         ("transfer", ["broker", "slow"], KNOWN, ["S1 has no test in the release", "S10 has no test in the release"]),
         ("robustness", [], KNOWN, ["S1 has no test in the release", "S10 has no test in the release"]),
         ("matrix", ["release"], ["S10"], ["S1 has no test"]),
-        ("matrix", ["release"], [*KNOWN, "S9"], ["test_it names S9, which is not in docs/promises.md"]),
+        ("matrix", ["release"], [*KNOWN, "S9"], ["test_it names S9, which is not in the manual"]),
         ("sim", [], KNOWN, ["test_it proves nothing on real servers: it is not marked broker"]),
         ("matrix", ["release", "skip"], KNOWN, ["test_it proves nothing while it is marked skip or xfail"]),
     ],
@@ -63,20 +63,41 @@ def test_what_the_check_reports(directory: str, markers: list[str], proves: list
     assert all(part in problem for part, problem in zip(expected, problems, strict=True))
 
 
-def test_the_table_has_the_release_suite_with_marks_on_parameters(
+@pytest.mark.parametrize(
+    ("directory", "markers", "proves", "is_accepted"),
+    [
+        ("tasks/scheduling", ["postgres"], ["T1"], True),
+        ("tasks/worker", [], ["T1"], True),
+        ("tasks/scheduling", [], ["T1"], False),
+        ("tasks/scheduling", ["postgres"], ["T1", "S1"], False),
+    ],
+)
+def test_only_a_guarantee_of_tasks_can_be_proved_without_a_broker(
+    directory: str, markers: list[str], proves: list[str], is_accepted: bool
+) -> None:
+    proof = Case(f"tests/{directory}/test_it.py::test_it", markers, proves=proves)
+
+    assert (guarantees.problems(proves, [proof]) == []) == is_accepted
+
+
+def test_the_listing_has_the_release_suite_with_marks_on_parameters(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     monkeypatch.setenv("PYTHONPATH", str(guarantees.TOP))
-    sources = {"robustness": ON_PARAMETERS, "matrix": f"import pytest\n{BOTH}", "integration": ON_PARAMETERS}
+    sources = {"robustness": ON_PARAMETERS, "matrix": f"import pytest\n{BOTH}"}
     for directory, source in sources.items():
         (tmp_path / "tests" / directory).mkdir(parents=True)
         (tmp_path / "tests" / directory / f"test_{directory}.py").write_text(source)
 
-    assert guarantees.table([*KNOWN, "S2"], collect(tmp_path, [])).splitlines()[2:] == [
-        "| S1 | integration: `test_fault`<br>robustness: `cut`, `kill` |",
-        "| S10 | integration: `test_fault`<br>robustness: `cut` |",
-        "| S2 | **none** |",
+    assert guarantees.listing([*KNOWN, "S2"], collect(tmp_path, [])) == [
+        "S1",
+        "  tests/robustness/test_robustness.py::test_fault[khepri_cut]",
+        "  tests/robustness/test_robustness.py::test_fault[khepri_kill]",
+        "S10",
+        "  tests/robustness/test_robustness.py::test_fault[khepri_cut]",
+        "S2",
+        "  none",
     ]
 
 

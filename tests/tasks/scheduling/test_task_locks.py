@@ -65,6 +65,7 @@ def result_of(ticket):
     return Result("me", ticket, "hello", "", False, 0, 0.0, 0.0, 0, "", b"done")
 
 
+@pytest.mark.proves("T10")
 def test_a_locked_waiting_task_keeps_no_other_from_its_turn(tasks, app, connection):
     first, second = tasks.map("hello", ["", ""])
     app.execute("update task set cancel_by = 'app' where id = %s", (first,))
@@ -75,6 +76,7 @@ def test_a_locked_waiting_task_keeps_no_other_from_its_turn(tasks, app, connecti
     assert [ticket.task, *(one.task for one in term.hear(result_of(ticket)))] == [second, first]
 
 
+@pytest.mark.proves("T10")
 def test_the_result_of_a_locked_task_is_recorded_once_its_lock_has_ended(tasks, app, connection):
     first, second = tasks.map("hello", ["", ""])
     term = Term(connection)

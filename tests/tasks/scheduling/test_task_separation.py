@@ -41,6 +41,7 @@ def test_only_a_shared_failure_of_a_task_that_may_run_again_separates_it(task, r
     assert rules.decide(rules.Case(replace(RUNNING, **task), heard)).rule == rule
 
 
+@pytest.mark.proves("T4")
 def test_each_new_leader_goes_on_with_a_smaller_group_and_the_commands_show_it(tasks, filled, typed):
     tasks.apply([Definition("job", function=FUNCTION, retries=1, backoff_seconds=0, concurrency=100)])
     task, offers, explanations = tasks.submit("job"), [], []

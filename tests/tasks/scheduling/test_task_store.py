@@ -19,6 +19,7 @@ from rmqcluster.tasks.scheduling.rules import Transition
 from rmqcluster.tasks.scheduling.store import PostgresStore
 from rmqcluster.tasks.storage.database import Deposed, connect
 from tests.support.application_rig import add, filled, server, tasks, typed  # noqa: F401
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 
 @pytest.fixture
@@ -69,6 +70,18 @@ def test_a_task_is_not_offered_under_a_definition_that_has_changed_since_it_was_
     assert [task.retries for task in store.waiting({"job": 1})] == [2]
 
 
+@pytest.mark.release
+@pytest.mark.proves("T7")
+def test_another_scheduler_takes_over_from_a_silent_leader(store, filled):
+    with closing(connect(filled.url, "standby")) as connection:
+        standby = PostgresStore(connection, "standby")
+        wait_until(standby.lead, PATIENCE_SECONDS, "the leader's term ends")
+        filled.query("update scheduler set until = now() + interval '1 hour'")
+        assert filled.query("select leader from scheduler") == [("standby",)]
+        assert not store.lead()
+
+
+@pytest.mark.proves("T1")
 def test_a_deposed_leader_records_nothing(tasks, store, filled):
     task = tasks.submit("hello")
     filled.query("update scheduler set leader = 'another', epoch = epoch + 1")

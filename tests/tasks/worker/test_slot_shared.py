@@ -137,6 +137,7 @@ def test_what_ends_the_process_fails_all_its_tasks(sharers, what, words):
         pytest.param("hang", Limits(wall_seconds=10), False, marks=pytest.mark.slow),  # long, for a busy machine
     ],
 )
+@pytest.mark.proves("T4")
 def test_a_limit_is_a_shared_failure_if_another_task_may_have_used_it_up(sharers, what, limits, is_shared):
     neighbour, _ = sharers.results(*(sharers.start(act, limits, others=2) for act in ("hang", what)))
     assert (bool(neighbour.error), neighbour.is_shared_failure) == (True, is_shared)
