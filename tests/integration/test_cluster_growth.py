@@ -34,9 +34,10 @@ def test_a_lone_blank_node_waits_and_says_for_whom(growing: Cluster) -> None:
     """One of three is no majority: it boots nothing and says how many it misses."""
     grown_to(growing, 1)
     wait_until(lambda: growing.logged(1, "a founding needs 1 more"), 10, "it says what it waits for")
-    never(lambda: growing.has_broker(1), 2, "it booted alone")
+    never(lambda: growing.has_broker(1) or growing.marker(1) is not None, 5, "it founded a cluster alone")
 
 
+@pytest.mark.proves("L1")
 def test_a3_two_of_three_found_the_cluster(growing: Cluster) -> None:
     """The second node makes the majority: two members serve, and the verdict says that one is missing."""
     grown_to(growing, 1, 2)

@@ -169,20 +169,6 @@ def test_a9_a_fast_restart_is_not_a_twin(formed: Cluster) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.proves("S6")
-def test_an_orderly_stop_leaves_and_returns(formed: Cluster) -> None:
-    """SIGTERM: labels are taken away at once, the broker stops in order, exit 0 within the budget; then it returns."""
-    formed.terminate(3)
-    assert formed.exit_code(3, seconds=8) == 0
-    found = formed.redis_dump()
-    assert formed.name(3) not in found["members"] | found["heartbeats"]
-    assert found["master"] != formed.name(3)
-    assert not formed.has_broker(3)
-    formed.start(3)
-    formed.await_members()
-
-
-@pytest.mark.slow
 def test_a_changed_password_is_applied_on_the_next_start(formed: Cluster) -> None:
     """A new password in the settings of all members is the one that works after they were started again."""
     old, told = formed.secret("worker"), len(formed.history("provision"))

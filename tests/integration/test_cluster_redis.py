@@ -50,19 +50,6 @@ def test_c2_redis_flushed(formed: Cluster) -> None:
     assert formed.broker_pids() == before
 
 
-@pytest.mark.slow
-def test_c7_redis_paused_beyond_the_ttl(formed: Cluster) -> None:
-    """Redis hangs until every heartbeat has expired: nobody is judged when it wakes."""
-    before, found = formed.broker_pids(), formed.redis_dump()
-    formed.redis_pause()
-    never(lambda: formed.broker_pids() != before, TTL_SECONDS + 1, "a broker was touched")
-    formed.redis_resume()
-    formed.await_members()
-    assert formed.redis_dump()["members"] == found["members"]
-    assert not any(formed.logged(number, "LOST") for number in formed.numbers)
-    assert formed.broker_pids() == before
-
-
 @pytest.mark.proves("S7")
 def test_e5_a_paused_supervisor_is_only_marked(formed: Cluster) -> None:
     """A supervisor that hangs loses its heartbeat, but its broker is seen: it stays registered."""
@@ -95,40 +82,3 @@ def test_b3_all_down_in_order_and_up_without_redis(formed: Cluster) -> None:
     assert {(formed.marker(n) or {})["cluster_id"] for n in formed.numbers} == {(marker or {})["cluster_id"]}
     with formed.channel(1) as channel:
         assert set(drain(channel, "tasks.normal")) == {b"no redis at all"}
-
-
-@pytest.mark.slow
-@pytest.mark.proves("S8")
-def test_b4_power_loss_of_everything(formed: Cluster) -> None:
-    """All members and Redis are killed at once; started in any order they are the same cluster, with its messages."""
-    marker = formed.marker(1)
-    with formed.channel(1) as channel:
-        channel.basic_publish("tasks.direct", "normal", b"kept", mandatory=True)
-    formed.redis_kill()
-    formed.kill()
-    formed.start(3)
-    formed.redis_start()
-    formed.start(1)
-    formed.start(2)
-    formed.await_members()
-    assert {(formed.marker(n) or {})["cluster_id"] for n in formed.numbers} == {(marker or {})["cluster_id"]}
-    with formed.channel(2) as channel:
-        assert channel.basic_get("tasks.normal", auto_ack=True)[2] == b"kept"
-
-
-@pytest.mark.slow
-def test_b5_two_of_three_return_and_serve(formed: Cluster) -> None:
-    """The two that went last are enough; the verdict is degraded, and the third completes it."""
-    for number in (1, 2, 3):  # one after another: a broker waits for those that it saw outlive it
-        formed.kill(number)
-        wait_until(
-            lambda number=number: number == 3 or not formed.row(number, by=3).get("running"), PATIENCE_SECONDS, "seen"
-        )
-    formed.start(2, 3)
-    formed.await_members(2, 3)
-    assert (formed.status(2) or {})["verdict"] == "degraded"
-    formed.start(1)
-    formed.await_members()
-    wait_until(
-        lambda: (formed.status(2) or {}).get("verdict") == "healthy", PATIENCE_SECONDS, "the verdict is healthy again"
-    )

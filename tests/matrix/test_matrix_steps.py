@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from tests.support.clusters.cluster import Cluster
-from tests.support.common import never, wait_until
+from tests.support.common import wait_until
 
 STOP_SECONDS = 9.0  # the budget, and a process's end
 PREFIX = "rabbitmq"
@@ -33,20 +33,6 @@ def test_a1_five_blank_nodes_start_together(make_cluster: Callable[[int], Cluste
     cluster.redis_start()
     cluster.start()
     cluster.await_members(seconds=90, provisioned=False)
-    cluster.assert_one()
-
-
-@pytest.mark.proves("L1")
-def test_a2_nodes_that_come_late(make_cluster: Callable[[int], Cluster]) -> None:
-    """One node alone founds nothing; the second makes the majority; the third joins long after."""
-    cluster = make_cluster(3)
-    cluster.redis_start()
-    cluster.start(1)
-    never(lambda: cluster.has_broker(1) or cluster.marker(1) is not None, 5, "one of three founded a cluster")
-    cluster.start(2)
-    cluster.await_members(1, 2)
-    cluster.start(3)
-    cluster.await_members()
     cluster.assert_one()
 
 

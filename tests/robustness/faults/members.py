@@ -78,6 +78,7 @@ def b10_a_member_is_stopped(scene: Scene) -> None:
     _stop(scene, node)
     assert node not in scene.seen.registered()
     assert not scene.seen.has_heartbeat(node)
+    assert scene.seen.master() != node
     assert scene.driver.broker_process(node) is None
 
 
