@@ -18,7 +18,7 @@ from rmqcluster.broker.erlang import as_json, function, json_call
 from rmqcluster.broker.replicas import disks, inspection, stream_coordinator
 from rmqcluster.cluster.core.placement import Replica, Steps
 from rmqcluster.cluster.core.queues import churn, facts, growth
-from rmqcluster.cluster.core.queues.facts import Growth, Move, QueueHistory, QueueKind, QueueReport
+from rmqcluster.cluster.core.queues.facts import Growth, Move, QueueFacts, QueueHistory, QueueKind, QueueReport
 from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed
 
@@ -280,6 +280,11 @@ class Replicas:
             listers = ", ".join(lister for lister, _ in remaining)
             raise CommandFailed(f"{node} is still listed by {listers}{command_error}")
 
+    def delete_lost(self, queues: Sequence[QueueFacts]) -> None:
+        """Delete these queues, none of whose replicas is left. The caller must have the operator's consent."""
+        for chunk in _chunks([[queue.vhost, queue.name] for queue in queues], NAMES_AT_ONCE):
+            self._tools.eval_json(json_call(_DELETE_QUEUES, as_json(chunk)), deadline_seconds=SHRINK_SECONDS)
+
     def _listing(self, node: str) -> list[str]:
         """Return who still lists `node`: running members, including any that did not answer, and the stream
         coordinator.
@@ -297,9 +302,7 @@ class Replicas:
         if node in report.members:
             return
         affected = [queue for queue in report.queues if queue.is_replicated and node in queue.members]
-        lost_queues = [[queue.vhost, queue.name] for queue in affected if delete and queue.members == {node}]
-        for chunk in _chunks(lost_queues, NAMES_AT_ONCE):
-            self._tools.eval_json(json_call(_DELETE_QUEUES, as_json(chunk)), deadline_seconds=SHRINK_SECONDS)
+        self.delete_lost([queue for queue in affected if delete and queue.members == {node}])
         affected = [queue for queue in affected if queue.members != {node}]
         quorum_queues = [[queue.vhost, queue.name] for queue in affected if queue.kind is QueueKind.QUORUM]
         for chunk in _chunks(quorum_queues, NAMES_AT_ONCE):

@@ -15,7 +15,7 @@ if it was confirmed.
 from rmqcluster.broker.erlang import as_json, function, json_call
 from rmqcluster.broker.replicas.commands import Replicas, Tools
 from rmqcluster.broker.version import as_numbers
-from rmqcluster.cluster.core.queues.facts import leaderless
+from rmqcluster.cluster.core.queues.facts import QueueKind, leaderless
 from rmqcluster.errors import CommandFailed
 
 BOOT_SECONDS = 60.0
@@ -57,14 +57,19 @@ class Recovery:
     def settle(self, lost: frozenset[str]) -> tuple[str, ...]:
         """Forget the `lost` members, and make the local replicas the leaders. Call it once the broker serves.
 
-        The lost members' durable classic queues are deleted, and so are the replicated queues whose only replica was on
-        one of them. Return the labels of the remaining queues that have no leader: those without a replica here and, on
-        3.10, streams that a lost member led.
+        The lost members' durable classic queues are deleted. So are the quorum queues that had all their replicas on
+        them, and the streams that had their only one there. Return the labels of the remaining queues that have no
+        leader: streams without a replica here and, on 3.10, those that a lost member led.
         """
         lost_json = as_json(sorted(lost))
         failures = self._tools.eval_json(json_call(_SHRINK, lost_json), deadline_seconds=SHRINK_SECONDS)
         if failures:
             raise CommandFailed(f"queues of {self._node} could not be reduced to their one replica: {failures}")
+        # `forget` deletes a queue with a single lost replica. With several it would fail, because removing one of them
+        # needs their majority.
+        quorum_queues = [queue for queue in self._replicas.queues().queues if queue.kind is QueueKind.QUORUM]
+        stranded = [queue for queue in quorum_queues if len(queue.members) > 1 and queue.members <= lost]
+        self._replicas.delete_lost(stranded)
         for node in sorted(lost):
             self._replicas.forget(node, leave_streams=True)
         self._tools.eval_json(json_call(_DROP_CLASSIC, lost_json), deadline_seconds=BOOT_SECONDS)

@@ -240,6 +240,19 @@ def test_only_mnesia_is_told_to_boot_alone(version: str | None, steps: Sequence[
     assert tools.done == list(steps)
 
 
+@pytest.mark.parametrize(
+    ("replicas", "is_deleted"), [({B}, True), ({B, C}, True), ({A}, False), ({A, B}, False), ({A, B, C}, False)]
+)
+def test_recovery_deletes_a_queue_only_if_all_its_replicas_are_lost(replicas: set[str], is_deleted: bool) -> None:
+    tools = Tools(replicas=set(replicas), running={A}, leader=None)
+    tools.works = A in replicas  # without a running replica, none can be removed
+    Recovery(tools, acts(tools), A, "4.2.5").settle(frozenset({B, C}))
+
+    assert ("delete" in tools.done) is is_deleted
+    assert tools.members == {A}
+    assert tools.replicas == (set() if is_deleted else {A})
+
+
 ROW = ["/fog", 'q"\\é', "quorum", True, A, [A, B], [A, B], [A], 1, False, 7, 70, 9, True, [[B, 4, False], [C, 4, True]]]
 ROW.append({"unacknowledged": 2, "auto_delete": False, "mirrored": False})
 NODES = {"members": [A, B], "running": [A], "drained": [B], "room": [[A, "disk", 5, 1.5], [A, "memory", None, 2]]}

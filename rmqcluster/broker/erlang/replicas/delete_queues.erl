@@ -1,4 +1,4 @@
-%% Deletes queues whose only replica is lost. Each is given as [VHost, Name].
+%% Deletes queues whose replicas are all lost. Each is given as [VHost, Name].
 %% If no replica is left to agree to the deletion, only the queue's record is deleted. For that, RabbitMQ 4 takes the
 %% record and 3.10 the name, so both are tried.
 fun(Queues) ->
