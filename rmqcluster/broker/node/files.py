@@ -70,10 +70,17 @@ class DataVolume:
         self.damage_path = self.state_dir / "last-damage"
         self._aside_path = self.state_dir / "aside"  # names the target directory while data is being moved aside
 
-    def prepare(self) -> None:
-        """Create our own directory, private to this user, and finish an interrupted `set_aside`."""
+    def create_directory(self) -> None:
+        """Create our own directory, private to this user. This is safe without the volume's lock."""
         try:
             self.state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        except OSError as error:
+            raise _unusable(self.state_dir, error) from error
+
+    def prepare(self) -> None:
+        """Create our own directory, and finish an interrupted `set_aside`. The caller must hold the volume's lock."""
+        self.create_directory()
+        try:
             self._finish_set_aside()
         except OSError as error:
             raise _unusable(self.state_dir, error) from error

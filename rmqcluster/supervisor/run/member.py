@@ -7,11 +7,10 @@ The order of the start matters:
 3. Give up root.
 4. Open the HTTP port, so that the health check is answered during any wait.
 5. Lock the data directory.
-6. Write the cookie and the other files to it.
+6. Finish moving old data aside if that was interrupted, and write the cookie and the other files.
 7. Only then start the loop, which registers in Redis and boots the broker.
 
-One step touches the volume before 4 and 5: `volume.prepare()` creates the directory that holds the lock file, and
-finishes moving old data aside if that was interrupted.
+One step changes the volume before 4 and 5: `volume.create_directory()` creates the directory that holds the lock file.
 
 A `Stepper` is a worker thread that calls one `step` function again and again.
 """
@@ -194,7 +193,7 @@ def _supervise(
     review.check_tls(settings, settings.host)
     instance = uuid.uuid4().hex
     volume = DataVolume(settings)
-    volume.prepare()
+    volume.create_directory()
     volume.read()  # an invalid marker is reported before anything starts
     children = Children(adopt_orphans=True)
     lock = DirectoryLock(volume.state_dir, instance)
@@ -204,6 +203,7 @@ def _supervise(
         stack.callback(lock.close)
         stack.callback(http.stop)
         lock_directory(settings, journal, wakeup, lock, http)
+        volume.prepare()
         disk = volume.read()
         # When a cluster is adopted, its old broker may still be running. No supervisor started it, so it holds no
         # lock.

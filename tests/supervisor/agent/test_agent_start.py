@@ -7,21 +7,25 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 from urllib.error import HTTPError
 from urllib.request import urlopen
 
 import pytest
 
-from rmqcluster.base.config.settings import Secret, Settings
+from rmqcluster.base.config.settings import Paths, Secret, Settings
 from rmqcluster.base.process.children import Children
 from rmqcluster.base.process.lock import DirectoryLock
 from rmqcluster.base.process.signals import Wakeup
+from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.cluster.core.model import Policy
 from rmqcluster.errors import ConfigurationError, ExitCode, Stopped
 from rmqcluster.supervisor.api.server import ApiServer
+from rmqcluster.supervisor.run import member
 from rmqcluster.supervisor.run.member import LockingSpawner, lock_directory, raise_if_stopped
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
@@ -123,6 +127,46 @@ def test_a_strangers_http_port_is_told_once_the_directory_is_ours(make: Callable
         pytest.raises(ConfigurationError, match="RMQCLUSTER_HTTP_BIND/_PORT"),
     ):
         make(http_port=taken.getsockname()[1]).lock_directory()
+
+
+def test_data_is_moved_aside_only_by_the_holder_of_the_lock(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A second supervisor leaves the first one's move alone, and finishes it only once the first has ended."""
+    settings = Settings(
+        node="rabbit@a",
+        cookie=Secret("c"),
+        paths=Paths(tmp_path, tmp_path, tmp_path / "rabbitmq.conf", tmp_path / "conf.d", tmp_path / "enabled_plugins"),
+        policy=Policy(ttl_seconds=PATIENCE_SECONDS),
+        http_bind="127.0.0.1",
+        http_port=0,
+    )
+    volume = DataVolume(settings)
+    kept = volume.state_dir / "kept-1"
+    kept.mkdir(parents=True)
+    volume.data_dir.mkdir()
+    (volume.data_dir / "schema.DAT").write_text("precious")
+    (volume.state_dir / "aside").write_text(kept.name)
+    first = DirectoryLock(volume.state_dir, "first")
+    has_data: dict[str, bool] = {}
+
+    def say(_text: str, kind: str) -> None:
+        if kind == "waiting":
+            has_data["while waiting"] = volume.read().has_data
+            first.close()
+
+    def settle_cookie(*_arguments: object) -> None:
+        has_data["with the lock"] = volume.read().has_data
+        raise Stopped("the test ends here")
+
+    monkeypatch.setattr(member, "settle_cookie", settle_cookie)
+    monkeypatch.setattr(member, "raise_limit", tuple)
+    monkeypatch.setattr(member, "Children", Mock())  # The real one would make pytest adopt orphans.
+    with closing(first), Wakeup() as wakeup:
+        first.acquire(0, print)
+        with pytest.raises(Stopped, match="the test ends here"):
+            member._supervise(settings, {}, Mock(say=say), wakeup, Mock())
+
+    assert has_data == {"while waiting": True, "with the lock": False}
+    assert (kept / "rabbit@a" / "schema.DAT").read_text() == "precious"
 
 
 def test_a_stop_before_anything_runs_is_an_orderly_end() -> None:
