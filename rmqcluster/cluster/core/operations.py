@@ -190,9 +190,11 @@ def is_repair(operation: Operation) -> bool:
 def is_automatic(operation: Operation) -> bool:
     """Tell whether a supervisor requested this operation, and so would request it again at once after a refusal.
 
-    The lease holder's own requests are recognised by their `why`, which it always sets. So any other operation with a
-    `why` counts too.
+    The lease holder's own requests are recognised by their `why`, which it always sets. Of the operator's requests
+    that a supervisor carries out, only an `apply` has one.
     """
+    if operation.kind is OperationKind.APPLY:
+        return False
     return operation.kind in (OperationKind.JOIN, OperationKind.STOP) or bool(operation.why)
 
 

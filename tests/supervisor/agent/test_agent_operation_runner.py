@@ -33,7 +33,7 @@ from rmqcluster.cluster.core.records import Event, Identity, event_for
 from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.rules.engine import decide
 from rmqcluster.cluster.rules.tables import MONITOR_RULES
-from rmqcluster.errors import CommandFailed, StoreUnavailable
+from rmqcluster.errors import CommandFailed, OperationRefused, StoreUnavailable
 from rmqcluster.supervisor.agent.memory import Memory
 from rmqcluster.supervisor.agent.operation_runner import OperationRunner
 from tests.support.builders.monitor_builder import MY_LEASE, holder
@@ -63,7 +63,7 @@ class Broker:
 
     report: QueueReport = WHOLE
     full_inspections: int = field(default=0, kw_only=True)
-    fails: CommandFailed | None = None
+    fails: CommandFailed | OperationRefused | None = None
     done: list[str] = field(default_factory=list)
     blind: CommandFailed | None = None
     seconds: float = 0.0
@@ -359,6 +359,18 @@ def test_a_forget_waits_a_minute_for_replicas_that_catch_up(
     ]
     assert ("op-1" in r.memory.handled) is bool(end)
     assert r.memory.failures == 0, "the refusal of an operator's request delays the monitor"
+
+
+@pytest.mark.parametrize(("kind", "failures"), [(OperationKind.APPLY, 0), (OperationKind.GROW, 1)])
+def test_only_a_refusal_of_the_monitors_own_request_delays_it(kind: OperationKind, failures: int) -> None:
+    """Both records have a `why`. That of an operator's `apply` names the definitions."""
+    r = rig(kind, "", fails=OperationRefused("not now"))
+    r.operation = replace(r.operation, why="a reason or a name")
+    r.recorded = r.operation
+    r.run()
+
+    assert r.ends == [("refused", "not now")]
+    assert r.memory.failures == failures
 
 
 SOLE = QueueFacts("/fog", "only", QueueKind.QUORUM, True, None, frozenset({C}))
