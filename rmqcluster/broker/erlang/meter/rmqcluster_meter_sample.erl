@@ -109,11 +109,17 @@ queue(Queue, {Leader, Reported}, Consumers, ByResource) ->
         has_ttl => limit(Queue, <<"message-ttl">>) =/= null,
         dead_letters => setting(Queue, <<"dead-letter-exchange">>) =/= [],
         drops_head => min(limit(Queue, <<"max-length">>), limit(Queue, <<"max-length-bytes">>)) =/= null
-            andalso lists:all(fun(Overflow) -> Overflow =:= <<"drop-head">> end, setting(Queue, <<"overflow">>))},
+            andalso not refuses_publishers(amqqueue:get_type(Queue), setting(Queue, <<"overflow">>))},
     NonDefault = maps:filter(fun(_, Value) -> not lists:member(Value, [0, false, null, [], <<>>]) end, Fields),
     Type = type(amqqueue:get_type(Queue)),
     NonDefault#{vhost => text(VHost), name => text(QueueName), type => Type,
         delivery_limit => delivery_limit(Type, Queue)}.
+
+%% Tells whether a queue refuses publishers at its length limit, given the overflows of its argument and its policy.
+%% In a quorum queue the policy wins, and reject-publish-dlx acts as drop-head. In a classic queue the argument wins.
+refuses_publishers(_, []) -> false;
+refuses_publishers(rabbit_quorum_queue, Overflows) -> lists:last(Overflows) =:= <<"reject-publish">>;
+refuses_publishers(_, [Overflow | _]) -> Overflow =/= <<"drop-head">>.
 
 %% Returns the queue's overflow setting if no ordinary policy can override it, and otherwise null. A classic queue's
 %% argument wins over all policies, and a quorum queue's over none. An operator policy wins over ordinary ones.

@@ -101,10 +101,16 @@ fun(OnNodes, RoundSource, ReadParts, ReadPlugins, ReadProvisioned, ReadStranded,
         orelse lists:member(Name, ReceiveExpired) andalso TextSetting(Queue, <<"dead-letter-exchange">>) =:= null end,
 
     %% Returns a queue's length limit if its overflow setting refuses publishers, and otherwise null.
-    Limit = fun(Queue) -> case TextSetting(Queue, <<"overflow">>) of
-        <<"reject-publish", _/binary>> ->
-            lists:min([Argument(Queue, <<"x-max-length">>), Policy(Queue, <<"max-length">>)]);
-        _ -> null end end,
+    %% In a quorum queue the policy wins over the argument, and reject-publish-dlx acts as drop-head.
+    Limit = fun(Queue) ->
+        Overflow = TextSetting(Queue, <<"overflow">>),
+        Refuses = case {amqqueue:get_type(Queue), rabbit_policy:get(<<"overflow">>, Queue)} of
+            {rabbit_quorum_queue, undefined} -> Overflow =:= <<"reject-publish">>;
+            {rabbit_quorum_queue, OfPolicy} -> OfPolicy =:= <<"reject-publish">>;
+            _ -> lists:member(Overflow, [<<"reject-publish">>, <<"reject-publish-dlx">>]) end,
+        case Refuses of
+            true -> lists:min([Argument(Queue, <<"x-max-length">>), Policy(Queue, <<"max-length">>)]);
+            false -> null end end,
 
     Messages = fun(Queue, Node) ->
         Name = amqqueue:get_name(Queue),
