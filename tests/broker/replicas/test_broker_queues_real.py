@@ -1,0 +1,97 @@
+"""One real broker: what its queues do at their length limit, and the recovery of a queue that has no replica left."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+import pytest
+from pika.exceptions import NackError
+
+from rmqcluster.broker.erlang import as_json, json_call
+from rmqcluster.broker.workload.sampler import Sampler
+from tests.broker.replicas.upkeep_rig import USER, channel, declare
+from tests.support.broker_rig import Rig, rigs
+from tests.support.common import PATIENCE_SECONDS, wait_until
+
+pytestmark = [pytest.mark.broker, pytest.mark.release, pytest.mark.xdist_group("queues")]
+
+LIMIT = 2
+# The queue's type, the overflow of its argument and of its policy, and whether it refuses publishers at its limit.
+OVERFLOWS = [
+    ("quorum", None, None, False),
+    ("quorum", "reject-publish", None, True),
+    ("quorum", "reject-publish-dlx", None, False),
+    ("quorum", "reject-publish", "drop-head", False),
+    ("quorum", "reject-publish", "reject-publish-dlx", False),
+    ("quorum", "drop-head", "reject-publish", True),
+    ("classic", None, None, False),
+    ("classic", None, "reject-publish", True),
+    ("classic", "reject-publish-dlx", None, True),
+    ("classic", "reject-publish", "drop-head", True),
+    ("classic", "drop-head", "reject-publish", False),
+]
+# Gives each queue whose name ends in "_OVERFLOW" a policy with that overflow.
+SET_POLICIES = """fun() ->
+    [ok = rabbit_policy:set(<<"/fog">>, Overflow, <<"_", Overflow/binary, "$">>, [{<<"overflow">>, Overflow}], 0,
+        <<"queues">>, <<"t">>) || Overflow <- [<<"drop-head">>, <<"reject-publish">>, <<"reject-publish-dlx">>]],
+    null end"""
+# Deletes the replica of the queue `stranded`, and makes its record name other nodes.
+STRAND = """fun(NodeNames) ->
+    [First | _] = Nodes = [binary_to_atom(NodeName) || NodeName <- NodeNames],
+    Name = rabbit_misc:r(<<"/fog">>, queue, <<"stranded">>),
+    {ok, Queue} = rabbit_amqqueue:lookup(Name),
+    {RaName, _} = Server = amqqueue:get_pid(Queue),
+    ok = ra:force_delete_server(quorum_queues, Server),
+    State = maps:put(nodes, Nodes, amqqueue:get_type_state(Queue)),
+    Stranded = amqqueue:set_pid(amqqueue:set_type_state(Queue, State), {RaName, First}),
+    rabbit_amqqueue:update(Name, fun(_) -> Stranded end),
+    null end"""
+
+
+@pytest.fixture(scope="module")
+def rig(needs_broker: None) -> Iterator[Rig]:
+    with rigs() as [broker]:
+        broker.start_ready()
+        broker.ctl.run("rabbitmqctl", "eval", USER, deadline_seconds=PATIENCE_SECONDS)
+        yield broker
+
+
+def test_the_inspection_and_the_meter_know_which_queues_refuse_publishers(rig: Rig) -> None:
+    rig.ctl.eval_json(json_call(SET_POLICIES))
+    expected = {}
+    refusing = set()
+    for kind, argument, policy, refuses in OVERFLOWS:
+        name = f"{kind}_{argument}_{policy}"
+        expected[name] = refuses
+        with channel(rig) as publisher, suppress(NackError):
+            declare(publisher, name, kind, {"x-max-length": LIMIT} | ({"x-overflow": argument} if argument else {}))
+            refusing.add(name)
+            for _ in range(10 * LIMIT):
+                publisher.basic_publish("", name, b"")
+            refusing.remove(name)
+    assert {name: name in refusing for name in expected} == expected
+
+    def metered() -> dict[str, bool]:
+        sample = Sampler(rig.ctl.read_json, rig.settings.node).take(weigh_queues=False)
+        refuses = {queue.name: not queue.drops_head for queue in sample.queues if queue.name in expected}
+        return refuses if len(refuses) == len(expected) else {}
+
+    queues = rig.ctl.replicas.queues().queues
+    inspected = {queue.name: queue.limit == LIMIT for queue in queues if queue.name in expected}
+    assert (inspected, wait_until(metered, PATIENCE_SECONDS, "a sample of all queues")) == (expected, expected)
+
+
+def test_recovery_deletes_a_queue_whose_replicas_were_all_on_lost_members(rig: Rig) -> None:
+    lost = ["lost1@localhost", "lost2@localhost"]
+    with channel(rig) as client:
+        declare(client, "stranded", "quorum")
+        declare(client, "kept", "quorum")
+        client.basic_publish("", "kept", b"precious")
+    rig.ctl.eval_json(json_call(STRAND, as_json(lost)))
+
+    assert rig.ctl.recovery.settle(frozenset(lost)) == ()
+
+    assert "stranded" not in {queue.name for queue in rig.ctl.replicas.queues().queues}
+    with channel(rig) as client:
+        assert client.basic_get("kept", auto_ack=True)[2] == b"precious"
+        declare(client, "stranded", "quorum")
+        client.basic_publish("", "stranded", b"")
