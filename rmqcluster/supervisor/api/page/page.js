@@ -1,68 +1,73 @@
-// Keeps the status page up to date. A hidden tab requests nothing, since a browser allows few connections to a host.
+// This script keeps the status page up to date. A hidden tab requests nothing, because a browser allows only a few
+// connections to a host.
 //
 // The whole page is fetched again, but only what differs is changed, so that focus, selection and transitions survive.
-// This script fills the elements with `data-kept`, whose content is kept until that attribute's value changes.
+// The script itself fills the elements that have `data-kept`. They keep their content until that attribute changes.
 // These comments are sent with every page, so they are brief.
 
-// `silent` is the banner for a member that does not answer. Screen readers announce what is put into `said`.
-const main = document.querySelector("main"), silent = document.getElementById("silent");
-const said = document.getElementById("said"), queues = document.getElementById("queues");
-// The time of the last answer, the number of the last request, two timers, and the event stream.
-let heard = Date.now(), asked = 0, looking = 0, counting = 0, news;
+// The banner appears when the member does not answer. Screen readers read out what is put into `announcer`.
+const main = document.querySelector("main"), silenceBanner = document.getElementById("silent");
+const announcer = document.getElementById("said"), queues = document.getElementById("queues");
+let lastAnswerTime = Date.now(), lastRequestNumber = 0, pageTimer = 0, queuesTimer = 0, eventStream;
 
-// Change the DOM node `old` so that it equals `now`.
-function become(old, now) {
-  if (old.nodeName !== now.nodeName) return old.replaceWith(now);
-  if (old.nodeType === 3) return old.data === now.data || (old.data = now.data);
-  if (old.dataset.kept !== now.dataset.kept) old.textContent = ""; // its content is outdated
-  for (const { name } of [...old.attributes]) if (!now.hasAttribute(name)) old.removeAttribute(name);
-  for (const { name, value } of now.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
-  if ("kept" in now.dataset) return;
-  const before = [...old.childNodes], after = [...now.childNodes];
-  after.forEach((child, at) => before[at] ? become(before[at], child) : old.append(child));
-  before.slice(after.length).forEach((child) => child.remove());
+// Change the DOM node `current` so that it equals `wanted`.
+function become(current, wanted) {
+  if (current.nodeName !== wanted.nodeName) return current.replaceWith(wanted);
+  if (current.nodeType === 3) return current.data === wanted.data || (current.data = wanted.data);
+  if (current.dataset.kept !== wanted.dataset.kept) current.textContent = ""; // Its content is outdated.
+  for (const { name } of [...current.attributes]) if (!wanted.hasAttribute(name)) current.removeAttribute(name);
+  for (const { name, value } of wanted.attributes) {
+    if (current.getAttribute(name) !== value) current.setAttribute(name, value);
+  }
+  if ("kept" in wanted.dataset) return;
+  const currentChildren = [...current.childNodes], wantedChildren = [...wanted.childNodes];
+  wantedChildren.forEach((child, index) => {
+    if (currentChildren[index]) become(currentChildren[index], child);
+    else current.append(child);
+  });
+  currentChildren.slice(wantedChildren.length).forEach((child) => child.remove());
 }
 
 function lookIn(milliseconds) {
-  clearTimeout(looking);
-  looking = setTimeout(look, milliseconds);
+  clearTimeout(pageTimer);
+  pageTimer = setTimeout(look, milliseconds);
 }
 
 // Fetch the page and show it, unless a later request has begun. This repeats every second.
 async function look() {
   lookIn(1000);
   if (document.hidden) return;
-  const mine = ++asked;
+  const requestNumber = ++lastRequestNumber;
   try {
-    const answer = await fetch("/", { signal: AbortSignal.timeout(2000) });
-    const text = await answer.text(), seen = new DOMParser().parseFromString(text, "text/html");
-    const now = seen.querySelector("main");
-    heard = Date.now();
-    silent.textContent = now ? "" : text;
-    if (!now || mine !== asked) return;
-    const verdict = seen.title !== document.title;
-    become(main, now);
-    document.title = seen.title;
-    if (verdict) said.textContent = main.querySelector("h1").textContent;
+    const response = await fetch("/", { signal: AbortSignal.timeout(2000) });
+    const text = await response.text(), fetchedPage = new DOMParser().parseFromString(text, "text/html");
+    const fetchedMain = fetchedPage.querySelector("main");
+    lastAnswerTime = Date.now();
+    silenceBanner.textContent = fetchedMain ? "" : text;
+    if (!fetchedMain || requestNumber !== lastRequestNumber) return;
+    const hasNewVerdict = fetchedPage.title !== document.title;
+    become(main, fetchedMain);
+    document.title = fetchedPage.title;
+    if (hasNewVerdict) announcer.textContent = main.querySelector("h1").textContent;
   } catch {
-    const since = new Date(heard).toISOString().slice(11, 19) + "Z";
-    if (Date.now() - heard > 1500) {
-      silent.textContent = `No answer since ${since}: what you see is from then. Open another member's page.`;
+    const since = new Date(lastAnswerTime).toISOString().slice(11, 19) + "Z";
+    if (Date.now() - lastAnswerTime > 1500) {
+      silenceBanner.textContent = `No answer since ${since}: what you see is from then. Open another member's page.`;
     }
   }
 }
 
 // Create an element with this tag and text.
-function line(kind, text) {
-  const made = document.createElement(kind);
-  made.textContent = text;
-  return made;
+function line(tag, text) {
+  const element = document.createElement(tag);
+  element.textContent = text;
+  return element;
 }
 
 async function read(path) {
-  const answer = await fetch(path, { signal: AbortSignal.timeout(5000) });
-  if (!answer.ok) throw new Error(await answer.text());
-  return answer.json();
+  const response = await fetch(path, { signal: AbortSignal.timeout(5000) });
+  if (!response.ok) throw new Error(await response.text());
+  return response.json();
 }
 
 function taskLines({ tasks, workers }) {
@@ -82,28 +87,29 @@ function peerLines(peers) {
 }
 
 // Build a section from the route `/id`. An error is shown only if the section was there before.
-async function section(id, title, lines) {
+async function section(id, title, toRows) {
   const wasShown = document.getElementById(id);
-  const rows = await read("/" + id).then(lines, (error) => wasShown ? [line("li", error.message)] : []);
-  const made = Object.assign(line("section", ""), { id }), list = Object.assign(line("ul", ""), { tabIndex: 0 });
+  const rows = await read("/" + id).then(toRows, (error) => wasShown ? [line("li", error.message)] : []);
+  const element = Object.assign(line("section", ""), { id }), list = Object.assign(line("ul", ""), { tabIndex: 0 });
   list.append(...rows);
-  made.append(line("h2", title), list);
-  return rows.length ? made : "";
+  element.append(line("h2", title), list);
+  return rows.length ? element : "";
 }
 
 // Show the tasks and the applications on the message bus, if there are any.
 async function showWork() {
-  const work = document.getElementById("work"), now = line("div", "");
-  now.append(await section("tasks", "Tasks", taskLines), await section("peers", "Instances on the bus", peerLines));
-  if (now.innerHTML !== work.innerHTML) work.replaceChildren(...now.children);
+  const work = document.getElementById("work"), sections = line("div", "");
+  sections.append(await section("tasks", "Tasks", taskLines));
+  sections.append(await section("peers", "Instances on the bus", peerLines));
+  if (sections.innerHTML !== work.innerHTML) work.replaceChildren(...sections.children);
 }
 
 async function showUptimes() {
-  const found = await read("/uptimes").catch(() => ({}));
-  for (const one of main.querySelectorAll("[data-uptime]")) {
-    const seconds = found[one.dataset.uptime];
+  const uptimes = await read("/uptimes").catch(() => ({}));
+  for (const label of main.querySelectorAll("[data-uptime]")) {
+    const seconds = uptimes[label.dataset.uptime];
     const [size, unit] = [[86400, "d"], [3600, "h"], [60, "m"]].find(([size]) => seconds >= size) || [1, "s"];
-    one.textContent = seconds === undefined ? "" : `up ${Math.floor(seconds / size)}${unit}`;
+    label.textContent = seconds === undefined ? "" : `up ${Math.floor(seconds / size)}${unit}`;
   }
 }
 
@@ -113,8 +119,8 @@ async function repeat(show) {
 }
 
 function countIn(milliseconds) {
-  clearTimeout(counting);
-  counting = setTimeout(count, milliseconds);
+  clearTimeout(queuesTimer);
+  queuesTimer = setTimeout(count, milliseconds);
 }
 
 // Show the queues grouped by problem, and on each member's card its leaders or stopped replicas.
@@ -123,51 +129,52 @@ async function count() {
   if (document.hidden) return;
   let members = {};
   try {
-    const found = await read("/queues"), bad = new Set(), alike = new Map(), list = document.createElement("ul");
-    members = found.members;
-    for (const one of Object.values(found).filter(Array.isArray).flat()) {
-      const name = one.vhost + " " + one.name;
-      bad.add(name);
-      alike.set(one.problem, [...(alike.get(one.problem) || []), name]);
+    const report = await read("/queues"), troubledQueues = new Set(), namesByProblem = new Map();
+    const list = document.createElement("ul");
+    members = report.members;
+    for (const queue of Object.values(report).filter(Array.isArray).flat()) {
+      const name = queue.vhost + " " + queue.name;
+      troubledQueues.add(name);
+      namesByProblem.set(queue.problem, [...(namesByProblem.get(queue.problem) || []), name]);
     }
-    for (const [problem, names] of alike) {
+    for (const [problem, names] of namesByProblem) {
       const row = line("li", ": " + problem), more = names.length > 3 ? ` and ${names.length - 3} more` : "";
       row.prepend(line("b", names.slice(0, 3).join(", ") + more));
       list.append(row);
     }
-    const words = `${bad.size || "none"} of ${found.queues} queues, counted by this member's broker`;
-    queues.replaceChildren(list, line("p", words));
-    if (bad.size) countIn(5000);
+    const summary = `${troubledQueues.size || "none"} of ${report.queues} queues, counted by this member's broker`;
+    queues.replaceChildren(list, line("p", summary));
+    if (troubledQueues.size) countIn(5000);
   } catch (error) {
     queues.replaceChildren(line("p", error.message));
     countIn(2000 + 2000 * Math.random());
   }
-  for (const one of main.querySelectorAll("[data-node]")) {
-    const mine = members[one.dataset.node];
-    one.textContent = !mine
+  for (const label of main.querySelectorAll("[data-node]")) {
+    const member = members[label.dataset.node];
+    label.textContent = !member
       ? ""
-      : mine.replicas_away
-      ? `${mine.replicas_away} replicas do not run`
-      : `leads ${mine.leaders} queues`;
+      : member.replicas_away
+      ? `${member.replicas_away} replicas do not run`
+      : `leads ${member.leaders} queues`;
   }
 }
 
 // Listen to /events while the tab is visible, and refresh soon after each event.
 function follow() {
-  if (news) news.close();
+  if (eventStream) eventStream.close();
   if (document.hidden) return;
-  news = new EventSource("/events");
+  eventStream = new EventSource("/events");
   for (const kind of ["status", "history"]) {
-    news.addEventListener(kind, () => lookIn(100 * Math.random())); // so that open pages do not all ask at once
+    eventStream.addEventListener(kind, () => lookIn(100 * Math.random())); // The delay keeps pages from asking at once.
   }
-  news.addEventListener("status", () => countIn(1000 + 1000 * Math.random()));
+  eventStream.addEventListener("status", () => countIn(1000 + 1000 * Math.random()));
 }
 
 document.addEventListener("click", ({ target }) => {
   if (target.nodeName !== "BUTTON") return;
   getSelection().selectAllChildren(target.previousElementSibling);
-  document.execCommand("copy"); // navigator.clipboard would need HTTPS
-  said.textContent = target.textContent = "copied";
+  document.execCommand("copy"); // The newer navigator.clipboard would need HTTPS.
+  announcer.textContent = target.textContent = "copied";
 });
 document.addEventListener("visibilitychange", () => {
   follow();
