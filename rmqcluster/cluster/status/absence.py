@@ -180,6 +180,10 @@ def majority(picture: Picture) -> Iterator[Note]:
         some_boot = any(member is not None and member.broker is BrokerPhase.STARTING for member in announcements)
         # Booting takes longer, because after a simultaneous loss the members first have to find the newest disk.
         delay = "two minutes" if some_boot else "seconds"
+        if offline and recover and _holds(picture):
+            # The advice for a held member may restore the majority, and gives up less.
+            yield Note("", do=recover, essential=True, is_last_resort=True)
+            recover = ""
         yield Note(
             "" if picture.up else f"WAITING for {awaited}",
             f"the cluster serves within {delay} of {returning} returning. Running brokers are kept running",

@@ -32,6 +32,7 @@ class Note:
     by_monitor: bool = False
     essential: bool = False  # the operator has to see it, so it is never left out for brevity
     dont: str = ""  # what the operator must not do; given in place of `do`
+    is_last_resort: bool = False  # its advice follows that of all other notes
     is_warning: bool = False  # it is harmless today, but will not stay so if it is left alone
 
 

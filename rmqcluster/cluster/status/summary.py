@@ -124,7 +124,8 @@ def summarise(sources: Sources) -> Status:
     verdict = _verdict(picture, bool(problems))
     notes += single_copies.notes(picture, verdict is Verdict.HEALTHY)
     record = store.record if store else None
-    advice = [_advice(note, sources) for note in (*notes, *problems, *_unexplained(notes, problems))]
+    advising = sorted((*notes, *problems, *_unexplained(notes, problems)), key=lambda note: note.is_last_resort)
+    advice = [_advice(note, sources) for note in advising]
     essential = [note for note in notes if note.essential]
     warning_text = warnings.counted(sources.workload)
     # Only a few pieces of advice are shown, so the warnings give way to the advice for a problem.
