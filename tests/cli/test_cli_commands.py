@@ -244,6 +244,27 @@ def test_clear_identity_is_refused_while_anybody_is_there(bench: Bench, run: Run
     assert bench.raw.scard("rabbitmq:cluster:members") == 3
 
 
+@pytest.mark.parametrize(
+    ("obstacles", "reason"),
+    [
+        (("record",), f"Redis no longer holds the record of cluster {CLUSTER_ID}"),
+        (("rabbit@a",), "these nodes are alive or may hold data: rabbit@a"),
+    ],
+)
+def test_a_late_refusal_of_clear_identity_says_why_and_what_was_cleared(
+    bench: Bench, run: Run, monkeypatch: pytest.MonkeyPatch, obstacles: tuple[str, ...], reason: str
+) -> None:
+    bench.form()
+    for node in NODES:
+        bench.raw.delete(f"rabbitmq:node:{node}:heartbeat", f"rabbitmq:node:{node}:announcement")
+    monkeypatch.setattr("rmqcluster.cluster.store.redis_store.clear_identity", lambda *_: obstacles)
+    code, _, errors = run("clear", "--identity", "--yes", "--id", CLUSTER_ID)
+
+    assert code == 1
+    assert reason in errors
+    assert "Only members, master, heartbeats were cleared" in errors
+
+
 def test_clear_identity_wants_the_right_id(bench: Bench, run: Run) -> None:
     """With nobody there, the wrong id changes nothing and the right one forgets the cluster but not the epoch."""
     bench.form()

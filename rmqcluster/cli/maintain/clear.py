@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 
 import click
 
+from rmqcluster.base.commands import STATUS
 from rmqcluster.base.text import Say
 from rmqcluster.cli.runner import (
     Confirmation,
@@ -67,9 +68,7 @@ def _identity_proposal(session: Session, view: StoreView, given_id: str | None, 
     def delete() -> None:
         session.store.clear()
         if obstacles := session.store.clear_identity(stored_id):
-            raise OperationRefused(
-                f"refused: {names(obstacles)} appeared in the meantime. The identity was not changed"
-            )
+            raise _late_refusal(obstacles, stored_id)
 
     confirmation = TypedName(
         "Type the cluster id to continue", stored_id, given_id if options.yes else None, "--yes --id ID"
@@ -94,6 +93,17 @@ def _identity_refusal(view: StoreView, stored_id: str) -> OperationRefused | Non
             "Nothing was changed. Stop them, wait for the TTL, and try again; a node with data needs a new volume first"
         )
     return None
+
+
+def _late_refusal(obstacles: tuple[str, ...], stored_id: str) -> OperationRefused:
+    """Return the error for the `obstacles` that `clear_identity` has found after the state was cleared."""
+    if obstacles == ("record",):
+        reason = f"Redis no longer holds the record of cluster {shown(stored_id)}"
+        advice = f"See: {STATUS}"
+    else:
+        reason = f"these nodes are alive or may hold data: {names(obstacles)}"
+        advice = "Stop those nodes, wait for the TTL, and try again"
+    return OperationRefused(f"refused: {reason}. Only {', '.join(STATE)} were cleared. {advice}")
 
 
 def _proposal(
