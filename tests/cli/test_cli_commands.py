@@ -265,6 +265,15 @@ def test_a_late_refusal_of_clear_identity_says_why_and_what_was_cleared(
     assert "Only members, master, heartbeats were cleared" in errors
 
 
+@pytest.mark.parametrize(("timeout", "seconds"), [("5m", "300"), ("1h30m", "5400"), ("90", "90"), ("0.5", "0.5")])
+def test_wait_takes_a_duration_or_seconds(
+    run: Run, monkeypatch: pytest.MonkeyPatch, timeout: str, seconds: str
+) -> None:
+    monkeypatch.setattr("rmqcluster.cli.watch.status.wait_for_members", lambda *_: None)
+
+    assert f"not within {seconds} s" in run("wait", "--timeout", timeout)[2]
+
+
 def test_clear_identity_wants_the_right_id(bench: Bench, run: Run) -> None:
     """With nobody there, the wrong id changes nothing and the right one forgets the cluster but not the epoch."""
     bench.form()

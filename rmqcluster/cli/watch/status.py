@@ -13,6 +13,7 @@ import click
 
 from rmqcluster.base.commands import STATUS
 from rmqcluster.cli import terminal
+from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.named_cluster import current_target, name_stack, named
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result, warn
 from rmqcluster.cli.terminal import say
@@ -187,7 +188,14 @@ def health(session: Session, watch: bool, manager: ManagerFacts, without_grace: 
 @click.command()
 @click.option("--nodes", type=click.IntRange(1), help="Wait for this many members. The default is RMQCLUSTER_SIZE.")
 @click.option("--whole", is_flag=True, help="Also wait until the cluster is healthy and all replicas have caught up.")
-@click.option("--timeout", "timeout_seconds", type=click.FloatRange(0), default=180.0, show_default=True)
+@click.option(
+    "--timeout",
+    "timeout_seconds",
+    type=Seconds(0),
+    default=180.0,
+    show_default=True,
+    help="Give up after this many seconds, or after a duration like 5m.",
+)
 @command_options()
 def wait(session: Session, nodes: int | None, whole: bool, timeout_seconds: float, as_json: bool) -> int:
     """Wait until enough members are confirmed and registered, and the accounts exist. Exits 69 on timeout."""
