@@ -139,6 +139,8 @@ REMOVE_LEFTOVERS = Command("provision --remove-leftovers")
 # How to restart one broker: its supervisor boots it again after the stop. `rmqcluster restart` would not do,
 # because it waits until the cluster is fully replicated.
 HOW_TO_RESTART = "Run there: rabbitmqctl stop"
+TOOLS = "rabbitmqctl|rabbitmq-[a-z]+|docker"  # a pattern for the other programs whose commands advice may end with
+_SPACE_BEFORE_LOOKALIKE = re.compile(rf" (?=\(\d+\))|(?<=:) (?= *(?:{TOOLS}))")
 
 
 def with_names(words: str, *names: str, **options: str) -> str:
@@ -156,13 +158,14 @@ def with_names(words: str, *names: str, **options: str) -> str:
 def shell_word(text: str) -> str:
     """Quote a text as one shell argument, on one line.
 
-    Control characters, on which a terminal would act, are escaped in the $'…' syntax of bash and zsh.
+    Control characters, on which a terminal would act, are escaped in the $'…' syntax of bash and zsh. What `steps.py`
+    would take for a step or a command is spelled differently, with the same meaning for the shell.
     """
     if re.fullmatch(r"[\w@%+=:,./-]+", text, re.ASCII):
         return text
     if text.isprintable():
-        return "'" + text.replace("'", "'\"'\"'") + "'"
-    return "$'" + "".join(map(_escaped, text)) + "'"
+        return "'" + _SPACE_BEFORE_LOOKALIKE.sub(" ''", text.replace("'", "'\"'\"'")) + "'"
+    return "$'" + _SPACE_BEFORE_LOOKALIKE.sub(r"\\040", "".join(map(_escaped, text))) + "'"
 
 
 def _escaped(character: str) -> str:

@@ -9,18 +9,19 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 
-from rmqcluster.base.commands import Advice
+from rmqcluster.base.commands import TOOLS, Advice
 
 COMMAND_INDENT = 5  # columns to the right of the steps
 _COMMAND_MARK = "\0"  # stands in for a command while the text is split
 _FIRST_STEP = re.compile(r"(?:^|(?<=: ))\(1\) (?=.* \(2\) )")
-_TOOL_AT_END = re.compile(r"(.*?:) +((?:rabbitmqctl|rabbitmq-[a-z]+|docker) (?:(?!\. [A-Z]).)*)")
+_TOOL_AT_END = re.compile(rf"(.*?:) +((?:{TOOLS}) (?:(?!\. [A-Z]).)*)")
+_SPACE_AFTER_LOOKALIKE = re.compile(rf"(?<=:) (?= *(?:\(1\)|{TOOLS}))")
 
 
 class LineKind(Enum):
     PROSE = auto()
     COMMAND = auto()  # one of ours, from a record
-    TOOL = auto()  # another program's, recognised in the text. A queue's name could imitate that.
+    TOOL = auto()  # another program's, recognised in the text. An earlier release lets a name imitate that.
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +45,11 @@ def steps(*actions: str) -> Advice:
     for number, action in enumerate(present, 1):
         parts += [f" ({number}) " if parts else "(1) ", action]
     return Advice(*parts)
+
+
+def as_prose(names: str) -> str:
+    """Escape users' names for advice of one step, so that they begin neither a step nor another program's command."""
+    return _SPACE_AFTER_LOOKALIKE.sub(r"\\x20", names)
 
 
 def split_steps(advice: Iterable[str]) -> list[Step]:

@@ -4,6 +4,7 @@ Each has a kind, by which programs decide, and a text, which only people read. T
 stored, so none is ever renamed.
 """
 
+import re
 from dataclasses import dataclass
 from enum import StrEnum, auto
 
@@ -121,7 +122,9 @@ class Remark:
         return [command.words for command in Advice(self.do).commands]
 
     def __str__(self) -> str:
-        return f"{self.what}{DO}{self.do}" if self.do else self.what
+        # Readers split at the first `DO`, so a queue's name in the fact must not contain one.
+        fact = re.sub(r" DO:(?= |$)", r"\\x20DO:", self.what)
+        return f"{fact}{DO}{self.do}" if self.do else fact
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 
 from rmqcluster.base.commands import CONVERT, HOW_TO_RESTART, PROVISION, REMOVE_LEFTOVERS, Advice, Command
-from rmqcluster.base.steps import steps
+from rmqcluster.base.steps import as_prose, steps
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.queues import facts as queue_facts
 from rmqcluster.cluster.core.queues import growth, migration, part_faults, plugin_data, temporary
@@ -214,7 +214,7 @@ def _messages(report: QueueReport, refusing: frozenset[str]) -> Iterator[QueueNo
         if queue.label in refusing
     ]
     if full_queues:
-        advice = f"start the consumers of {_listed(sorted(refusing))}"
+        advice = f"start the consumers of {as_prose(_listed(sorted(refusing)))}"
         yield QueueNote(f"FULL, publishers are refused: {_listed(full_queues)}", advice)
     if report.absent:
         count = _many(len(report.absent), "queue")
@@ -226,7 +226,7 @@ def _messages(report: QueueReport, refusing: frozenset[str]) -> Iterator[QueueNo
     if dead_letter_queues := [queue for queue in _sorted(report) if queue.dead_letters and queue.messages]:
         count = _many(sum(queue.messages for queue in dead_letter_queues), "dead letter")
         queue_names = _listed(queue.label for queue in dead_letter_queues)
-        advice = f"find out why the messages in {queue_names} were dead-lettered"
+        advice = f"find out why the messages in {as_prose(queue_names)} were dead-lettered"
         yield QueueNote(f"{count} in {queue_names}", advice, NoteKind.DEAD_LETTERS)
 
 
