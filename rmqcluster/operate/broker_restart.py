@@ -3,6 +3,9 @@
 This is for a broker of which a part hangs: an orderly stop would wait for that part for ever.
 """
 
+from collections.abc import Callable
+from typing import Any
+
 from rmqcluster.base.commands import STATUS
 from rmqcluster.base.config.keyring import keyring
 from rmqcluster.base.retry import Retry
@@ -14,6 +17,7 @@ from rmqcluster.cluster.core.evidence import majority_of
 from rmqcluster.cluster.core.model import BrokerPhase, StoreView
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.queues.facts import QueueReport, critical_without
+from rmqcluster.cluster.core.queues.part_faults import HALT_SOON
 from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import Busy, CommandFailed, OperationRefused, RmqclusterError
 from rmqcluster.operate.broker_choice import evaluator, members_cookie
@@ -21,18 +25,22 @@ from rmqcluster.operate.command_record import CommandRecord
 from rmqcluster.operate.operation_progress import operator
 from rmqcluster.operate.session import Session
 
+Evaluate = Callable[[str, str, float], Any]  # takes a node, an Erlang expression and a timeout in seconds
 COMMAND = OperationKind.RESTART_BROKER.value
 ANSWER_SECONDS = 20.0
-# Halts the Erlang VM after half a second, so that the answer gets out first. It does not flush, because that
-# could wait for the very file that hangs.
-HALT = json_answer("element(1, timer:apply_after(500, erlang, halt, [0, [{flush, false}]]))")
+HALT = json_answer(f"element(1, {HALT_SOON})")
 
 
-def refusal(view: StoreView, node: str) -> RmqclusterError | None:
-    """Return the error that says why this broker must not be ended now, or None."""
+def refusal(session: Session, view: StoreView, node: str, *, asks_queues: bool) -> RmqclusterError | None:
+    """Return the error that says why this broker must not be ended now, or None.
+
+    With `asks_queues`, it also inspects the queues, and raises CommandFailed if that fails.
+    """
     try:
         check_free(view)
         refuse(guards.restart_broker(view, node))
+        if asks_queues:
+            _check_queues(_evaluator(session), view, node)
     except (Busy, OperationRefused) as error:
         return error
     return None
@@ -61,27 +69,40 @@ def why_wait(report: QueueReport, node: str) -> str | None:
     return f"{node} is needed by {listed(needed_now)}: try again when their other replicas have caught up"
 
 
+def _evaluator(session: Session) -> Evaluate:
+    return evaluator(session, keyring(session.settings).own or members_cookie(session))
+
+
+def _check_queues(evaluate: Evaluate, view: StoreView, node: str) -> None:
+    """Inspect the queues through another member, and raise OperationRefused if one of them needs `node` for now."""
+    inspector = min(members.serving(view) - {node}, default=None)
+    if inspector is not None:
+        answer = evaluate(inspector, inspection.EXPRESSION, inspection.DEADLINE_SECONDS)
+        refuse(why_wait(inspection.parse(answer, inspector), node))
+
+
 def end_broker(session: Session, node: str) -> None:
     """Check again, since the operator may have taken long to agree, and end the broker.
 
     The operation's record is held until the supervisor reports the exit, so no second member is ended meanwhile.
     Raises CommandFailed, Busy or OperationRefused.
     """
-    evaluate = evaluator(session, keyring(session.settings).own or members_cookie(session))
+    evaluate = _evaluator(session)
     record = CommandRecord(session.store, OperationKind.RESTART_BROKER, operator(), node)
 
     def is_reported_down() -> bool:
         announcement = session.store.snapshot().announcements.get(node)
-        return announcement is None or announcement.broker is not BrokerPhase.READY
+        return announcement is not None and announcement.broker in (BrokerPhase.DOWN, BrokerPhase.STARTING)
 
     with record.held():
         view = session.store.snapshot()
         refuse(guards.restart_broker(view, node))
-        inspector = min(members.serving(view) - {node}, default=None)
-        if inspector is not None:
-            answer = evaluate(inspector, inspection.EXPRESSION, inspection.DEADLINE_SECONDS)
-            refuse(why_wait(inspection.parse(answer, inspector), node))
+        _check_queues(evaluate, view, node)
+        # The inspection may have taken long enough for a member to be lost.
+        refuse(guards.restart_broker(session.store.snapshot(), node))
         evaluate(node, HALT, ANSWER_SECONDS)
         if not Retry(ANSWER_SECONDS, 0.1).until(is_reported_down):
-            raise CommandFailed(f"the broker of {node} was told to end, but has not exited. See: {STATUS}")
+            raise CommandFailed(
+                f"the broker of {node} was told to end, but its supervisor has not reported its exit. See: {STATUS}"
+            )
     record.end("done", f"ended the broker of {node}, which disconnects its clients")

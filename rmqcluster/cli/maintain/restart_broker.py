@@ -24,7 +24,8 @@ def restart_broker(session: Session, node: str, options: RunOptions) -> int:
     """
     view = session.store.snapshot()
     node = resolve(node, members.known(view))
-    refusal = broker_restart.refusal(view, node)
+    # With --yes nobody reads the plan first, and `end_broker` inspects the queues anyway.
+    refusal = broker_restart.refusal(session, view, node, asks_queues=options.only_plan or not options.yes)
 
     def apply(_progress: Say) -> Printout:
         broker_restart.end_broker(session, node)

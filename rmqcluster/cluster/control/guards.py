@@ -94,7 +94,10 @@ def restart_broker(view: StoreView, node: str) -> str | None:
     if absent := members.listed(view) - members.serving(view) - {node}:
         return f"{_why(view, absent)}: one member at a time"
     if older := members.unaware_of(view, OperationKind.RESTART_BROKER):
-        return f"an older rmqcluster runs on {', '.join(older)}, which does not know this command: update it first"
+        return (
+            f"an older rmqcluster runs on {', '.join(older)}, which does not know this command: update it first. "
+            f"If a recovery hangs, follow the advice of: {Command('status')}"
+        )
     return None
 
 

@@ -238,6 +238,12 @@ def _obstacle(o: Observation, kind: OperationKind) -> str:
     return ""
 
 
+def is_restart_unknown(o: Observation) -> bool:
+    """Tell whether another member's release does not know `restart-broker`, which is then refused."""
+    kind = OperationKind.RESTART_BROKER
+    return any(kind.value not in announced.operations for announced in evidence.others(o).values())
+
+
 def _is_known_to_all(o: Observation, kind: OperationKind) -> bool:
     """Tell whether every running member has announced that it knows this kind of operation.
 

@@ -8,8 +8,10 @@ import pytest
 from rmqcluster.cli.maintain import provision
 from rmqcluster.cluster.control.request import OperationRequest
 from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.deploy.rollout.model import DefinitionsPlan
 from rmqcluster.errors import ExitCode
+from rmqcluster.operate import broker_restart
 from rmqcluster.operate.operation_progress import OperationOutcome
 from tests.cli.cli_bench import NODES, OPERATION_KEY
 from tests.cli.cli_scenes import alone, drained, forgotten, healthy, lost, pruned, restored, wiped
@@ -48,7 +50,10 @@ def up_to_date(bench):
         (healthy, "clear --identity", "still alive"),
     ],
 )
-def test_a_plan_is_one_document_and_changes_nothing(bench, run, scene, line, refusal):
+def test_a_plan_is_one_document_and_changes_nothing(bench, run, monkeypatch, scene, line, refusal):
+    no_queues = QueueReport((), frozenset(NODES), frozenset(NODES))
+    monkeypatch.setattr(broker_restart, "evaluator", lambda *_: lambda *_: None)
+    monkeypatch.setattr(broker_restart.inspection, "parse", lambda *_: no_queues)
     scene(bench)
     keys = set(bench.raw.keys())
     code, text, errors = run(*line.split(), "--plan")

@@ -17,6 +17,28 @@ WHOLE = QueueFacts("/", "orders", QueueKind.QUORUM, leader=A, members=ALL, onlin
 PAIR = frozenset({A, B})
 
 
+def fake_brokers(bench, monkeypatch, queue=WHOLE, on_inspection=None, on_halt=None):
+    """Set up a healthy cluster with this queue, and return the list to which each halted node is added."""
+    healthy(bench)
+    for node in NODES:
+        bench.write_heartbeat(node, operations=frozenset(OperationKind))
+    ended = []
+
+    def evaluate(node, expression, _seconds):
+        if expression == broker_restart.HALT:
+            assert bench.raw.exists(OPERATION_KEY)
+            ended.append(node)
+            bench.write_heartbeat(node, broker=BrokerPhase.DOWN)
+            if on_halt:
+                on_halt()
+        elif on_inspection:
+            on_inspection()
+
+    monkeypatch.setattr(broker_restart, "evaluator", lambda *_: evaluate)
+    monkeypatch.setattr(broker_restart.inspection, "parse", lambda *_: QueueReport((queue,), ALL, ALL))
+    return ended
+
+
 @pytest.mark.parametrize(
     ("queue", "is_ended"),
     [
@@ -26,21 +48,41 @@ PAIR = frozenset({A, B})
     ],
 )
 def test_a_broker_is_ended_under_the_record_unless_a_replica_has_to_catch_up(bench, run, monkeypatch, queue, is_ended):
-    healthy(bench)
-    for node in NODES:
-        bench.write_heartbeat(node, operations=frozenset(OperationKind))
-    ended = []
+    ended = fake_brokers(bench, monkeypatch, queue)
+    plan_code, plan, _ = run("restart-broker", "b", "--plan")
 
-    def evaluate(node, expression, _seconds):
-        assert bench.raw.exists(OPERATION_KEY)
-        if expression == broker_restart.HALT:
-            ended.append(node)
-            bench.write_heartbeat(node, broker=BrokerPhase.DOWN)
+    assert (plan_code, ended) == (0 if is_ended else 1, [])
+    assert ("is needed by / orders" in plan) is not is_ended
 
-    monkeypatch.setattr(broker_restart, "evaluator", lambda *_: evaluate)
-    monkeypatch.setattr(broker_restart.inspection, "parse", lambda *_: QueueReport((queue,), ALL, ALL))
     code, _, errors = run("restart-broker", "b", "--yes")
 
     assert (code, ended) == ((0, [B]) if is_ended else (1, []))
     assert ("is needed by / orders" in errors) is not is_ended
     assert not bench.raw.exists(OPERATION_KEY)
+
+
+def test_a_member_lost_during_the_inspection_prevents_the_restart(bench, run, monkeypatch):
+    def lose_c():
+        assert bench.raw.exists(OPERATION_KEY)
+        bench.lose(C)
+
+    ended = fake_brokers(bench, monkeypatch, on_inspection=lose_c)
+    code, _, errors = run("restart-broker", "b", "--yes")
+
+    assert (code, ended) == (1, [])
+    assert "one member at a time" in errors
+
+
+@pytest.mark.parametrize("is_silent", [True, False])
+def test_a_silent_supervisor_or_a_stopping_broker_is_no_exit(bench, run, monkeypatch, is_silent):
+    def on_halt():
+        bench.write_heartbeat(B, broker=BrokerPhase.STOPPING)
+        if is_silent:
+            bench.lose(B)
+
+    fake_brokers(bench, monkeypatch, on_halt=on_halt)
+    monkeypatch.setattr(broker_restart, "ANSWER_SECONDS", 0.0)
+    code, output, errors = run("restart-broker", "b", "--yes")
+
+    assert (code != 0, output) == (True, "")
+    assert "has not reported its exit" in errors

@@ -44,17 +44,22 @@ def full(report: QueueReport, before: frozenset[str]) -> frozenset[str]:
 
 
 def in_words(
-    report: QueueReport, default: int = 3, refusing: frozenset[str] = frozenset(), alarms: Iterable[str] = ()
+    report: QueueReport,
+    default: int = 3,
+    refusing: frozenset[str] = frozenset(),
+    alarms: Iterable[str] = (),
+    *,
+    has_older_member: bool = False,
 ) -> tuple[QueueNote, ...]:
     """Return everything that the operator has to know about the queues, worst first.
 
     `default` is the default number of replicas, `refusing` is the result of `full`, and `alarms` are the brokers'
-    resource alarms.
+    resource alarms. `has_older_member` says that some member does not know `restart-broker`.
     """
     return (
         *_conversion(report),
         *_room(report, frozenset(alarms)),
-        *part_faults.notes(report),
+        *part_faults.notes(report, has_older_member=has_older_member),
         *_stranded(report),
         *_stuck(report),
         *plugin_data.notes(report.plugin_data),

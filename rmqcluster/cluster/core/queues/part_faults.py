@@ -17,6 +17,9 @@ from rmqcluster.cluster.core.remarks import NoteKind, QueueNote
 
 LABEL_CHARACTERS = 120  # a note is cut off at 400 characters, which must leave room for the command at its end
 ADMITTING_CLIENTS = (PartKind.VHOST, PartKind.LISTENER)  # while one of these is down, clients are refused
+# Halts the Erlang VM after half a second, so that the answer gets out first. It does not flush, because that
+# could wait for the very file that hangs.
+HALT_SOON = "timer:apply_after(500, erlang, halt, [0, [{flush, false}]])"
 
 
 def to_restart(kind: PartKind, report: QueueReport) -> tuple[str, ...]:
@@ -67,10 +70,10 @@ def _obstacle(queue: QueueFacts, node: str, report: QueueReport, room: DiskRoom)
     return "" if has_room else "its member is not known to have room beside the old files"
 
 
-def notes(report: QueueReport) -> Iterator[QueueNote]:
+def notes(report: QueueReport, *, has_older_member: bool = False) -> Iterator[QueueNote]:
     """Yield notes about members that refuse clients, and about faults that no repair covers.
 
-    `cluster/core/repairs.py` reports the rest.
+    `cluster/core/repairs.py` reports the rest. `has_older_member` says that some member does not know `restart-broker`.
     """
 
     def parts_in(state: PartState) -> list[DownPart]:
@@ -79,7 +82,7 @@ def notes(report: QueueReport) -> Iterator[QueueNote]:
     if stopped := parts_in(PartState.STOPPED):
         advice = "" if any(part.lasting for part in stopped) else "wait: the monitor starts it if this lasts"
         yield QueueNote(f"clients are REFUSED: {_first(stopped)}", advice, NoteKind.REFUSING)
-    yield from _recoveries([part for part in parts_in(PartState.STARTING) if part.lasting])
+    yield from _recoveries([part for part in parts_in(PartState.STARTING) if part.lasting], has_older_member)
     if closed := parts_in(PartState.CLOSED):
         advice = steps(
             "unless that is intended, run there: rabbitmqctl resume_listeners", "if that fails, restart the member"
@@ -101,7 +104,7 @@ def notes(report: QueueReport) -> Iterator[QueueNote]:
         yield QueueNote(f"a replica keeps crashing and is NOT REBUILT, as {obstacle}: {_first(blocked)}", log_advice)
 
 
-def _recoveries(starting: list[DownPart]) -> Iterator[QueueNote]:
+def _recoveries(starting: list[DownPart], has_older_member: bool) -> Iterator[QueueNote]:
     """Yield notes about vhosts that are still loading their data.
 
     A restart is advised only for a member on which no vhost may still be making progress, and for one member at a time.
@@ -119,6 +122,11 @@ def _recoveries(starting: list[DownPart]) -> Iterator[QueueNote]:
         yield QueueNote(f"clients are REFUSED, as its recovery HANGS: {_first(hung)}", kind=NoteKind.REFUSING)
         node = hung[0].node
         advice = Advice("restart that broker: ", Command(f"restart-broker {node}"))
+        if has_older_member:
+            advice = Advice(
+                "an older rmqcluster still runs, so end that broker by hand once the other members' replicas have "
+                f"caught up. Run on {node}: rabbitmqctl eval '{HALT_SOON}.'"
+            )
         yield QueueNote(
             f"STUCK, the recovery on {node} has made no progress for {HUNG_SECONDS:.0f} s", advice, NoteKind.STUCK
         )
