@@ -12,7 +12,7 @@ from tests.broker.replicas.upkeep_rig import USER, channel, declare
 from tests.support.broker_rig import Rig, rigs
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
-pytestmark = [pytest.mark.broker, pytest.mark.release, pytest.mark.xdist_group("queues")]
+pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.xdist_group("queues")]
 
 LIMIT = 2
 # The queue's type, the overflow of its argument and of its policy, and whether it refuses publishers at its limit.
