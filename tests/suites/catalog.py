@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Sequence
@@ -15,6 +16,8 @@ EVERY_LEVEL = "slow or not slow"  # without a choice, pytest takes only the quic
 COLLECT_SECONDS = 300.0
 PLUGIN = {"PYTEST_PLUGINS": "tests.suites.plugin"}
 LISTING, SELECTION = "TEST_LISTING", "TEST_SELECTION"  # the plugin's variables; each names a file
+DEADLINE = "TEST_DEADLINE"  # its third: no test begins after this time, in seconds since the epoch
+SMOKE_FILE = "tests/robustness/test_smoke.py"  # of `make test-smoke`
 FAST, SLOW = "fast", "slow"
 BY_DIRECTORY = ("swarm", "robustness", "matrix", "kinds", "hosts", "versions", "page")
 DIVIDED = ("base", "cluster", "deploy", "operate", "supervisor", "tasks")  # their parts share no servers
@@ -53,19 +56,35 @@ class Case:
         return next((name for name, path in PROGRAMS.items() if path == self.id), by_marker)
 
     @property
+    def job(self) -> str:
+        """An xdist_group is never split. Other tests of a directory stay together too: they may share a cluster."""
+        if self.suite in (FAST, *PROGRAMS):
+            return self.suite
+        if self.group:
+            return f"{self.suite}@{self.group}"
+        name = self.suite if self.directory in (self.suite, "") else f"{self.suite}-{self.directory.replace('/', '-')}"
+        return f"{name}-alone" if "alone" in self.markers else name
+
+    @property
     def is_ci(self) -> bool:
-        return self.suite == FAST or "smoke" in self.markers
+        """Whether `.ci/run` runs it."""
+        return self.suite == FAST or "smoke" in self.markers or self.path == SMOKE_FILE
 
     @property
     def is_release(self) -> bool:
         return self.is_ci or "release" in self.markers
 
     def is_within(self, name: str) -> bool:
-        """`name` is a suite, a directory, a file, a class, a function or this very test."""
+        """`name` is a suite, a job, a directory, a file, a class, a function or this very test."""
         if name in SUITES:
             return name == self.suite
         name = name if "::" in name else os.path.normpath(name)
-        return self.id == name or self.id.startswith((f"{name}/", f"{name}::", f"{name}["))
+        return name in (self.id, self.job) or self.id.startswith((f"{name}/", f"{name}::", f"{name}["))
+
+    def is_left_out(self, names: Sequence[str]) -> bool:
+        """Whether it is opt-in, and not named by its id or its job. Its suite or its file does not ask for it."""
+        is_named = self.id in names or (self.job in names and self.job not in SUITES)
+        return "opt_in" in self.markers and not (self.is_release or is_named)
 
 
 def path_of(test_id: str) -> str:
@@ -90,16 +109,17 @@ def collect(root: Path, paths: Sequence[str]) -> list[Case]:
 
 
 def cases_within(root: Path, names: Sequence[str]) -> list[Case]:
-    """The tests of these suites and paths. Each suite with a directory is collected apart, as it is run."""
+    """The tests of these suites, jobs and paths. Each suite with a directory is collected apart, as it is run."""
     paths = [name for name in names if (root / path_of(name)).exists() and name not in SUITES]
+    suites = {re.split("[@-]", name)[0] for name in names}  # the name of a job begins with that of its suite
     cases = [Case(path) for path in PROGRAMS.values()]
     for suite in BY_DIRECTORY:
         directory = Path("tests", suite)
         is_named = any(directory.is_relative_to(path) or Path(path).is_relative_to(directory) for path in paths)
-        if (suite in names or is_named) and (root / directory).is_dir():
+        if (suite in suites or is_named) and (root / directory).is_dir():
             cases += _cases_of_directory(root, str(directory))
     ordinary = [path_of(path) for path in paths if Case(os.path.normpath(path)).suite in (FAST, SLOW)]
-    if (is_whole := FAST in names or SLOW in names) or ordinary:
+    if (is_whole := FAST in suites or SLOW in suites) or ordinary:
         cases += [case for case in collect(root, () if is_whole else ordinary) if case.suite in (FAST, SLOW)]
     return [case for case in cases if any(map(case.is_within, names))]
 

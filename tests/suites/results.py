@@ -17,7 +17,7 @@ from tests.suites.catalog import path_of
 
 VARIABLE = "TEST_RESULTS"
 DEFAULT_DIRECTORY = ".test-results"
-WHOLE_PASS = "whole-pass"
+VERSION_FILE = "rmqcluster/__init__.py"
 GIT_SECONDS = 60.0
 # The variables that choose what the tests run on, each with the values that mean its default.
 PLATFORM = {"RABBITMQ": ("auto", "4.2"), "SUITE": ("sid",), "ENGINE": (), "VERSIONS": ()}
@@ -72,6 +72,7 @@ class Checkout:
         self._tests: dict[str, bytes] = {}
         self._code, self._read_by_few = hashlib.sha256(), {suffix: hashlib.sha256() for suffix in READ_BY_FEW}
         self._fingerprints: dict[str, str] = {}
+        self._of_this_release: dict[str, bool] = {}
         for name in sorted(name for name in names if (root / name).is_file()):
             content = (root / name).read_bytes()
             if Path(name).match("test_*.py"):
@@ -88,8 +89,18 @@ class Checkout:
             self._fingerprints[path] = hashlib.sha256(self._code.digest() + read + own).hexdigest()[:20]
         return self._fingerprints[path]
 
-    def descends_from(self, commit: str) -> bool:
-        return any(ancestor.startswith(commit) for ancestor in self._git("rev-list", "HEAD").split())
+    def is_of_this_release(self, commit: str) -> bool:
+        """Whether it is this commit or an ancestor, with the version of now. One with a `+` is neither."""
+        if commit not in self._of_this_release:
+            self._of_this_release[commit] = self._descends_from(commit) and self._has_same_version(commit)
+        return self._of_this_release[commit]
+
+    def _descends_from(self, commit: str) -> bool:
+        return bool(commit) and any(ancestor.startswith(commit) for ancestor in self._git("rev-list", "HEAD").split())
+
+    def _has_same_version(self, commit: str) -> bool:
+        changes = self._git("diff", "--no-ext-diff", "--name-only", "-G^__version__", commit, "--", VERSION_FILE)
+        return not changes
 
     def _git(self, *words: str) -> str:
         command = ["git", *words]
@@ -100,6 +111,7 @@ class Checkout:
 
 class Results:
     """A directory with one record for each test file. Each result adds a line, and the last about a test holds.
+    The last pass of a test is kept too.
 
     What ran on another platform than the default one is kept in a subdirectory, such as `SUITE=trixie`.
     """
@@ -111,13 +123,19 @@ class Results:
         self._compacted: set[Path] = set()
 
     def read(self, path: str) -> dict[str, Result]:
-        """Of the tests of one file, by their ids."""
+        """The last results of the tests of one file, by their ids."""
+        return dict(self._history(path))
+
+    def last_passes(self, path: str) -> dict[str, Result]:
+        return _last_passes(self._history(path))
+
+    def _history(self, path: str) -> list[tuple[str, Result]]:
         try:
             with self._record(path).open() as record:
                 fcntl.flock(record, fcntl.LOCK_SH)
                 return _parse(record)
         except FileNotFoundError:
-            return {}
+            return []
 
     def write(self, test_id: str, result: Result, failure: str = "") -> None:
         path = self._record(path_of(test_id))
@@ -131,9 +149,10 @@ class Results:
             if path not in self._compacted:
                 self._compacted.add(path)
                 record.seek(0)
-                kept = _parse(record)
+                history = _parse(record)
+                kept = dict.fromkeys([*_last_passes(history).items(), *dict(history).items()])
                 record.truncate(0)
-                record.writelines(_line(*row) for row in kept.items())
+                record.writelines(_line(*row) for row in kept)
             record.write(_line(test_id, result))
 
     def failure(self, test_id: str) -> Path:
@@ -141,16 +160,6 @@ class Results:
         name = re.sub(r"\W+", "-", test_id.partition("::")[2], flags=re.ASCII)[:80].strip("-")
         digest = hashlib.sha256(test_id.encode()).hexdigest()[:8]
         return self._record(path_of(test_id)).with_suffix(f".{name}.{digest}.txt")
-
-    def whole_pass(self) -> str:
-        """The commit on which the release suite last passed whole, or nothing."""
-        try:
-            return (self.directory / WHOLE_PASS).read_text().strip()
-        except FileNotFoundError:
-            return ""
-
-    def write_whole_pass(self, commit: str) -> None:
-        (self.directory / WHOLE_PASS).write_text(f"{commit}\n")
 
     def _record(self, path: str) -> Path:
         return self.directory / Path(path.removeprefix("tests/")).with_suffix(".jsonl")
@@ -160,11 +169,16 @@ def _line(test_id: str, result: Result) -> str:
     return json.dumps([test_id, asdict(result)]) + "\n"
 
 
-def _parse(record: IO[str]) -> dict[str, Result]:
+def _last_passes(history: Iterable[tuple[str, Result]]) -> dict[str, Result]:
+    return {test_id: result for test_id, result in history if result.outcome == Standing.PASSED}
+
+
+def _parse(record: IO[str]) -> list[tuple[str, Result]]:
     """A line that cannot be read, as after a power cut, counts as none."""
-    results = {}
+    history = []
     for line in record:
         with suppress(ValueError, TypeError):
             test_id, fields = json.loads(line)
-            results[test_id] = Result(**fields)
-    return results
+            if isinstance(test_id, str):
+                history.append((test_id, Result(**fields)))
+    return history

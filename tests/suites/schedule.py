@@ -39,20 +39,30 @@ class Job:
 
 
 def jobs(cases: Sequence[Case]) -> list[Job]:
-    """An xdist_group is never split. Other tests of one directory stay together too, since they may share a cluster."""
     grouped = defaultdict(list)
     for case in cases:
-        grouped[_job_name(case)].append(case)
+        grouped[case.job].append(case)
     return [Job(name, members) for name, members in grouped.items()]
 
 
-def _job_name(case: Case) -> str:
-    if case.suite in (FAST, *PROGRAMS):
-        return case.suite
-    if case.group:
-        return f"{case.suite}@{case.group}"
-    name = case.suite if case.directory in (case.suite, "") else f"{case.suite}-{case.directory.replace('/', '-')}"
-    return f"{name}-alone" if "alone" in case.markers else name
+def oldest_first(waiting: Sequence[Job], last_ended: Mapping[str, float]) -> list[Job]:
+    """Order the jobs by their oldest result. A test without one is the oldest.
+
+    Tests that share a cluster keep their order, so a job is cut before its oldest test, and the tests before the cut
+    wait for their own turn. Otherwise the end of a job that is longer than a run would never be reached.
+    """
+
+    def ended(case: Case) -> float:
+        return last_ended.get(case.id, 0.0)
+
+    parts = []
+    for job in waiting:
+        cases = job.cases
+        while cases:
+            cut = 0 if job.suite == FAST else cases.index(min(cases, key=ended))
+            parts.append(Job(job.name, cases[cut:]))
+            cases = cases[:cut]
+    return sorted(parts, key=lambda part: min(map(ended, part.cases)))
 
 
 def in_order(waiting: Sequence[Job], recorded_seconds: Mapping[str, float]) -> list[Job]:
@@ -75,4 +85,6 @@ def next_job(waiting: Sequence[Job], running: Sequence[Job]) -> Job | None:
 
 
 def _may_run_together(job: Job, other: Job) -> bool:
+    if job.name == other.name:  # two parts of one job have the same log
+        return False
     return not (job.is_alone or other.is_alone or (job.has_swarm and other.has_swarm))

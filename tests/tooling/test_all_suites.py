@@ -13,7 +13,7 @@ import pytest
 from rmqcluster.deploy.demo import rabbitmq
 from tests.suites import catalog, schedule
 from tests.suites.catalog import Case
-from tests.suites.results import Result, Results, wall_seconds
+from tests.suites.results import Checkout, Result, Results, wall_seconds
 from tests.support.common import wait_until
 
 pytestmark = pytest.mark.ci
@@ -23,8 +23,8 @@ SECONDS = 120.0
 SETTINGS = """
 [tool.pytest.ini_options]
 testpaths = ["tests"]
-norecursedirs = ["matrix"]
-markers = ["slow", "release", "smoke", "alone", "xdist_group"]
+norecursedirs = ["matrix", "robustness"]
+markers = ["slow", "release", "smoke", "alone", "opt_in", "xdist_group"]
 """
 CONFTEST = """
 import os, pathlib, time, pytest
@@ -62,12 +62,29 @@ def test_meet(cluster):
         assert time.monotonic() < deadline
         time.sleep(0.02)
 """
+RELEASE_TEST = "import pytest\n@pytest.mark.release\ndef test_{}(): pass\n"
+# The first test uses up the time. It does so in the plugin, so that no test here depends on a clock.
+USES_UP_THE_TIME = """
+import pathlib, pytest
+from tests.suites.plugin import LAST_START
+
+@pytest.fixture(scope="module", autouse=True)
+def cluster(pytestconfig):
+    assert pytestconfig.stash[LAST_START] < float("inf")
+    pytestconfig.stash[LAST_START] = 0
+    yield
+    pathlib.Path("told/cluster-ended").touch()
+
+def test_a1(): pass
+def test_a2(): pass
+"""
 FILES = {
     "pyproject.toml": SETTINGS,
     ".gitignore": "told\n.test-results\n__pycache__\n",
     "Makefile": f"test:\n\t@{sys.executable} -m pytest -m 'not slow' --exitfirst $(WORKERS)\n",
     "README.md": "",
     "product.py": "",
+    "rmqcluster/__init__.py": '__version__ = "1"\n',
     "tests/__init__.py": "",  # or `tests.sim` would be this checkout's, which is on the path
     "tests/conftest.py": CONFTEST,
     "tests/test_both.py": "import pytest\ndef test_fast(): pass\n@pytest.mark.slow\ndef test_slow(): pass\n",
@@ -126,7 +143,12 @@ class Project:
         return process.returncode, sorted((self.root / "told/ran").read_text().split())
 
     def listed(self, standing):
-        return sorted({line[10:].split()[1] for line in self.said.splitlines() if line.startswith(standing)})
+        lines = (self.root / ".test-results/report.txt").read_text().splitlines()
+        return sorted(line[10:].split()[1] for line in lines if line.startswith(standing))
+
+    def write(self, name, text):
+        (self.root / name).parent.mkdir(exist_ok=True)
+        (self.root / name).write_text(text)
 
 
 @pytest.fixture
@@ -158,7 +180,7 @@ def test_a_change_makes_stale_what_it_can_affect(project):
 
     (project.root / "product.py").write_text("# changed\n")
     assert project.run("matrix", "--skip-stale") == (0, [])
-    assert project.listed("stale") == ["tests/matrix/test_a.py", "tests/matrix/test_b.py"]
+    assert project.listed("stale") == [f"tests/matrix/test_{name[0]}.py::test_{name}" for name in ("a1", "a2", "b")]
 
 
 def test_a_run_on_another_platform_has_records_of_its_own(project):
@@ -212,7 +234,7 @@ def test_the_fast_suite_goes_on_after_a_failure(project):
     assert project.run("fast") == (1, ["test_fast", "test_more"])
 
 
-def test_the_release_suite_passes_only_whole_and_on_a_commit(project):
+def test_the_release_suite_passes_only_without_skips_and_on_a_commit(project):
     (project.root / "told/skip-test_b").touch()
     assert project.run("--release") == (1, ["test_b", "test_fast"])
     assert re.search(r"^skipped .*::test_b .*: told so$", project.said, re.M)
@@ -225,7 +247,7 @@ def test_the_release_suite_passes_only_whole_and_on_a_commit(project):
 
     commit = project.commit()
     assert project.run("--release") == (0, [])
-    assert f"has passed whole on {commit}: 2 tests" in project.said
+    assert f"has passed on {commit}: 2 tests" in project.said
 
     (project.root / "product.py").write_text("# changed")
     project.commit()
@@ -233,27 +255,102 @@ def test_the_release_suite_passes_only_whole_and_on_a_commit(project):
     assert "of 2 tests, 1 stale" in project.said
 
 
-def test_a_fix_after_a_whole_pass_needs_ci_and_its_subject(project):
-    release_test = "import pytest\n@pytest.mark.release\ndef test_{}(): pass\n"
-    fix = ("--release", "--fix", "tests/matrix/test_b.py")
-    (project.root / "tests/test_other.py").write_text(release_test.format("other"))
-    whole = project.commit()
-    assert project.run(*fix) == (1, [])
-    assert "no whole pass" in project.said
-    assert project.run("--release") == (0, ["test_b", "test_fast", "test_other"])
+def test_a_fix_needs_ci_and_its_subject_also_during_the_first_pass(project):
+    project.write("tests/test_other.py", RELEASE_TEST.format("other"))
+    project.write("tests/matrix/test_broken.py", RELEASE_TEST.format("broken"))
+    project.write("told/fail-test_broken", "")
+    first = project.commit()
+    assert project.run("--release") == (1, ["test_b", "test_broken", "test_fast", "test_other"])
 
-    (project.root / "product.py").write_text("# fixed")
-    (project.root / "tests/matrix/test_new.py").write_text(release_test.format("new"))
+    (project.root / "told/fail-test_broken").unlink()
+    project.write("product.py", "# fixed")
     fixed = project.commit()
     assert project.run("--release", "--fix") == (2, [])
-    assert project.run(*fix, "--skip-stale") == (1, ["test_new"])
-    assert project.run(*fix) == (0, ["test_b", "test_fast"])
-    assert f"passed whole on {whole}.\nThe fix {fixed} has passed" in project.said
-    assert f"last run on {fixed}: matrix (2), fast (1)\n  last run on {whole}: slow (1)" in project.said
+    assert project.run("--release", "--fix", "tests/matrix/test_b.py") == (0, ["test_b", "test_broken", "test_fast"])
+    assert f"has passed on {fixed}: 4 tests in " in project.said
+    assert f"last passed on {fixed}: fast (1), matrix (2)\n  last passed on {first}: slow (1)" in project.said
 
-    project.git("checkout", "--quiet", f"{whole}~")
-    assert project.run(*fix) == (1, [])
-    assert "no whole pass" in project.said
+
+def test_the_release_suite_runs_in_parts_and_takes_over_what_ci_has_recorded(project):
+    project.write(catalog.SMOKE_FILE, "import pytest\n@pytest.mark.slow\ndef test_smoke(): pass\n")
+    project.write("tests/demo/test_other.py", RELEASE_TEST.format("other"))
+    project.commit()
+    assert project.run("--release", "slow-demo") == (1, ["test_other"])
+
+    project.write("tests/demo/test_other.py", RELEASE_TEST.format("other") + "# edited")
+    project.commit()
+    assert project.run("--release", "slow-demo", "--skip-stale") == (1, [])
+    assert project.run("--release", "--skip-ci") == (1, ["test_b"])
+    assert "still to pass: fast (1), robustness (1)" in project.said
+
+    of_ci = ("tests/test_both.py::test_fast", catalog.SMOKE_FILE)
+    assert project.run(*of_ci, program="pytest", TEST_RESULTS=".test-results")[0] == 0
+    assert project.run("--release") == (0, [])
+
+
+def test_a_pass_of_the_previous_release_does_not_count(project):
+    assert project.run("--release")[0] == 0
+    project.write("rmqcluster/__init__.py", '__version__ = "2"\n')
+    project.commit()
+
+    assert project.run("--release", "--skip-stale") == (0, ["test_b", "test_fast"])
+
+
+def test_only_clean_ancestors_with_the_version_of_now_are_of_this_release(project):
+    previous = Checkout(project.root).commit
+    project.write("rmqcluster/__init__.py", '__version__ = "2"\n')
+    first = project.commit()
+    project.write("product.py", "# given up")
+    abandoned = project.commit()
+    project.git("reset", "--hard", first)
+    project.write("rmqcluster/__init__.py", '"""Edited."""\n__version__ = "2"\n')
+    latest = project.commit()
+
+    commits = [previous, first, f"{first}+", abandoned, latest, "0badc0de", ""]
+    assert list(filter(Checkout(project.root).is_of_this_release, commits)) == [first, latest]
+
+
+def test_a_run_out_of_time_ends_its_cluster_and_the_next_begins_with_the_oldest(project):
+    timed = ("tests/matrix/test_a.py", "--minutes", "60")
+    project.write("tests/matrix/test_a.py", USES_UP_THE_TIME)
+    assert project.run(*timed) == (0, ["test_a1"])
+    assert (project.root / "told/cluster-ended").exists()
+    assert project.listed("never run") == ["tests/matrix/test_a.py::test_a2"]
+
+    project.write("product.py", "# changed")
+    assert project.run(*timed)[0] == 0
+    assert (project.root / "told/ran").read_text().split() == ["test_a2", "test_a1"]
+
+
+def test_no_job_begins_when_the_time_is_up(project):
+    assert project.run("matrix", "sim", "--minutes", "1e-9") == (0, [])
+    assert "running" not in project.said
+    assert "The time is up" in project.said
+
+
+def test_a_failing_test_is_reported_with_its_last_pass(project):
+    passed_on = Checkout(project.root).commit
+    assert project.run("tests/matrix/test_b.py")[0] == 0
+    project.write("product.py", "# broken")
+    project.write("told/fail-test_b", "")
+    broken = project.commit()
+
+    for _ in range(2):  # the second run compacts a record that ends with a failure
+        assert project.run("tests/matrix/test_b.py", "--minutes", "60") == (1, ["test_b"])
+
+    assert re.search(rf"^failing .* on {broken};  last passed \d+-\d\d-\d\d on {passed_on}", project.said, re.M)
+
+
+def test_opt_in_tests_run_only_when_they_are_asked_for(project):
+    marks = "import pytest\npytestmark = [pytest.mark.opt_in, pytest.mark.xdist_group('mnesia')]\n"
+    project.write("tests/matrix/test_a.py", f"{marks}def test_a1(): pass\ndef test_a2(): pass\n")
+
+    assert project.run("matrix") == (0, ["test_b"])
+    assert project.listed("never run") == []
+    assert project.run("matrix", "--opt-in", "--list") == (1, [])
+    assert len(project.listed("never run")) == 2
+    assert project.run("tests/matrix/test_a.py::test_a1") == (0, ["test_a1"])
+    assert project.run("matrix@mnesia") == (0, ["test_a2"])
 
 
 def test_two_clusters_of_one_file_run_side_by_side_on_ports_of_their_own(project):
@@ -323,6 +420,16 @@ def test_jobs_begin_with_the_fast_suite_and_only_some_run_side_by_side():
     assert schedule.next_job(jobs[:3], [matrix]) is None
     assert schedule.next_job([swarm, matrix], [kinds]) is matrix
     assert schedule.next_job([swarm], [matrix]) is swarm
+
+
+def test_the_oldest_results_come_first_and_tests_of_a_job_keep_their_order():
+    ended = {"matrix/1": 50, "matrix/2": 60, "matrix/3": 10, "matrix/4": 20, "swarm/1": 30}
+    cases = [Case(f"tests/{name}.py") for name in (*ended, "kinds/1")]
+
+    jobs = schedule.oldest_first(schedule.jobs(cases), {f"tests/{name}.py": ended[name] for name in ended})
+
+    assert [job.cases for job in jobs] == [cases[5:], cases[2:4], cases[4:5], cases[:2]]
+    assert schedule.next_job(jobs[3:], [jobs[1]]) is None
 
 
 def result_between(began, ended):
