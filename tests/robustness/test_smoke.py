@@ -1,7 +1,4 @@
-"""Five steps of the journey, for `make test-smoke`. TLS ports from the start save one rolling restart.
-
-The release suite leaves them out, since it has the journey.
-"""
+"""Five steps of the journey, for `make test-smoke`. TLS ports from the start save one rolling restart."""
 
 from contextlib import closing
 

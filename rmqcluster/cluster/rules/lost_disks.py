@@ -134,7 +134,10 @@ def hold_lost_disk(o: Observation) -> Outcome:
     elif blocker.kind is BlockerKind.NEEDED:
         advice = steps("mount its good disk again", "only if that is gone for good, repair or delete those queues")
     else:
-        rebuild = Advice("only if that is gone for good, rebuild it from the others: ", Command(f"replace {o.me}"))
+        rebuild = Advice(
+            "only if that is gone for good, rebuild it from the others, which LOSES any queue that only it had: ",
+            Command(f"replace {o.me}"),
+        )
         advice = steps("mount its good disk again", rebuild)
     return holding(f"{problem}Nothing was done: {blocker.what}", advice, HoldKind.BLANK_DISK)
 
