@@ -112,25 +112,24 @@ class Ctl:
 
     def _run(self, description: str, argv: list[str], deadline_seconds: float, input_bytes: bytes, node: str) -> str:
         """Run a program against `node` or our own broker, and return its output. `description` names it in errors."""
+        node = node or self._node
         seconds_left = _ENDS_AT.get() - time.monotonic()
         if seconds_left < deadline_seconds:
             raise CommandFailed(
-                f"{description} on {self._node} was not started: it may take {deadline_seconds:.0f} s, "
+                f"{description} on {node} was not started: it may take {deadline_seconds:.0f} s, "
                 f"and its operation ends in {max(0.0, seconds_left):.0f} s"
             )
         result = self._runner.run(
             argv,
-            env=self._environment | {"RABBITMQ_NODENAME": node or self._node},
+            env=self._environment | {"RABBITMQ_NODENAME": node},
             cwd=_WORKING_DIRECTORY,
             deadline_seconds=deadline_seconds,
             input_bytes=input_bytes,
         )
         if result.timed_out:
-            raise CommandFailed(
-                f"{description} on {self._node} did not end within {deadline_seconds:.0f} s", timed_out=True
-            )
+            raise CommandFailed(f"{description} on {node} did not end within {deadline_seconds:.0f} s", timed_out=True)
         if result.code != 0:
-            raise CommandFailed(f"{description} on {self._node} failed (exit {result.code}): {_error_text(result)}")
+            raise CommandFailed(f"{description} on {node} failed (exit {result.code}): {_error_text(result)}")
         return result.out
 
     def eval_json(self, expression: str, *, deadline_seconds: float = EVAL_SECONDS, node: str = "") -> Any:
@@ -145,7 +144,7 @@ class Ctl:
             return parse_json(base64.b64decode(answers[-1], validate=True))
         except (IndexError, ValueError, binascii.Error) as error:
             raise CommandFailed(
-                f"an expression on {self._node} gave no usable answer: {output.strip()[-200:]}"
+                f"an expression on {node or self._node} gave no usable answer: {output.strip()[-200:]}"
             ) from error
 
     def read_json(self, expression: str, *, deadline_seconds: float = EVAL_SECONDS, node: str = "") -> Any:

@@ -36,6 +36,16 @@ for _tag in ("timestamp", "value"):  # a date, and a lone =, are read as plain s
     _Constructor.add_constructor(f"tag:yaml.org,2002:{_tag}", _Constructor.construct_yaml_str)
 
 
+def _without_value(problem: str) -> str:
+    """Cut the value out of the parser's description of a problem.
+
+    The parser takes an unquoted password that begins with ! for a tag.
+    """
+    if match := re.match(r".*?\b(?:tag|tag handle)(?= ['\"])", problem):
+        return f"{match[0]}. If that is text, put it in quotes"
+    return problem.partition(" with value ")[0]
+
+
 def parse(text: str, where: str) -> Any:
     """Parse the text of the file that `where` names.
 
@@ -45,7 +55,7 @@ def parse(text: str, where: str) -> Any:
         return copy.deepcopy(_parsed(text))
     except MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
-        problem = printable(str(error.problem).partition(" with value ")[0], 200)
+        problem = printable(_without_value(str(error.problem)), 200)
         raise ConfigurationError(f"{where} is not YAML: line {mark.line + 1 if mark else 1}: {problem}") from None
     except _TooMuch as error:
         raise ConfigurationError(f"{where}: {error}") from None

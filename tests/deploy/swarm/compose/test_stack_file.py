@@ -106,6 +106,13 @@ def test_digits_of_other_alphabets_are_no_numbers(tmp_path: Path) -> None:
         load(written(tmp_path / "c.yml", 'services: {a: {ports: [{target: 1, published: "²"}]}}'), {})
 
 
+@pytest.mark.parametrize("password", ["!hunter2", "!!hunter2", "!hunter2!x", "*hunter2"])
+def test_an_error_does_not_quote_a_password_that_yaml_misreads(tmp_path: Path, password: str) -> None:
+    with pytest.raises(ConfigurationError, match="in quotes") as failed:
+        load(written(tmp_path / "c.yml", f"services:\n  a:\n    environment:\n      PASS: {password}\n"), {})
+    assert "hunter2" not in str(failed.value)
+
+
 @pytest.mark.parametrize(("text", "words"), [("a: [", "is not YAML"), ("a: 1", "names no services"), (None, "read")])
 def test_a_file_that_is_no_stack_is_told(tmp_path: Path, text: str | None, words: str) -> None:
     """A file that is missing, broken or something else is an error with its path, never a traceback."""
