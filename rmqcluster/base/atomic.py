@@ -20,7 +20,7 @@ _LOCK = threading.Lock()  # Threads share the name of the temporary file, so onl
 
 
 def write_file(path: Path, content: bytes, mode: int = 0o600, owner: tuple[int, int] = (-1, -1)) -> None:
-    """Replace the file at `path` in one step. A crash or a full disk leaves the old content. Raises OSError."""
+    """Replace the file at `path` in one step, so that it is never half written. Raises OSError."""
     replace_file(path, content, mode, owner)
     sync_directory(path.parent)
 
@@ -73,8 +73,9 @@ def sync_directory(directory: Path) -> None:
 def locked(directory: Path, busy: type[RmqclusterError]) -> Iterator[None]:
     """Hold an exclusive lock on a directory, so that only one process at a time writes its files.
 
-    The files themselves cannot carry the lock, because writing replaces them. Raises `busy` if another process keeps
-    the lock for `LOCK_SECONDS`, and OSError if the directory cannot be opened.
+    The files themselves cannot carry the lock, because writing replaces them. On a file system without locks, the block
+    runs unlocked. Raises `busy` if another process keeps the lock for `LOCK_SECONDS`, and OSError if the directory
+    cannot be opened.
     """
 
     def try_lock() -> bool:

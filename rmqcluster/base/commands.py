@@ -85,8 +85,9 @@ class Chain:
 class Advice(str):
     """A sentence that keeps its commands as objects, so that each reader can print them for its own shell.
 
-    It is an ordinary string to any code that prints, compares or stores it. Putting it into an f-string loses the
-    commands, so join advice with `Advice(first, second)`.
+    It is an ordinary string to any code that prints, compares or stores it. In that string, the commands are written
+    for the shell `written_for`, which by default is `PLAIN` and not `Here.shell`. Putting it into an f-string loses the
+    command objects, so join advice with `Advice(first, second)`.
     """
 
     parts: tuple[str | Command, ...]
@@ -175,8 +176,8 @@ def _escaped(character: str) -> str:
     return "".join(f"\\{byte:03o}" for byte in character.encode(errors="surrogatepass"))
 
 
-# This is the only place that searches a text for commands. It serves text that arrives without `Command` objects:
-# the holds and notes of earlier releases, and any member's events, troubles and errors.
+# The functions below find our commands in text that arrives without `Command` objects: the holds and notes of
+# earlier releases, and any member's events, troubles and errors. They recognise only the commands in `_VERBS`.
 _VERBS = (  # Before any other word, `rmqcluster` is only the subject of a sentence.
     "accept|adopt|clear|convert|explain|finalize|forget|migrate|provision|queues|"
     "recover|rejoin|replace|restore|resume|retire|revive|status|task|wait"
@@ -186,7 +187,7 @@ _WORDS = rf"((?:{_VERBS})(?![\w-])(?: (?:--[a-z-]+|[\w.-]+@[\w-]+(?:\.[\w-]+)*))
 
 
 def commands_in(text: str) -> list[str]:
-    """Return the `words` of each command that appears in a member's text."""
+    """Return the `words` of each command in a member's text: its verb, and any options and node names after that."""
     return re.findall(rf"(?<![\w/.-])rmqcluster {_WORDS}", text)
 
 

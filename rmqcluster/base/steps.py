@@ -20,8 +20,8 @@ _SPACE_AFTER_LOOKALIKE = re.compile(rf"(?<=:) (?= *(?:\(1\)|{TOOLS}))")
 
 class LineKind(Enum):
     PROSE = auto()
-    COMMAND = auto()  # one of ours, from a record
-    TOOL = auto()  # another program's, recognised in the text. An earlier release lets a name imitate that.
+    COMMAND = auto()  # one of our commands, which came as a `Command` object
+    TOOL = auto()  # another program's, found in the text. In an earlier release's advice, a name can pass for one.
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +79,7 @@ def _split_at_numbers(text: str) -> Iterator[str]:
 
 
 def _lines(step: str, commands: Iterator[str]) -> Step:
+    """Split one step into lines of prose and commands. Each mark in it is replaced by the next of `commands`."""
     first, *after_commands = step.split(_COMMAND_MARK)
     lines = _prose_and_tool(first.strip() or "run:")
     for text in after_commands:

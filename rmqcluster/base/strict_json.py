@@ -1,4 +1,4 @@
-"""Parses JSON from outside the process, such as a file or a reply, with limits on its depth and size."""
+"""Parses JSON from outside the process, such as a file or a reply, with a limit on depth and optionally on size."""
 
 import json
 from collections import Counter
@@ -40,7 +40,8 @@ def count_values(text: bytes) -> int:
 def _has_too_many_values(text: str, limit: int) -> bool:
     """Tell, without parsing, whether a JSON text has more than `limit` values.
 
-    Every value but the outermost follows a comma or an opening bracket that is not inside a string.
+    Every value but the outermost follows a comma or an opening bracket that is not inside a string. Those are counted,
+    so an empty list or object counts twice.
     """
     if len(text) < limit:
         return False

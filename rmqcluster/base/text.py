@@ -21,7 +21,10 @@ def printable(text: str, limit: int = TEXT_LIMIT) -> str:
 
 
 def quoted(output: str, lines: int) -> str:
-    """Return the last non-empty lines of a program's output, without colours, and with `  | ` before each."""
+    """Return the last non-empty lines of a program's output, without colours, and with `  | ` before each.
+
+    Other control characters are not escaped.
+    """
     plain = re.sub(r"\x1b\[[0-9;]*m", "", output)
     return "\n".join([f"  | {line}" for line in plain.splitlines() if line.strip()][-lines:])
 

@@ -81,7 +81,7 @@ def connect_to_first(addresses: Iterable[tuple[str, int]], seconds: float) -> so
 
 
 class Timed(socket.socket):
-    """A socket whose reads share one deadline."""
+    """A socket whose reads through `recv_into` share one deadline. `allow` has to set that first."""
 
     def allow(self, seconds: float) -> None:
         """Set the deadline for all further reads to `seconds` from now."""

@@ -10,7 +10,10 @@ _LABEL = re.compile(r"(?:[A-Z]+  +|NEXT |DON'T |WARN | *)(?:\d+\. |- |fix: )?")
 
 
 def wrapped(screen: str, width: int) -> str:
-    """Wrap the prose of a finished screen, and indent each continuation. Commands and tables stay as they are.
+    """Wrap the prose of a finished screen, and indent each continuation.
+
+    A line stays whole if it has a command of rmqcluster or rabbitmqctl, looks like a table's row, or is indented
+    directly below a line that ends with a colon.
 
     It works on text because a stack's screen is made inside a container, which does not know the terminal.
     """

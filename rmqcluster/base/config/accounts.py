@@ -1,6 +1,7 @@
-"""The settings that describe RabbitMQ accounts, of which there can be any number: `MQ_APP1_USER`, `MQ_APP2_USER`, …
+"""The settings that describe RabbitMQ accounts: the administrator, the scheduler, workers and applications.
 
-The table of settings has one row for each such family, with `<n>` in place of the number.
+Workers and applications are numbered, and there can be any number of them: `MQ_APP1_USER`, `MQ_APP2_USER`, … The table
+of settings has one row for each such *family* of variables, with `<n>` in place of the number.
 """
 
 import re

@@ -54,8 +54,9 @@ class _Certificate:
 def check(tls: TlsSettings, host: str | None) -> None:
     """Raise ConfigurationError if a peer that connects to `host` would not accept this member's TLS files.
 
-    It finds that out with a TLS handshake in memory, in which these files are used on both sides. If `host` is None,
-    the certificate's names are not checked.
+    It finds that out with a TLS handshake in memory, in which these files are used on both sides. Only in the mode
+    `only` is the certificate also verified as a client's, and refused if it covers `host` just by a wildcard. If `host`
+    is None, the certificate's names are not checked. If one of the three files is not named, nothing is checked.
     """
     if tls.ca is None or tls.cert is None or tls.key is None:
         return  # `load` has already refused this for a member.

@@ -21,7 +21,8 @@ def read(
 ) -> Account | None:
     """Return the administrator that these variables describe for a new cluster, or None if they are not used.
 
-    They are not used if `accounts` already has an administrator, or if they are incomplete or invalid.
+    They are not used if `accounts` already has an administrator, if they are incomplete or invalid, or if the user or
+    virtual host is taken or reserved. If any of them is set, `reader` then gets a warning.
     """
     values = {name: reader.values[name] for name in VARIABLES if name in reader.values}
     if objection := _objection(values, accounts, reserved_users, reserved_vhosts):

@@ -72,7 +72,10 @@ class EnvFile:
 
 
 def parse(content: bytes, name: str) -> EnvFile:
-    """Parse the `content` of the file `name`. Raises ConfigurationError only if it is not text at all."""
+    """Parse the `content` of the file `name`.
+
+    Raises ConfigurationError only for a NUL byte. Any other line that cannot be read becomes a `BadLine`.
+    """
     text = files.decode(content)
     if "\0" in text:
         raise ConfigurationError(f"{name} contains a NUL byte; save the file as UTF-8")

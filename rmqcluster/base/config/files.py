@@ -1,4 +1,4 @@
-"""Reads the text files that people write, whatever encoding and line ends their editor has used."""
+"""Reads the text files that people write: in UTF-8, or in UTF-16 with a byte order mark, and with any line ends."""
 
 import codecs
 import os
@@ -26,7 +26,11 @@ def read_text(path: Path, limit_bytes: int = MIB, *, pipes: bool = False) -> str
 
 
 def read_bytes(path: Path, limit_bytes: int = MIB, *, pipes: bool = False) -> bytes:
-    """Return a file's content unchanged. Raises ConfigurationError if it is unreadable or exceeds `limit_bytes`."""
+    """Return a file's content unchanged.
+
+    Raises ConfigurationError if it is unreadable or exceeds `limit_bytes`. Without `pipes`, it also has to be a regular
+    file.
+    """
     name = printable(str(path), 400)
     try:
         mode = path.stat().st_mode

@@ -30,6 +30,8 @@ def keyring(settings: Settings) -> Keyring:
     """Read the cookies that are valid now.
 
     The keyring file counts only if it lists the configured cookie, and only until that is the new one and in use.
+    `settings.other_cookies` are accepted in either case: a command that cannot read the file gets a rotation's cookies
+    that way.
     """
     configured = settings.cookie
     home = settings.paths.home
@@ -42,7 +44,7 @@ def keyring(settings: Settings) -> Keyring:
 
 
 def lines(path: Path) -> tuple[Secret, ...]:
-    """Return the cookies in a file, one on each line. Empty if the file is missing or belongs to another user."""
+    """Return the cookies in a file, one on each line. Empty if the file is missing or cannot be read."""
     try:
         with path.open("rb") as file:
             return tuple(Secret(cookie) for cookie in file.read(_BYTES_MAX).decode("ascii", "replace").split())

@@ -66,9 +66,10 @@ def load(
 ) -> Settings:
     """Read, check and return the settings of this process.
 
-    The role `member` runs a broker, and needs everything. The role `client` only reads the cluster's state. For it, a
-    member's settings may be missing, which leaves the cookie empty, or invalid, which is only a warning. `hostname`
-    replaces this machine's host name, from which the default node name is made. `os.environ` is never changed.
+    The role `member` runs a broker, and needs everything. The role `client` is for commands, which run none. For it,
+    the cookie may be missing and is then empty, and an invalid setting that is marked `member_only` is only a warning.
+    `hostname` replaces this machine's host name, from which the default node name is made. `os.environ` is never
+    changed.
 
     Raises `ConfigurationError`, which names each invalid variable, its value unless that is secret, and what is
     allowed.
@@ -106,7 +107,10 @@ def load(
 
 
 def _check_names(reader: Reader) -> None:
-    """Refuse unknown names with our prefix, because a misspelt setting would silently keep its default."""
+    """Refuse unknown names that begin with `RMQCLUSTER_`, and warn of those that begin with `MQ_`.
+
+    A misspelt setting would otherwise silently keep its default.
+    """
     reader.problems += misspelt(reader.values, OWN_PREFIX)
     reader.warnings += misspelt(reader.values, ACCOUNTS_PREFIX)
 
@@ -219,7 +223,10 @@ def _redis(reader: Reader, ca: Path | None) -> RedisSettings:
 
 
 def _policy(reader: Reader) -> Policy:
-    """Return the policy. The TTL must cover three heartbeats: its default is raised to that, and less is refused."""
+    """Return the policy, and warn if the cluster's size is even.
+
+    The TTL must cover three heartbeats: its default is raised to that, and a smaller value that is set is refused.
+    """
     policy = reader.filled(Policy)
     ttl_min = HEARTBEATS_PER_TTL * policy.heartbeat_seconds
     if not reader.given(table.TTL):
@@ -311,7 +318,10 @@ def _shared_vhost(reader: Reader, settings: Settings) -> str:
 
 
 def _check_ports(reader: Reader, settings: Settings) -> None:
-    """Check that no two listeners have the same port. That would otherwise fail only minutes into the boot."""
+    """Check that the ports for AMQP, the management API and the supervisor's HTTP server all differ.
+
+    A clash would otherwise fail only minutes into the boot.
+    """
     setting_by_port: dict[int, str] = {}
     for setting, port in (
         (table.NODE_PORT, settings.amqp_port),

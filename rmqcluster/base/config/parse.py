@@ -61,7 +61,7 @@ def whole_number(low: int, high: int) -> Parser[int]:
 
 
 def database_without_password(text: str) -> str:
-    """Accept a PostgreSQL URL that names a user but no password."""
+    """Accept a PostgreSQL URL that has a user, but no password, before its @. The rest is not examined."""
     if not re.fullmatch(r"postgres(ql)?://[^\s:/@]+@\S+", text):
         raise ValueError("postgresql://USER@HOST:PORT/DATABASE, without a password")
     return text

@@ -23,7 +23,10 @@ class JoinMode(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Policy:
-    """The sizes and times on which decisions depend. `table.py` describes the setting behind each field."""
+    """The sizes and times on which decisions depend.
+
+    `table.py` describes the setting behind each field but `grace_seconds`, which `load` takes from the peer timeout.
+    """
 
     size: int = 3
     heartbeat_seconds: float = 1.0

@@ -37,7 +37,7 @@ def covers(names: Iterable[str], host: str) -> bool:
 
 
 def served_names(tls: TlsSettings, own_host: str) -> tuple[str, ...]:
-    """Check the public certificate, and return the names for which it is served. Empty if there is none.
+    """Check the public certificate, and return the names for which it is served. Empty without it, or without TLS.
 
     Raises ConfigurationError if it cannot be served. An expired certificate passes, because that must not keep a member
     from starting.

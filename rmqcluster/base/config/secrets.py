@@ -1,7 +1,8 @@
 """Reads secrets from files. Errors say exactly what is wrong with a file, but never show its content.
 
-A file that was saved on Windows may have a byte order mark or a carriage return. These are not part of the secret, but
-a server may have stored the secret with them. Such a secret has two *spellings*, and a login tries both.
+A file is in UTF-8, or in UTF-16 with a byte order mark. One that was saved on Windows may have that mark or a carriage
+return. These are not part of the secret, but a server may have stored the secret with them. So a secret from such a
+UTF-8 file has two *spellings*, and a login tries both. A secret from a UTF-16 file has only one.
 """
 
 from contextlib import suppress
@@ -36,7 +37,7 @@ def cleaned(text: str, verbatim: str) -> str:
 
 
 def verbatim(text: str) -> str:
-    """Return a secret with the byte order mark and carriage return that its file had, if any."""
+    """Return a `Cleaned` secret with the byte order mark and carriage return that it had, and any other unchanged."""
     return text.verbatim if isinstance(text, Cleaned) else text
 
 
@@ -46,10 +47,10 @@ def spellings(text: str) -> tuple[str, ...]:
 
 
 def read_secret_file(path: Path) -> tuple[str, str | None]:
-    """Return the secret in a file, and a warning about the file or None.
+    """Return the secret in a UTF-8 or UTF-16 file, and a warning about the file or None.
 
-    A byte order mark and one final line break are removed. Raises `ValueError`, which says what is wrong with the file
-    but never shows its content.
+    A byte order mark and one final line break are removed, and any other CRLF becomes a line feed. Raises `ValueError`,
+    which says what is wrong with the file but never shows its content.
     """
     try:
         content = files.read_bytes(path, SECRET_BYTES_MAX)
@@ -63,14 +64,18 @@ def read_secret_file(path: Path) -> tuple[str, str | None]:
     text = text[:-1] if text.endswith(("\n", "\r")) else text
     if not text:
         raise ValueError(f"{path} is empty; write the secret into it")
-    # A UTF-16 file has no second spelling, because no release ever read it differently.
+    # Keep the second spelling, which is the content read as plain UTF-8. That fails for a UTF-16 file, which
+    # needs none, because no release ever read it differently.
     with suppress(UnicodeDecodeError):
         text = cleaned(text, content.decode("utf-8").removesuffix("\n"))
     return text, _warning(path, mode, text)
 
 
 def _warning(path: Path, mode: int, text: str) -> str | None:
-    """Return a warning if others can read the secret's file, or if the secret has suspicious characters."""
+    """Return a warning if the secret has suspicious characters, or if other users have any access to its file.
+
+    The mode of a file in `MOUNTED_SECRETS` does not count.
+    """
     problems = []
     if mode & 0o077 and not path.resolve().is_relative_to(MOUNTED_SECRETS):
         problems.append(f"can be read by other users of this machine; chmod 600 {path}")

@@ -20,7 +20,7 @@ class Setting(Generic[T]):
     parse: Parser[T]
     meaning: str = ""  # its description in the manual, if the row is generated and so has no string below it
     secret: bool = False  # whether it may also be given as NAME_FILE, the path of a file that holds it
-    member_only: bool = False  # True if commands that only read the cluster's state do not need it
+    member_only: bool = False  # True if only members need it, so that commands merely warn of a bad value
     shown: bool = False  # whether /config and support bundles show its value; all other values are masked
     services: tuple[str, ...] = ()  # the roles of the stack's services that get it, if `.env` overrides the default
     record: type | None = None  # the dataclass into which `load` puts its value
@@ -56,7 +56,7 @@ class Section:
 
 @dataclass(frozen=True, slots=True)
 class Secret:
-    """A value that is never printed."""
+    """A value that `str` and `repr` hide, so that it is not printed by accident."""
 
     value: str = field(repr=False)
 
@@ -88,7 +88,11 @@ class Account:
 
 @dataclass(frozen=True, slots=True)
 class RedisSettings:
-    """How to reach Redis. A `url` (redis://, rediss:// or redis+sentinel://) overrides the separate fields."""
+    """How to reach Redis.
+
+    A `url` (redis://, rediss:// or redis+sentinel://) replaces `host`, `port` and `tls`. It replaces `user` and
+    `password` only if it has its own.
+    """
 
     host: str = "redis"
     port: int = 6379
@@ -152,7 +156,7 @@ class Paths:
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """The complete, validated configuration of one member. `table.py` describes the setting behind each field."""
+    """The complete, validated configuration of a member or a command. `table.py` describes the settings behind it."""
 
     node: str  # RABBITMQ_NODENAME, always with its host part
     cookie: Secret
@@ -173,7 +177,7 @@ class Settings:
     host_id: str | None = None
     log: str = "text"  # or "json"
     variables: tuple[tuple[str, str], ...] = ()  # RabbitMQ's and Erlang's own variables, which are passed on unchanged
-    # Each setting's name and value, with secrets masked, so that anybody may see them.
+    # Each setting's name and value, masked unless its row is `shown`, so that anybody may see them.
     effective: tuple[tuple[str, str | None], ...] = field(default=(), compare=False)
     warnings: tuple[str, ...] = ()  # shown at start and by doctor
     peer_timeout_seconds: float = 15.0  # the grace period; 0 leaves it to net_ticktime

@@ -28,8 +28,8 @@ class Reader:
     hides the one in `.env`.
 
     `lenient` is for processes that run no broker: a problem that would only keep a member from starting is then a
-    warning. `strict` makes every unreadable line of `.env` a problem. Without it, `.env` may be an application's own
-    file, so a bad line counts only if its setting is read.
+    warning. `strict` makes any unreadable line of `.env` a problem, and reports the first ten. Without it, `.env` may
+    be an application's own file, so a bad line counts only if its setting is read.
     """
 
     def __init__(
@@ -56,7 +56,7 @@ class Reader:
     def optional(self, setting: Setting[T]) -> T | None:
         """Return a setting's parsed value. If it is not set or is invalid, return its default, or None without one.
 
-        An invalid value is recorded as a problem.
+        An invalid value is recorded through `problem`.
         """
         for name in setting.names:
             if name in self._bad_lines:

@@ -1,10 +1,11 @@
 """Decides for each variable that RabbitMQ 3.10 to 4.3 or Erlang reads whether it is passed on, dropped or refused.
 
-The same lists apply to the environment and to `rabbitmq-env.conf`. That is a shell file, in which RabbitMQ also accepts
-its names without their prefix.
+The lists apply to the environment and to `rabbitmq-env.conf`. That is a shell file, in which RabbitMQ also accepts its
+names without their prefix. Nothing can be dropped from it, so the names in `NOT_USED` are refused there, and so are
+rmqcluster's own settings.
 
-`table.SETTINGS` has the variables that rmqcluster reads itself and passes to the broker. A name that is neither there
-nor here is read by no broker, and is dropped with a warning.
+`table.py` has the variables that rmqcluster reads itself. A name that begins with `RABBITMQ_` or `ERL_`, but is neither
+there nor here, is read by no broker. In the environment, it is dropped with a warning.
 """
 
 import re
@@ -50,7 +51,8 @@ NOT_FOR_BROKERS = _names("""
     RABBITMQ_IGNORE_SIGINT_FLAG RABBITMQ_PGP_KEY_ID RABBITMQ_SCRIPTS_DIR RABBITMQ_SERIES RABBITMQ_START_RABBIT
     RABBITMQ_VARIANT RABBITMQ_VERSION
 """)
-# These are dropped with a warning, which gives the reason.
+# These are dropped with a warning, which gives the reason. In the environment, `default_account` handles the
+# three that begin with RABBITMQ_DEFAULT_ instead.
 NOT_USED = {
     "ERL_CRASH_DUMP": "a crash dump can hold secrets, so none is written",
     "ERL_CRASH_DUMP_BYTES": "a crash dump can hold secrets, so none is written",

@@ -29,7 +29,8 @@ _POLL_SECONDS = 0.05  # the polling interval if the kernel has no pidfd
 class Child:
     """A child process.
 
-    `exit_status` is None while it runs. Afterwards it is the exit code, or minus the number of the fatal signal.
+    `exit_status` is None until the child has ended and has been collected. Then it is the exit code, or minus the
+    number of the fatal signal.
     """
 
     def __init__(self, pid: int, lock: threading.Lock) -> None:
@@ -87,7 +88,7 @@ class Children:
     ) -> Child:
         """Start a program, and return at once. Raises `CommandFailed` if it cannot be started.
 
-        `stdin`, `stdout` and `stderr` are file descriptors, where None means this process's own.
+        `stdin`, `stdout` and `stderr` are file descriptors. For the two outputs, None means this process's own.
 
         A `tied` child gets SIGTERM when this process ends in any way. The kernel watches the starting *thread* for
         that, so such a child must be started from the main thread. With `end_group`, the rest of the child's process
@@ -100,7 +101,10 @@ class Children:
         return child
 
     def reap(self) -> list[Ended]:
-        """Collect the children that have ended, including orphans, without blocking. Call this at each SIGCHLD."""
+        """Collect up to `_REAP_MAX` children that have ended, including orphans, without blocking.
+
+        Call this at each SIGCHLD.
+        """
         ended: list[Ended] = []
         while len(ended) < _REAP_MAX:
             with self._lock:

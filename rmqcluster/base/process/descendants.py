@@ -48,7 +48,10 @@ def usage_below(pid: int, but: int | Collection[int] = 0, since: int = 0) -> Usa
 
 
 def collect_orphans(but: int) -> None:
-    """Collect this process's children that have ended, but leave the child `but` for the caller to collect."""
+    """Collect this process's children that have ended, but leave the child `but` for the caller to collect.
+
+    It stops when it meets that child, so others may be left too.
+    """
     while (ended := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)) and ended.si_pid != but:
         os.waitpid(ended.si_pid, 0)
 

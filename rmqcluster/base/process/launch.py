@@ -1,4 +1,4 @@
-"""Starts a program in a session of its own, optionally as another user, and so that it ends with its parent."""
+"""Starts a program in a session of its own, optionally as another user. By default it ends with its parent."""
 
 import os
 import pwd

@@ -77,9 +77,9 @@ class DirectoryLock:
     ) -> None:
         """Take the lock, and wait up to `wait_seconds` for its present holder to end.
 
-        A broker whose supervisor is dead is stopped, because its name and data are now ours. `on_wait` is called with a
-        line for the log whenever there is a new reason to wait. `pause` is called between two attempts, and may raise
-        to give up.
+        A broker whose supervisor is dead is stopped, because its name and data are now ours. That is possible only if
+        it runs in our pid namespace. `on_wait` is called with a line for the log whenever there is a new reason to
+        wait. `pause` is called between two attempts, and may raise to give up.
 
         Raises `IdentityRefused`, which names the holder, on timeout. Raises `ConfigurationError` if the directory
         cannot be used.
@@ -202,8 +202,8 @@ def read_holder(path: Path) -> Holder | None:
 def stop_process(process: ProcessId, grace_seconds: float, pause: Callable[[float], object] = time.sleep) -> bool:
     """Stop a process that is not our child, with SIGTERM and then SIGKILL. Each gets `grace_seconds` to work.
 
-    Returns False if the process survives, or if we may not signal it. `pause` is called between two checks, and may
-    raise to give up.
+    Returns False if the process survives, or if we cannot signal it, for lack of permission or of a pidfd. `pause` is
+    called between two checks, and may raise to give up.
     """
     try:
         descriptor = syscalls.pidfd_open(process.pid)

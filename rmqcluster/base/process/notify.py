@@ -59,9 +59,10 @@ class NotifySocket:
         return self._socket.fileno()
 
     def read(self) -> list[dict[str, str]]:
-        """Return the messages that have arrived since the last call, one dict for each datagram. Never blocks.
+        """Return the messages that are waiting, one dict for each datagram. Never blocks.
 
-        Oversized datagrams and malformed lines are dropped. The values are made safe to print.
+        One call reads at most `DATAGRAMS_PER_READ_MAX`. Oversized datagrams and malformed lines are dropped. The values
+        are made safe to print.
         """
         messages: list[dict[str, str]] = []
         for _ in range(DATAGRAMS_PER_READ_MAX):

@@ -51,7 +51,10 @@ def boot_id() -> str:
 
 
 def marked(marker: str) -> list[ProcessId]:
-    """Return all other processes whose environment has an entry that begins with `marker`, oldest first."""
+    """Return the other processes whose environment has an entry that begins with `marker`, oldest first.
+
+    Those whose environment we may not read are not found.
+    """
     prefix = marker.encode()
     return [
         process
@@ -61,7 +64,7 @@ def marked(marker: str) -> list[ProcessId]:
 
 
 def everyone() -> list[ProcessId]:
-    """Return all processes except this one, oldest first."""
+    """Return all processes except this one and zombies, oldest first."""
     pids = sorted(int(entry.name) for entry in _PROC.iterdir() if entry.name.isdigit())
     processes = [process for pid in pids if pid != os.getpid() and (process := identify(pid)) is not None]
     return sorted(processes, key=lambda process: (process.start_ticks, process.pid))

@@ -82,8 +82,8 @@ def follow(
 ) -> Completed:
     """Run a program with `content` as its input, and pass each line of its stderr to `say` as it arrives.
 
-    The program is killed if it writes nothing to stderr for `silence_seconds`. Returns its result, as `run` does.
-    Raises OSError if it cannot be started.
+    Returns its result. The program is killed if it writes nothing to stderr for `silence_seconds`. Its stdout is then
+    kept, and `err` only says that it was silent. Raises OSError if it cannot be started.
     """
     with tempfile.TemporaryFile() as input_file, tempfile.TemporaryFile() as output_file:
         input_file.write(content)
