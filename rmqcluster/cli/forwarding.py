@@ -32,8 +32,9 @@ class TextOrFile(click.types.StringParamType):
 def command_line(context: click.Context, without: Collection[str] = ()) -> list["str | SentFile"]:
     """Rebuild the running command's arguments, except `--demo`, `--stack` and the parameters named in `without`.
 
-    Values are taken as they were typed, before click converts them. An argument that names a file becomes a `SentFile`
-    with the file's content. Raises ConfigurationError if such a file cannot be read.
+    They begin with the command's name, without a leading `swarm` or `demo`. Values are taken as they were typed, before
+    click converts them. The value of a `click.Path` or `click.File` other than `-`, and the `@FILE` of a `TextOrFile`,
+    become a `SentFile` with the file's content. Raises ConfigurationError if such a file cannot be read.
     """
     command_path = _path(context)
     typed_arguments = list(context.meta[TYPED_KEY])

@@ -26,7 +26,7 @@ class NotAliveYet(Exception):
 def check(environ: Mapping[str, str]) -> int:
     """Print one line about the supervisor's loop, and return the exit code: 0 if it is alive, and otherwise 1.
 
-    This takes `DEADLINE_SECONDS` at most.
+    A supervisor that accepts connections gets up to `DEADLINE_SECONDS`. A refused connection fails the check at once.
     """
     bind = environ.get("RMQCLUSTER_HTTP_BIND", "").strip()
     host = "127.0.0.1" if bind in EVERY_ADDRESS else bind.strip("[]")

@@ -31,7 +31,8 @@ _IN_TURN = "Restart or change one member at a time. Before the next, type in its
 def advice(setup: ContainerSetup, verb: str, otherwise: str) -> str:
     """Return the message that refuses the command `verb` in this setup, and says what to type instead.
 
-    `otherwise` is the advice for plain hosts. It is used if Docker has no command for the job.
+    `otherwise` is the advice for plain hosts. It is used if Docker has no command for the job. Inside a stack that `up`
+    has deployed, the advice is always to type the command on a manager.
     """
     if setup is ContainerSetup.UP:
         return f"`{verb}` does not work inside a stack. Nothing was done. Type it on a manager"

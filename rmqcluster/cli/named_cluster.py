@@ -1,7 +1,7 @@
 """The options `--demo` and `--stack`, which name the cluster that a command acts on.
 
-They may stand before or after the command, so they are collected in click's context. A command never ignores them: if
-it cannot act on the cluster that was named, it is refused.
+They may stand before or after the command, so they are collected in click's context. A command that cannot act on the
+cluster that was named is refused. Only `completion` and requests for help ignore them.
 """
 
 import os

@@ -1,6 +1,7 @@
 """Asks the operator before a change.
 
-Each question names the cluster, so that nobody agrees while thinking of another one.
+Once `name_cluster` has been called, each question names the cluster, so that nobody agrees while thinking of another
+one.
 """
 
 from collections.abc import Callable

@@ -1,6 +1,7 @@
 """The options and steps that `up`, `scale`, `restart`, `rotate` and `app` share between the demo and Swarm.
 
-The steps are `show` for the plan, `agree` for the operator's consent, and `follow` for the rollout itself.
+The steps are `show` for the plan, `agree` for the operator's consent, and `follow` for the rollout itself. Only Swarm
+uses `follow`: the demo runs its `Rollout` directly.
 """
 
 import functools
@@ -133,8 +134,8 @@ def show(plan: RolloutPlan, options: PlanOptions, *, unchanged: str, where: str 
 def agree(plan: RolloutPlan, options: PlanOptions) -> RolloutPlan:
     """Get the operator's consent to the steps that need it, and return the plan to carry out.
 
-    Raises click.Abort if consent is refused. Correcting drift is offered in a separate question, and is added to the
-    plan only after a yes to that, or with `--yes`.
+    Raises click.Abort if consent is refused. With `options.offers_correction`, correcting drift is offered in a
+    separate question, if there is a terminal. It is added to the plan only after a yes to that, or with `--yes`.
     """
     reasons = dict.fromkeys(str(step.consent) for step in plan.steps if step.consent not in (None, *options.agreed))
     if reasons:

@@ -141,9 +141,9 @@ def run_options(function: F) -> F:
 def carry_out(proposal: Proposal, options: RunOptions) -> int:
     """Show the plan, confirm it, apply it, print the result, and return the exit code. `--plan` only shows it.
 
-    Raises the proposal's refusal, or what `confirm` raises.
+    Without `--plan`, it raises the proposal's refusal, and whatever `confirm` or `apply` raises.
 
-    With `--json`, standard output gets one document and nothing else.
+    With `--json`, standard output gets one document and nothing else, and no document if an error is raised.
     """
     if options.only_plan:
         return render(proposal.plan, options)

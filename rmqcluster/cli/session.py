@@ -1,9 +1,9 @@
 """Decorators that give a command its cluster, and helpers that print its result.
 
-There are two kinds of command:
+There are two kinds of command that act on a cluster:
 
 - With `command_options`, it needs the cluster's network, and gets a `Session`. For a stack, it runs inside one of the
-  stack's containers.
+  stack's containers, unless it gives a function `on_stack` to run in its place.
 - With `target_options`, it needs this host's files or Docker engine, and gets a `ClusterTarget`. It always runs on this
   host.
 """

@@ -17,7 +17,8 @@ if TYPE_CHECKING:
 def choose_shell(target: "ClusterTarget | None" = None) -> None:
     """Set `Here.shell`, so that suggested commands act on `target` when pasted into the same shell and directory.
 
-    Without a target, only the spelling of the program is set.
+    Without a target, only the spelling of the program is set. A command that was forwarded into a stack's container
+    ignores `target`, and uses the spelling that the operator's host has passed in `COMMAND_VARIABLE`.
     """
     if prefix := os.environ.get(COMMAND_VARIABLE):  # set when a command is forwarded into a stack's container
         Here.shell = Shell(program=prefix)

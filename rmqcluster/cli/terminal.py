@@ -42,7 +42,10 @@ def say(text: str, *, err: bool = False) -> None:
 
 
 def fitted(screen: str) -> str:
-    """Wrap prose at the terminal's width. In a pipe each sentence stays on one line, so that grep finds it."""
+    """Wrap prose at the terminal's width, unless NO_COLOR is set.
+
+    In a pipe each sentence stays on one line, so that grep finds it.
+    """
     return wrapped(screen, shutil.get_terminal_size().columns) if _has_colours(sys.stdout) else screen
 
 

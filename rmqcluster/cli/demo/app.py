@@ -52,7 +52,8 @@ def env() -> None:
 def environment() -> AppEnvironment:
     """Return the settings with which an application connects to the demo.
 
-    Raises OperationRefused if an earlier release created the demo without an account for applications.
+    The database's URL is among them only if the demo runs tasks; otherwise a note says how to get it. Raises
+    OperationRefused if an earlier release created the demo without an account for applications.
     """
     demo = state.load(layout.default_directory())
     if upgrade.lacks_accounts(demo):

@@ -29,7 +29,10 @@ from rmqcluster.operate.definitions.provisioning import provision_demo
 
 
 def new(link: Path, request: DemoRequest, options: PlanOptions) -> int:
-    """Show the plan for a demo that does not exist yet, and return the exit code. Nothing is downloaded."""
+    """Show the plan for a demo that does not exist yet, for `up --plan`, and return the exit code.
+
+    Nothing is created or downloaded. Without `--plan`, `bring_up` in `commands.py` creates the demo itself.
+    """
     return rollout.show(change.first_plan(request), options, unchanged="", where=f"demo in {link.absolute()}")
 
 
@@ -43,8 +46,10 @@ def up(link: Path, request: DemoRequest, options: PlanOptions) -> int:
     scripts = rabbitmq.wanted(demo, request.rabbitmq or rabbitmq.AUTO, lambda line: say(line, err=options.as_json))
     rabbitmq.check_readable(scripts, owner)
     if not options.only_plan:
+        # This adds what a stopped demo of an earlier rmqcluster lacks, such as accounts. It does not upgrade RabbitMQ.
         demo = upgrade.apply(demo, owner)
     with waiting_for("the plan", say) as progress:
+        # When it gets `progress`, this first starts the stopped processes that the plan depends on, such as Redis.
         platform, plan = change.planned(demo, request, scripts, _platform, None if options.only_plan else progress)
     return _carry_out(platform, plan, options, str(DEMO))
 
@@ -70,8 +75,8 @@ def restart(link: Path, options: PlanOptions) -> int:
 def _carry_out(platform: DemoPlatform, plan: RolloutPlan, options: PlanOptions, command: str) -> int:
     """Show the plan and, unless only that is wanted, get consent and roll it out. Return the exit code.
 
-    `command` is what continues an interrupted rollout. If an error leaves a change unfinished, its message also says
-    how to withdraw that.
+    `command` is what continues an interrupted rollout. If an error finds the demo with an unfinished change of its size
+    or of its RabbitMQ series, the message also says how to withdraw that. Other changes get no such advice.
     """
     try:
         where = f"demo in {platform.demo.directory}, with {rabbitmq.of_demo(platform.demo, say)}"
@@ -79,12 +84,12 @@ def _carry_out(platform: DemoPlatform, plan: RolloutPlan, options: PlanOptions, 
         if options.only_plan:
             return code
         plan = rollout.agree(plan, options)
-        platform.commit()
+        platform.commit()  # saves the wanted state, so that a later `up` continues the change
         if plan.steps:
             with ended_in_order(), waiting_for("the members", say) as progress:
                 platform.say = progress
                 Rollout(platform, plan, command, progress).run(yes=options.yes)
-        platform.tidy()
+        platform.tidy()  # removes members beyond the wanted size, and records the end of any rotation
     except RmqclusterError as error:
         undo_command = change.way_back(platform.demo)
         advice = f"\nThe demo has an unfinished change. To withdraw it, type: {undo_command}" if undo_command else ""
@@ -97,7 +102,7 @@ def _platform(demo: DemoState, wanted: WantedDemo | None = None) -> DemoPlatform
 
 
 def _survey(arguments: Sequence[str]) -> Completed:
-    """Do what the `survey` command does with these arguments, but within this process."""
+    """Do what the `survey` command does with these arguments, but within this process. `--schedulers` is ignored."""
     params = survey.make_context("survey", list(arguments)).params
     session = Session(demo=True)
     with closing(session.store):

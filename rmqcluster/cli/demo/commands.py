@@ -156,7 +156,10 @@ def restart(options: PlanOptions) -> int:
 
 
 def restart_members(options: PlanOptions) -> int:
-    """Restart the demo's members one at a time, print the status, and return the exit code."""
+    """Restart the demo's members one at a time, print the status, and return its exit code.
+
+    With `--plan`, only the plan is printed.
+    """
     demo_path = layout.default_directory()
     if options.only_plan:
         return demo_rollout.restart(demo_path, options)
@@ -174,7 +177,10 @@ def rotate(names: tuple[str, ...], everything: bool, options: PlanOptions) -> in
 
 
 def rotate_secrets(names: tuple[str, ...], everything: bool, options: PlanOptions) -> int:
-    """Replace the demo's named secrets, or with `everything` all, print the status, and return the exit code."""
+    """Replace the demo's named secrets, or with `everything` all, print the status, and return its exit code.
+
+    With `--plan`, only the plan is printed.
+    """
     demo_path = layout.default_directory()
     if options.only_plan:
         return demo_rollout.rotate(demo_path, names, options, everything=everything)

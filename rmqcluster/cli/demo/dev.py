@@ -64,7 +64,7 @@ def dev(
 
 
 def _start_demo(demo_path: Path) -> None:
-    """Create a demo with one member if there is none, or start the existing one if none of its members runs."""
+    """Create a demo with one member if there is none. If none of its members runs, do what `up --no-tasks` does."""
     with acts.exclusive(demo_path):
         if not acts.is_there(demo_path):
             with waiting_for("the demo", say) as progress:

@@ -1,4 +1,8 @@
-"""The commands `kill` and `start`, which simulate the loss of a member of the demo, and bring it back."""
+"""The commands `kill` and `start`, which simulate the loss of a member of the demo, and bring it back.
+
+For any other cluster they only raise an error that says what to type instead: `as_stack` does so for plain hosts, and
+`not_for` makes the error for a stack.
+"""
 
 import click
 

@@ -47,7 +47,7 @@ def refuse_inside_stack(target: ClusterTarget) -> None:
 def note_overriding(target: ClusterTarget) -> None:
     """Print a note if a setting chose plain hosts over this directory's stack.
 
-    Commands that work on both call this, so that their result is not mistaken for the stack's.
+    `check`, `haproxy` and `env` work on both, and call this so that their result is not mistaken for the stack's.
     """
     if isinstance(target, HostsTarget) and target.overriding:
         say(f"note: {target.overriding} wins over this directory's stack. For the stack, add --stack .", err=True)

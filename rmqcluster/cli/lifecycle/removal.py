@@ -1,4 +1,7 @@
-"""The commands that stop a cluster: `down` keeps its data, and `clean` removes it."""
+"""The commands that stop the demo or a stack: `down` keeps its data, and `clean` removes it.
+
+Plain hosts support neither, so `as_stack` raises an error there, whose advice is its second argument.
+"""
 
 import click
 
@@ -75,6 +78,7 @@ def clean(target: ClusterTarget, name: str | None, options: RunOptions) -> int:
 
 
 def _is_deployed(target: ClusterTarget) -> bool:
+    """Tell whether the demo exists, even if it is stopped, or whether the stack has anything left but volumes."""
     if isinstance(target, DemoTarget):
         return demo_acts.is_there(target.directory)
     stack = as_stack(target, STOP_ON_HOSTS)

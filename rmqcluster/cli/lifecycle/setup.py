@@ -167,7 +167,7 @@ def _check_demo(target: DemoTarget) -> CheckResult:
 
 
 def _check_stack(stack: "StackTarget", before_build: bool) -> CheckResult:
-    """Check a stack. An error that prevents the check is returned among the problems."""
+    """Check a stack. A ConfigurationError that prevents the check is returned as its problems."""
     from rmqcluster.cli.swarm import changes
 
     try:

@@ -86,7 +86,10 @@ def _site(target: ClusterTarget) -> BackupSite:
 
 
 def _keep_from_git(target: "StackTarget", file: Path) -> None:
-    """Make the stack's `.gitignore` cover the backup, so that it is not committed by accident."""
+    """Make the stack's `.gitignore` cover the backup, so that it is not committed by accident.
+
+    Nothing is done unless the stack's files are on this host.
+    """
     from rmqcluster.deploy.swarm.project import gitignore, wanted
 
     if target.has_directory and (target.directory / wanted.COMPOSE).exists():
@@ -125,9 +128,9 @@ def run_restore(
 ) -> int:
     """Show what restoring `file` would change and, unless `plan` is set, restore it. Return the exit code.
 
-    If `file` is a directory, its newest backup is used. The operator is asked only if data would be overwritten, or
-    queues that are in use would be affected. If the restore is or would be incomplete, an error is raised after the
-    output.
+    If `file` is a directory, its newest backup is used, unless `newest_in` refuses because that choice is doubtful. The
+    operator is asked only if data would be overwritten, or queues that are in use would be affected. If RabbitMQ
+    refuses or would refuse definitions, and `skip_refused` is not set, an error is raised after the output.
     """
     if is_directory := os.path.isdir(file):  # noqa: PTH112 - Path.is_dir raises if access is denied
         file = restoring.newest_in(site, file, only)

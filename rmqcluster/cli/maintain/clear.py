@@ -79,8 +79,8 @@ def _identity_proposal(session: Session, view: StoreView, given_id: str | None, 
 def _identity_refusal(view: StoreView, stored_id: str) -> OperationRefused | None:
     """Return the reason why the cluster cannot be forgotten now, or None if it can.
 
-    It cannot while a member is alive or announces a disk with data, because the next cluster would not know that
-    member.
+    It cannot if Redis has no record of it. Nor can it while a member is alive or announces a disk with data, because
+    the next cluster would not know that member.
     """
     if not stored_id:
         return OperationRefused("there is no cluster record in Redis: nothing to forget. Nothing was changed")

@@ -24,7 +24,10 @@ _TEXT_ARGUMENTS = ("x-dead-letter-exchange", "x-dead-letter-routing-key")
 
 
 def _assignments(_context: click.Context, _option: click.Parameter, given: Sequence[str]) -> dict[str, object]:
-    """Parse the values of `--set` into queue arguments. A value is read as JSON if possible, and else as a string."""
+    """Parse the values of `--set` into queue arguments.
+
+    A value is read as JSON if possible, and else as a string. Those of `_TEXT_ARGUMENTS` always stay strings.
+    """
     arguments: dict[str, object] = {}
     for text in given:
         key, equals, value = text.partition("=")
@@ -104,10 +107,11 @@ def convert(
     if unfinished:  # The operator agreed to this conversion when it began, so there is no question now.
         say(f"Continuing the conversion of {listed(unfinished)}", err=options.as_json)
         with applying("the conversion", err=options.as_json) as progress:
+            # `running.carry_out` first finishes what an earlier run has left, so with an empty plan it does only that.
             continued_results.append(running.carry_out(session, ConversionPlan(), progress))
     selection = Selection(queues, vhost, assigned, removed)
     plan = plan_selection(session, selection) if queues or is_all else ConversionPlan()
-    try:
+    try:  # Even an empty plan is proposed. It asks and converts nothing, but prints the command's result.
         return carry_out(_proposal(session, selection, plan, continued_results, options), options)
     except _PlanRefused as refusal:
         if options.as_json:

@@ -1,4 +1,8 @@
-"""The `finalize` command, which enables the feature flags that an upgrade of RabbitMQ has left disabled."""
+"""The `finalize` command, which enables the feature flags that an upgrade of RabbitMQ has left disabled.
+
+From RabbitMQ 4.2 on, that includes the flag which moves the metadata from Mnesia to Khepri, unless `--keep-mnesia` is
+given.
+"""
 
 import click
 

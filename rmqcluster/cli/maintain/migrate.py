@@ -145,7 +145,8 @@ def _migrate(
         if plan_answer["is_due"]:
             click.echo(plan_answer["text"], err=as_json)
             confirm(Question(), RunOptions(yes=yes))
-        # The digest ties the start to the plan that the operator has agreed to.
+        # The digest ties the start to the plan that the operator has agreed to. With --yes, any plan is agreed
+        # to.
         request = replace(
             request, verb="start" if plan_answer["is_due"] else "show", digest=None if yes else plan_answer["digest"]
         )

@@ -3,6 +3,7 @@
 The commands are `failover`, `rebalance`, `drain`, `revive`, `replace`, `rejoin` and `accept`. Each checks its *guard*,
 a function that says why the operation is not allowed now. It then asks for confirmation if there are consequences,
 writes the request to Redis, and follows the progress of the supervisor that carries it out.
+`rebalance --replicas` and `drain --wait` ask first, and leave the checks and requests to `operate/waiting.py`.
 
 In a `Plan`, `follows` lists the consequences, and `is_so` says why there is nothing to do, if that is the case.
 """
@@ -237,7 +238,8 @@ def request_operation(
 
     Without `confirmations`, the operator is asked only if there are consequences. `missing_consent` is raised after the
     consequences are shown. Raises OperationRefused if the plan has a refusal, and Busy if another operation is under
-    way. Both are checked before the operator is asked.
+    way. Both are checked before the operator is asked. With `--plan`, these errors are printed instead of raised, and
+    nothing is requested.
     """
     if plan.is_so:
         return nothing_to_do(mode, plan.is_so)

@@ -92,6 +92,7 @@ def provision(session: Session, mode: Mode, prune: bool, **options: object) -> i
     provisioning = Provisioning(session, examined, asked)
     plan = provisioning.plan
     may_correct = provisioning.may_correct
+    # Without --yes or --remove-leftovers, a script or --json gets only the comparison, and no question.
     can_ask = mode.yes or asked.remove_leftovers or (sys.stdin.isatty() and not mode.as_json)
     if mode.only_plan or provisioning.is_idle or not can_ask:
         exit_code = provisioning.plan_exit_code if mode.only_plan else ExitCode.OK
@@ -102,7 +103,7 @@ def provision(session: Session, mode: Mode, prune: bool, **options: object) -> i
     def apply(progress: Say, *, with_drift: bool) -> Printout:
         return outcome_printout(provisioning.apply(progress, with_drift=with_drift))
 
-    is_for_program = mode.yes and mode.as_json  # the caller is a rollout, which has shown the plan itself
+    is_for_program = mode.yes and mode.as_json  # as in a rollout, which has shown the plan itself
     text = "" if is_for_program else _plan_text(plan, is_drift_agreed=may_correct and mode.yes)
     proposal = Proposal(
         Printout(text, asdict(plan)),

@@ -66,6 +66,7 @@ def retire(session: Session, nodes: tuple[str, ...], timeout: float, options: Ru
         escaping(warn)(f"the queues cannot be read from here ({error}); the members check them before any change")
 
     def apply(progress: Say) -> Printout:
+        # No success ends the series early, so `follow` returns None when all have left, and otherwise what stopped it.
         failure = OperationSeries(session, next_turn, timeout, escaping(progress)).follow(lambda _: False)
         if failure is not None:
             return outcome_printout(failure)

@@ -1,4 +1,4 @@
-"""The `purge` command, which deletes the messages of all queues."""
+"""The `purge` command, which deletes the waiting messages of all queues except streams."""
 
 import click
 

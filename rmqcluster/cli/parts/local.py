@@ -140,7 +140,7 @@ def _client(target: DemoTarget, part: str) -> DemoProgram:
 
 
 def addresses(target: LocalTarget) -> tuple[list[str], list[str]]:
-    """Return two lists of lines: one line for each management console, and notes on the login and the status pages."""
+    """Return two lists of lines: the running members' management consoles, and notes on the login and status pages."""
     if isinstance(target, DemoTarget):
         demo = state.load(target.directory)
         running = [node for node in demo.nodes if node.is_up]

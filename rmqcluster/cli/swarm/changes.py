@@ -215,7 +215,7 @@ def roll_out(
             agree_to_returning(secret_history.returning, options)
             plan = rollout.agree(plan, options)
             agreed()
-            platform.guard()
+            platform.guard()  # raises if this command has lost the stack's lock
             replaced_secrets.record(inside.engine, inside.stack, secret_history)
             group.keep_from_git()
             if options.reclaim_volumes:
@@ -289,7 +289,10 @@ def restart(options: PlanOptions) -> int:
 
 
 def restart_members(target: StackTarget, options: PlanOptions) -> int:
-    """Ask for confirmation, restart the stack's members one at a time, print its health, and return the exit code."""
+    """Ask for confirmation, restart the stack's members one at a time, print its health, and return the exit code.
+
+    With `--plan`, only the plan is printed.
+    """
     with place(target) as inside:
         members = deployed_members(inside)
         if options.only_plan:

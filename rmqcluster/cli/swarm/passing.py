@@ -13,7 +13,8 @@ END_OF_OPTIONS = "--"
 class PassingCommand(click.Command):
     """A command whose parameter `arguments` gets its arguments unparsed, to be passed on.
 
-    It keeps the `--` that click would drop. Without that, a queue named `--all` would mean all queues.
+    It keeps a `--` that is meant for the command inside, and that click would drop. Without that, a queue named `--all`
+    would mean all queues.
     """
 
     def __init__(self, *args: Any, **options: Any) -> None:

@@ -39,7 +39,8 @@ def rotate(names: tuple[str, ...], everything: bool, options: PlanOptions) -> in
 def rotate_secrets(target: StackTarget, names: tuple[str, ...], everything: bool, options: PlanOptions) -> int:
     """Replace the named secrets, or continue a rotation that was interrupted. Return the exit code.
 
-    `everything` selects all secrets except the CA. New values are written to `.env` once the rollout is agreed to.
+    `everything` selects all secrets except the CA and those that the operator provides. New values are written to
+    `.env` once the rollout is agreed to. New certificate files are made earlier, before its plan is shown.
     """
     dotenv = target.dotenv
     edits = dict[str, str]()

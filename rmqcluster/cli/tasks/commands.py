@@ -115,7 +115,10 @@ def wait(session: Session, id: str, seconds: float, as_json: bool) -> int:  # no
 
 
 def _print_outcome(outcome: "TaskOutcome", as_json: bool) -> int:
-    """Print a task's output if it succeeded, and otherwise its state and error. Return the exit code."""
+    """Print a task's output if it succeeded, and otherwise its state and error. Return the exit code.
+
+    The JSON has all of these in either case.
+    """
     succeeded = outcome.state == "succeeded"
     if as_json:
         output = as_plain_json(outcome.output).decode("utf-8", "replace")

@@ -118,7 +118,7 @@ def apply(
         is_only_json = options.as_json and options.yes
         lines = project_plan.lines() if project_plan else differences
         plan = Printout("" if is_only_json else "\n".join(lines) or "nothing differs", document)
-        # Ask only if something would change. A project may change nothing but stop a removed definition's schedule.
+        # Ask only if something would change. With --project, the only change may be that a schedule stops.
         questions = [Question("Apply this?")] if differences or (project_plan and project_plan.stopped) else []
         return carry_out(Proposal(plan, store, "the database", questions), options)
 

@@ -1,4 +1,4 @@
-"""Imports an application's modules to read their task definitions, with the variables that its workers have."""
+"""Imports an application's modules to read their task definitions, with the variables of `--env-file` set."""
 
 import os
 from collections.abc import Sequence
@@ -28,8 +28,9 @@ def imported_tables(modules: Sequence[str], env_file: IO[bytes] | None) -> dict[
     """Import the modules, and return each task function's definition as a TOML table, by the task's name.
 
     Without `modules`, those of the Django project in the working directory are imported. The variables in `env_file`
-    are set during the imports, and their secrets are masked in messages. A warning is printed if the imports leave
-    connections open. Raises ConfigurationError or WrongArgument.
+    are set during the imports. Their values are masked in messages, except short ones and DJANGO_SETTINGS_MODULE.
+    Secrets from elsewhere are not masked. A warning is printed if the imports leave connections open. Raises
+    ConfigurationError or WrongArgument.
     """
     file_name = str(getattr(env_file, "name", "<stdin>"))
     variables = app_env.parse(files.read_stream(env_file, file_name, BYTES_MAX), file_name) if env_file else {}

@@ -1,4 +1,7 @@
-"""The commands `task list`, `task cancel` and `task retry`, which select tasks by name, state and age."""
+"""The commands `task list`, `task cancel` and `task retry`, which select tasks by name, state and age.
+
+`cancel` and `retry` ask before they change a selection. They also take one task's id instead, and then do not ask.
+"""
 
 import functools
 from collections.abc import Callable
@@ -139,7 +142,7 @@ def _check_choice(task: str | None, wanted: "TaskFilter") -> None:
 
 
 def _plan_single(tasks: "Tasks", task: str, verb: str, options: RunOptions) -> int:
-    """Print whether one task could be cancelled or retried, for `--plan`, and return the exit code."""
+    """Print whether one task's state allows it to be cancelled or retried, for `--plan`. Return the exit code."""
     from rmqcluster.tasks.storage.selection import CANCELLABLE, RETRYABLE
 
     outcome = tasks.outcome(task)

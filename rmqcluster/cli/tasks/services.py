@@ -130,7 +130,7 @@ def _environment_of_tasks(reader: Reader, env_file: Path | None) -> dict[str, st
 
 
 def _prepare(reader: Reader) -> None:
-    """Restrict this process's privileges, and set up logging.
+    """Forbid core dumps and the gain of new privileges, and set up logging. The process keeps its user.
 
     Raises ConfigurationError first if `reader` has found problems in the settings.
     """

@@ -132,7 +132,7 @@ def _settings(session: Session) -> str:
 
 
 def _command_output(arguments: tuple[str, ...], is_demo: bool) -> str:
-    """Run a command of rmqcluster, and return what it prints.
+    """Run a command of rmqcluster, and return what it prints, followed by its exit code unless it prints JSON.
 
     It runs in its own process with a timeout, so that a command that hangs does not hold up the rest of the archive.
     """

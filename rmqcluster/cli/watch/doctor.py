@@ -1,4 +1,4 @@
-"""The `doctor` command, which checks everything that a cluster depends on, and says how to fix what is wrong.
+"""The `doctor` command, which checks settings, Redis, the members and more, and says how to fix what is wrong.
 
 The checks are in the `doctor_*` modules of `operate`. This module runs them and prints their findings.
 """
@@ -138,7 +138,8 @@ def _run_checks(session: Session, manager: ManagerFacts) -> list[Finding]:
 def _asking_once(session: Session, view: StoreView | None) -> Callable[[str], object]:
     """Return a function that reads a path of the management API, and remembers the answers and the first failure.
 
-    Two checks read the same lists, and brokers that hang should be waited for only once.
+    Two checks read the same lists, and brokers that hang should be waited for only once. So after a failure, any path
+    that has no answer yet raises that same error without a request.
     """
     failures: list[BrokerUnavailable] = []
 

@@ -58,7 +58,7 @@ def _read(session: Session) -> tuple[StoreView | None, str]:
 
 
 def _now(session: Session, view: StoreView | None) -> dict[str, list[str]]:
-    """Ask all supervisors in parallel which rules they follow, and why no earlier rule matches.
+    """Ask up to `ADDRESSES_MAX` supervisors in parallel which rules they follow, and why no earlier rule matches.
 
     Returns the lines of each answer by node name.
     """

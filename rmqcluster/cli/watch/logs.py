@@ -1,4 +1,4 @@
-"""The `logs` command, which merges the logs of all supervisors and brokers by time.
+"""The `logs` command, which merges by time the logs of the demo's members, or of all services of a stack.
 
 This module reads the demo's log files, and `stack_logs.py` reads a stack's logs. On plain hosts, the command only says
 how to use journalctl.

@@ -28,7 +28,8 @@ RESTARTING = Retry(60.0, 5.0, (NotRunning,))
 def _monitor_of_stack(target: "StackTarget", http: bool, port: int | None, as_json: bool) -> int:
     """Run `monitor` in a temporary container of the stack, and again in a new one whenever that is killed.
 
-    A member's container is not used, because the monitor would end whenever that member stops.
+    A member's container is not used, because the monitor would end whenever that member stops. Raises NotRunning if
+    the containers keep being killed soon after their start, for as long as `RESTARTING` tries.
     """
     from rmqcluster.deploy.swarm.deploy.inside import Inside
     from rmqcluster.operate.targets.stack_commands import BROKERS, run_in, services_of

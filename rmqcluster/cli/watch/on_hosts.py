@@ -9,8 +9,9 @@ from rmqcluster.operate.targets.local import HostsTarget
 def advice(target: HostsTarget, words: str, instead: str) -> str:
     """Return what to do instead of a command. `words` is that command, such as "shell redis".
 
-    `instead` says what does its job on plain hosts. The advice differs if this process runs in a container, or if a
-    setting chose plain hosts although the current directory holds a stack.
+    `instead` says what does its job on plain hosts. The advice differs if this process runs in one of our containers,
+    if the current directory has the operator's own Compose or stack file, or if a setting chose plain hosts although
+    that directory holds a stack.
     """
     if stack := target.enclosing_stack:
         return f"this shell is inside stack {stack}. On a manager, type:  rmqcluster --stack {stack} {words}"

@@ -1,4 +1,7 @@
-"""The `queues` command, which lists each queue with its replicas, messages, consumers and problems."""
+"""The `queues` command, which lists each queue with its replicas, messages, consumers and problems.
+
+With `--repair` it lists nothing, and requests the operation that adds missing replicas.
+"""
 
 from dataclasses import asdict
 

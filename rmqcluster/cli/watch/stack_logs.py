@@ -69,7 +69,10 @@ def _chosen(inside: Inside, names: Sequence[str]) -> list[Service]:
 
 
 def _read(inside: Inside, service: Service, query: LogQuery) -> list[TimedLine]:
-    """Fetch the lines that a service has logged so far, within the query's limits of time and number."""
+    """Fetch the lines that a service has logged so far, within the query's limits of time and number.
+
+    For a level above info, that number is raised to `SEARCHED_LINES`. The caller filters by level.
+    """
     count = query.lines
     if count and LEVELS.index(query.level) > LEVELS.index("info"):
         count = max(count, SEARCHED_LINES)

@@ -39,7 +39,7 @@ class NotUnderstood(EngineUnavailable):
 def status(target: StackTarget, fail_on_warning: bool = False) -> Reading:
     """Return the exit code and text of `status`, followed by where each service runs, which only a manager knows.
 
-    If no container answers, the verdict is UNKNOWN.
+    If no container answers, the verdict is UNKNOWN. If Docker reports the stack as `Missing`, no services are listed.
     """
     try:
         code, text = _status_text(target, fail_on_warning)
