@@ -1,7 +1,8 @@
 """`rmqcluster` and `python -m rmqcluster`.
 
 Two commands run before anything large is imported: the container's health check, because it runs every
-few seconds, and the supervisor, because it is long-lived and its memory matters.
+few seconds, and the supervisor, because it is long-lived and its memory matters. With any further argument,
+they go through click like all other commands.
 """
 
 import gc

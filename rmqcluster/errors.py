@@ -1,7 +1,7 @@
 """The exceptions of rmqcluster, and the exit codes of its commands.
 
-Every error's message says what happened, to what, and what to do next. `exit_code` is what the command line returns if
-the error is not handled. Exit codes follow sysexits.h where one fits.
+An error's message should say what happened, to what, and what to do next. `exit_code` is what the command line returns
+if the error is not handled. Exit codes follow sysexits.h where one fits.
 """
 
 from enum import IntEnum
@@ -15,7 +15,7 @@ class ExitCode(IntEnum):
     UNAVAILABLE = 2  # the cluster is unavailable, or its state is unknown
     USAGE = 64
     UNREACHABLE = 69  # Redis or a broker could not be reached in time
-    TRY_AGAIN = 75  # something else is in progress; the message says who started it, and when
+    TRY_AGAIN = 75  # something else is in progress, or the data volume is slow to answer
     IDENTITY = 76  # the volume belongs to somebody else, the instance is a duplicate, or the node is held
     CONFIGURATION = 78
 
@@ -27,7 +27,7 @@ class RmqclusterError(Exception):
 
 
 class ConfigurationError(RmqclusterError):
-    """A setting is invalid, so nothing has been started."""
+    """A setting, a file or the installation cannot be used as it is."""
 
     exit_code = ExitCode.CONFIGURATION
 
@@ -42,7 +42,7 @@ class StoreUnavailable(RmqclusterError):
 class StoreRefused(StoreUnavailable):
     """Redis answered, but cannot be used until an operator acts.
 
-    The login is wrong, a permission is missing, or Redis runs in cluster mode.
+    For example, the login is wrong, a permission is missing, or Redis runs in cluster mode.
     """
 
 
@@ -53,7 +53,10 @@ class BrokerUnavailable(RmqclusterError):
 
 
 class BrokerRefused(BrokerUnavailable):
-    """The broker answered that our account is not valid, or that its API is elsewhere (HTTP 401, 403, 404)."""
+    """A broker cannot be used with these settings.
+
+    For example, there is no account that it accepts (HTTP 401, 403), its API is elsewhere (404), or TLS fails.
+    """
 
 
 class DiskUnavailable(RmqclusterError):
@@ -69,7 +72,10 @@ class PlatformUnavailable(RmqclusterError):
 
 
 class CommandFailed(RmqclusterError):
-    """A broker command ended with an error, or was still running at its deadline, in which case `timed_out` is set."""
+    """A program, such as rabbitmqctl, or another step of a command failed.
+
+    `timed_out` is set if the program was still running at its deadline.
+    """
 
     def __init__(self, message: str, *, timed_out: bool = False) -> None:
         super().__init__(message)
@@ -77,7 +83,10 @@ class CommandFailed(RmqclusterError):
 
 
 class OperationRefused(RmqclusterError):
-    """A safety check refused an operation, and nothing was changed. `code` gives the reason in a form for programs."""
+    """A safety check refused an operation. `code` gives the reason in a form for programs.
+
+    The refused step has changed nothing, but earlier steps of the same command may have.
+    """
 
     def __init__(self, *args: object, code: str = "refused") -> None:
         super().__init__(*args)
@@ -85,7 +94,7 @@ class OperationRefused(RmqclusterError):
 
 
 class WrongArgument(RmqclusterError):
-    """An argument on the command line matches nothing that exists, or is ambiguous."""
+    """An argument on the command line is invalid or ambiguous, or the command does not suit the chosen cluster."""
 
     exit_code = ExitCode.USAGE
 
@@ -97,7 +106,7 @@ class NotRunning(RmqclusterError):
 
 
 class Busy(RmqclusterError):
-    """Another process is working on the same thing. Nothing was changed."""
+    """Another process is working on the same thing, or the work is not finished yet. Trying again later may help."""
 
     exit_code = ExitCode.TRY_AGAIN
 
@@ -109,6 +118,6 @@ class Stopped(RmqclusterError):
 
 
 class IdentityRefused(RmqclusterError):
-    """This volume or name belongs to another live instance."""
+    """This volume or name is in use by another process, or the volume's data may belong to somebody else."""
 
     exit_code = ExitCode.IDENTITY
