@@ -22,7 +22,10 @@ TYPED = called(function("definitions/typed"), as_json(EXACT))
 
 
 def is_ambiguous(row: Mapping[str, Any]) -> bool:
-    """Tell whether importing the row's JSON alone might change an argument's value, and not just an integer's width."""
+    """Tell whether importing the row's JSON alone might change an argument's value, and not just an integer's width.
+
+    Values inside a list or a nested table are not examined.
+    """
     return any(
         isinstance(value, float) or (isinstance(value, str) and (value == _VOID or value.startswith(_BYTES)))
         for value in (row.get("arguments") or {}).values()

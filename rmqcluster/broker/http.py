@@ -1,4 +1,4 @@
-"""A client for RabbitMQ's management API, which limits both the total time and the size of each response."""
+"""A client for RabbitMQ's management API, which limits both the time and the size of each response."""
 
 import http.client
 import json
@@ -100,7 +100,8 @@ def api_path(*parts: str) -> str:
 class ManagementClient:
     """A client of the management API at `address` ("host:port"). Without a `password`, it does not log in.
 
-    Each request is limited to `seconds`, and its response to `bytes_max` bytes and `values_max` JSON values.
+    A response has to arrive within `seconds`, and is limited to `bytes_max` bytes and `values_max` JSON values. Each
+    step of connecting has its own time before that: `seconds` again, but at most CONNECT_SECONDS_MAX.
 
     Every error is a BrokerUnavailable, or its subclass StatusError or ReplyLost. After HTTP 401, 403 or 404, and after
     a failed TLS handshake, the error is also a BrokerRefused.

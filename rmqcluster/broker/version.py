@@ -21,7 +21,7 @@ _RABBIT_PLUGIN = re.compile(rf"^rabbit-({_VERSION}?)(?:\.ez)?$")
 _SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 DEBIAN_SCRIPTS = Path("/usr/lib/rabbitmq/bin")
 DIRECTORY_VARIABLE = "RMQCLUSTER_RABBITMQ_DIR"
-as_numbers = versions.series
+as_numbers = versions.series  # returns (major, minor) without the patch number, or None for an unknown version
 
 
 @dataclass(frozen=True, slots=True)

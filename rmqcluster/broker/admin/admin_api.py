@@ -84,7 +84,7 @@ class AdminApi:
         return {str(row.get("name")): row.get("running") is True for row in rows}
 
     def plugins(self) -> list[str] | None:
-        """Return the plugins that every member has, or None if statistics are off or not there yet.
+        """Return the plugins that all reporting members have, or None if statistics are off or not there yet.
 
         A node's applications and its enabled plugins both count: for some seconds after a boot, the list of
         applications lacks plugins that already run.

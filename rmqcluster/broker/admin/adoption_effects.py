@@ -32,7 +32,8 @@ class AdoptionEffect(NamedTuple):
 def of_plugins(cluster: ExistingCluster, intended: Collection[str]) -> Iterator[AdoptionEffect]:
     """Yield warnings about unknown plugins, and about the exchanges and parameters that depend on a plugin.
 
-    `intended` are the plugins that the members will have once they run under rmqcluster.
+    `intended` are the plugins that the members will have once they run under rmqcluster. A plugin counts as unknown if
+    RabbitMQ does not ship it, and gets a warning only if it is enabled now and stays so.
     """
     enabled = {plugin for node in cluster.nodes.values() for plugin in node.plugins}
     for plugin in unknown_plugins(enabled.intersection(intended)):
@@ -60,7 +61,11 @@ def of_import(cluster: ExistingCluster, wanted: Sections) -> Iterator[AdoptionEf
 
 
 def _of_policies(cluster: ExistingCluster, wanted: Sections) -> Iterator[AdoptionEffect]:
-    """Yield what the new policies change for each queue. A limit that would drop messages at once is refused."""
+    """Yield what the new policies change for each queue.
+
+    A length or size limit that a classic or quorum queue already exceeds is refused, because it would drop messages at
+    once. Any other lowered limit is only a change.
+    """
     facts = {(queue.vhost, queue.name): queue for queue in cluster.queues.queues}
     arguments = {(row["vhost"], row["name"]): row.get("arguments") for row in cluster.definitions.get("queues", ())}
     queues = [

@@ -23,7 +23,8 @@ CONVERSION = "conversion"
 CONSENT = "consent"
 # Sections whose existing rows an import overwrites.
 _REPLACED = ("permissions", "topic_permissions", "policies", "parameters", "global_parameters")
-_DECLARED = ("vhosts", "exchanges", "queues", "bindings")  # sections to which an import only adds missing rows
+# Sections to which an import adds missing rows. Of their existing rows, it changes only the metadata of a vhost.
+_DECLARED = ("vhosts", "exchanges", "queues", "bindings")
 # The fields that make up the name of a row in the plan.
 _NAMING = ("vhost", "component", "user", "exchange", "name", "source", "destination", "routing_key")
 # The settings of rabbitmq.conf that are compared, with RabbitMQ's own defaults.
@@ -66,7 +67,11 @@ class Intended:
 
 
 def compare(found: ExistingCluster, intended: Intended) -> list[PlanItem]:
-    """Return the plan: every difference between the cluster as it was `found` and as it is `intended`."""
+    """Return the plan: what changes or needs care between the cluster as it was `found` and as it is `intended`.
+
+    Of rabbitmq.conf, only the settings in `_STOCK` are compared. Accounts and definitions that only the existing
+    cluster has are not listed as differences, since they stay. The exception is `guest`.
+    """
     wanted: Mapping[str, Any] = document(intended.settings, intended.definitions)
     return [
         *_members(found, intended),
@@ -182,7 +187,7 @@ def _topology(existing: Row, wanted: Row) -> Iterator[PlanItem]:
 def _metadata(vhost: Row) -> Row:
     """Return a vhost's description, tags and default queue type, with None for each that has its default.
 
-    All three are compared, because an import resets those that the file leaves out (measured on 3.13.7).
+    All three are compared, because RabbitMQ's own import resets those that a row leaves out (measured on 3.13.7).
     """
     fields = {**vhost, **(vhost.get("metadata") or {})}
     metadata = {key: fields.get(key) for key in ("description", "tags", "default_queue_type")}

@@ -1,8 +1,12 @@
 """Checks whether members that are believed to be lost still answer, before `recover` continues without them.
 
-They are contacted directly, without Redis or the local broker. An accepted connection counts as an answer whatever
-follows, even if the supervisor behind it hangs. So does an entry in epmd, which lists a broker from the first moment of
-its boot. A host that refuses, is unreachable or stays silent has not answered.
+They are contacted directly, without Redis or the local broker. At a member's own addresses, an accepted connection
+counts as an answer whatever follows, even if the supervisor behind it hangs. The epmd on its host, which lists a broker
+from the first moment of its boot, counts if it lists the node, or if it accepts the connection and then hangs or resets
+it.
+
+A connection that is refused or times out is no answer, nor is an unreachable host or a name that does not resolve. Only
+the errors in `NOT_ASKED` are raised instead.
 """
 
 import errno
@@ -15,7 +19,8 @@ from rmqcluster.base.timed_http import connect
 from rmqcluster.errors import BrokerUnavailable
 
 ANSWER_SECONDS = 2.0
-# These errors arise on this machine, so they say nothing about the member.
+# With these errors, this machine could not even try to connect: it lacks descriptors or memory, or may not
+# connect. They say nothing about the member, so they must not pass for its silence.
 NOT_ASKED = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.EACCES, errno.EPERM}
 
 
@@ -43,7 +48,7 @@ def _accepts(node: str, address: str) -> str:
 
 
 def _ask_epmd(node: str, port: int) -> str:
-    """Return a sentence if the epmd on the node's host lists the node or hangs, and "" otherwise.
+    """Return a sentence if the epmd on the node's host lists the node, or accepts and then hangs or resets. Else "".
 
     The request is epmd's PORT_PLEASE2_REQ. The reply begins with the byte 119, followed by 0 if the name is registered.
     """

@@ -1,4 +1,4 @@
-"""Checks that clients can log in to this member's own broker, on each of its AMQP listeners.
+"""Checks that clients can log in to this member's own broker, on at most one AMQP and one AMQPS listener.
 
 The broker itself is asked where it listens, since any of its configuration files may move a listener. It is also asked
 for its password hashes, and only a matching password is tried. So a password that is being rotated or was changed by
@@ -74,7 +74,7 @@ class LoginChecker:
         self._denied: dict[tuple[str, LoginAccount, LoginOutcome], float] = {}
 
     def check(self, is_thorough: bool) -> tuple[LoginCheck, ...]:
-        """Log in on each listener, and return the results.
+        """Log in on each of the chosen listeners, and return the results.
 
         A thorough check first asks the broker again for its listeners and accounts, and also logs in as an application.
         """
@@ -93,9 +93,10 @@ class LoginChecker:
         return LoginCheck(result.outcome, listener.name, listener.port, listener.is_moved, result.detail)
 
     def _log_in(self, listener: _Listener, target: _Target, is_thorough: bool) -> LoginResult:
-        """Log in with the regular account and, if that is denied or the check is thorough, as an application too.
+        """Log in with the regular account, and after a denial or a thorough check's success also as an application.
 
-        The second login shows whether the broker denies all accounts or only some.
+        The second login shows whether the broker denies all accounts or only some. Once it has been denied, it is
+        assumed to stay so for DENIED_PAUSE_SECONDS, and is not tried.
         """
         tls = self._tls.current() if listener.name == AMQPS else None
         address = LoginAddress(listener.host, listener.port, tls, self._settings.host)
@@ -133,7 +134,8 @@ class LoginChecker:
     def _application(self, stored: Mapping[str, Any], loopback_users: list[str]) -> LoginAccount | None:
         """Choose the usable account that is likeliest to be denied, or None.
 
-        The administrator is left out, because that account may be restricted on purpose.
+        One that may connect only over loopback comes first, and then an application's. The administrator is left out,
+        because that account may be restricted on purpose.
         """
         accounts = [account for account in self._settings.known_accounts if account.rights is not Rights.ADMINISTRATOR]
         accounts.sort(

@@ -29,7 +29,8 @@ def monitor_logins(settings: Settings) -> Logins:
 def get_with(logins: Logins, client: ManagementClient, path: str) -> Any:
     """GET `path` with the first of `logins` that the broker accepts. Raises BrokerRefused if it accepts none.
 
-    Any other error is raised at once, so a broker that hangs is waited for only once.
+    The next login is tried after any BrokerRefused except ApiClosed, so also after HTTP 404 or a failure of TLS. Any
+    other error is raised at once, so a broker that hangs is waited for only once.
     """
     refusal = BrokerRefused("neither RABBITMQ_ERLANG_COOKIE nor MQ_ADMIN_USER is configured here")
     for user, password in logins:

@@ -1,11 +1,11 @@
 """Asks brokers which members they list and see running, and which alarms are raised. That answer is a `View`.
 
-This member's own broker is asked over its Unix socket, and the others over their management API.
+This member's own broker is normally asked over its Unix socket, and the others over their management API.
 
-Requests set `disable_stats`. With statistics the answer waits for every member, so one paused peer (SIGSTOP, a hanging
-disk) makes it take 20 s or more. Even without them, the list of nodes then takes 5 s once on 3.10.8, and 10 s on 4.2.5
-until that peer is given up. The alarms need no peer and are asked for first, so a broker that is itself frozen fails
-early.
+The request for the nodes sets `disable_stats`. With statistics the answer waits for every member, so one paused peer
+(SIGSTOP, a hanging disk) makes it take 20 s or more. Even without them, the list of nodes then takes 5 s once on
+3.10.8, and 10 s on 4.2.5 until that peer is given up. The alarms need no peer and are asked for first, so a broker that
+is itself frozen fails early.
 """
 
 import time
@@ -59,7 +59,10 @@ class ManagementApi:
         self._last_command: tuple[float, BrokerFacts] | None = None  # when it answered, and what
 
     def facts(self) -> BrokerFacts:
-        """Read this member's own broker, over its socket if that is open or can be opened, and otherwise over HTTP."""
+        """Read this member's own broker, over its socket if that is open or can be opened, and otherwise over HTTP.
+
+        A closed management API is replaced by `by_command` here only if no `view_socket` was given at all.
+        """
         if self._view_socket is not None:
             with suppress(NotOpen):
                 answer = self._view_socket.read()
@@ -146,7 +149,10 @@ class ManagementApi:
 
 
 def _is_closed(error: BrokerUnavailable) -> bool:
-    """Tell whether the API denies our login, or nothing listens. RabbitMQ 3.10 also closes the port in maintenance."""
+    """Tell whether nothing listens, or the API refuses us: by HTTP 401, 403 or 404, or by a failure of TLS.
+
+    RabbitMQ 3.10 also closes the port in maintenance.
+    """
     return isinstance(error, BrokerRefused) or isinstance(error.__cause__, ConnectionRefusedError)
 
 

@@ -54,11 +54,11 @@ class LowerLimit:
         return f"the policy {names} lowers {self.key} to {value}, which {_CONSEQUENCES[self.key]}"
 
     def drops(self, messages: int, size_bytes: int, consumers: int | None) -> bool:
-        """Tell whether the limit is certain to drop messages that the queue holds now. `consumers` is None if
-        unknown.
+        """Tell whether the limit is certain to drop messages that the queue holds now.
 
-        A lower TTL gives False, because a message keeps the TTL that it got on arrival. So does any limit of a stream,
-        because a stream drops only whole segments.
+        `consumers` is None if unknown. Only a limit on length or size, or `expires`, can give True. A lower TTL does
+        not, because a message keeps the TTL that it got on arrival. Nor does any limit of a stream, because a stream
+        drops only whole segments.
         """
         if self.kind == "stream" or not messages:
             return False

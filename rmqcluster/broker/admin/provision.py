@@ -182,7 +182,11 @@ class Provisioner:
         return self._ctl.replicas.look()
 
     def queues(self) -> QueueReport:
-        """Inspect the queues, and add to the report how the cluster differs from its definitions."""
+        """Inspect the queues, and add to the report how the cluster differs from its definitions.
+
+        The definitions are compared again only after COMPARE_SECONDS or a provisioning, and never in a minority.
+        Otherwise the last findings are repeated.
+        """
         report = self._ctl.replicas.queues()
         # A minority's metadata may be out of date, or slow to read.
         is_minority = 2 * len(report.running) < len(report.members)
@@ -291,7 +295,8 @@ class Provisioner:
     def _compare_in_force(self) -> Compared:
         """Read the broker, and compare it with the definitions in force.
 
-        These are the ones in the record if they supersede this member's file, and that file otherwise.
+        These are the ones in the record if they supersede this member's file, and that file otherwise. A record without
+        a valid signature is used too, but what only it asks for counts as drift.
         """
         broker = read_live(self._ctl)
         record = broker.parameter(PARAMETER)
@@ -311,7 +316,7 @@ class Provisioner:
             return own
 
     def _remember_findings(self, comparison: Compared) -> None:
-        """Store the missing queues, drift and leftovers that `queues` reports until the next comparison.
+        """Store the required queues, drift and leftovers, on which `queues` reports until the next comparison.
 
         Drift and leftovers are not reported while the cluster is provisioned with another configuration than this
         member's, because that one may still want those rows.
@@ -493,7 +498,8 @@ class Provisioner:
     def _remove(self, removals: Sequence[RowDifference]) -> None:
         """Remove these rows, bindings first.
 
-        Accounts, permissions and queues go last, through `Ctl.remove`, which keeps a queue that is still needed.
+        Accounts, permissions and queues go last, through `Ctl.remove`. That keeps streams, and queues that hold
+        messages, are in use or do not answer.
         """
         things = {difference.key: wanted_rows.thing(difference.section, difference.row) for difference in removals}
         if others := sorted(
@@ -506,7 +512,7 @@ class Provisioner:
             self._ctl.remove(guarded)
 
     def _await_queues(self, before: Compared, due: Sequence[RowDifference]) -> Compared:
-        """Wait until the queues among the imported rows exist, and return a new comparison.
+        """Wait until the lasting queues among the imported rows, `due`, exist, and return a new comparison.
 
         An import may continue after its command has ended. Raises CommandFailed if it takes too long.
         """

@@ -76,7 +76,7 @@ def tool_arguments(tls: TlsSettings, given: str = "") -> str:
 
 
 def check(settings: Settings) -> None:
-    """Check that our flags for TLS between brokers will take effect.
+    """Check that our flags for TLS between brokers will take effect. It does nothing unless TLS is `only`.
 
     Raises ConfigurationError if the path of a TLS file has unsafe characters, or if the operator sets such flags too,
     in a variable or in rabbitmq-env.conf.

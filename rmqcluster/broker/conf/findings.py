@@ -1,4 +1,4 @@
-"""Collects the problems that the checks find in the operator's configuration files, sorted by severity."""
+"""Collects the problems that the checks find in the operator's configuration files, grouped by severity."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -11,9 +11,9 @@ from rmqcluster.errors import ConfigurationError
 class Findings:
     """The results of the checks. Each is one line that gives the place, the cause and the fix.
 
-    Anything in `refused` keeps a member from starting. `mistakes` block a change of the configuration, but a member
-    starts in spite of them and only warns: it may have run with that file for years, and an update of rmqcluster must
-    not stop it. `warnings` block nothing.
+    `refused` has what is expected to keep a member from starting. `mistakes` block a change of the configuration, but a
+    member starts in spite of them and only warns: it may have run with that file for years, and an update of rmqcluster
+    must not stop it. `warnings` block nothing. This class only collects them, and its users decide what to block.
     """
 
     refused: list[str] = field(default_factory=list)

@@ -80,7 +80,7 @@ def _advertised(settings: Settings, kept: Iterable[ConfSetting]) -> str:
     them.
 
     Stream clients connect to the address that the broker tells them. By default, that is a name which works only inside
-    the cluster's network.
+    the cluster's network. There are no lines unless `enabled_plugins` names a stream plugin.
     """
     if not any(name.startswith("rabbitmq_stream") for name in plugins.listed(settings.paths.enabled_plugins)):
         return ""
@@ -129,7 +129,7 @@ def _partition_handling(boot: Boot, version: str | None, settings: Settings) -> 
     """Return the line for `pause_minority` if the metadata store may be Mnesia and there are three members or more.
 
     With two members, both sides of a partition would pause. With Khepri the setting only does harm: a broker in a
-    minority never pauses, but its channels withhold their confirms.
+    minority never pauses, but its channels withhold their confirms. There is no line if the version is unknown.
     """
     numbers = as_numbers(version)
     may_use_mnesia = numbers is not None and numbers < (4, 3) and not boot.has_khepri
@@ -275,7 +275,11 @@ def default_vhost(settings: Settings) -> str:
 
 
 def variables(directory: Path, settings: Settings) -> dict[str, str]:
-    """Return the environment variables that make the broker read the configuration in `directory`, and no other."""
+    """Return the environment variables that make the broker read our two files in `directory` as its rabbitmq.conf.
+
+    For `enabled_plugins` and `advanced.config` they name the operator's own files, unless `write` has made a cleaned
+    copy.
+    """
     copies = {name: directory / name for name in (_PLUGINS, _ADVANCED) if (directory / name).exists()}
     files = _read_by_broker(settings) | copies
     return {

@@ -21,7 +21,8 @@ def generated(operators: Iterable[ConfSetting], volume: Path, members_per_host: 
     """Yield the lines for rabbitmq.conf that set the total memory and the limit for free disk space.
 
     A line is left out if the limit is unknown, or if the operator's settings, `operators`, have that key. The memory
-    watermark, whether the operator's or RabbitMQ's default, is a share of this total memory and never above it.
+    watermark, whether the operator's or RabbitMQ's default, is a share of this total memory and never above it. If
+    several members share a host, each gets its part of the memory as its total, even without a cgroup's limit.
     """
     operator_keys = {setting.key.split(".")[0] for setting in operators}
     memory_bytes = memory_limit() if members_per_host == 1 else memory_share(members_per_host)

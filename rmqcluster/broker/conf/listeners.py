@@ -102,8 +102,9 @@ def _under(settings: Sequence[ConfSetting], stem: str) -> list[ConfSetting]:
 def review(settings: Settings, given: Sequence[ConfSetting], found: Findings) -> None:
     """Add to `found` the operator's settings and plugins that conflict with RMQCLUSTER_TLS.
 
-    Whatever would keep a plain port open in the mode `only` is refused. Settings that are ignored, or that override
-    ours, get a warning.
+    In the mode `only`, a plain listener in advanced.config and a plugin without TLS are refused, because they would
+    keep a plain port open. A plain listener in rabbitmq.conf is then ignored, and gets a warning. So do settings that
+    override ours.
     """
     tls = settings.tls
     advanced = advanced_file(settings.paths)

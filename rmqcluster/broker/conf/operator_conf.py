@@ -76,10 +76,10 @@ class ConfSetting:
 
 
 def read(paths: Paths) -> tuple[ConfSetting, ...]:
-    """Return all the operator's settings, in the order in which the broker applies them.
+    """Return the settings in the operator's rabbitmq.conf and conf.d, in the order in which the broker applies them.
 
-    Raises ConfigurationError if a file is unreadable or invalid. The message names the file, and the line of a syntax
-    error.
+    Files of Erlang terms are not included: neither advanced.config, nor a main file in that old format. Raises
+    ConfigurationError if a file is unreadable or invalid. The message names the file, and the line of a syntax error.
     """
     main = main_file(paths.config_file)
     main_files = [main] if main is not None and not is_erlang(main) else []

@@ -33,7 +33,8 @@ _CONSULT = called(function("conf/consult")) + "."
 def check(settings: Settings, scripts: Scripts) -> Definitions | None:
     """Check the plugins and the definitions file, and return the definitions to provision.
 
-    Raises ConfigurationError, with the place in the file, for anything that a broker would refuse.
+    Raises ConfigurationError, with the place in the file, for a plugin that is not installed, for invalid definitions,
+    and for a user or plugin that they need but that is not configured. Erlang's syntax is left to `check_terms`.
     """
     return completed(checked_file(settings, scripts), settings)
 

@@ -1,7 +1,8 @@
 """Decides who wins if the operator's `rabbitmq.conf` and our generated file set the same key.
 
-The generated file is read last, so it normally wins, and the operator gets a warning. Some generated keys are only
-defaults. They are removed from our file if the operator has set a valid value.
+The generated file is read last, so it normally wins, and the operator gets a warning if the values differ. Some
+generated keys are only defaults. They are removed from our file if the operator has set a valid value, except that the
+initial number of replicas cannot be lowered.
 
 Throughout this file, `operators` are the operator's settings, and `generated` is the text of our file.
 """
@@ -71,7 +72,7 @@ def applied(operators: Iterable[ConfSetting], generated: str) -> str:
 
 
 def check(operators: Iterable[ConfSetting], generated: str, settings: Settings, found: Findings) -> None:
-    """Add to `found` each of the operator's settings that does not take effect.
+    """Add to `found` the operator's settings that do not take effect. The official image's own file is skipped.
 
     An invalid value for one of our defaults is a mistake. There is a warning for a setting that our file or a later
     line overrides, and for one that moves the AMQP port.

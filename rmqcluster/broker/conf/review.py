@@ -27,7 +27,7 @@ MANAGEMENT = "rabbitmq_management"
 
 
 def warnings(settings: Settings, scripts: Scripts) -> list[str]:
-    """Return all findings about the operator's files, as warnings for a member that starts in spite of them."""
+    """Return the findings of `files` and `unread`, of any severity, as warnings for a member that starts anyway."""
     findings = files(settings, scripts.version)
     with findings.collecting():
         findings.warnings += unread(settings, Installation(plugins.places(settings, scripts)))
@@ -58,8 +58,8 @@ def check_tls(settings: Settings, host: str | None) -> None:
 def files(settings: Settings, version: str | None, *, knows_accounts: bool = True) -> Findings:
     """Check `enabled_plugins`, `rabbitmq.conf` and the definitions, as far as that needs no installed RabbitMQ.
 
-    Pass `knows_accounts=False` if `settings` lacks the cluster's real accounts. The checks of users and virtual hosts
-    are then skipped.
+    Pass `knows_accounts=False` if `settings` lacks the cluster's real accounts. It is then not checked that the
+    users of permissions exist, or that the virtual hosts which rabbitmq.conf names are provisioned.
     """
     findings = Findings()
     with findings.collecting():

@@ -1,4 +1,4 @@
-"""Finds whatever in the configuration would stop a member or its provisioning, without starting a member.
+"""Looks for what in the configuration would stop a member or its provisioning, without starting a member.
 
 It runs the checks of `review.py`, and then RabbitMQ's own parser. It needs no network and no data directory, and writes
 only to a temporary directory.
@@ -51,7 +51,7 @@ def validate(
     """Run all checks of the operator's files, and return the findings.
 
     `scripts` locates the installed RabbitMQ, and `inherited` is this process's environment. With `with_parser=False`,
-    the checks that run Erlang are skipped, and no process is started.
+    the checks that run Erlang are skipped, and so is that of the plugins' versions. No process is started then.
     """
     findings = review.files(settings, scripts.version)
     with findings.collecting(of_plugins=True):

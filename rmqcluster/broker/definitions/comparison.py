@@ -2,7 +2,9 @@
 
 The history of what was applied before tells why a row differs: either the operator has edited it, or the broker was
 changed by other means (drift). An edit is imported without asking, whereas correcting drift needs the operator's
-*consent*. Rows are matched by their *key* (`rows.key`).
+*consent*. There are two exceptions, which need none: a lasting queue, exchange or binding that is missing is *lost* and
+comes back, with its vhost if necessary, and the monitoring account's rows count as edited. Rows are matched by their
+*key* (`rows.key`).
 """
 
 import base64
@@ -37,7 +39,7 @@ class Action(StrEnum):
     CONVERT = "convert"
     CONFLICT = "conflict"  # It cannot be changed, except by deleting it.
     REMOVE = "remove"
-    KEEP = "keep"  # a leftover that is never removed
+    KEEP = "keep"  # a leftover that is not removed: a vhost, or an exchange that has other bindings
 
 
 class Cause(StrEnum):
@@ -95,7 +97,7 @@ def compare(wanted: Wanted, live: Live, history: History) -> list[RowDifference]
 
 
 def is_lasting(row: Row) -> bool:
-    """Tell whether a row is meant to stay, unlike a transient, auto-delete or expiring queue or exchange."""
+    """Tell whether a row is meant to stay: it is not transient or auto-delete, and has no argument `x-expires`."""
     return not row.get("auto_delete") and row.get("durable", True) and "x-expires" not in (row.get("arguments") or {})
 
 
@@ -113,7 +115,10 @@ class _Comparison:
         self._coming: set[str] = set()  # the keys of the rows that are about to be imported without consent
 
     def of_rows(self) -> Iterator[RowDifference]:
-        """Yield the difference for each wanted row that the broker lacks or has in another form."""
+        """Yield the differences for the wanted rows that the broker lacks or has in another form.
+
+        Queues that are being converted are skipped, and so are the missing rows for which `_missing` returns None.
+        """
         for key, (section, row) in self._wanted.rows.items():
             live_row = self._live_rows.get(key)
             is_edit = self._history.is_edit(key, self._wanted.digests[key])
@@ -204,8 +209,9 @@ class _Comparison:
     def _missing(self, add: RowDifference) -> RowDifference | None:
         """Return the difference for a wanted row that the broker lacks, or None if it is not to be added now.
 
-        `add` is that difference so far. Its cause is refined here, and a vhost's or queue's row is adapted to quorum
-        defaults.
+        None is for a binding that cannot be made yet, and for an unedited queue, exchange or binding that is temporary
+        or has a temporary end. `add` is the difference so far. Its cause is refined here, and a vhost's or queue's row
+        is adapted to quorum defaults.
         """
         section = add.section
         row = add.row

@@ -74,7 +74,7 @@ class ConcernKind(StrEnum):
 class Concern:
     """Something that a plan tells the operator: a caveat, a refusal, or the reason why a queue stays classic.
 
-    It is about a queue, about a vhost if `queue` is empty, or about the whole cluster if both are.
+    It is about one queue. If `queue` is empty it is about a vhost, and if `vhost` is empty too, about the cluster.
     """
 
     kind: ConcernKind
@@ -148,6 +148,7 @@ class ConversionPlan:
 
     @property
     def is_empty(self) -> bool:
+        """Whether it converts no queue, adds no policy and changes no default. It may still have refusals."""
         return not (self.queues or self.policies or self.operator_policies or self.make_default)
 
     @property

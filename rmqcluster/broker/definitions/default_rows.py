@@ -16,7 +16,8 @@ from rmqcluster.broker.definitions.wanted_rows import Wanted
 def default_rows(account: Account, wanted: Wanted) -> Iterator[tuple[str, Row]]:
     """Yield the section and row of all that this account needs, to be imported after `wanted`.
 
-    If `wanted` has an account of the same name, that one wins, and nothing is yielded.
+    It gets full permissions in every wanted vhost, not only in its own. If `wanted` has an account of the same name,
+    that one wins, and nothing is yielded.
     """
     if any(row["name"] == account.name for row in wanted.of("users")):
         return

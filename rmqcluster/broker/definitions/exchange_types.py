@@ -19,7 +19,7 @@ class Routing(Enum):
     BINDINGS = auto()  # only the bindings, in whatever order they were made
     RING = auto()  # a stored ring, to which each destination was appended when it was first bound
     POSITION = auto()  # a destination's position among the bindings; see `sorts_destinations`
-    HISTORY = auto()  # the bindings; a new one is also sent the last messages, which the exchange stores
+    HISTORY = auto()  # the bindings; the exchange also stores its last messages, and sends them to a newly bound queue
     SELECTORS = auto()  # the selector that was bound last, among bindings with the same key and destination
     LOCAL_CLASSIC = auto()  # the publisher's member; only classic queues can be bound
     UNKNOWN = auto()
@@ -56,9 +56,11 @@ def routing(exchange_type: str, arguments: Mapping[str, object]) -> Routing:
 
 
 def sorts_destinations(version: str, has_khepri: bool | None) -> bool:
-    """Tell whether an x-modulus-hash exchange sorts its destinations.
+    """Tell whether an x-modulus-hash exchange is known to sort its destinations.
 
-    If it does not, each member numbers them in the order in which it learnt of them.
+    It does from RabbitMQ 4.3 on, and before that with Mnesia. `has_khepri` is None if the metadata store is unknown,
+    which gives the same answer as Khepri. Without sorting, each member numbers the destinations in the order in which
+    it learnt of them.
     """
     return not is_older(version, "4.3.0") or has_khepri is False
 

@@ -21,10 +21,11 @@ def omits_internal_exchanges(version: str) -> bool:
 
 
 def completed(export: Mapping[str, Any], exchanges: Rows, global_parameters: Rows) -> dict[str, Any]:
-    """Return the export with these full listings in place of its own, and without the bindings of exclusive queues.
+    """Return the export with these full listings in place of its own, and without bindings to queues that it lacks.
 
-    The releases that omit internal exchanges also omit global parameters whose names begin with `internal`, and keep
-    those bindings.
+    Such queues are normally exclusive ones, whose bindings are exported by the releases that omit internal exchanges.
+    Those releases also omit global parameters whose names begin with `internal`. The default exchange and the other
+    built-in ones are left out of the result.
     """
     queues = {(row.get("vhost"), row.get("name")) for row in export.get("queues", ())}
     return {

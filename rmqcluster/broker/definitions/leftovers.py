@@ -2,7 +2,8 @@
 
 They have to be told apart from what operators created themselves. So the cluster's record of its provisioning lists the
 accounts, permissions and queues that were made, each as a `Thing`. An account also has the tag `rmqcluster`, so that
-one which an operator later creates under the same name is left alone.
+one which an operator later creates under the same name is left alone. Leftovers of other kinds, such as policies and
+exchanges, are found by `comparison.py`.
 """
 
 from collections.abc import Mapping

@@ -43,7 +43,8 @@ def is_copy(section: str, row: Row) -> bool:
 def changes(wanted: Wanted, live: Live, history: History) -> Iterator[CopyChange]:
     """Yield the changes that bring the added policies in line with their sources.
 
-    A source that is in the file counts as the file has it. An added policy that is itself in the file is left alone.
+    If a source is in the definitions file, the file's version of it counts, and not the broker's. An added policy that
+    is itself in the file is left alone.
     """
     live_places = _by_place((section, row) for section in _SECTIONS for row in live.definitions[section])
     file_places = _by_place(wanted.rows.values())

@@ -104,7 +104,10 @@ def possible_definitions(queue: Row, rows: Iterable[Row], version: str) -> list[
 
 
 def merged(policy: PolicyRule | None, operator_policy: PolicyRule | None) -> dict[str, Any]:
-    """Return the effective definition. Where both have a key, the lower number wins, or else the operator's value."""
+    """Return the effective definition.
+
+    Where both have a key, the lower of two numbers wins. For any other values, the operator policy wins.
+    """
     user_definition: Row = policy.definition if policy else {}
     operator_definition: Row = operator_policy.definition if operator_policy else {}
     numeric_keys = [

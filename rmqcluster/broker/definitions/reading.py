@@ -1,8 +1,9 @@
 """Reads the operator's definitions file, and checks it before anything starts.
 
-A file that a broker refuses half-way through the import leaves a half-provisioned cluster. So whatever RabbitMQ 3.10 to
-4.3 would refuse is refused here, with its *place* in the file, such as `queues[3]`. `mistakes.py` has further checks,
-for typos and wrong values.
+A file that a broker refuses half-way through the import leaves a half-provisioned cluster. So the common faults for
+which some release from 3.10 to 4.3 would refuse it are refused here, each with its *place* in the file, such as
+`queues[3]`. A file that passes can still be refused, for example for a shovel's settings. `mistakes.py` has further
+checks, for typos and wrong values.
 """
 
 import json
@@ -75,7 +76,8 @@ def load(path: Path, vhost: str = SHIPPED_VHOST) -> Definitions | None:
 def read(path: Path, vhost: str = SHIPPED_VHOST) -> tuple[Definitions | None, list[str]]:
     """Return the definitions together with their problems, so that the caller can run further checks.
 
-    Unlike `load`, this raises ConfigurationError only if the file is unreadable or its rows are malformed.
+    Unlike `load`, this raises ConfigurationError only if the file is missing, unreadable, not JSON or of the wrong
+    shape. A missing file at the default path is no error, and gives None.
     """
     try:
         path.stat()
@@ -316,7 +318,10 @@ def check_plugins(file: Path, definitions: Definitions, plugins: Collection[str]
 
 
 def lacking_plugin(feature: str, plugins: Collection[str]) -> str | None:
-    """Return the plugin that a component, an exchange type or a policy key needs, if it is not among `plugins`."""
+    """Return the plugin that a component, an exchange type or a policy key needs, if it is not among `plugins`.
+
+    Only the features in `_OF_PLUGINS` are known. For any other the result is None.
+    """
     name_part = _OF_PLUGINS.get(feature)
     return None if name_part is None or any(name_part in name for name in plugins) else f"rabbitmq_{name_part}"
 

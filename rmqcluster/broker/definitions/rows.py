@@ -42,7 +42,11 @@ def key(section: str, row: Row) -> str:
 
 
 def essence(section: str, row: Row) -> dict[str, Any]:
-    """Return the fields by which two rows with the same key are compared, normalised. An empty field is None."""
+    """Return the fields by which two rows with the same key are compared, normalised.
+
+    Tags become a sorted list. Any other field that is missing, empty, false or 0 becomes None, except for a password's
+    hash, which is kept as it is, and a missing `apply-to`, which is "all".
+    """
     if section == "users":
         return {
             "password_hash": row.get("password_hash"),
@@ -76,7 +80,10 @@ def secret_field(section: str, row: Row) -> str | None:
 
 
 def sealed(section: str, row: Row) -> dict[str, Any]:
-    """Return a copy of the row with a digest in place of its secret. It can still be compared, but not imported."""
+    """Return a copy of the row with a digest in place of its secret. It can still be compared, but not imported.
+
+    An account's plain `password` stays in the row. `applied.sealed` replaces that too.
+    """
     field = secret_field(section, row)
     if field is None or SEALED in row:
         return dict(row)

@@ -267,7 +267,7 @@ class PolicyTranslation:
                 )
 
     def _overridden(self, queues: Sequence[Row]) -> Iterator[Concern]:
-        """Yield a concern for each of these queues to which another policy would begin to apply, but for its list."""
+        """Yield a concern for each of these queues that would come under another policy if no list were added."""
         for queue in queues:
             old_policy = self.applied(queue, CLASSIC)
             if rivals := [policy.name for policy in self.winners(queue["name"], QUORUM) if policy != old_policy]:

@@ -2,7 +2,7 @@
 
 Nothing here waits for the broker. The supervisor's loop calls `on_notify` with the broker's sd_notify messages,
 `on_readable` when it has written output, and `on_exit` with its exit status. The phase changes only through these
-events and our own signals, so reading it costs nothing.
+events, `start` and our own signals, so reading it costs nothing.
 """
 
 import re
@@ -40,6 +40,7 @@ class RabbitProcess:
 
     `inherited` is the environment from which the broker's is derived, and `forward` gets each line of its output.
     `notify_socket` is the path of the datagram socket on which the loop receives its sd_notify messages.
+    `close_sockets` makes the running broker close its connections, and is used only by `abort`.
 
     `on_membership_hint` is called when the output reports that another node came or went, or that maintenance began or
     ended. It runs on the loop, and must not block. It is only a hint to ask the brokers again.
@@ -255,6 +256,7 @@ class RabbitProcess:
         self._child.signal(signal_number)
 
     def _record_exit(self, status: int | None, reason: str, configuration: bool, damage: str = "") -> None:
+        """Remember an unexpected exit. `configuration` says that it will recur until the operator changes a file."""
         new_exit = Exit(status=status, reason=reason, configuration=configuration, at=self._monotonic(), damage=damage)
         self._exits = (*self._exits, new_exit)[-_EXITS_KEPT:]
 

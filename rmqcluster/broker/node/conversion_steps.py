@@ -51,7 +51,7 @@ class Shovel:
     """A shovel that uses the vhost, and so is interrupted by the fence."""
 
     name: str
-    is_local: bool
+    is_local: bool  # it uses this vhost with the shovel protocol `local`, so a conversion has to stop it
     restarts: bool | None  # whether RabbitMQ restarts it after it has ended; None if unknown
     counts: bool  # it ends after a number of messages
 
@@ -76,9 +76,9 @@ class StepFailed(CommandFailed):
 class ConversionSteps:
     """Runs the steps on one of the brokers in `nodes`.
 
-    Every step is safe to repeat. It raises OperationRefused if repeating it would not help, and otherwise
-    CommandFailed. `run` identifies this command in the journal: once another command has started, this one's steps are
-    refused.
+    Every step is safe to repeat. One that fails raises OperationRefused if repeating it would not help, and otherwise
+    CommandFailed. `run` identifies this command in the journal: once another command has started, most of this one's
+    steps are refused.
     """
 
     def __init__(self, evaluate: Evaluate, nodes: Sequence[str], run: str) -> None:
@@ -176,7 +176,7 @@ class ConversionSteps:
     def _step(self, step: str, argument: object, seconds: float | None = None) -> Any:
         """Run one step on the member that answered last, and return its answer.
 
-        After a failure, the next call goes to the next member.
+        After a CommandFailed, the next call goes to the next member. The step is not repeated here.
         """
         nodes = self._nodes
         expression = broker_code.call("rmqcluster_conversion", step, self._run_id, argument)

@@ -1,8 +1,8 @@
 """The steps that give running brokers a new Erlang cookie, without a restart.
 
 Erlang checks the cookie only when a link opens, so existing links stay. Before the switch, each member gets a
-*keyring*: a file that lists the old and new cookies, all of which its supervisor then accepts. Afterwards, whatever was
-derived from the old cookie is renewed.
+*keyring*: a file that lists the old and new cookies, all of which its supervisor then accepts. Afterwards, the
+monitoring account's password and the signatures of global parameters, which depend on the cookie, are renewed.
 """
 
 from collections.abc import Mapping, Sequence

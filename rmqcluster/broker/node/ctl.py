@@ -148,7 +148,7 @@ class Ctl:
             ) from error
 
     def read_json(self, expression: str, *, deadline_seconds: float = EVAL_SECONDS, node: str = "") -> Any:
-        """Evaluate an expression that changes nothing, like `eval_json` but more cheaply where that is possible.
+        """Evaluate an expression that is safe to run twice, like `eval_json` but more cheaply where possible.
 
         Its error never has `timed_out` set, because that flag tells callers that a change may have taken effect.
         """
@@ -158,7 +158,7 @@ class Ctl:
             raise CommandFailed(str(error)) from error
 
     def _read(self, expression: str, deadline_seconds: float, node: str) -> Any:
-        """Evaluate with `erl_call`, which starts no Erlang VM, and fall back to `eval_json` if that fails.
+        """Evaluate with `erl_call`, which starts no Erlang VM. If that fails and time is left, use `eval_json`.
 
         `eval_json` depends less on how the machine is set up, and explains its failures. It is always used for another
         member, because it gives up on a silent host long before the deadline.
@@ -175,8 +175,9 @@ class Ctl:
     def facts(self, node: str = "") -> dict[str, Any]:
         """Return what a broker knows about its cluster.
 
-        The keys are `members`, `running`, `alarms`, `broker_cluster_id`, `users`, `vhosts`, `queues` (a count) and
-        `ours`. That is the record that provisioning leaves, with `cluster_id` and `stamp`, or None.
+        The keys are `members`, `running`, `alarms`, `broker_cluster_id`, `users`, `vhosts`, `queues` and `ours`.
+        `broker_cluster_id` is RabbitMQ's own id for the cluster. `queues` counts only the queues in FOUNDING_VHOST.
+        `ours` is the record that provisioning leaves, with our `cluster_id` and `stamp`, or None.
         """
         return dict(self.read_json(_FACTS, node=node))
 
@@ -185,11 +186,15 @@ class Ctl:
         return _view(self.facts())
 
     def unlinked_from(self, node: str) -> frozenset[str]:
-        """List the brokers that have no link to this node. A link ends with an exit, or after the grace period."""
+        """List the brokers that report having no Erlang link to the broker `node`.
+
+        Our own broker asks itself and those that it is linked to. If it has a link to `node`, it asks nobody, and the
+        result is empty. A link ends with an exit, or after the grace period.
+        """
         return _names(self.read_json(json_call(_UNLINKED, as_json(node)), deadline_seconds=LINKS_SECONDS))
 
     def broker_facts(self, node: str) -> BrokerFacts:
-        """Return the view, the stamp and the cluster id of the broker of `node`. Raises BrokerUnavailable."""
+        """Return the view, the stamp and RabbitMQ's own cluster id from the broker `node`. Raises BrokerUnavailable."""
         try:
             answer = self.facts(node)
             view = _view(answer)
@@ -200,7 +205,11 @@ class Ctl:
         return BrokerFacts(view, stamp, answer["broker_cluster_id"], covers)
 
     def strange_contents(self) -> tuple[str, ...]:
-        """Describe what this broker holds that no founding creates: queues, and others' accounts and virtual hosts."""
+        """Describe what this broker holds that a founding does not create. It is empty for a freshly founded broker.
+
+        That is every account but the monitoring one, every virtual host but FOUNDING_VHOST, and the number of queues in
+        FOUNDING_VHOST. Queues in other virtual hosts are not counted.
+        """
         answer = self.facts()
         descriptions = [f"account {name}" for name in sorted({*answer["users"]} - {MONITOR_USER})]
         descriptions += [f"virtual host {name}" for name in sorted({*answer["vhosts"]} - {FOUNDING_VHOST})]
@@ -210,7 +219,7 @@ class Ctl:
         return tuple(descriptions)
 
     def join(self, target: str) -> None:
-        """Make this broker a member of the cluster of `target`, which discards its own data.
+        """Make this broker a member of the cluster of `target`. It is this broker that loses its data.
 
         This is refused if the broker already lists another member, because on Khepri `join_cluster` would reset and
         restart it. The application is started again even if the join fails, or the broker would stay stopped.
@@ -266,9 +275,10 @@ class Ctl:
         self.import_definitions(json.dumps({"global_parameters": [{"name": name, "value": value}]}).encode())
 
     def remove(self, things: Sequence[Thing]) -> frozenset[Thing]:
-        """Delete these accounts, permissions and queues, the queues only if empty and unused.
+        """Delete these accounts, permissions and queues, and return those that stay.
 
-        Return those that stay.
+        A queue is deleted only if it is known to be empty and unused, and a stream never. Whatever fails to be deleted
+        is returned too.
         """
         expression = json_call(leftovers.REMOVE, as_json(list(things)))
         return leftovers.read(self.eval_json(expression, deadline_seconds=leftovers.REMOVE_SECONDS))
@@ -295,7 +305,10 @@ def _names(value: object) -> frozenset[str]:
 
 
 def _error_text(result: Completed) -> str:
-    """Return the first lines of the tool's error, without the advice that follows. It never contains the stdin."""
+    """Return the first lines of the tool's error output, or else of its standard output, as one short line.
+
+    That usually cuts off the advice that follows an error. The tool's stdin, which may hold secrets, is not added.
+    """
     text = result.err.strip() or result.out.strip()
     lines = [line.strip() for line in text.splitlines() if line.strip() and line.strip() != "Error:"]
     return " ".join(lines[:6])[:500] or "it gave no reason"

@@ -15,8 +15,9 @@ Not every file is data. The broker's directory holds (measured on 3.10.8 and 4.3
   `schema_version` and `*.DCD`.
 
 So data is anything beyond what a boot leaves before it gets past discovery: any other name, a replica's directory or a
-segment under `quorum/`, or a `cluster_nodes.config` that names another node. Unknown files count as data, because that
-mistake destroys nothing.
+segment under `quorum/`, a stream's files under `stream/`, or a `cluster_nodes.config` that names another node. Unknown
+files count as data, because that mistake destroys nothing. The contents of `coordination/` and `rabbitmq_metadata/` are
+not examined.
 """
 
 import errno

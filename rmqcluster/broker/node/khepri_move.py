@@ -36,7 +36,7 @@ class PluginUse:
     name: str
     brought_by: tuple[str, ...]  # itself and the plugins that depend on it; it runs if any of them is enabled
     exchanges: Mapping[str, int]  # the number of its exchanges, by exchange type
-    holds_data: bool
+    holds_data: bool  # it uses Mnesia, and some plugin's table may have rows; whose table that is cannot be told
 
 
 @dataclass(frozen=True, slots=True)

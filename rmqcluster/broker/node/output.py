@@ -69,7 +69,10 @@ class OutputPipe:
         return self._read_end
 
     def on_readable(self) -> None:
-        """Read the available output, and handle each complete line. An overlong line is handled in pieces."""
+        """Read the available output, up to a limit for one call, and handle each complete line.
+
+        An overlong line may be handled in several pieces, each of which is cut to LINE_CHARACTERS_MAX.
+        """
         for _ in range(_READS_PER_TURN):
             try:
                 chunk = os.read(self._read_end, 65536)

@@ -39,8 +39,8 @@ def explain(
     `status` is its exit code, or the negated number of a signal. `ports` gives this member's ports the names that the
     sentence uses.
 
-    The second result is always False for a broker that was killed, or that `was_ready`. Its configuration was valid
-    then, and later output may quote its clients.
+    The second result is always False after SIGKILL or SIGTERM, and for a broker that `was_ready`. The latter's
+    configuration was valid, and later output may quote its clients.
     """
     messages = [_message(line) for line in lines]
     if _signal(status) in (signal.SIGKILL, signal.SIGTERM):
@@ -115,9 +115,10 @@ def _with_port_name(sentence: str, ports: Mapping[int, str]) -> str:
 
 
 def _startup_error(messages: Sequence[str]) -> str:
-    """Return the error that follows "BOOT FAILED" as one line, up to the next empty line.
+    """Return the first error of a failed boot as one line, or "" if there is none.
 
-    Returns "" if there is none.
+    It begins at a heading such as "Error during startup:", and ends at an empty line, at "BOOT FAILED", or after 12
+    lines.
     """
     for start, message in enumerate(messages):
         if message.startswith(("Error during startup:", "Exception during startup:", "ERROR: ")):

@@ -26,7 +26,7 @@ T = TypeVar("T")
 
 GROW_SECONDS = 240.0  # for adding all missing replicas; less than the deadline of the operation
 GROW_COMMAND_SECONDS = 60.0
-FORGET_SECONDS = 100.0  # After this, `forget` starts no further command.
+FORGET_SECONDS = 100.0  # After this, `forget` starts no further round of removals.
 FORGET_COMMAND_SECONDS = 100.0
 SHRINK_SECONDS = 100.0
 DRAIN_SECONDS = 100.0  # A drain stops the replicas one after the other.
@@ -96,9 +96,9 @@ class Replicas:
     def queues(self, deadline_seconds: float = inspection.DEADLINE_SECONDS, *, with_disks: bool = False) -> QueueReport:
         """Inspect all queues: return their replicas, their leaders, and which replicas have caught up.
 
-        A look at the queues takes one call, however many there are. Another call measures the disks if a replica is
-        missing, crashed or damaged, or if `with_disks` asks for it. The stream coordinator is asked only while a stream
-        lacks its writer or a replica on a running member.
+        A look at the queues takes one call, however many there are, and is repeated while a fault is in doubt. Another
+        call measures the disks if a replica is missing, crashed or damaged, or if `with_disks` asks for it. The stream
+        coordinator is asked only while a stream lacks its writer or a replica on a running member.
         """
         report = self._ages.judge(self._confirmed_report(deadline_seconds), self._monotonic())
         if any(queue.is_interrupted_stream(report.running) for queue in report.queues):
@@ -132,11 +132,11 @@ class Replicas:
         return confirmation.report
 
     def grow(self) -> None:
-        """Add replicas until every queue has its target number, on running members that are not drained and have
-        room.
+        """Add the replicas that queues lack, on running members that are not drained and have room.
 
-        Replicas that an interrupted `forget` has left on former members are removed first, because they count as
-        voters.
+        A replica for which there is no such member stays missing, without an error. Replicas that an interrupted
+        `forget` has left on former members are removed first, because they count as voters. Raises CommandFailed if it
+        stops making progress, or takes longer than GROW_SECONDS.
         """
         deadline = self._monotonic() + GROW_SECONDS
         most_placed = None
@@ -188,7 +188,7 @@ class Replicas:
     def repair_streams(self, seen: QueueReport) -> None:
         """Repair the streams of the report `seen` that the stream coordinator has lost track of.
 
-        This moves the coordinator's leader, and waits until those streams run all their replicas again.
+        This moves the coordinator's leader, and waits until those streams have their replicas on running members again.
         """
         untracked = facts.untracked_streams(seen)
         expression = stream_coordinator.move_leader(seen.running - seen.drained)
@@ -217,7 +217,7 @@ class Replicas:
             self._add(Growth(kind, node, vhost, frozenset(names)))
 
     def prepare_stop(self, seconds: float) -> None:
-        """Hand the leaders of this member's queues to other members before it stops, within `seconds`.
+        """Hand over this member's leaders of quorum queues and of Khepri before it stops, within `seconds`.
 
         This takes 1 s for 270 leaders on 4.3.6. A drain would take 52 s, and close the member's ports first; here
         clients stay connected. It does not wait for the new leaders: a replica that lags refuses, and the queue then
@@ -228,7 +228,8 @@ class Replicas:
     def drain(self) -> tuple[str, ...]:
         """Put this member into maintenance mode, and return the streams that it may still lead.
 
-        It then has no client, no leader, and no running replica of a quorum queue. The mode ends when the broker does.
+        In that mode it has no client, and no leader or running replica of a quorum queue. The mode ends with `revive`,
+        or when the broker does. If the streams are unknown, the result is the single phrase "its streams".
         """
         self._tools.run("rabbitmq-upgrade", "drain", deadline_seconds=DRAIN_SECONDS)
         led_streams = None

@@ -27,10 +27,10 @@ _DROP_CLASSIC = function("recovery/drop_classic_queues")
 
 
 class Recovery:
-    """The steps of a recovery on the broker `node`, which runs this `version` of RabbitMQ. Each raises
-    CommandFailed.
+    """The steps of a recovery on the broker `node`. Each raises CommandFailed.
 
-    Before the first step, the operator must have given up the disks of the other members.
+    `version` is RabbitMQ's, and an unknown one is treated as 3.10. Before the first step, the operator must have given
+    up the disks of the other members.
     """
 
     def __init__(self, tools: Tools, replicas: Replicas, node: str, version: str | None) -> None:

@@ -86,8 +86,9 @@ class Relocation:
     def evacuate(self, staying: frozenset[str]) -> bool:
         """Move all of this member's replicas to the `staying` members, and then disconnect its clients.
 
-        Return False if time ran out before the end. The member is in maintenance mode from the start, so that it gets
-        no new queue, and stays so until it is revived or leaves.
+        Return False if time ran out before the end. The member is marked as in maintenance from the start, so that it
+        gets no new queue, and stays so until it is revived or leaves. Unlike a drain, that mark leaves its replicas
+        running.
         """
 
         def plan(report: QueueReport) -> Steps:
@@ -157,8 +158,10 @@ class Relocation:
         return planned
 
     def _place_coordinator(self, staying: frozenset[str]) -> None:
-        """Give the stream coordinator a replica on each of these members and its leader on one, and wait until it
-        has.
+        """Wait until the stream coordinator has a replica on each of these members and its leader on one of them.
+
+        Each poll also prompts it to take a step towards that. If the cluster has no coordinator, there is nothing to
+        do.
         """
         expression = json_call(_PLACE_COORDINATOR, called(_FIND_COORDINATOR, as_json(sorted(staying))))
         placed = self._within(COORDINATOR_SECONDS).until(
