@@ -1,7 +1,8 @@
 """Warns that a queue's backlog keeps growing.
 
-A warning begins when the queue's length has risen in every slice of a time window (see `series`). It is renewed
-whenever the queue exceeds its *peak*, the length that the warning last reported.
+A warning begins when the queue's length has risen in every slice of a time window (see `series`), and by enough in all.
+It is renewed whenever the queue exceeds its *peak*, the length that the warning last reported. After a long pause,
+steady growth below the peak renews it too.
 """
 
 from dataclasses import replace
@@ -53,7 +54,11 @@ def is_rising(check: Check, trend: Trend, warning: WorkloadWarning) -> bool:
 
 
 def _is_backlog(check: Check, queue: QueueSample, is_raised: bool) -> bool:
-    """Tell whether the queue holds enough messages that consumers are expected to take."""
+    """Tell whether the queue holds enough messages that consumers are expected to take.
+
+    That is never so for a stream, or for a queue that did not answer. A queue that is meant to hold messages counts
+    only if it already has a warning (`is_raised`).
+    """
     if queue.type == "stream" or queue.is_unprobed or (_is_store(check, queue) and not is_raised):
         return False
     return queue.messages >= LEAST_MESSAGES

@@ -83,8 +83,9 @@ class Check:
 
 
 def is_ours(client: Client | None) -> bool:
-    """Tell whether the client is one of rmqcluster's own, which raise no warnings.
+    """Tell whether the client uses the monitoring account, or a temporary account of `messages` or `migrate`.
 
-    `messages` and `migrate` hold and pile up messages on purpose, and the login check has its own report.
+    Those commands hold and pile up messages on purpose, and the login check has its own report. So most rules ignore
+    these clients. The rules for alarms, drops, limits and resources do not.
     """
     return client is not None and (client.account.startswith(MOVER_ACCOUNT) or client.account == MONITOR_USER)

@@ -15,7 +15,7 @@ _UNKNOWN_QUEUE = Subject(SubjectType.RESOURCE, "", "delivery limit")  # the subj
 
 
 def findings(check: Check) -> Findings:
-    """Yield a warning for each exchange that drops messages, and for each member that drops at a delivery limit.
+    """Yield warnings for exchanges that keep dropping messages, and for members that drop at a delivery limit.
 
     An exchange counts only if another exchange, or a queue that is neither exclusive nor auto-delete, is or was bound
     to it. Subscribers with temporary queues come and go by design, so drops in their absence are no fault. The default
@@ -63,8 +63,8 @@ def _unroutable(subject: Subject, exchange: DroppingExchange, total: float, paus
 def _at_limit(check: Check, member: MemberSample, pause: float) -> WorkloadWarning:
     """Build the warning about a member's drops at a delivery limit, and blame the likeliest queue.
 
-    RabbitMQ counts these drops only for a whole member. The queue is taken to be one that this member leads, and whose
-    messages have been returned.
+    RabbitMQ counts these drops only for a whole member. The queue is guessed among those whose messages have been
+    returned, preferring one that this member leads. If there is none, the warning names no queue.
     """
     queues = (*check.queues.values(), *check.before.queues.values())
     suspects = [queue for queue in queues if _suspicion(check, queue)]

@@ -52,7 +52,10 @@ def rooms(
 
 
 def busiest_queues(sample: Sample) -> tuple[BusyQueue, ...]:
-    """Return the queues with the most traffic. The fullest ones are included even if nothing moves in them."""
+    """Return at most ROWS queues, those with the most traffic first.
+
+    A quarter of the rows are kept for the fullest queues, even if nothing moves in them.
+    """
     in_use = [queue for queue in sample.queues if _traffic(queue) > (0, 0)]
     fullest = sorted((queue for queue in in_use if queue.messages), key=lambda queue: -queue.messages)[: ROWS // 4]
     chosen = list(dict.fromkeys([*fullest, *sorted(in_use, key=_traffic, reverse=True)[:ROWS]]))[:ROWS]

@@ -18,7 +18,7 @@ from rmqcluster.cluster.workload.series import Trend
 
 DISK, MEMORY = (Subject(SubjectType.RESOURCE, "", name) for name in ("disk", "memory"))
 WINDOWS = (2.5 * MINUTE, 15 * MINUTE, HOUR, 6 * HOUR)
-REACH = 6  # a forecast looks ahead at most this many times the length of its window
+REACH = 6  # a forecast looks ahead this many times the length of its window, or twice as far for an active warning
 # Memory use is noisy. So while most messages are being consumed, its alarm counts only if it would come within
 # this share of the time until the next flush.
 _BEFORE_FLUSH = 2 / 3
@@ -74,7 +74,10 @@ def forecasts(check: Check) -> list[Forecast]:
 
 
 def _of_member(check: Check, member: MemberSample) -> Iterator[Forecast | None]:
-    """Yield the member's forecasts for disk and memory, as far as it measures them. None means no alarm in sight."""
+    """Yield the member's forecasts for disk and memory, as far as it measures them. None means no alarm in sight.
+
+    If the size of its write-ahead log is unknown there are none, even for an alarm that is raised.
+    """
     if member.log_bytes is None:
         return
     log = check.trend((WarningKind.ALARM, DISK, f"log {member.node}"), member.log_bytes, WINDOWS)

@@ -48,7 +48,10 @@ class Moment:
 
 @dataclass(frozen=True, slots=True)
 class Author:
-    """The member that makes the report. `cluster` chooses the commands in remedies, and `patience` scales all times."""
+    """The member that makes the report.
+
+    `cluster` chooses the commands in remedies, and `patience` is the factor for the rules' windows and waiting times.
+    """
 
     node: str
     cluster: ClusterKind = ClusterKind.SWARM

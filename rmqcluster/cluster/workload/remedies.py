@@ -78,7 +78,8 @@ def rounded_up(amount: float) -> int:
 def length_limit(sample: Sample, queue: QueueSample, messages: float) -> RemedyStep:
     """Return the step that caps the queue just above `messages`, so that it refuses publishers when it is full.
 
-    If a policy cannot make the queue refuse them, the step says what to change first.
+    A classic queue's cap is above twice its present length too. If a policy cannot make the queue refuse publishers,
+    the step only says what to change first.
     """
     is_classic = queue.type == "classic"
     # A quorum queue treats reject-publish-dlx as drop-head.

@@ -45,7 +45,10 @@ _RESOURCES = (
 
 
 def findings(check: Check) -> Findings:
-    """Yield a warning for each resource and member that is close to the limit, the fullest member first."""
+    """Yield a warning for each resource and member that has been close to the limit for long enough.
+
+    The fullest member comes first, because `judge` keeps only the first warning for each resource.
+    """
     for resource in _RESOURCES:
         subject = Subject(SubjectType.RESOURCE, "", resource.name)
         is_raised = subject in check.raised(KIND)

@@ -49,7 +49,10 @@ class Window:
         return self.floors[-1].value - self.floors[0].value
 
     def rises(self, least_share: float = 0.0) -> bool:
-        """Tell whether the window is full, and each floor exceeds the last by more than this share of the growth."""
+        """Tell whether the window is full, and each floor is above the one before it.
+
+        Each of those steps has to be more than `least_share` of the window's whole growth.
+        """
         least = max(0.0, least_share * self.growth)
         return len(self.floors) > SLICES and all(new.value - old.value > least for old, new in pairwise(self.floors))
 

@@ -19,7 +19,7 @@ _LITTLE_BACKLOG = 1000  # more messages may explain the queue's size by themselv
 
 
 def findings(check: Check) -> Findings:
-    """Yield a warning for each queue with a stuck consumer, and repeat an active one while its holders remain."""
+    """Yield a warning for each queue with a stuck consumer. An active one is repeated while a blamed holder remains."""
     raised = check.raised(KIND)
     for subject, queue in check.queues.items():
         # A holder's times start again when the queue's leader moves, but its id stays the same.
