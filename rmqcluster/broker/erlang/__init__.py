@@ -1,8 +1,8 @@
 """Holds all of rmqcluster's Erlang, and builds the expressions and commands that run it on a broker.
 
 A file named `rmqcluster_*.erl` is a module, which a broker compiles and keeps. Every other file holds one `fun`, which
-is interpreted and leaves no code behind. It gets its values, and the funs of other files, as arguments. Values are
-passed as encoded JSON, so the name of a queue or node can never become code.
+is interpreted rather than loaded. It gets its values, and the funs of other files, as arguments. Names from the cluster
+are passed as encoded JSON (`as_json`), so the name of a queue or node can never become code.
 """
 
 import base64

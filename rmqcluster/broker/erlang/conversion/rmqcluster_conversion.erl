@@ -105,7 +105,8 @@ prepare(_, VHost) ->
         || #{<<"name">> := Name} = Entry <- lists:uniq(Delays ++ entries(VHost)), exists(helper(Entry)),
         is_old(Entry) orelse (catch is_away(Entry)) =/= false].
 
-%% Keeps clients out of the vhost, and dead letters out of this wave's queues. Returns the state of each queue.
+%% Keeps clients out of the vhost, and holds the feeders of this wave's queues, except those that
+%% rmqcluster_fence:hold_feeders/2 leaves running. Returns the state of each queue (rmqcluster_queues:state/1).
 fence(_, Input) -> fence(wave(Input), Input, moving).
 
 %% Phase is `moving` or `swapping`, and decides which feeders are held. An interrupted swap is repaired first.
@@ -147,7 +148,8 @@ close(Run, VHost) ->
     [] = give_up(Run, VHost).
 
 %% Lets clients in, deletes the empty helpers, and removes the vhost's work from the journal.
-%% Only the queues whose helpers still hold messages stay in it. Returns their names.
+%% Only the queues whose helpers remain stay in it: those that hold messages, do not answer or could not be deleted.
+%% Returns their names.
 give_up(_, VHost) ->
     WithHelper = [Entry || Entry <- entries(VHost), exists(helper(Entry))],
     exclusively(fun() -> in_parallel(fun rmqcluster_queues:repair/1, WithHelper) end),

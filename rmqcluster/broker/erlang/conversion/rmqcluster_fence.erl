@@ -1,8 +1,8 @@
 %% Keeps clients out of a vhost while its queues are converted, and suspends the queues that dead-letter into them.
 %%
-%% This fence consists of one process on each member, the gate. The gate closes the vhost's connections. Clients may
-%% connect again, but their channels open only when the gate has ended. A connection limit would not do: it answers with
-%% 530, which client libraries take as final. The fence is only in memory.
+%% This fence consists of one process on each member, the gate. The gate closes the vhost's connections, except those of
+%% the stream protocol. Clients may connect again, but their channels open only when the gate has ended. A connection
+%% limit would not do: it answers with 530, which client libraries take as final. The fence is only in memory.
 %%
 %% `rmqcluster_logins` holds back the clients of protocols without channels, and `rmqcluster_shovels` stops local
 %% shovels. For the terms wave, helper and feeder, see `rmqcluster_conversion`.
@@ -58,7 +58,8 @@ lease_ms() -> 30000.
 
 %% Runs the gate's loop. Holders maps each suspended queue's process to the process that keeps it suspended.
 %% After the time Until, the gate resumes those queues. It then ends, unless a queue is missing or has messages in its
-%% helper. If a member goes down, the gate repairs any swap that this may have interrupted.
+%% helper. If a member goes down, the gate repairs any swap that this may have interrupted. A gate whose broker is
+%% stopping ends at once.
 guard(#{vhost := VHost, wave := Wave} = Fence, Holders, Until) ->
     Gate = self(),
     receive
@@ -127,7 +128,8 @@ kind(Infos) ->
         _ -> other
     end.
 
-%% Closes a connection, and returns when its channels have ended.
+%% Closes a connection, and returns when its channels have ended. Unless it is a network connection of AMQP 0-9-1, the
+%% wait for its end lasts 5 s at most.
 disconnect(Pid, Infos) ->
     Why = "queues of this virtual host are being converted; connect again",
     Monitor = monitor(process, Pid),
@@ -213,7 +215,8 @@ upstream([{resource, _, Kind, Name} = Next | Rest], Visited, Exchanges) ->
     New = lists:usort(Sources) -- Visited,
     upstream(New ++ Rest, New ++ Visited, Exchanges).
 
-%% Suspends the queues that dead-letter into the wave's queues or their helpers, on all members.
+%% Suspends the queues that dead-letter into the wave's queues or their helpers, on all members. The wave's own queues
+%% and helpers are never suspended.
 %% Messages that are sent to a suspended queue wait in memory, and are lost if its member dies. So a feeder that
 %% receives dead letters itself is suspended only for the swap, unless it has a TTL and so keeps sending.
 hold_feeders([#{<<"vhost">> := VHost} | _] = Wave, Phase) ->

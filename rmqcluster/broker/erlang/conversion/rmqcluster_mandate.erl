@@ -30,7 +30,8 @@ agreed(Kind, Journal) ->
             [Goal || Goal <- Goals, sets:is_element(Goal, GrantedSet)]
     end.
 
-%% Returns the mandate, or `none`. It takes the newest of all members' copies, since a member may have missed a write.
+%% Returns the mandate, or `none`. It takes the newest copy among the members that answer, since a member may have
+%% missed a write.
 read() ->
     Answers = erpc:multicall([node() | nodes()], rmqcluster_mandate, read_here, [], 5000),
     element(2, lists:max([{0, none} | [Copy || {ok, {_, _} = Copy} <- Answers]])).

@@ -55,7 +55,8 @@ replace(Entry) ->
         repair(Entry)
     end.
 
-%% Declares the queue if it is missing, and moves the bindings from the helper back to it.
+%% Declares the queue if it is missing, moves the bindings from the helper back to it, and starts the missing replicas
+%% of both.
 %% That completes a swap, or undoes its first half. If the member that swaps dies, the other members run this.
 repair(Entry) ->
     catch_up(),

@@ -20,7 +20,7 @@ survey(#{<<"names">> := Names, <<"pause_ms">> := PauseMs}) ->
         {VHost, #{shovels => maps:get(VHost, Shovels, []), queues => queues(VHost, Converted, PauseMs)}}
     end, maps:to_list(Unfenced))).
 
-%% Returns the findings about each classic or quorum queue of the vhost that outlives its clients.
+%% Returns the findings about each classic or quorum queue of the vhost that is neither exclusive nor auto-delete.
 %% Their fields are those of `QueueSurvey` in broker/node/conversion_steps.py.
 queues(VHost, Names, PauseMs) ->
     Queues = [Q || Q <- rabbit_amqqueue:list(VHost), amqqueue:get_exclusive_owner(Q) =:= none,

@@ -45,7 +45,8 @@ exclusively(Fun) -> global:trans({rmqcluster_swap, self()}, Fun).
 %% Tells whether this member is connected to a majority of the members.
 has_majority() -> 2 * (1 + length(nodes())) > length(rabbit_nodes:list_members()).
 
-%% Maps Fun over Items, twenty at a time. If some of these fail, the first failure is raised once all have ended.
+%% Maps Fun over Items, in batches of twenty that each run in parallel. If calls fail, the first failure is raised once
+%% their batch has ended, and the later batches are not run.
 in_parallel(Fun, Items) when length(Items) > 20 ->
     {First, Rest} = lists:split(20, Items),
     Results = in_parallel(Fun, First),

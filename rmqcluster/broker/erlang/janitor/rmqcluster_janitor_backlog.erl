@@ -1,5 +1,6 @@
-%% A job of the janitor: keeps queues from replacing their leader on a member whose heartbeats are only stuck behind its
-%% data on a slow link.
+%% A job of the janitor: lets another member keep its queue leaders while the link to it is only slow. On such a link,
+%% that member's Raft heartbeats wait behind its data. Without this job it would look dead, and the queues that it leads
+%% would elect new leaders.
 %%
 %% Each new leader would send the same large message again and be replaced in turn, so the message would never be
 %% confirmed. As long as data arrives from that member, this job gives Ra's failure detector (aten) heartbeats in place

@@ -70,8 +70,9 @@ is_drained(Node) ->
         _ -> Ask(node()) =:= true
     end.
 
-%% Disconnects the consumers that have lost one of these queues and do not consume from its successor, and the MQTT
-%% publishers that were rejected since that time. QueueNames is a map with the names as its keys.
+%% Disconnects the consumers that have lost one of these queues and do not consume from its successor, and the MQTT 3
+%% publishers that were rejected since SinceSeconds, whichever queue that was for. QueueNames is a map with the names as
+%% its keys.
 free(QueueNames, SinceSeconds) ->
     Cancelled = [Key || {{_, Name} = Key, _} <- ets:tab2list(rmqcluster_cancelled),
         is_map_key(Name, QueueNames), _ <- ets:take(rmqcluster_cancelled, Key)],
@@ -104,8 +105,8 @@ free_publishers(Publishers) ->
         {_, At} <- ets:take(rmqcluster_rejected, Pid), At >= Since,
         {_, Version} <- [protocol_of(Connection)], element(1, Version) < 5].
 
-%% Returns the channels that consume from the queue that has this name now. If that cannot be read it returns none,
-%% since a needless disconnection is the smaller harm.
+%% Returns the channels that consume from the queue that has this name now. If that cannot be read it returns [], since
+%% a needless disconnection is the smaller harm.
 consuming_channels(Name) ->
     try
         {ok, Queue} = rabbit_db_queue:get(Name),

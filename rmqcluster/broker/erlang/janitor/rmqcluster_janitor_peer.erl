@@ -1,5 +1,6 @@
 %% A job of the janitor: watches one other member. While that member is away, it removes the member's temporary queues,
-%% and disconnects ("frees") the clients of this broker that would wait for them.
+%% and disconnects ("frees") the clients of this broker that would wait for them. Being away is not enough for a
+%% removal: removable/2 has the conditions.
 -module(rmqcluster_janitor_peer).
 -export([watch/1]).
 -export([remove_record/1]).  % for a test
@@ -66,8 +67,9 @@ clean_up(#{replaceable := Replaceable, frees_until := FreesUntil, round := Round
         _ -> remove(in_own_order(removable(Queues, Absence))), noting(Queues, Absence)
     end.
 
-%% Returns the member's classic queues that still have a record. Rounds 1, 2, 4 and so on scan all queues, since the
-%% metadata here may lag behind what the member declared last. The other rounds look up only those that remained.
+%% Returns the member's classic queues that still have a record. Rounds 1, 2, 4 and so on, and then every 32nd, scan all
+%% queues, since the metadata here may lag behind what the member declared last. The other rounds look up only those
+%% that remained.
 remaining_queues(#{node := Node, round := Round, remaining := Remaining}) ->
     case Round band (Round - 1) =:= 0 orelse Round rem rounds_between_scans_max() =:= 0 of
         true -> classic_queues(Node);

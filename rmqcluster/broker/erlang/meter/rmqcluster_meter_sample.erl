@@ -69,7 +69,8 @@ total(Amounts) -> lists:sum([Amount || {_, Amount} <- Amounts]).
 
 %% Queues
 
-%% Returns {Queue, Row} for every queue except those that are known to be empty and idle.
+%% Returns {Queue, Row} for the classic queues, quorum queues and streams. One that is known to be empty and idle is
+%% left out, unless it is among a member's largest (its `footprints`).
 queues(Readings, ByResource) ->
     Parts = [{Node, Part} || {Node, #{queues := Part}} <- Readings],
     Counts = maps:from_list(

@@ -1,5 +1,5 @@
 %% Replaces this broker's replica of a quorum queue with a new one. Returns #{kept => Directory | null}, where the old
-%% files were moved, or #{error => Text}.
+%% files were moved, or #{error => Text}. The queue needs at least two other replicas.
 %%
 %% The files move only after the other replicas have committed the removal. The new replica has another id, and no vote
 %% until it has caught up. If this stops halfway, the next try or the lease holder's adding of missing replicas

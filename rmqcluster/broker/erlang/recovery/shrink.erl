@@ -1,6 +1,6 @@
 %% For `recover`: makes this member's replica the only one of each quorum queue and of the stream coordinator, and
-%% removes the streams' replicas on the lost members. Returns the names of the quorum queues, and the coordinator, for
-%% which that failed.
+%% removes the streams' replicas on the lost members. Whatever has no replica here is left as it is. Returns the names
+%% of the quorum queues, and the coordinator, for which that failed.
 %% It fails at once if a lost member is connected now, whatever was known before.
 fun(LostNames) ->
     Lost = [binary_to_atom(NodeName, utf8) || NodeName <- LostNames],

@@ -1,4 +1,4 @@
-%% Gives each of these quorum queues a replica on a node.
+%% Gives each of these quorum queues a replica on a node. Failures are ignored.
 %% They grow one by one, so that a queue that fails or has an unusual name does not affect the others.
 fun(NodeName, VHostName, Names) ->
     Node = binary_to_existing_atom(NodeName, utf8),

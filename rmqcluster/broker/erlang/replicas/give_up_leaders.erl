@@ -1,5 +1,5 @@
-%% Before this broker stops, hands the leaders of its quorum queues to the other members in turn, and that of Khepri
-%% too. Returns the number of queues for which it began a transfer.
+%% Before this broker stops, hands the leaders of its quorum queues in turn to the other members that run and are not
+%% drained, and that of Khepri too. Returns the number of queues for which it tried a transfer.
 fun() ->
     _ = [code:ensure_loaded(Module) || Module <- [rabbit_nodes, rabbit_khepri]],
     %% Stop RabbitMQ's statistics now. Their handler ends with a call to the application controller, which answers

@@ -1,5 +1,6 @@
-%% Inspects the cluster: returns all queues with their replicas, leaders and messages, and what else a `QueueReport`
-%% holds. broker/replicas/inspection.py explains the method, and parses the result.
+%% Inspects the cluster: returns the queues with their replicas, leaders and messages, and what else a `QueueReport`
+%% holds. Exclusive queues and those of unknown types are left out. broker/replicas/inspection.py explains the method,
+%% and parses the result.
 %%
 %% Every running node is asked in two rounds, with RoundSource, the text of a call of inspect_node.erl. The other
 %% arguments are:
@@ -112,6 +113,7 @@ fun(OnNodes, RoundSource, ReadParts, ReadPlugins, ReadProvisioned, ReadStranded,
             true -> lists:min([Argument(Queue, <<"x-max-length">>), Policy(Queue, <<"max-length">>)]);
             false -> null end end,
 
+    %% Returns [Ready, Bytes, Limit, CollectsDeadLetters] for a queue whose leader is on Node.
     Messages = fun(Queue, Node) ->
         Name = amqqueue:get_name(Queue),
         {Ready, _, Bytes} = maps:get({Node, Name}, Counts, {0, 0, 0}),

@@ -1,4 +1,5 @@
 %% Removes the replicas that these quorum queues have on a node, all in parallel. Each queue is given as [VHost, Name].
+%% Failures are ignored.
 %% It does not use `rabbitmq-queues shrink`, which on 4.3 refuses a node that is not a running member.
 fun(NodeName, Queues) ->
     Node = binary_to_atom(NodeName, utf8),

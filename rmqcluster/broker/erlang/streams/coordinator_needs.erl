@@ -1,5 +1,6 @@
-%% Tells whether the stream coordinator might lose its majority without this node. If the coordinator did not answer, it
-%% might. The first argument is the result of find_coordinator.erl.
+%% Tells whether the stream coordinator might lose its majority without the node NodeName. It might if that node is one
+%% of fewer than three servers, or if the coordinator did not answer. The first argument is the result of
+%% find_coordinator.erl.
 fun({_Staying, Coordinator}, NodeName) ->
     Name = rabbit_stream_coordinator,
     Node = binary_to_atom(NodeName, utf8),
