@@ -61,7 +61,7 @@ class Parts:
 
 
 class Executor:
-    """Carries out the actions of a decision, and records them in the log and the history."""
+    """Carries out the actions of a decision, and records the notable ones in the log or the history."""
 
     def __init__(self, identity: Identity, memory: Memory, parts: Parts) -> None:
         self._identity = identity
@@ -151,7 +151,10 @@ class Executor:
         self._record(kind, decision.reason, decision.rule, act.epoch)
 
     def _give_up_disks(self, act: actions.GiveUpDisks, observation: Observation, decision: Decision) -> None:
-        """Record generations that the given-up disks never reached, so that each is an old copy if it returns."""
+        """Record in the marker, for each disk that was given up, a generation that it never reached.
+
+        If such a disk returns, it is therefore recognised as an old copy.
+        """
         if (marker := observation.disk.marker) is not None:
             generations = dict(marker.generations) | dict(act.generations)
             self._volume.write_marker(replace(marker, generations=tuple(sorted(generations.items()))))
@@ -161,8 +164,8 @@ class Executor:
     def _start(self, act: actions.StartBroker, observation: Observation, decision: Decision) -> None:
         """Prepare the disk and boot the broker.
 
-        For a `fresh` boot, old or damaged data is moved aside, and any other data is deleted. A founder or joiner
-        writes its marker before the broker can create any data.
+        For a `fresh` boot, old or damaged data is moved aside. Other data is deleted, unless it is a member's: then the
+        volume raises IdentityRefused. A founder or joiner writes its marker before the broker can create any data.
         """
         if act.fresh and observation.disk.is_given_up:
             description = "the old copy of its data" if observation.disk.went_back else "its damaged data"
@@ -372,7 +375,10 @@ class Executor:
             self._memory.failed(name, now)
 
     def _on_store_action(self, act: actions.StoreAction, accepted: bool) -> None:
-        """Count and report an action on Redis if Redis has `accepted` it. The store worker calls this on its thread."""
+        """Count and report an action on Redis if Redis has `accepted` it. The store worker calls this on its thread.
+
+        Only some kinds of action are counted. One that has neither a reason nor a text of its own is not reported.
+        """
         default_texts = {
             actions.ClaimFounding: "the founding claim is mine",
             actions.CommitFounding: "the cluster is committed",

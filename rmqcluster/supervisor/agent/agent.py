@@ -139,7 +139,8 @@ class Agent:
         """Observe once, decide and act. Return the request to exit, if there is one.
 
         There are two tables of rules. The member's rules look after this node. The monitor's rules look after the
-        cluster, and apply only on a member that can read Redis.
+        cluster. Every member that can read Redis evaluates them, but only the lease holder acts for the cluster. The
+        others can only take a free lease, or do small chores such as ending an abandoned operation.
         """
         observation = self._remember_peers(self._observe())
         self._log_new_warnings(observation)
@@ -149,6 +150,7 @@ class Agent:
         self._say_change("member", decision)
         for event in self._disk_news.events(observation, decision):
             self._parts.worker.submit(event)
+        # If this member has ended an operation whose record Redis still has, send the action that ends it again.
         if undelivered_end := self.memory.end_again(observation.store):
             self._parts.worker.submit(undelivered_end)
         announcement = self._announce(observation, decision)

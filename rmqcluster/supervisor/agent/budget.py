@@ -7,7 +7,7 @@ SHARE_SECONDS_MIN = 0.05
 
 
 class StopBudget:
-    """The deadline for a requested stop, which holds even if some step hangs."""
+    """The deadline for a requested stop. It interrupts nothing: each step asks `share` how long it may wait."""
 
     def __init__(self, seconds: float, monotonic: Callable[[], float]) -> None:
         self._seconds = seconds

@@ -38,7 +38,8 @@ class ConversionWatch:
 
         That is so if the command has stopped renewing its record. It is also so if no operation runs, but there are
         signs of a conversion since `checked_at`: the time at which the brokers were last asked, and had nothing left to
-        finish.
+        finish. While that is None, any conversion that was seen is such a sign, and so is a helper queue in the last
+        inspection.
         """
         self._follow(o)
         if o.store is None or not upkeep.holds_lease(o):

@@ -44,9 +44,10 @@ class DiskProbe:
         self._may_release_lock = False  # true while the disk is unusable and no broker runs
 
     def health(self, is_broker_down: bool) -> DiskHealth | None:
-        """Return what the probes have shown, or None before the first one has ended. This never blocks.
+        """Return what the probes have shown, or None if they have shown nothing yet. This never blocks.
 
-        `is_broker_down` tells the probe whether it may release the directory lock of a failed disk.
+        A write that has lasted HANG_SECONDS counts as hanging, even if it is the first. `is_broker_down` tells the
+        probe whether it may release the directory lock of a failed disk.
         """
         writing_since = self._writing_since
         if writing_since is not None and self._clock.monotonic() - writing_since >= HANG_SECONDS:
@@ -56,7 +57,7 @@ class DiskProbe:
         return health
 
     def step(self) -> float:
-        """Probe the disk once, and retake the lock if it was released. Return the seconds until the next probe."""
+        """Probe the disk once, and retake a released lock if the write works. Return the seconds to the next probe."""
         began_at = self._clock.monotonic()
         self._writing_since = began_at
         try:

@@ -1,8 +1,8 @@
 """What a supervisor does while its ticks raise errors.
 
 A bug of ours or a full disk must never take down a member's running broker. So the heartbeat continues, another member
-gets the chance to take the lease, and a requested stop is still clean. Nothing here uses the rules, because they may be
-what fails.
+gets the chance to take the lease, and a requested stop is still clean. A founder whose founding is not committed is no
+member yet, and its broker is killed. Nothing here uses the rules, because they may be what fails.
 """
 
 import time

@@ -27,7 +27,7 @@ class _Request:
 
 
 class FileWatch:
-    """Passes requests from the loop, which calls `follow`, to the thread that calls `step`, and answers back."""
+    """Connects the loop, which calls `follow` to request a check and get its result, to the thread in `step`."""
 
     def __init__(self, files: Files, journal: Journal) -> None:
         self._files = files

@@ -1,7 +1,8 @@
 """Keeps the *janitor* running in this member's broker, and copies its notes into the history.
 
 The janitor is Erlang code that we load into the broker, where it removes the temporary queues of a lost member. Once
-started, it works without the supervisor.
+started, it works without the supervisor. It is started only in a confirmed member that is on Khepri and has a suitable
+version of RabbitMQ, and neither during an adoption nor if the operator has turned the removal off.
 """
 
 from collections.abc import Callable, Iterator

@@ -56,8 +56,8 @@ class Job:
 def is_wanted(o: Observation) -> bool | None:
     """Tell whether this member should run the forwarder: it holds the lease, and a migration is under way.
 
-    Returns None if that is unknown, so a forwarder goes on while Redis is away. That is safe, because the source broker
-    admits only one forwarder at a time.
+    A supervisor that was asked to stop runs none. Returns None if the lease or the migration is unknown, so a forwarder
+    goes on while Redis is away. That is safe, because the source broker admits only one forwarder at a time.
     """
     if o.stop_asked_at is not None:
         return False

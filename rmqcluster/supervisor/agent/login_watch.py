@@ -1,7 +1,8 @@
 """Schedules the check that clients can log in to this member's broker.
 
 The check runs after each boot and each provisioning, and otherwise at a fixed interval. Its result is announced for the
-operator, and changes are recorded in the history. No rule reads it.
+operator, and changes are recorded in the history. No rule reads it, but the answer to HAProxy's agent check depends on
+it (`api/health.py`).
 """
 
 from collections.abc import Callable
@@ -111,7 +112,10 @@ class LoginWatch:
         return self._next_pause(outcomes)
 
     def _next_pause(self, outcomes: set[str]) -> float:
-        """Return the seconds until the next check: the interval if all is well, and otherwise a pause that doubles."""
+        """Return the seconds until the next check.
+
+        That is the interval, unless the check has failed or had no usable account. Then it is a pause that doubles.
+        """
         if not self._failures and outcomes.isdisjoint(_UNTESTED):
             self._retry_seconds = 0.0
             return self._interval_seconds

@@ -74,7 +74,7 @@ class Memory:
     act_failed_at: float | None = None  # when the last long action failed; None after a success
     tables_asked_at: float | None = None  # when the booting broker's Mnesia tables were last checked
     tables_check: TablesCheck | None = None  # why they were not loaded, and since when
-    failures: int = 0  # how many long actions have failed in a row
+    failures: int = 0  # how many long actions have failed in a row, not counting provisioning
     failed_act: str = ""  # the name of the last one that failed
     failing: Mapping[str, tuple[int, float, str]] = field(default_factory=dict)  # by action: count, last time, reason
     provision_failed_at: float | None = None
@@ -249,7 +249,7 @@ class Memory:
     def time_recovery(self, o: Observation) -> None:
         """Measure the time from a member's loss until all queues are fully replicated again, for the metrics.
 
-        Only the lease holder inspects the queues, so only it can complete a measurement.
+        Only the lease holder inspects the queues regularly, so only it can complete a measurement.
         """
         if o.missed_since or not upkeep.holds_lease(o):
             self.lost_at = min(o.missed_since.values(), default=None)

@@ -19,7 +19,7 @@ class NotYet(RmqclusterError):
 
 
 def is_young(operation: Operation, o: Observation) -> bool:
-    """Tell whether the operation still has time to wait for a prerequisite."""
+    """Tell whether the operation is younger than CATCH_UP_SECONDS, and so may still wait for a prerequisite."""
     seconds_left = o.store.operation_left_seconds if o.store is not None else 0.0
     return operation.seconds - seconds_left < CATCH_UP_SECONDS
 
@@ -27,8 +27,9 @@ def is_young(operation: Operation, o: Observation) -> bool:
 def check_spared(node: str, report: QueueReport, operation: Operation, o: Observation) -> None:
     """Check that no queue loses its majority if `node` is removed.
 
-    If other replicas only have to catch up, the operation waits for them. That can take a while: a member that dies
-    while it becomes a queue's leader leaves the queue without one for half a minute (measured on 3.10.8).
+    A queue whose only replica is on `node` is not considered here. If other replicas only have to catch up, a young
+    operation waits for them. That can take a while: a member that dies while it becomes a queue's leader leaves the
+    queue without one for half a minute (measured on 3.10.8).
     """
     critical = critical_without(report, node)
     if not critical:
@@ -42,8 +43,8 @@ def check_spared(node: str, report: QueueReport, operation: Operation, o: Observ
 def check_gone(node: str, report: QueueReport, operation: Operation, o: Observation, view: StoreView) -> None:
     """Check that the broker of `node` is really down. RabbitMQ itself would also remove a node that is only paused.
 
-    Every running member has to announce whom it sees, and none may see `node`. Missing announcements prove nothing,
-    because Redis may just have been emptied. For a `replace`, this also checks that the node may be replaced.
+    Every other running member has to announce whom it sees, and none may see `node`. Missing announcements prove
+    nothing, because Redis may just have been emptied. For a `replace`, this also checks that the node may be replaced.
     """
     announcement = view.announcements.get(node)
     broker_views = {name: other.view for name, other in view.announcements.items() if other.view is not None}
@@ -68,7 +69,7 @@ def check_gone(node: str, report: QueueReport, operation: Operation, o: Observat
 
 
 def check_place(subject: str, report: QueueReport, o: Observation) -> None:
-    """Check that the cluster has room for `subject` as a member.
+    """Check that `subject` is listed as a member already, or that the cluster has fewer members than its size.
 
     If the subject was configured with a larger RMQCLUSTER_SIZE than this member, its size counts.
     """

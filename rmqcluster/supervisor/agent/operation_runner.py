@@ -1,12 +1,13 @@
 """Carries out operations, such as a drain, a forget or a repair, on a thread other than the loop's.
 
 An operation has a *record* in Redis, which requests it and locks out all others, and may have a *subject*, the node
-that it is about. Right before it acts, the runner checks that the record and the lease are unchanged, and that the
-operation is still safe. Some operations have several steps (`Perform.part`), for each of which the rules call the
-runner again.
+that it is about. Right before it acts, the runner checks that the record is unchanged and, for an operation of the
+lease holder, the lease too. Operations that could do harm also check that they are still safe. Some operations have
+several steps (`Perform.part`), for each of which the rules call the runner again.
 
 An operation ends as *done*, *failed* or *refused*, which deletes its record and is always reported. If a broker command
-times out, its effect is unknown. The record then stays until its deadline, so that nothing else starts meanwhile.
+times out, its effect is unknown. The record then stays until its deadline, so that nothing else starts meanwhile. A
+stop, and any step after the first, is retried after a failed or timed-out command instead.
 """
 
 import math
@@ -165,7 +166,7 @@ class OperationRunner:
     def _seconds_left(self, act: Perform, observation: Observation, claimed_at: float) -> float:
         """Return the seconds until the operation's deadline, after which another operation may begin.
 
-        A stop is not limited here, because it has a time budget of its own.
+        The result is infinite without a reading of Redis, and for a stop, which has a time budget of its own.
         """
         operation = act.operation
         if operation.kind is OperationKind.STOP or observation.store is None:
@@ -279,7 +280,8 @@ class OperationRunner:
         """Move this member's replicas to the members that stay, and then leave the cluster for good.
 
         The marker records the departure before the cluster learns of it, because a forgotten member could otherwise
-        look like a cluster of one. If the member does not get as far as leaving, its maintenance is ended again.
+        look like a cluster of one. If the member does not get as far as leaving, its maintenance is ended again, unless
+        it was drained before. If there was no time to move all replicas, the result is the text UNFINISHED.
         """
         leaving = (act.operation.lost or frozenset()) | {self._me}
         relocation = self._commands.relocation
@@ -325,7 +327,8 @@ class OperationRunner:
     def _forget(self, act: Perform, observation: Observation) -> str:
         """Remove the subject from the cluster, if fresh readings of the queues and of Redis show that it is safe.
 
-        A `replace` then admits the node again as a new member, and adds its replicas in a later step.
+        With the operator's `consent`, queues whose only copy is on the subject are given up; otherwise they prevent the
+        removal. A `replace` then admits the node again as a new member, and adds its replicas in a later step.
         """
         if act.part > 1:
             return self._grow_for_join(act, observation)
@@ -351,7 +354,8 @@ class OperationRunner:
         """Let a blank node join, if no queue still lists its name. A later step adds its replicas.
 
         Under a name that is still listed, it would vote without the log that it once had, which could lose messages
-        (promise S4 of `docs/promises.md`).
+        (promise S4 of `docs/promises.md`). So a listed name is refused, except in a `rejoin` of a node that is no
+        member any more: its old replicas are removed first.
         """
         if act.part > 1:
             return self._grow_for_join(act, observation)

@@ -28,7 +28,10 @@ class Store(Protocol):
     """
 
     def write_heartbeat(self, heartbeat: Heartbeat) -> StoreView | None:
-        """Write a heartbeat. Return the reading that it was based on, with its changes, or None if there is none."""
+        """Write a heartbeat, and return the reading that it was based on, with the heartbeat's changes applied.
+
+        Returns None without writing if another instance owns the node name, or Redis has gone back to an older copy.
+        """
         ...
 
     def snapshot(self) -> StoreView:
@@ -99,7 +102,7 @@ class Files(Protocol):
 
 
 class BrokerProcess(Protocol):
-    """This member's broker process. None of these calls blocks."""
+    """This member's broker process. None of these calls waits for the broker to boot or to exit."""
 
     def start(self, boot: Boot) -> None: ...
 
@@ -212,11 +215,14 @@ class Commands(Protocol):
         ...
 
     def forget(self, node: str) -> None:
-        """Remove a stopped node from the cluster, and return once nothing lists it any more."""
+        """Remove a stopped node from the cluster, and return once nothing lists it any more.
+
+        Queues whose only copy was on that node are deleted.
+        """
         ...
 
     def grow(self) -> None:
-        """Add replicas on the running members, until each queue has the number that it should have."""
+        """Add the replicas that queues lack, on running members that are not drained and have room."""
         ...
 
     def rebalance(self, seen: QueueReport | None) -> None:

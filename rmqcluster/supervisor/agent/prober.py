@@ -4,8 +4,9 @@ This member's broker is asked regularly. Peers are asked only while the loop wan
 not have their announcements. There are two threads, so that waiting for a lost peer does not delay the questions to our
 own broker.
 
-An answer counts for two heartbeats, and at least for ANSWER_SECONDS_MIN. After that, the broker's state is unknown.
-While one broker is frozen, the healthy ones are slow to list their peers, so answers do not age during such a wait.
+A broker's view counts for two heartbeats, and at least for ANSWER_SECONDS_MIN. After that, the broker's state is
+unknown. While one broker is frozen, the healthy ones are slow to list their peers, so answers do not age during such a
+wait.
 """
 
 import threading

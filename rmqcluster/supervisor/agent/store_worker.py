@@ -74,7 +74,8 @@ class StoreWorker:
         """Queue an action or an event. An action's condition is checked only when it is carried out.
 
         An action is ignored if it is already queued, or was refused a moment ago. The rules decide on it again after
-        every reading, so the loop and this worker would otherwise keep waking each other until Redis accepts it.
+        every reading, so the loop and this worker would otherwise keep waking each other until Redis accepts it. Each
+        of the two queues holds QUEUE_LIMIT entries, and drops its oldest beyond that.
         """
         with self._lock:
             if isinstance(act, Event):
@@ -177,7 +178,8 @@ class StoreWorker:
         """Write a few of the queued events, and return whether more may be waiting.
 
         Only a few are written in a round, so that the history never delays a heartbeat. An event that Redis does not
-        take is dropped: the log has it, and the last reading has shown that Redis works otherwise.
+        take is dropped rather than retried, because the last reading has shown that Redis works otherwise. The round
+        then counts as failed.
         """
         for _ in range(EVENTS_PER_ROUND):
             with self._lock:

@@ -111,7 +111,8 @@ class WorkloadWatch:
     def _follow_lease(self, observation: Observation) -> None:
         """Start sampling when this member gets the lease, and stop when another has it.
 
-        While nobody is known to hold the lease, the last holder goes on, unless it is stopping or sees no majority.
+        While nobody is known to hold the lease, the last holder goes on. A member that is stopping, or whose broker
+        sees no majority, takes no samples in any case.
         """
         another_holds_lease = (
             observation.store is not None
@@ -179,7 +180,7 @@ class WorkloadWatch:
     def _adopt_report(self, last_report: WorkloadReport | None, report: WorkloadReport) -> None:
         """Make `report` the newest one, and record each warning that has begun or ended since `last_report`.
 
-        Only the log names the client at fault, because anybody in the cluster's network can read the history.
+        The log names the client at fault. The history does not, because anybody in the cluster's network can read it.
         """
         self._newest = (report, self._now().monotonic)
         old_warnings = last_report.warnings if last_report else ()

@@ -115,7 +115,11 @@ def _counts(answer: object, part: str) -> Mapping[str, int]:
 
 
 def _queues(answer: object) -> dict[str, object]:
-    """Turn the management API's list of queues into the document of `/queues`, which groups them by their problems."""
+    """Turn the management API's list of queues into the document of `/queues`, which groups them by their problems.
+
+    Exclusive queues are left out. The global parameter that marks queues as classic on purpose is not read here, so a
+    queue that it marks is still listed as having a single copy.
+    """
     queues = queues_of(answer)
     by_problem: dict[str, list[dict[str, str]]] = {kind.value: [] for kind in Problem}
     for queue in queues:

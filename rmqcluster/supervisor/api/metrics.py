@@ -42,7 +42,7 @@ def _with_redis(read: Callable[[Status], Value]) -> ReadOfCluster:
 
 
 def _as_lease_holder(read: Callable[[Observation], Value]) -> Read:
-    """Wrap a metric's function so that only the lease holder reports it, since no other member inspects the queues."""
+    """Wrap a metric's function so that only the lease holder reports it, which alone inspects the queues regularly."""
 
     def value(_: Status, snapshot: Snapshot) -> Value:
         o = snapshot.observation

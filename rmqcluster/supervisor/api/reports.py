@@ -15,7 +15,7 @@ from rmqcluster.supervisor.api.page.document import POLICY, page_html
 
 
 def status(context: Context) -> Answer:
-    """Answer with the same document that `status --json` prints."""
+    """Answer with the document that `status --json` prints. It names clients only if the request has the token."""
     cluster_status = context.status
     return starting() if cluster_status is None else as_json(cluster_status.as_json())
 

@@ -103,7 +103,8 @@ ROUTES = {route.path: route for route in TABLE}
 def answer(request: Request, context: Context) -> Answer:
     """Find the request's route, check the method, the token and the parameters, and call the handler.
 
-    Every request passes through here, so no handler can forget to check the token.
+    Every request passes through here, so no handler can forget to check the token. Only a route that changes something
+    requires it here. A read-only route without parameters ignores the query.
     """
     route = ROUTES.get(request.path)
     if route is None:

@@ -32,7 +32,8 @@ class ApiServer:
     """A supervisor's HTTP interface, which answers from whatever the function `snapshot` returns.
 
     It is started early, so that health checks are answered while the supervisor is still starting. Until `attach` is
-    called, it only shows the progress that is reported through `starting`.
+    called, the routes that need the supervisor's state answer 503, and the health checks show the progress that is
+    reported through `starting`.
     """
 
     def __init__(
@@ -51,9 +52,7 @@ class ApiServer:
 
     @property
     def port(self) -> int:
-        """The main port. Once started, this is the port that was bound, which matters if the settings ask for port
-        0.
-        """
+        """The main port. Once started, this is the bound port, which differs if the settings ask for port 0."""
         return self.ports[0] if self._open else self._settings.http_port
 
     @property

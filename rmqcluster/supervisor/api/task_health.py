@@ -36,10 +36,10 @@ NOTIFY_AFTER_SECONDS = 40.0
 
 
 def read_task_health(scheduler: Address | None, environ: Mapping[str, str]) -> TaskHealth:
-    """Ask every scheduler behind the address `scheduler`, and return the state of tasks and of PostgreSQL.
+    """Ask the schedulers behind the address `scheduler`, and return the state of tasks and of PostgreSQL.
 
-    PostgreSQL is probed directly unless a scheduler confirms that it can log in. Every step has a timeout, and failures
-    become part of the result instead of being raised.
+    At most SCHEDULERS_MAX are asked. PostgreSQL is probed directly unless a scheduler confirms that it can log in.
+    Every step has a timeout, and failures become part of the result instead of being raised.
     """
     if scheduler is None:
         return TaskHealth(postgres=postgres_word(environ))
@@ -99,7 +99,8 @@ def _addresses(name: str, port: int) -> list[Address]:
 def _report(address: Address, is_service: bool) -> SchedulerReport | None:
     """Fetch a scheduler's `/health`. Return None if no scheduler is at this address, or if it hangs.
 
-    An answer that cannot be understood, such as that of another release, gives the state UNKNOWN.
+    An answer that cannot be understood, such as that of another release, gives the state UNKNOWN. So does a refused
+    connection if the address `is_service`, which means that it came from the name of Swarm's scheduler service.
     """
     try:
         document = _get(address, "/health")
@@ -115,10 +116,11 @@ def _report(address: Address, is_service: bool) -> SchedulerReport | None:
 
 
 def _lost_at(address: Address) -> str | None:
-    """Ask a scheduler when the task database was found to be lost. Return that time, or "" if it was not lost.
+    """Ask a scheduler when the task database was found to be lost.
 
-    Either result shows that the scheduler has just logged in to PostgreSQL. Otherwise the result is None. Schedulers of
-    earlier releases answer this request too.
+    Return that time, "" if the database was not lost, or None if the scheduler gave no usable answer. Any result but
+    None shows that the scheduler has just logged in to PostgreSQL. Schedulers of earlier releases answer this request
+    too.
     """
     with suppress(OSError, http.client.HTTPException, KeyError, TypeError, ValueError):
         return str(_get(address, "/database")["lost_at"] or "")

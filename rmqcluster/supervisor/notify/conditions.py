@@ -23,7 +23,7 @@ CHANGE_SECONDS = 600.0  # how long a planned change, such as a rollout, may leav
 
 
 class Condition(IntEnum):
-    """The cluster's state, as the first word of `status` gives it. A greater value is a worse state.
+    """The verdict of `status`, with DEGRADED split up by its cause. A greater value is a worse state.
 
     The names are stored on disk and in the history, so they must not change.
     """

@@ -2,9 +2,10 @@
 
 It reads its *order*, a JSON object with the receiver and the message, from standard input. It prints nothing if it
 succeeds, and otherwise the reason. After an HTTP error, a second line has the seconds that the receiver asks us to
-wait. It never prints the text of an exception or of a server's reply, which might quote the secret URL.
+wait. The reason never has the text of an exception or of a server's reply, which might quote the secret URL. An
+unexpected exception does print a traceback on standard error, which `delivery.py` does not show.
 
-It starts every minute to call the heartbeat URL, so modules are imported only where an order needs them.
+With a heartbeat URL it starts every minute, so modules are imported only where an order needs them.
 """
 
 import os
@@ -90,7 +91,7 @@ def _call(server: SimpleNamespace, post: dict[str, Any] | None) -> str:
 
 
 def _mail(server: SimpleNamespace, subject: str, body: str) -> str:
-    """Send a mail through an SMTP server. Return why the server refused it, or "" on success."""
+    """Send a mail through an SMTP server. Return why the server refused it, or "" if it took any recipient."""
     import smtplib
     from email.message import EmailMessage
     from email.utils import formatdate, make_msgid

@@ -60,7 +60,7 @@ class Notification:
     summary: str  # This contains no name that a client chose, so it is safe in a mail's header and in the history.
     origin: Origin
     details: tuple[str, ...]  # the lines of the body, already escaped
-    fields: Mapping[str, object]  # for programs that read the JSON
+    fields: Mapping[str, object]  # for programs that read the JSON; these are not escaped
 
     @property
     def title(self) -> str:

@@ -4,8 +4,9 @@ Every member queues all news, and the members form a line. The first in line sen
 the history, which makes the others drop their copies. If no receipt appears, the next member sends. So nobody has to
 know why the first was silent: it may be dead, cut off from the receiver, or of a release without notifications.
 
-A *topic* is what a notification is about: the verdict, one warning, one repair, or one kind of *risk*, such as an
-expiring certificate. The code is pure. Times are in monotonic seconds, except for those named `unix_seconds`.
+A *topic* is what a notification is about: the verdict, one warning, one repair, one report of a slow disk, or one kind
+of *risk*, such as an expiring certificate. The code is pure. Times are in monotonic seconds, except for those named
+`unix_seconds`.
 """
 
 import math
@@ -219,8 +220,10 @@ class Outbox:
         notice.failures += 1
 
     def _due_at(self, notice: Notice) -> float:
-        """Return when this member may send the notice: after the turns of those ahead in line, and after any
-        backoff.
+        """Return when this member may send the notice.
+
+        That is after the turns of those ahead in line, for which it waits at most OVERDUE_SECONDS. A notice that has
+        failed also waits for the next retry.
         """
         wait = self._place.ahead * (TURN_SECONDS if self._place.hears_receipts else BLIND_TURN_SECONDS)
         turn_at = max(notice.noted_at, self._receipt_at, self._placed_at + HANDOVER_SECONDS) + wait

@@ -220,7 +220,8 @@ def _supervise(
 def lock_directory(settings: Settings, journal: Journal, wakeup: Wakeup, lock: DirectoryLock, http: ApiServer) -> None:
     """Start the HTTP server and lock the data directory.
 
-    While it waits for the lock, it still answers the health check and obeys a request to stop.
+    While it waits for the lock, it still answers the health check and obeys a request to stop. If the HTTP port cannot
+    be opened at first, it is tried again once the lock is held, and nothing answers until then.
     """
     activity = "takes its data directory"
 

@@ -4,8 +4,9 @@
 - `send` delivers the queued notifications to the notification URL.
 - `beat` calls the heartbeat URL of an outside monitoring service while the cluster serves.
 
-Every member runs them. To avoid duplicates, the members form a line, with the lease holder first. The sender writes a
-*receipt* into the history, and the next member in line sends only if no receipt appears.
+Every member runs those that its configured URLs need. To avoid duplicates, the members form a line, with the lease
+holder first. The sender writes a *receipt* into the history, and the next member in line sends only if no receipt
+appears.
 """
 
 import math

@@ -12,7 +12,7 @@ LOUD = re.compile(r"\b[A-Z]{4,}(?: [A-Z]{4,})*\b")
 
 
 def loud(text: str) -> str:
-    """Escape the text for HTML, and put the words that `status` writes in capitals, such as DEGRADED, in bold."""
+    """Escape the text for HTML, and put each word of four or more capitals, such as DEGRADED, in bold."""
     return LOUD.sub(r"<b>\g<0></b>", escape(text))
 
 
