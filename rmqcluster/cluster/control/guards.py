@@ -1,8 +1,9 @@
 """The *guards*, which check whether an operator's command may be requested at all. Pure.
 
-Most are named after their command. A guard returns the reason for a refusal, or None. It is only a first check, based
-on one reading of Redis (`view`), so that nothing hopeless or dangerous is even requested. The executor checks again
-right before it acts, with the brokers themselves and every queue.
+Most are named after their command. A guard returns the reason for a refusal, or None; the two functions that return a
+bool are helpers for commands. A guard is only a first check, based on one reading of Redis (`view`), so that what is
+plainly hopeless or dangerous is not even requested. It knows nothing of single queues. Before an operation that could
+harm them, such as a drain or a forget, the executor inspects them and checks again.
 """
 
 from collections.abc import Iterable
@@ -50,7 +51,7 @@ def failover(view: StoreView, target: str | None) -> str | None:
 
 
 def rebalance(view: StoreView) -> str | None:
-    """Refuse a rebalance during an alarm, while a member is joining, or if no member serves.
+    """Refuse a rebalance during an alarm, while a node boots or is not confirmed yet, or if no member serves.
 
     Moving leaders makes an alarm worse, and is wasted before a joiner has caught up.
     """
@@ -85,7 +86,10 @@ def drain(view: StoreView, node: str) -> str | None:
 
 
 def restart_broker(view: StoreView, node: str) -> str | None:
-    """Refuse to restart a broker unless it has booted, its supervisor can start it again, and all others serve."""
+    """Refuse to restart a broker unless it has booted, its supervisor can start it again, and all others serve.
+
+    It is also refused while any node runs a release that does not know this command.
+    """
     announcement = view.announcements.get(node)
     if announcement is None:
         return f"the supervisor of {node} does not report to Redis: nothing might start its broker again"
@@ -140,8 +144,8 @@ def forget(view: StoreView, node: str) -> str | None:
 def replace(view: StoreView, node: str) -> str | None:
     """Refuse to replace a member unless it announces a disk without its data, or cannot boot with that data.
 
-    A broker must still list it, except if its volume is foreign: `recover` forgets the members that it gives up. Its
-    version must be able to join, and a majority has to serve without it.
+    A broker must still list it, except if its volume is foreign and the cluster has a place left: `recover` forgets the
+    members that it gives up. Its version must be able to join, and a majority has to serve without it.
     """
     announcement = view.announcements.get(node)
     cannot_boot = announcement is not None and announcement.cannot_boot
@@ -165,7 +169,8 @@ def replace(view: StoreView, node: str) -> str | None:
 def rejoin(view: StoreView, node: str) -> str | None:
     """Refuse a rejoin unless the node is held because it was forgotten, or its volume belongs to another node name.
 
-    A rejoin moves the node's data aside, and never deletes it.
+    A forgotten node must still have its data, and one with another name's volume must not be listed. Its version must
+    be able to join. A rejoin moves the node's data aside, and never deletes it.
     """
     announcement = view.announcements.get(node)
     if announcement is None:

@@ -64,7 +64,7 @@ def not_serving(view: StoreView, node: str) -> str:
 
 
 def serving(view: StoreView) -> frozenset[str]:
-    """Return the listed members that serve."""
+    """Return the listed members that serve, as `not_serving` judges it. A drained member does not count."""
     return frozenset(node for node in listed(view) if not not_serving(view, node))
 
 

@@ -10,7 +10,7 @@ from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.status.format import shown, utc
 
-SECONDS_MAX = 7 * 24 * 3600
+SECONDS_MAX = 7 * 24 * 3600  # the longest pause; the callers of `pause` enforce it
 WHY_CHARACTERS = 200
 
 

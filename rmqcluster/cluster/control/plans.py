@@ -1,4 +1,4 @@
-"""Prepares the operations that need no input but node names, for both the command line and the HTTP API. Pure.
+"""Prepares some operations that need no input but node names, for the command line and the HTTP API. Pure.
 
 Each function takes one reading of Redis (`view`) and returns a `Plan`. The parameters `node`, `to` and `lost` are names
 as the operator typed them. WrongArgument is raised if one does not match exactly one known node.

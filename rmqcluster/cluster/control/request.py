@@ -89,7 +89,8 @@ def check_free(view: StoreView) -> None:
 def submit(store: OperatorStore, wanted: OperationRequest, by: str, seconds: float) -> str:
     """Write the record of the `wanted` operation, which expires after `seconds`, and return its id.
 
-    `by` names the operator. Raises Busy if another operation is under way, and StoreUnavailable if Redis does not
+    `by` names the operator. The caller has to run the operation's guard first. Raises Busy if another operation is
+    under way, or if Redis has just lost data and takes no new operation yet. Raises StoreUnavailable if Redis does not
     answer.
     """
     start = StartOperation(

@@ -51,7 +51,11 @@ def retirement(view: StoreView, leaving: frozenset[str]) -> Turn:
 
 
 def spreading(view: StoreView) -> Turn:
-    """Return the next step in spreading the replicas evenly over the members."""
+    """Return the next step in spreading the replicas evenly over the members.
+
+    The `Turn` is never empty, because `view` does not show where the replicas are. Only the outcome of the operation
+    tells whether they are spread.
+    """
     if wait_reason := _unsettled(view):
         return Turn(waits=wait_reason)
     listed = members.listed(view)

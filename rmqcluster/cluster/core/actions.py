@@ -21,7 +21,7 @@ class ClaimFounding:
     """Claim the right to found the cluster.
 
     This requires that Redis has no cluster record and no other claim, that no node announces a disk of an existing
-    cluster, and that a majority of the nodes is blank.
+    cluster, and that a majority of the nodes has announced itself.
     """
 
 
@@ -127,8 +127,8 @@ class LoadTables:
 class StartOperation:
     """Write the record of a new operation, unless another is under way. With an `epoch`, this requires our lease.
 
-    A member that was killed needs no new record: it continues under the existing one if it is its subject. `Operation`
-    explains the fields.
+    It is also refused during a roll call. Just after Redis went back to an older copy, only a `recover` is accepted.
+    `Operation` explains the fields.
     """
 
     kind: OperationKind
@@ -148,8 +148,8 @@ class StartOperation:
 class ClaimOperation:
     """Take on an operation that is meant for the lease holder, so that no later lease holder carries it out too.
 
-    This requires that the record is still that of `operation` and has not been begun, and with an `epoch` also our
-    lease. The deadline counts from now.
+    This requires that the record is still that of `operation` and names no other node as its executor, and with an
+    `epoch` also our lease. The deadline counts from now.
     """
 
     operation: Operation
@@ -201,7 +201,7 @@ class OfferFounder:
 class Leave:
     """Delete this member's heartbeat and registration, and the lease, claim and master label if it holds them."""
 
-    final: bool  # also withdraw the announcement, and give up the ownership of the node name
+    final: bool  # also withdraw the announcement, give up the node name, and end its own `stop` operation
 
 
 @dataclass(frozen=True, slots=True)
@@ -289,7 +289,7 @@ class JoinByCommand:
 
 @dataclass(frozen=True, slots=True)
 class Provision:
-    """Import the accounts and definitions, and add missing replicas. Our lease is checked again right before."""
+    """Create the accounts, and apply the definitions. Our lease is checked again right before."""
 
     epoch: int
     cluster_id: str
@@ -307,9 +307,9 @@ class InspectFounding:
 
 @dataclass(frozen=True, slots=True)
 class Perform:
-    """Carry out one step of an operation of which this member is the executor.
+    """Carry out one step of an operation, as its subject or as the lease holder.
 
-    The operation's record and the lease are read again right before.
+    The operation's record is read again right before, and with an `epoch` so is the lease.
     """
 
     operation: Operation
@@ -319,7 +319,10 @@ class Perform:
 
 @dataclass(frozen=True, slots=True)
 class SetAside:
-    """Move a forgotten member's data into a dated directory beside it, so that the disk is blank."""
+    """Move data that the operator has given up into a dated directory beside it, so that the disk is blank.
+
+    That is the data of a forgotten member, of another cluster, or of another node name.
+    """
 
     operation: Operation
 
@@ -343,7 +346,7 @@ class ExitProcess:
     reason: str
 
 
-# The actions that are conditional writes to Redis.
+# The actions that are writes to Redis, most of them with a condition.
 StoreAction = (
     ClaimFounding
     | AbandonClaim

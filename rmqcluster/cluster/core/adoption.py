@@ -15,8 +15,8 @@ from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.queues.facts import QueueReport
 
 NOT_ADOPTED = "the cluster is not adopted yet; until `rmqcluster adopt`, use RabbitMQ's own tools for this"
-# The operations that are allowed before consent. They change no account, replica or membership, or are the last
-# resort after the loss of a majority.
+# The operations that are allowed before consent. Apart from `adopt` itself, they change no account, replica or
+# membership, or are the last resort after the loss of a majority.
 BEFORE_CONSENT = frozenset(
     OperationKind(kind) for kind in ("stop", "drain", "revive", "failover", "recover", "accept", "adopt")
 )
@@ -59,9 +59,9 @@ def unconverted(o: Observation) -> frozenset[str]:
 
 
 def as_found(report: QueueReport) -> QueueReport:
-    """Return the report with nothing left to change, for use before consent.
+    """Return the report so that it calls for no new replica and no provisioning, for use before consent.
 
-    Each queue's target becomes the number of replicas that it has, and differences from the definitions are dropped.
+    Each queue's target becomes the number of replicas that it has. Missing queues, `leftovers` and drift are dropped.
     """
     queues = tuple(replace(queue, declared_target=len(queue.members)) for queue in report.queues)
     return replace(report, queues=queues, absent=(), leftovers=(), drift=(), needs_provisioning=False)

@@ -12,7 +12,7 @@ from rmqcluster.errors import BrokerUnavailable
 
 ARGUMENT = "rmqcluster-peer"  # the queue argument in which an instance describes itself
 WORD_CHARACTERS = 200  # the longest value that is kept for each field
-PEERS_MAX = 100
+PEERS_MAX = 100  # how many of the bus's queues are read; instances beyond that are not listed
 # The management API's list of the bus's queues. Without statistics, the answer does not wait for a member that
 # hangs.
 PATH = f"/api/queues?disable_stats=true&page=1&page_size={PEERS_MAX}&use_regex=true&name=%5Ebus%5C..*%5C.%5Cd%2B%24"
@@ -32,7 +32,8 @@ class BusPeer:
 def peers_of(answer: object) -> list[BusPeer]:
     """Return the instances in a broker's answer to `PATH`, sorted by name and safe to print.
 
-    Raises BrokerUnavailable if the answer is not a list of queues.
+    A queue whose argument names no instance is left out. Raises BrokerUnavailable if the answer is not a list of
+    queues.
     """
     rows = _part(answer, "items")
     if not isinstance(rows, list):

@@ -12,7 +12,10 @@ ALWAYS = (actions.ForgetName, actions.RemoveMember, actions.SetAside, actions.Jo
 
 
 def is_destructive(action: object, o: Observation) -> bool:
-    """Tell whether the action destroys data, stops a member's broker, or removes a member.
+    """Tell whether the action destroys or moves aside data, stops a member's broker, or removes a member.
+
+    For an operation, `KINDS` decides. Of a destructive kind, the request and the first step count, and of a `recover`
+    every step does.
 
     Stopping a broker does not count if it is stopping anyway, or has no data of a member or of a cluster to adopt.
     `LoadTables` does not count either, because it first only asks the brokers; `mnesia.why_not_load` then decides on

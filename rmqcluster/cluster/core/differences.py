@@ -31,7 +31,7 @@ class MemberFiles(NamedTuple):
 
     settings: frozenset[str] = frozenset()
     files: frozenset[str] = frozenset()
-    are_all: bool = False  # no member is absent, or runs a release that announces no origin
+    are_all: bool = False  # every listed member is confirmed and announces an origin, which older releases do not
 
 
 VERSIONS_DIFFER = "the RabbitMQ versions differ"

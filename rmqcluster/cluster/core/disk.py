@@ -27,7 +27,7 @@ class DiskKind(StrEnum):
     UNCOMMITTED = "uncommitted"  # broker data of a founding or join that was never confirmed
     DATA = "data"  # a member's data
     UNMARKED = "unmarked"  # broker data that rmqcluster did not create; it is adopted, and never reset
-    AMNESIC = "amnesic"  # a member's volume whose broker data is gone, an old copy, or damaged
+    AMNESIC = "amnesic"  # a member's volume whose broker data is gone, or any whose data `is_given_up`
     RENAMED = "renamed"  # nothing of this node name, but the data or the member's marker of another name
 
 
@@ -137,7 +137,10 @@ class Disk:
 
     @property
     def is_given_up(self) -> bool:
-        """Whether the data counts as lost although it is there. It is moved aside when the node joins again."""
+        """Whether the data counts as lost although it is there. It is moved aside when the node joins again.
+
+        That is so for an old copy, and for damaged data if there is no obstacle to rebuilding it.
+        """
         return self.went_back or (self.damage is not None and not self.damage.obstacle)
 
     @property
@@ -155,7 +158,7 @@ class Disk:
 
     @property
     def adopting(self) -> bool:
-        """Whether the data belongs to a cluster that is not adopted yet, and so may not be changed."""
+        """Whether the data belongs to a cluster that is not adopted yet. All data without a marker counts as such."""
         return self.marker.adopting if self.marker else self.has_data
 
     @property

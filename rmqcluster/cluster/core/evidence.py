@@ -4,8 +4,8 @@ The functions take the point of view of "this member", the node `o.me`. A broker
 members, whether they run or not. A *joiner* is a node that was told to join, and is not yet confirmed. A node is
 *heard* if there is a current announcement or a direct answer from it.
 
-What is unknown gives `None`, or counts as no evidence; it is never taken for `False`. All thresholds come from the
-policy.
+A function that returns `bool | None` gives None for what is unknown. From a plain `bool`, False may only mean that the
+evidence is missing, and does not prove the opposite. Time limits are derived from the settings in `o.policy`.
 """
 
 from collections import Counter
@@ -122,7 +122,7 @@ def _is_vouched_for(o: Observation) -> bool:
 def stands_alone_by_right(o: Observation) -> bool:
     """Tell whether this member is proven to be the whole cluster.
 
-    That is the case after the operator has recovered it, until another node joins.
+    That is the case in a cluster of one, and after the operator has recovered this member until another node joins.
     """
     return o.view is not None and o.view.members == {o.me} and _was_proven(o)
 
@@ -137,8 +137,8 @@ def alive_needed(o: Observation) -> int:
 def registers(o: Observation) -> bool:
     """Tell whether this member's next write to Redis may include a heartbeat, which registers it.
 
-    That needs a running broker and a confirmed membership. While the confirmation is unknown, a member that was
-    registered stays so.
+    That needs a ready broker, a member's marker, a confirmed membership, and that no stop was requested. While the
+    confirmation is unknown, a member that was registered stays so.
     """
     if o.stop_asked_at is not None or o.broker.phase is not BrokerPhase.READY or stage(o) is not Stage.MEMBER:
         return False
@@ -174,8 +174,8 @@ def _most_named(ids: Counter[str | None], least: int) -> str | None:
 def committed_id(o: Observation) -> str | None:
     """Return the id of the committed cluster, as far as a node without data can know it, or None.
 
-    The sources are, in this order: a majority of the other disks, the record in Redis, and the other disks if they all
-    name the same cluster.
+    The sources are, in this order: `majority_cluster_id`, the record in Redis, and the other members' disks if they all
+    name the same cluster. The result is None while Redis is unreadable.
     """
     if o.store is None:
         return None
@@ -196,7 +196,8 @@ def identities(o: Observation) -> list[str]:
 def blank_announcements(o: Observation) -> list[str]:
     """Return the nodes whose disks a founding may use, this one included, in order of name.
 
-    Held peers are left out, and so is any node whose unfinished join may have succeeded (see `undecided`).
+    Held peers are left out, and so is any node whose unfinished join may have succeeded (see `undecided`). This
+    node's own disk is assumed to be usable, without a check of its kind.
     """
     usable_kinds = (DiskKind.BLANK, DiskKind.UNCOMMITTED)
     blank = {node for node, peer in others(o).items() if peer.disk in usable_kinds and peer.held is None} | {o.me}
@@ -288,9 +289,9 @@ def arrived(o: Observation) -> bool:
 
 
 def listed_by_strangers(o: Observation) -> list[str]:
-    """Return the members that list this node's name, although its disk has never been in their cluster.
+    """Return the members that list this node's name, although its disk does not carry their cluster id.
 
-    Another disk must have had that name there.
+    Unless this node is a joiner that has just arrived there, another disk must have had that name in their cluster.
     """
     return [node for node in listed_by(o) if others(o)[node].cluster_id != o.disk.cluster_id]
 
@@ -383,7 +384,8 @@ def join_target(o: Observation) -> Announcement | None:
     """Return the announcement of the peer through which a blank node joins, or None if there is none yet.
 
     In a committed cluster that is the master, if it is confirmed and its broker is ready. During a founding it is the
-    founder, while its claim stands. It is never this node itself.
+    founder, while its claim stands and its broker is ready, or is booting if `waits_for_founder` allows that. It is
+    never this node itself.
     """
     if o.store is None:
         return None
@@ -406,7 +408,8 @@ def places(o: Observation) -> frozenset[str]:
     """Return the nodes that have a place in the cluster that this node would join.
 
     In a committed cluster, those are the members that the master lists. In a founding they are the founder and its
-    present joiners, and then the waiting blank nodes in order of name, up to the configured size.
+    present joiners, and then the waiting blank nodes in order of name, up to the configured size. The set is empty
+    while there is no `join_target`.
     """
     target = join_target(o)
     listed = target.view.members if target is not None and target.view is not None else frozenset()

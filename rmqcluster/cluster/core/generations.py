@@ -6,8 +6,8 @@ before it is announced. Each member records, or *remembers*, the highest generat
 disk whose generation is lower than another disk remembers *went back* in time. Redis also remembers generations, but
 the disks outrank it.
 
-The counter rises only after it was compared with the others' records. So an old copy that hears no other member never
-catches up with what they remember.
+Except on a new disk, the counter rises only after it was compared with the others' records. So an old copy that hears
+no other member does not catch up with what they remember.
 """
 
 from typing import NamedTuple
@@ -168,9 +168,9 @@ def memory(o: Observation) -> tuple[tuple[str, int], ...]:
 def at_boot(o: Observation, new_disk: bool) -> int | None:
     """Return the generation to write before the broker boots, or None to leave it as it is.
 
-    A disk that is known to be current counts up by one. A `new_disk` starts far above every generation that its node
-    name has had in any cluster, because it may join the cluster that remembers that name. So does a disk that was
-    restored together with all others.
+    A disk that is known to be current counts up by one, and so does a `new_disk` whose node name nobody remembers. Any
+    other `new_disk` starts far above every generation that its name has had in any cluster, because it may join the
+    cluster that remembers that name. A disk that was restored together with all others makes the same jump.
     """
     generation = o.disk.generation
     highest = newest(o, o.me)

@@ -98,7 +98,10 @@ NOT_CHECKED_YET = (LoginCheck(LoginOutcome.PENDING),)
 
 
 def keeps_clients_out(checks: Iterable[LoginCheck] | None) -> bool:
-    """Tell whether the check failed for all of a member's listeners, apart from those that are turned off."""
+    """Tell whether the check failed for all of a member's listeners, apart from those that are turned off.
+
+    Returns False if there are no results, or if all listeners are turned off.
+    """
     enabled = [check for check in checks or () if check.outcome != LoginOutcome.DISABLED]
     return bool(enabled) and all(check.has_failed for check in enabled)
 

@@ -41,15 +41,16 @@ class TableFacts:
 def have_waited(o: Observation) -> bool:
     """Tell whether the booting broker's tables have waited long enough to be loaded by force.
 
-    That is always so for a process that has not been ready yet. If only its application starts again, as after a pause,
-    every check during `patience_seconds` must have had the same result.
+    For a process that has not been ready yet this is always True, because the calling rule has already waited for
+    `patience_seconds`. If only its application starts again, as after a pause, every check during that time must have
+    had the same result.
     """
     tables_check = o.tables_check if o.tables_check is not None and o.tables_check.since >= o.broker.since else None
     return not o.broker.was_ready or (tables_check is not None and o.waited(tables_check.since, patience_seconds(o)))
 
 
 def has_blank_disk(o: Observation, node: str) -> bool:
-    """Tell whether `node` announces that its broker is down, and that its disk has no usable data."""
+    """Tell whether `node` announces that its broker is down, and that its disk is blank, an old copy or damaged."""
     peer = evidence.others(o).get(node)
     if peer is None or peer.broker is not BrokerPhase.DOWN:
         return False

@@ -5,7 +5,7 @@ It combines a `StoreView` (one reading of Redis, with each node's `Announcement`
 The rules answer with a `Decision`.
 
 Times are in seconds. Unless a comment says otherwise, a point in time is monotonic and has a meaning only within one
-process. `None` means unknown, and is never treated as `False`.
+process. In a `bool | None`, None means unknown, which differs from False. Elsewhere it may also mean "there is none".
 
 An *instance* is one run of a supervisor, with its own id. The *founder* is the node that created the cluster. A broker
 *lists* the nodes that it regards as members, whether they run or not. A *long action* is one that runs in a thread
@@ -73,8 +73,8 @@ class View:
 class Announcement:
     """What one supervisor publishes about itself in Redis. It expires after the TTL unless it is renewed.
 
-    `cluster/rules/announcement.py` fills it in. Fields marked "lease holder only" describe the whole cluster, and other
-    members leave them empty.
+    `cluster/rules/announcement.py` fills in most of it, and the agent the rest. Fields marked "lease holder only"
+    describe the whole cluster, and other members leave them empty.
     """
 
     node: str
@@ -101,7 +101,7 @@ class Announcement:
     covers: tuple[str, ...] = ()  # the origins that count as provisioned by `stamp`
     drained: bool = False  # it is in maintenance mode, without clients or queue leaders
     notes: tuple[QueueNote, ...] = ()  # lease holder only: the results of its last queue inspection
-    findings: tuple[Blocker, ...] = ()  # lease holder only: why each wiped member is not replaced yet
+    findings: tuple[Blocker, ...] = ()  # lease holder only: what blocks replacing each wiped or damaged member
     # Lease holder only: the instances that served when an inspection found all queues fully replicated. It is empty if
     # that is not the case now.
     whole: frozenset[str] = frozenset()
@@ -110,7 +110,7 @@ class Announcement:
     size: int = 0  # the RMQCLUSTER_SIZE that it is configured with; 0 if unknown
     hosts: tuple[str, ...] = ()  # "NODE HOST" for each member: where its good disk was last seen
     inspected_seconds: int | None = None  # lease holder only: the age of its last inspection, rounded up
-    beat_sequence: int = 0  # rises with every heartbeat, so it stands still only if the supervisor is dead
+    beat_sequence: int = 0  # rises with every heartbeat, which shows others that this instance is alive
     generation: int | None = None  # its disk's generation; None if unknown
     generations: tuple[tuple[str, int], ...] = ()  # the highest generation that its disk has recorded for each node
     flags: frozenset[str] | None = None  # RabbitMQ's feature flags that are enabled on its disk; None if unknown
@@ -186,7 +186,8 @@ class NameOwner:
 class ChangeNote:
     """A note in Redis that a planned change, such as a rollout, is under way.
 
-    It only postpones work such as a rebalance, so losing it does no harm.
+    It postpones work such as a rebalance or `finalize`, and lets the status tell expected absences from faults. Unlike
+    an operation's record, it is no lock.
     """
 
     text: str
@@ -196,7 +197,7 @@ class ChangeNote:
 
 @dataclass(frozen=True, slots=True)
 class StoreView:
-    """One reading of everything that Redis holds under the prefix."""
+    """One reading of the cluster's keys in Redis. The history and the workload report are read separately."""
 
     members: frozenset[str] = frozenset()  # the registered members
     master: str | None = None
@@ -312,7 +313,7 @@ class Observation(_Answered):
     unchecked_since: float | None = None  # the check of the broker's files is pending
     fails_alone_since: float | None = None  # the disk is unusable, while those of a majority are sound
     disk_health: DiskHealth | None = None
-    # None if they were not checked since the broker last exited.
+    # The result of checking the broker's files; None if they were not checked since the broker last exited.
     files: FileCheck | None = field(default_factory=FileCheck)
     damage_accepted_at: float | None = None  # when the operator last chose to boot with damaged files
     # The views of other brokers, asked directly because Redis is silent or in doubt.
@@ -357,7 +358,7 @@ class Observation(_Answered):
     missed_since: Mapping[str, float] = field(default_factory=dict)  # by member: since when the broker sees it down
     drained: bool = False  # the broker is in maintenance mode
     is_full: bool = False  # the broker is known to have reached its `connection_max`
-    stop_prepared: bool = False  # queue leaders were moved away for the stop, or that was attempted
+    stop_prepared: bool = False  # the step that moves queue leaders away before the stop is done
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "answers", {})

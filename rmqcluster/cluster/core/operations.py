@@ -69,7 +69,9 @@ class Operation:
     id: str
     kind: OperationKind
     subject: str  # the node that it concerns; "" for the whole cluster
-    executor: str  # the node whose supervisor carries it out; "" for the lease holder
+    # The node whose supervisor carries it out. For an operation of the lease holder, it is "" until one has
+    # claimed it.
+    executor: str
     by: str  # who requested it, as text
     epoch: int
     since: float  # Unix seconds, by Redis' clock
@@ -97,7 +99,8 @@ class Kind:
     """The properties of one kind of operation: a row of `KINDS`.
 
     `seconds` is the sum of the worst cases of its broker commands, since many of them ignore `--timeout`.
-    `deadline_seconds` adds to that. Once the deadline has passed, no part of the operation is still running.
+    `deadline_seconds` adds to that, so that no part of the operation should still be running at the deadline. For the
+    kinds that a command carries out it is short instead, because the command keeps renewing the record.
     """
 
     by: By
@@ -182,7 +185,10 @@ def step(operation: Operation, part: int) -> str:
 
 
 def is_repair(operation: Operation) -> bool:
-    """Tell whether the lease holder began this operation to heal a fault, in which case its end is notified."""
+    """Tell whether the lease holder began this operation to heal a fault, in which case its end is notified.
+
+    Those are the kinds marked `repairs`, and a `replace` that the operator did not request.
+    """
     is_unasked = operation.kind is OperationKind.REPLACE and not operation.consent and bool(operation.why)
     return is_unasked or KINDS[operation.kind].repairs
 
@@ -190,8 +196,8 @@ def is_repair(operation: Operation) -> bool:
 def is_automatic(operation: Operation) -> bool:
     """Tell whether a supervisor requested this operation, and so would request it again at once after a refusal.
 
-    The lease holder's own requests are recognised by their `why`, which it always sets. Of the operator's requests
-    that a supervisor carries out, only an `apply` has one.
+    A join or a stop is requested by its subject. The lease holder's own requests are recognised by their `why`, which
+    it always sets. Of the operator's requests that a supervisor carries out, only an `apply` has one.
     """
     if operation.kind is OperationKind.APPLY:
         return False

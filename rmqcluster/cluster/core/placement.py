@@ -17,8 +17,8 @@ from rmqcluster.cluster.core.queues.plugin_data import why_not_leave
 from rmqcluster.cluster.core.queues.room import DiskRoom, Withheld, reason, remedy
 from rmqcluster.cluster.core.upkeep import listed
 
-# The target of a queue that declares none, or all members if there are fewer. It does not come from the executor's
-# configured size, which may still be the old one.
+# The target of a quorum queue that declares none, or all members if there are fewer. It does not come from the
+# executor's configured size, which may still be the old one.
 DEFAULT_TARGET = 3
 MOVING_MAX = 25  # how many queues may have an extra replica at the same time while replicas are spread
 NAMED_MAX = 10  # how many classic queues a refusal names
@@ -52,8 +52,9 @@ class Steps:
 def evacuation(report: QueueReport, node: str, staying: frozenset[str]) -> Steps:
     """Return the next steps that take all replicas off `node`.
 
-    New replicas go only to `staying` members that have room. By default a stream has a replica on every member. If
-    there is no room for that, it does not hold `node` back as long as it keeps its redundancy.
+    New replicas go only to `staying` members that have room. A replica is removed without a substitute if its queue
+    keeps its target anyway, or if every staying member already has one. By default a stream has a replica on every
+    member. If there is no room for that, it does not hold `node` back as long as it keeps its redundancy.
     """
     steps = Steps()
     load = _load(report)

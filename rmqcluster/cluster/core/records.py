@@ -26,7 +26,8 @@ OLD_DISK = "old disk"  # it waits to be replaced, because its data is an old cop
 DAMAGED = "damaged"  # it waits to be replaced, because its files are damaged
 DISK_FAILED = "disk failed"  # its disk hangs, or answers with errors
 
-# The actions that the store writes together with an event in the history.
+# The actions that the store writes together with an event in the history; `SetMaster` only if it ends an
+# operation.
 LoggedAction = actions.StartOperation | actions.EndOperation | actions.SetMaster | actions.StartOver
 
 
@@ -197,7 +198,9 @@ class Past:
     lost_seconds: Mapping[str, float] = field(default_factory=dict)  # how long ago a member was lost
     stopped_seconds: Mapping[str, float] = field(default_factory=dict)  # how long ago it was stopped on request
     restored_seconds: Mapping[str, float] = field(default_factory=dict)  # how long ago it booted from an old copy
-    minority_seconds: float | None = None  # for how long no broker has seen a majority
+    # How long ago the lease was given up for lack of a majority; None if it was not, or has been taken again
+    # since.
+    minority_seconds: float | None = None
     moved: Moved | None = None
     failed: Mapping[str, tuple[float, str]] = field(default_factory=dict)  # age and cause of a supervisor's failure
     retrying: frozenset[str] = frozenset()  # the nodes in `failed` that have been started again since

@@ -1,7 +1,7 @@
 """The remarks that supervisors make to each other and to the operator: holds, blockers and notes about queues.
 
-Each has a kind, by which programs decide, and a text, which only people read. The values of the kinds are announced and
-stored, so none is ever renamed.
+Each has a kind, by which programs decide, and a text for people. Older releases send no kind, so `older_releases.py`
+infers it from their text. The values of the kinds are announced and stored, so none is ever renamed.
 """
 
 import re

@@ -1,9 +1,9 @@
 """The repairs that the lease holder makes by itself: when one is due, and how its fault is reported. Pure.
 
-A queue inspection finds the faults, such as a listener that has died or a replica that keeps crashing. Each repair is a
-separate kind of operation, so that members can announce which of them their release knows. A repair is tried at most
-`TRIES_MAX` times for the same thing, and is then left to the operator. The brokers store the tries, so they still count
-after the lease has moved.
+A queue inspection finds the faults, such as a listener that has died or a replica that keeps crashing. Each repair runs
+as an operation, and members announce which kinds of operation their release knows. The same thing gets at most
+`TRIES_MAX` tries within its repair's `counted_seconds`, and is left to the operator until one of them is older than
+that. The brokers store the tries, so they still count after the lease has moved.
 """
 
 from collections.abc import Callable, Iterator
@@ -245,7 +245,7 @@ def is_restart_unknown(o: Observation) -> bool:
 
 
 def _is_known_to_all(o: Observation, kind: OperationKind) -> bool:
-    """Tell whether every running member has announced that it knows this kind of operation.
+    """Tell whether all announced nodes know this kind of operation, and none that runs undrained is unannounced.
 
     An older release would ignore the operation's record, and might begin another operation beside it.
     """

@@ -52,4 +52,5 @@ class TaskHealth:
 
     @property
     def has_fault(self) -> bool:
+        """Whether PostgreSQL is down or the scheduler reports a fault, even one that has not lasted yet."""
         return self.is_postgres_down or (self.report is not None and self.report.state.is_fault)

@@ -114,7 +114,7 @@ def _may_be_stuck(o: Observation) -> bool:
 def missing_replicas(o: Observation) -> int:
     """Return how many replicas can be added now, or have to be removed from former members.
 
-    Withheld replicas are not counted, so they hold up nothing here. The status reports them.
+    Withheld replicas are not counted, except on a member that arrived after the inspection. The status reports them.
     """
     return growth.missing_count(o.queues, usable(o), o.policy.replicas) if o.queues is not None else 0
 
@@ -133,7 +133,11 @@ def withholds_redundancy(o: Observation) -> bool:
 
 
 def is_fully_replicated(o: Observation) -> bool:
-    """Tell whether a current inspection found no replica to add, and all replicas on usable members caught up."""
+    """Tell whether a current inspection found no replica to add or remove, and those on usable members caught up.
+
+    This can be true while a member is down or a replica is withheld, because no replica can be added for those now. A
+    queue without a majority on usable members is not checked for having caught up.
+    """
     if o.queues is None or not is_current(o):
         return False
     return missing_replicas(o) == 0 and queue_facts.all_caught_up(o.queues, usable(o))
@@ -166,9 +170,9 @@ def is_unfinished(o: Observation) -> bool:
 def is_quiet(o: Observation) -> bool:
     """Tell whether the cluster is calm enough to move queue leaders.
 
-    The settle time must have passed since the members last changed. No member may be missing, joining, stopping or
-    drained, and there may be no alarm. Nor may a rollout be under way, since its next drain would move the leaders
-    back.
+    The settle time must have passed since the members last changed. No member may be joining, stopping or drained, and
+    there may be no alarm. Nor may a rollout be under way, since its next drain would move the leaders back. This broker
+    must see every member that has a heartbeat, but one that is lost altogether is no obstacle.
     """
     if o.store is not None and o.store.change is not None:
         return False
@@ -200,9 +204,9 @@ def stalled_lately(o: Observation) -> bool:
 
 
 def arrived_subject(o: Observation) -> Operation | None:
-    """Return the operation under way if it is a join that is complete, or else None.
+    """Return the operation under way if it is a join, rejoin or replacement that is complete, or else None.
 
-    A join is complete once its subject is registered and running, and all queues are fully replicated.
+    It is complete once its subject is registered and running, and all queues are fully replicated.
     """
     operation = evidence.operation(o)
     if operation is None or not KINDS[operation.kind].joins or operation.subject not in live_members(o):
@@ -276,7 +280,7 @@ def has_accepted_damage(o: Observation) -> bool:
 
 
 def with_known_damage(o: Observation, report: queue_facts.QueueReport) -> queue_facts.QueueReport:
-    """Return the report with the running members that the operator has recently booted with damaged files."""
+    """Return the report with `accepted_damage` set to the running members recently booted with damaged files."""
     accepted = {node: peer.accepted_damage for node, peer in evidence.others(o).items()} | {
         o.me: has_accepted_damage(o)
     }

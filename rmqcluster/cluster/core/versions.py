@@ -134,7 +134,7 @@ def is_older(version: str, than: str) -> bool:
 
 
 def warning(version: str | None) -> str:
-    """Return a warning if `version` is newer than every series in the tables, or "" otherwise."""
+    """Return a warning if the series of `version` is newer than `NEWEST`, or "" otherwise."""
     if (series(version) or NEWEST) <= NEWEST:
         return ""
     return (

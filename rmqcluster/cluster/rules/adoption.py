@@ -1,7 +1,8 @@
 """Rules for a cluster that rmqcluster did not found, until the operator consents with `rmqcluster adopt`.
 
 While the adoption is pending, the cluster's queues are inspected, but its members, replicas and accounts stay as they
-are. A member is *converted* once it runs under a supervisor.
+are. Only the operations in `BEFORE_CONSENT` are allowed, among them `recover` as a last resort. A member is *converted*
+once it runs under a supervisor.
 
 Each row of `MEMBER_RULES` and `MONITOR_RULES` has a number, conditions that must all hold, an outcome and a reason.
 `tables.py` merges the rows of all files, and the matching row with the lowest number decides.
@@ -105,6 +106,8 @@ def wait_for_consent(o: Observation) -> Outcome:
     return Outcome(text=f"adoption is pending: nothing is changed before `{ADOPT}`", state="waiting")
 
 
+# `maintenance_requested` means a drain, revive or retirement of this member. `joiner_inspection_due` means that the
+# last queue inspection is out of date, whether or not a node is joining.
 # fmt: off
 MEMBER_RULES = (
     Rule(234, (broker_down, without_data, members_await_consent), hold_until_adopted,

@@ -179,7 +179,8 @@ def _in_steps(seconds: float | None) -> int | None:
 def fully_replicated_with(o: Observation) -> frozenset[str]:
     """Return the instance ids of the serving supervisors, if the last inspection found all queues fully replicated.
 
-    The set is empty if it did not, if a member is missing, or if this member does not hold the lease.
+    The set is empty if it did not, if a member is missing, if a replica that is needed for redundancy is withheld, or
+    if this member does not hold the lease.
     """
     all_run = o.view is not None and o.view.members <= o.view.running
     if o.store is None or not upkeep.holds_lease(o) or not all_run or not upkeep.is_fully_replicated(o):
@@ -253,7 +254,8 @@ def marker_due(o: Observation) -> Marker | None:
     """Return the marker as it should be now, or None if the disk has none.
 
     It records the members that the broker lists, and their addresses, for use while Redis is unreachable or empty. Once
-    this node is a member, those are updated only while its membership is confirmed.
+    this node is a member, those are updated only while its membership is confirmed. The generations, RabbitMQ's version
+    and the consent to an adoption are updated regardless.
     """
     marker = o.disk.marker
     if marker is None:
@@ -302,8 +304,9 @@ def _hosts(o: Observation, view: View, marker: Marker) -> Pairs:
 def brokers_to_ask(o: Observation) -> dict[str, str]:
     """Return the management addresses of the peers' brokers that should be asked whom they list.
 
-    They are asked while Redis does not confirm this membership, and during a boot while Redis says that this member is
-    forgotten or foreign, which may be wrong.
+    They are asked while this broker is ready, if Redis is unreadable, has announcements without our signature, or the
+    membership is not confirmed. They are also asked during a boot while Redis says that this member is forgotten or
+    foreign, which may be wrong. While an adoption is pending, `_by_command` chooses the peers instead.
     """
     is_unconfirmed = o.store is None or bool(o.store.strangers) or evidence.membership_confirmed(o) is not True
     is_doubted = broker_starting(o) and has_member_data(o) and (forgotten(o) or foreign(o))

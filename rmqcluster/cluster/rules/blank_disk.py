@@ -1,7 +1,8 @@
 """Rules for a node whose disk is blank: it joins the existing cluster, or founds one if a majority is blank.
 
 It does neither without Redis. These rows come last for a broker that is down, so they also apply to a disk that holds
-only an unfinished founding or join, which is emptied before the boot.
+only an unfinished founding or join, which is emptied before the boot. A founding is *spoiled* if its broker holds
+something that no founding creates; see `founding.py`.
 
 Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
 all files, and the matching row with the lowest number decides.
@@ -48,7 +49,10 @@ def redis_wait_over(o: Observation) -> bool:
 
 
 def cookie_differs(o: Observation) -> bool:
-    """Tell whether the cluster's record, or most of the other announcements, are signed with another Erlang cookie."""
+    """Tell whether the cluster's record, or most of the other announcements, are signed with another Erlang cookie.
+
+    The announcements do not count if Redis has a record with our own signature.
+    """
     if o.store is None or o.store.record is not None:
         return False
     return o.store.record_is_foreign or len(o.store.strangers) > len(evidence.others(o))

@@ -1,5 +1,7 @@
 """Rules for a broker that is down and has data on its disk: it boots, unless that data may be worthless or harmful.
 
+Rules 320 and 330, for a broken configuration and the delay after an exit, also apply to a disk without data.
+
 Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
 all files, and the matching row with the lowest number decides.
 """
@@ -73,7 +75,8 @@ def join_may_have_succeeded(o: Observation) -> bool:
     """Tell whether this disk holds an unfinished join that may have succeeded, so that it must not be emptied.
 
     That is so if members list this node, or have not all said whom they list. It is also so if the node had peers in
-    the cluster that is committed or claimed now, because the founder may have counted it towards its majority.
+    the cluster that is committed or claimed now, because the founder may have counted it towards its majority. It
+    is never so once its broker was seen running outside the cluster (`o.strayed`).
 
     A node that confirmed members do not list, and nobody else does, was forgotten before it became a member. Such
     negative evidence counts only once the announcements must be newer than the join.

@@ -1,4 +1,5 @@
-"""Rules for a member whose files are damaged. It never boots with them unless the operator says so.
+"""Rules for a member whose files are damaged. Once that is diagnosed, it boots with them only if the operator says
+so.
 
 It is rebuilt from the other members, like a wiped one. If there is an *obstacle* to that, it is held, with advice from
 `damage_advice.py`.
@@ -27,7 +28,7 @@ def diagnose(o: Observation) -> Damage | None:
     """Return the damage to this member's files, or None if there is no evidence of any.
 
     The evidence is synced data that a file has lost, or boots that keep failing on the files. A foreign, retired or
-    restored volume is left to its own rules.
+    restored volume is left to its own rules. Only a member's data is judged, and only while its broker is down.
     """
     if o.files is None or not (broker_down(o) and has_member_data(o)):
         return None
@@ -142,6 +143,7 @@ def _held(o: Observation, obstacle: str) -> Outcome:
     return holding(f"DAMAGED FILES: {_damage(o).evidence}. Not rebuilt: {obstacle}.", advice, HoldKind.DAMAGED)
 
 
+# For a damaged member, `data_lost` holds if there is no obstacle to its rebuild.
 # fmt: off
 RULES = section(broker_down,
     Rule(222, (files_unchecked,), wait_for_check, "a member that has lost part of a log must not vote"),

@@ -1,7 +1,8 @@
 """Rules for a member whose disk hangs or fails.
 
-Its broker is stopped if the others can serve without it, and boots again when the disk works. The reason to stop it is
-that, while it runs, its peers wait for it whenever a queue is declared.
+If that lasts and the others can serve without it, its broker is stopped, and boots again when the disk works.
+`why_not_stopped` has the exceptions. The reason to stop it is that, while it runs, its peers wait for it whenever a
+queue is declared.
 
 Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
 all files, and the matching row with the lowest number decides.

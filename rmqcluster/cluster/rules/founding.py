@@ -1,4 +1,4 @@
-"""Rules for a founder whose broker boots or runs, until the cluster is committed.
+"""Rules for a founder whose broker boots or runs, until the cluster is committed. Rule 530 applies to joiners too.
 
 Before the commit, the broker may hold only its own account, and list only the nodes that have announced themselves to
 this founding. A client that got in earlier would have its messages confirmed, and lose them if the founding were given

@@ -1,7 +1,7 @@
 """Rules for a frozen broker, whose process exists but answers nobody.
 
-It is restarted once a majority serves without it. Its silence alone is not enough, because on an overloaded host or in
-a minority a restart would only make things worse.
+It is restarted once a majority has served without it for a while, unless `_blocker` gives a reason against that. Its
+silence alone is not enough, because on an overloaded host or in a minority a restart would only make things worse.
 
 Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
 all files, and the matching row with the lowest number decides.

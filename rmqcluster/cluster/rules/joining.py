@@ -78,7 +78,7 @@ def join_overdue(o: Observation) -> bool:
 
 
 def join_failed_lately(o: Observation) -> bool:
-    """Tell whether a join by command has failed within the last heartbeat interval."""
+    """Tell whether this node joins by command, and a long action such as that join failed in the last heartbeat."""
     by_command = o.policy.join is JoinMode.RABBITMQCTL and o.broker.purpose is Purpose.JOIN
     return by_command and o.act_failed_at is not None and not o.waited(o.act_failed_at, o.policy.heartbeat_seconds)
 

@@ -1,7 +1,7 @@
 """Rules for a broker that stops, usually because its supervisor was asked to stop.
 
-The member first moves its queue leaders away, as an operation, and then shuts its broker down cleanly. All of that has
-to fit into the *stop budget*, `Policy.stop_seconds`, near the end of which the broker is killed.
+If it can, the member first moves its queue leaders away, as an operation. It then shuts its broker down cleanly. All of
+that has to fit into the *stop budget*, `Policy.stop_seconds`, near the end of which the broker is killed.
 
 Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
 all files, and the matching row with the lowest number decides.
@@ -25,7 +25,7 @@ from rmqcluster.cluster.rules.shared import AGAIN_SECONDS, ask, broker_down, bro
 from rmqcluster.errors import ExitCode
 
 LAST_WORDS_SECONDS = 0.5  # the end of the stop budget, which the supervisor keeps for its own exit
-STOPPING_SECONDS = 60.0  # how long a broker may take to shut down when no stop budget is shorter
+STOPPING_SECONDS = 60.0  # how long a broker may take to shut down if its supervisor was not asked to stop
 
 
 def stop_requested(o: Observation) -> bool:
@@ -44,7 +44,8 @@ def stop_not_signalled(o: Observation) -> bool:
 def stop_to_prepare(o: Observation) -> bool:
     """Tell whether this member should still move its queue leaders away before it stops.
 
-    That needs enough time, another running member to take them, and a cluster that is not stopping as a whole.
+    That needs enough time, Redis, a confirmed membership, another running member to take them, and a cluster that is
+    not stopping as a whole.
     """
     window_seconds = o.policy.stop_seconds - STOPPING_TAKES_SECONDS
     in_time = o.store is not None and o.stop_asked_at is not None and not o.waited(o.stop_asked_at, window_seconds)

@@ -67,7 +67,8 @@ def founded_under_known_name(o: Observation) -> bool:
 def name_still_listed(o: Observation) -> bool:
     """Tell whether this node's join or replacement is under way, but it may not boot yet.
 
-    The lease holder first has to confirm that no queue still lists the old member of this name.
+    The lease holder first has to confirm that no queue still lists the old member of this name. Unless `data_lost`
+    holds, only a replacement counts here, and a plain join does not.
     """
     operation = evidence.operation_on_me(o, *(JOINS if data_lost(o) else (OperationKind.REPLACE,)))
     return operation is not None and not join_is_granted(o)
@@ -76,7 +77,7 @@ def name_still_listed(o: Observation) -> bool:
 def join_cannot_succeed(o: Observation) -> bool:
     """Tell whether this node was admitted, and has lost its disk since.
 
-    The members then list it for the lost disk, so this join cannot complete.
+    The members then list it for the lost disk, so this join cannot complete. A replacement is exempt.
     """
     is_listed = (
         blank_under_known_name(o) or founded_under_known_name(o) or (data_lost(o) and bool(evidence.listed_by(o)))
@@ -103,8 +104,8 @@ def was_never_committed(o: Observation) -> bool:
 def hold_lost_disk(o: Observation) -> Outcome:
     """Keep a node without its data from booting.
 
-    It only waits as long as it can expect to be replaced automatically. Otherwise it is held, with advice that depends
-    on what stands in the way.
+    While it can expect to be replaced automatically, it merely waits and is not held. Otherwise it is held, with advice
+    that depends on what stands in the way.
     """
     listed_by = evidence.listed_by(o)
     problem = (

@@ -52,7 +52,7 @@ def all_heartbeats_gone(o: Observation) -> bool:
 
 
 def a_member_is_gone(o: Observation) -> bool:
-    """Tell whether a registered member has no heartbeat, and the brokers do not see it either."""
+    """Tell whether Redis replies steadily, a registered member has no heartbeat, and the brokers do not see it."""
     return evidence.store_is_steady(o) and any(evidence.is_gone(o, node) for node in silent(o))
 
 
@@ -97,6 +97,7 @@ def must_provision(o: Observation) -> bool:
     """Tell whether accounts and definitions should be provisioned now.
 
     That is due if the broker's stamp differs from the configured one, or an inspection has found something missing.
+    It waits for a long action or a conversion to end, and for a while after a failed attempt.
     """
     if o.busy is not None or o.wanted_stamp is None or o.broker.stamp is None:
         return False
@@ -138,7 +139,10 @@ def repair_due(o: Observation) -> bool:
 
 
 def leaders_to_spread(o: Observation) -> bool:
-    """Tell whether the queue leaders need rebalancing, and the cluster is fully replicated and quiet enough for it."""
+    """Tell whether the queue leaders need rebalancing, and the cluster is fully replicated and quiet enough for it.
+
+    A member's recent stall, or a recent failure of a long action, postpones it too.
+    """
     is_due = upkeep.is_fully_replicated(o) and upkeep.rebalance_pending(o)
     return is_due and upkeep.is_quiet(o) and not upkeep.stalled_lately(o) and not upkeep.failed_lately(o)
 
@@ -146,7 +150,7 @@ def leaders_to_spread(o: Observation) -> bool:
 def no_retirement_follows(o: Observation) -> bool:
     """Tell whether replicas may be added without the risk of giving them to a member that is about to retire.
 
-    That risk exists for a while after the members change, if there are more of them than any one of them expects.
+    That risk exists for a while after the members change, if they outnumber the smallest configured size.
     """
     sizes = [o.policy.size, *(peer.size for peer in evidence.others(o).values() if peer.mutual and peer.size)]
     has_surplus = o.view is not None and len(o.view.members) > min(sizes)
@@ -154,7 +158,10 @@ def no_retirement_follows(o: Observation) -> bool:
 
 
 def differing_members(o: Observation) -> list[str]:
-    """Return the live members that are configured with other accounts, passwords or definitions than this one."""
+    """Return the other members with data that want another stamp than this one.
+
+    The cause may be other accounts, passwords or definitions, but also another size or RabbitMQ series.
+    """
     live = {
         node: peer for node, peer in evidence.others(o).items() if peer.disk is DiskKind.DATA and not is_outside(peer)
     }
@@ -196,7 +203,10 @@ def restore_record(o: Observation) -> Outcome:
 
 
 def suspect_redis(o: Observation) -> Outcome:
-    """Remove no member, because a fault of Redis is likelier than the loss of all others at once."""
+    """Do nothing, because a fault of Redis is likelier than the loss of all other members at once.
+
+    While this rule matches, no member is removed, and none of the rules below it runs.
+    """
     return Outcome(text="all heartbeats are gone at once: Redis is suspect, no member is removed", state="suspect")
 
 

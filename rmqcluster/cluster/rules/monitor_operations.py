@@ -1,8 +1,9 @@
 """The monitor's first rules: take or release the lease, and carry out or end the current operation.
 
 A member takes and keeps the lease only while its own broker sees a majority. An operation's *subject* is the node that
-it concerns. Its `executor` is "" until a lease holder begins it, and `ready` means that its subject is admitted and may
-boot to join. `o.handled` has the ids of the operations that this process has begun.
+it concerns. Its `executor` is the subject if that carries it out, and otherwise "" until a lease holder begins it.
+`ready` means that its subject is admitted and may boot to join. `o.handled` has the ids of the operations that this
+process has begun.
 
 Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
 all files, and the matching row with the lowest number decides.
@@ -57,7 +58,10 @@ def lease_of_another(o: Observation) -> bool:
 
 
 def paused(o: Observation) -> bool:
-    """Tell whether the operator has paused automatic actions."""
+    """Tell whether the operator has paused automatic actions.
+
+    Its rule is the last in this file, so the lease is still taken and requested operations are still carried out.
+    """
     return o.store is not None and o.store.paused is not None
 
 
@@ -66,7 +70,10 @@ def lease_free(o: Observation) -> bool:
 
 
 def just_emptied(o: Observation) -> bool:
-    """Tell whether Redis was emptied so recently that not all members have had time to write to it again."""
+    """Tell whether Redis was emptied so recently that not all members have had time to write to it again.
+
+    This is False once more than `ROLL_CALLS_MAX` roll calls have begun in quick succession.
+    """
     return store(o).roll_call_seconds <= o.policy.roll_call_seconds and o.roll_calls <= ROLL_CALLS_MAX
 
 
@@ -101,9 +108,10 @@ def operation_is_late(o: Observation) -> bool:
 
 
 def operation_abandoned(o: Observation) -> bool:
-    """Tell whether this member began the current operation as the lease holder, and cannot continue it.
+    """Tell whether this member claimed the current operation as the lease holder, and cannot continue it.
 
-    That happens when it has been restarted, or the lease has moved.
+    The record names it as the executor, but it no longer holds the lease, and this process has not begun the operation
+    or has had to start it over. That is typical after a restart.
     """
     operation = evidence.operation(o)
     if operation is None or KINDS[operation.kind].by_subject or operation.ready or operation.executor != o.me:
@@ -209,9 +217,9 @@ def subject_has_retired(o: Observation) -> bool:
 def conversion_to_inspect(o: Observation) -> bool:
     """Tell whether the queues should be inspected because of a conversion.
 
-    That is due when a conversion or a step of a migration has just ended, and regularly while a conversion's helper
-    queues remain. It is also due in a pause if there is no inspection yet, because a new lease holder cannot know
-    otherwise.
+    That is due when an operation that a command carries out, such as a conversion, has just ended, and regularly while
+    a conversion's helper queues remain. It is also due in a pause if there is no inspection yet, because a new lease
+    holder cannot know otherwise.
     """
     is_under_way = (operation := evidence.operation(o)) is not None and KINDS[operation.kind].by is By.COMMAND
     if is_under_way or o.busy is not None or upkeep.failed_lately(o, upkeep.INSPECT_SECONDS_MAX):

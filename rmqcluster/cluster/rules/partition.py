@@ -42,7 +42,7 @@ def on_smaller_side(o: Observation) -> bool:
     """Tell whether this side has looked smaller for long enough to believe it.
 
     The views that are compared differ in age, so while a member comes or goes, each side can look smaller to itself.
-    The wait therefore covers the grace period, a reconnection, and the lifetime of an announcement.
+    The wait is therefore the longest of the grace period, a reconnection, and the lifetime of an announcement.
     """
     if o.smaller_side_since is None or not side_looks_smaller(o):
         return False

@@ -64,7 +64,10 @@ def unreleased(o: Observation) -> bool:
 
 
 def unsettled(o: Observation) -> bool:
-    """Tell whether step 3 is due, which forgets the lost members."""
+    """Tell whether step 3 is due, which forgets the lost members.
+
+    This is true from the start of a recovery, so the checks of rules 141 and 142 also come before steps 1 and 2.
+    """
     return _step_is_due(o, 3)
 
 

@@ -42,9 +42,9 @@ def name_taken(o: Observation) -> bool:
 
 
 def owner_proven_dead(o: Observation) -> bool:
-    """Tell whether the owner of this node name is dead.
+    """Tell whether the owner of this node name counts as dead.
 
-    It is dead if it held this volume's lock before this process, or has been silent for two heartbeat intervals.
+    It does if it held this volume's lock before this process, or has been silent for two heartbeat intervals.
     """
     owner = o.store.owner if o.store else None
     is_silent = o.waited(o.owner_moved_at, 2 * o.policy.heartbeat_seconds)
@@ -162,7 +162,10 @@ def cluster_name(cluster_id: str | None) -> str:
 
 
 def holding(what: str, do: str, kind: HoldKind = HoldKind.OTHER) -> Outcome:
-    """Return an outcome that holds the node for the operator. `what` says what happened, and `do` is the advice."""
+    """Return an outcome that holds the node for the operator. `what` says what happened, and `do` is the advice.
+
+    It has no actions, so a broker that runs is not stopped by it.
+    """
     return Outcome((), what, "held", Hold(what, do, kind))
 
 
@@ -268,7 +271,10 @@ def boot_with_data(o: Observation) -> Outcome:
 
 
 def join(o: Observation) -> Outcome:
-    """Boot the broker on an emptied disk, so that it joins through the master or the founder."""
+    """Boot the broker without data, so that it joins through the master or the founder.
+
+    The data of an unfinished founding or join is deleted first. An old copy or damaged data is moved aside.
+    """
     target = evidence.join_target(o)
     assert target is not None, "guarded by target_known"
     boot = StartBroker(
@@ -305,7 +311,7 @@ def candidates(o: Observation) -> list[str]:
 
 
 def joiner_inspection_due(o: Observation) -> bool:
-    """Tell whether the last queue inspection is out of date, and another one can start now.
+    """Tell whether the last queue inspection is out of date, and another one can start now. No node need be joining.
 
     Unlike the monitor's `inspection_due`, this also holds before anything was provisioned. A join needs that, because
     provisioning may be waiting for the join to end.
@@ -317,7 +323,10 @@ def joiner_inspection_due(o: Observation) -> bool:
 
 
 def replicas_missing(o: Observation) -> bool:
-    """Tell whether a current inspection found replicas to add, and there is neither an alarm nor a recent failure."""
+    """Tell whether a current inspection found replicas to add, or to remove from former members.
+
+    This is False during an alarm, and for a while after a long action has failed.
+    """
     alarms = o.view.alarms if o.view is not None else ()
     are_missing = upkeep.is_current(o) and upkeep.missing_replicas(o) > 0
     return are_missing and not alarms and not upkeep.failed_lately(o)

@@ -11,7 +11,8 @@ from typing import Any, cast
 from rmqcluster.cluster.core.model import Observation
 from rmqcluster.cluster.rules.engine import Condition, Rule
 
-# How many facts are shown. The last one that a condition reads decides it, and the one before gives the context.
+# How many facts are shown. The last one that a condition reads usually decides it, and the one before gives the
+# context.
 FACTS_SHOWN = 2
 
 

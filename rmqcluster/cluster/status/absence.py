@@ -62,7 +62,11 @@ def _holds(picture: Picture) -> dict[str, Hold]:
 
 
 def failed(picture: Picture) -> Iterator[Note]:
-    """Report the supervisors that have exited with an error, even while their containers keep restarting."""
+    """Report the supervisors that have exited with an error, even while their containers keep restarting.
+
+    A member that runs again, has a heartbeat or is held is left out. A node that is no known member is reported only
+    for a while, and only if the cluster has a place left.
+    """
     members = {member.node: member for member in picture.members}
     for node, (age, cause) in sorted(picture.sources.past.failed.items()):
         member = members.get(node)
@@ -205,7 +209,10 @@ def _without_disk(picture: Picture, node: str) -> bool:
 
 
 def absent(picture: Picture) -> Iterator[Note]:
-    """Report the members that have no heartbeat or are stopping, unless another check explains why."""
+    """Report the members that have no heartbeat or are stopping, unless another check explains why.
+
+    Nothing is reported while Redis is unreadable.
+    """
     store = picture.sources.store
     if store is None:
         return

@@ -117,7 +117,7 @@ def went_back(picture: Picture) -> Iterator[Note]:
 
 
 def store_trouble(picture: Picture) -> str:
-    """Describe why Redis cannot be read, naming its address exactly once."""
+    """Describe why Redis cannot be read, and add its address unless the description names it already."""
     address = picture.sources.store_address
     trouble = picture.sources.store_trouble or "does not answer"
     return shown(trouble if address in trouble else f"Redis at {address}: {trouble}").rstrip(".")
@@ -248,7 +248,7 @@ def unseen(picture: Picture) -> Iterator[Note]:
 def identity(picture: Picture) -> Iterator[Note]:
     """Report members that disagree about the cluster's id, its configuration or its Erlang cookie.
 
-    If they agree on the configuration, this also reports that it has not been provisioned yet.
+    If they agree on the configuration, but it has not been provisioned yet, this reports that too.
     """
     store = picture.sources.store
     if store is None:
@@ -304,7 +304,10 @@ def labels(picture: Picture) -> Iterator[Note]:
 
 
 def count(picture: Picture) -> Iterator[Note]:
-    """Report that there are too few or too many members, which can happen without any other trouble."""
+    """Report that there are too few or too many members, which can happen without any other trouble.
+
+    An even size gets a harmless note too. Nothing is reported without Redis, or while the majority is lost.
+    """
     size = picture.sources.policy.size
     known_count = len(picture.members)
     placed_count = sum(1 for member in picture.members if member.held is None or member.node in picture.listed)

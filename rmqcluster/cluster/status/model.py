@@ -2,7 +2,8 @@
 
 The callers read Redis, and may ask brokers and supervisors directly. They get a verdict with its reasons, what happens
 by itself (`next`) and what the operator should do (`do`). `members.py` makes the rows, `summary.py` and its checks make
-the sentences, and `text.py` formats them for a terminal. None means unknown, and counts as neither good nor bad.
+the sentences, and `text.py` formats them for a terminal. None mostly means unknown. For something that may be absent,
+such as a hold, a pause or a heartbeat, it also means that there is none.
 """
 
 from collections.abc import Mapping
@@ -86,7 +87,7 @@ class Sources:
 
 @dataclass(frozen=True, slots=True)
 class MemberStatus:
-    """One member's row in the status. None means unknown."""
+    """One member's row in the status. None means that a value is unknown, or that the member has none."""
 
     node: str
     role: str = "member"  # or "master"
@@ -117,7 +118,10 @@ class MemberStatus:
 
     @property
     def serves(self) -> bool:
-        """Whether its broker runs, and is not known to be outside the cluster or to have a failed disk."""
+        """Whether its broker runs, and is not known to be outside the cluster or to have a failed disk.
+
+        This is also true for a member that is drained or refuses logins; see `takes_clients` and `logins`.
+        """
         return self.running is True and self.mutual is not False and not self.has_failed_disk
 
     @property

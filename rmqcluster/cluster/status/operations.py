@@ -67,7 +67,10 @@ def restored(picture: Picture) -> Iterator[Note]:
 
 
 def blank(picture: Picture) -> Iterator[Note]:
-    """Report the members whose data is gone, old or damaged, and how far their replacement has come."""
+    """Report the members whose data is gone, old or damaged, and how far their replacement has come.
+
+    One that is held, and is not being replaced, is left to `absence.held`.
+    """
     for member in picture.members:
         announced = picture.said(member.node)
         if picture.is_replaced(member.node):
@@ -158,8 +161,8 @@ def uninspected(picture: Picture) -> Iterator[Note]:
 def queues(picture: Picture) -> Iterator[Note]:
     """Report what the lease holder's last inspection of the queues has found.
 
-    Disruptive advice is given only while all members are ready and the inspection is recent. An automatic fix is
-    promised only if nothing stands in its way.
+    Disruptive advice is given only while all members are ready and the inspection is recent. A repair that is due is
+    promised even if it has to wait. Any other automatic fix is promised only if nothing stands in its way.
     """
     all_ready = all(member.proven for member in picture.members)
     monitor_is_free = picture.operation is None and all_ready and not picture.alarms

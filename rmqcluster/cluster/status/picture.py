@@ -42,7 +42,7 @@ class Picture:
 
     sources: Sources
     members: tuple[MemberStatus, ...]  # a row for every known node, whether or not it has joined
-    listed: frozenset[str]  # the nodes that any broker lists as members
+    listed: frozenset[str]  # the nodes that any broker lists as members, or else those that the disks remember
 
     @property
     def total(self) -> int:
@@ -95,7 +95,7 @@ class Picture:
 
     @property
     def serving(self) -> int:
-        """How many members serve."""
+        """How many members serve, including any that are drained or refuse logins."""
         return sum(1 for member in self.members if member.serves)
 
     @property
@@ -110,7 +110,10 @@ class Picture:
 
     @property
     def up(self) -> tuple[str, ...]:
-        """The members that are not held, and whose broker serves, or boots with its data and waits for the others."""
+        """The members that are not held, and that serve or have a broker with data that boots or is ready.
+
+        A broker that does not answer its supervisor counts only if it still serves.
+        """
         nodes = []
         for member in self.members:
             announced = self.said(member.node)
@@ -177,7 +180,8 @@ class Picture:
     def may_be_gone(self, node: str) -> bool:
         """Tell whether the advice may mention giving this member up.
 
-        It may not while the absence is recent, or a restart or a failed start explains it.
+        It may not while the absence is recent, or a restart or a failed start explains it. An absence of unknown length
+        does not count as recent.
         """
         seconds = self.lost_seconds(node)
         if self.is_restarted(node):

@@ -59,7 +59,7 @@ class Queue:
     def problems(self) -> Iterator[tuple[Problem, str]]:
         """Yield each problem of this queue with a description, the worst first.
 
-        If the broker reports no replicas, they count as unknown rather than missing.
+        If the broker names neither replicas nor a leader or node, the replicas count as unknown rather than missing.
         """
         away = listed(tuple(short_name(node) for node in self.replicas if node not in self.online), NAMED_MAX)
         if self.replicas and len(self.online) * 2 <= len(self.replicas):
@@ -80,7 +80,7 @@ class Queue:
 def queues_of(answer: object, mark: object = None) -> list[Queue]:
     """Parse the API's answer into queues, sorted by virtual host and name.
 
-    Exclusive queues are left out, because they end with their connection. `mark` is the value of the runtime parameter
+    Exclusive queues are left out, because they end with their connection. `mark` is the value of the global parameter
     that says which queues are classic on purpose. Raises BrokerUnavailable if the answer is not a list of queues.
     """
     queues = [_queue(row, mark) for row in queue_rows(answer) if row.get("exclusive") is not True]
@@ -109,7 +109,10 @@ def queue_rows(answer: object) -> Iterable[Mapping[str, object]]:
 
 
 def _queue(row: Mapping[str, object], mark: object) -> Queue:
-    """Parse one row. A value of an unexpected type is treated as missing."""
+    """Parse one row. A value of an unexpected type is treated as missing.
+
+    Without `members` and `online`, as for a classic queue, the queue's own node counts as its one running replica.
+    """
     leader = row.get("leader", row.get("node"))
     leader_only = (str(leader),) if isinstance(leader, str) else ()
     members = row.get("members")

@@ -64,7 +64,8 @@ NOT_CAUGHT_UP = "the monitor has not yet seen all replicas caught up"
 def lacking(picture: Picture) -> str:
     """Return why no member may be stopped now, or "" if all listed members serve and all replicas have caught up.
 
-    Only redundancy counts. Sizes, versions, accounts and alarms do not, because a restart may be what fixes them.
+    To be sure of that, Redis must be readable, the last inspection recent, and no operation under way. Sizes, versions,
+    accounts and alarms do not count, because a restart may be what fixes them.
     """
     return next(_obstacles(picture), "")
 
@@ -188,7 +189,10 @@ def _unexplained(notes: list[Note], problems: list[Note]) -> Iterator[Note]:
 
 
 def _verdict(picture: Picture, has_reasons: bool) -> Verdict:
-    """Choose the verdict. Without a serving majority it is UNAVAILABLE, or UNKNOWN if too little could be read."""
+    """Choose the verdict. Without a serving majority it is UNAVAILABLE, or UNKNOWN if too little could be read.
+
+    It is also UNAVAILABLE if every member that is open to clients refuses their logins.
+    """
     if picture.serving < picture.needed:
         nothing_read = picture.sources.store is None and not picture.members
         may_serve = picture.undecided and picture.serving + picture.undecided >= picture.needed

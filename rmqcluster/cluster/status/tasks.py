@@ -32,7 +32,10 @@ _TO_CHECK = {
 
 
 def notes(picture: Picture) -> Iterator[Note]:
-    """Report a lasting fault that keeps tasks from running, and workers that are stopped."""
+    """Report a lasting fault that keeps tasks from running, and workers that are stopped.
+
+    A fault is left out if another check reports its likely cause.
+    """
     health = picture.sources.tasks
     report = health.report
     if report is None:

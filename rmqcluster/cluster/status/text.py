@@ -19,8 +19,9 @@ COLUMNS = ("MEMBER", "ROLE", "STATE", "RUNNING", "MUTUAL", "REGISTERED", "HEARTB
 def status_text(status: Status, unix_seconds: float | None = None) -> str:
     """Return the screen of `status`: the headline, the facts, the master, NEXT, DO and DON'T.
 
-    Only essential facts can make it longer than `LINES_MAX`, and no line is wrapped. `unix_seconds` is when the status
-    was read, which is shown in UTC.
+    Facts that are not essential are dropped to keep it within `LINES_MAX`, for which each of WARN, NEXT, DO and DON'T
+    counts as one line however many it has. No line is wrapped. `unix_seconds` is when the status was read, which is
+    shown in UTC.
     """
     blocks = [[_identity_line(status, unix_seconds)]]
     if status.redis_warnings:

@@ -3,7 +3,8 @@
 RabbitMQ records a queue before it starts its replicas, and deletes the replicas before the record. It also records a
 virtual host before it starts it. In a single *look*, which is one query of the brokers, each of these moments seems to
 be a fault. So an inspection that finds a new fault looks again, and reports the fault only if the same queue or virtual
-host has it in every look. Until then, the fault is *in doubt*.
+host has it in every look. Until then, the fault is *in doubt*. But if the members change or a broker does not answer,
+the latest look is reported as it is.
 """
 
 from dataclasses import replace
@@ -35,7 +36,7 @@ class Confirmation:
     def is_in_doubt(self) -> bool:
         """Whether another look is needed to confirm a fault.
 
-        None is while a broker does not answer: that is no churn, and each look would wait for that broker.
+        This is False while a broker does not answer: that is no churn, and each look would wait for that broker.
         """
         return bool(self._doubted or self._doubted_vhosts) and not _has_unread_broker(self.report)
 
@@ -101,7 +102,8 @@ class QueueAges:
     def judge(self, report: QueueReport, now: float) -> QueueReport:
         """Record an inspection, and return its report with `is_young` filled in.
 
-        No queue is young right after the members have changed, because all leaders should be spread then.
+        No queue is young right after the members have changed, because all leaders should be spread then. Nor is
+        one young in the first inspection, or in the first after a long gap.
         """
         declared_at = {}
         previous = self.previous

@@ -16,7 +16,11 @@ _BY_HAND = 'see "A stream\'s replica is damaged" in docs/disks.md'
 
 
 def to_rebuild(report: QueueReport) -> tuple[str, ...]:
-    """Return the labels of the damaged replicas whose streams are sound and current on all their other members."""
+    """Return the labels of the damaged replicas that may be rebuilt now.
+
+    The damage must have lasted, the stream must be sound and current on all its other members, and there must be room
+    for the new copy.
+    """
     obstacles = _obstacles(report)
     return tuple(sorted(replica.label for replica in obstacles if replica.lasting and not obstacles[replica]))
 

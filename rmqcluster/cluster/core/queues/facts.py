@@ -3,7 +3,8 @@
 A *replica* is a voter of a quorum queue, or a replica of a stream; a classic queue lives on one node alone. A queue's
 `members` are the nodes that have its replicas. Its *target* is how many replicas it should have: its own declared
 number, or else the default. A queue that RabbitMQ *reconciles* has its own target for continuous membership
-reconciliation, and rmqcluster never adds replicas to it. A *label* names a queue as "VHOST NAME".
+reconciliation, so rmqcluster adds replicas to it only when members retire or replicas are spread. A *label* names a
+queue as "VHOST NAME".
 
 One inspection cannot tell a fault from load or an election. `QueueHistory` compares successive ones for that.
 """
@@ -188,7 +189,7 @@ def target(queue: QueueFacts, default: int = 3, members: int = 0) -> int:
 
     A classic queue has one, and a reconciled queue keeps what it has. An AMQP client can read a stream only through a
     member that has a replica, so by default every member gets one. Without `members`, a stream's target is only what it
-    needs for redundancy.
+    needs for redundancy. The result may be more than `members`; `wanted` applies that limit.
     """
     if not queue.is_replicated:
         return 1
@@ -302,7 +303,10 @@ def lost_with(report: QueueReport, node: str) -> tuple[str, ...]:
 
 
 def dies_with(report: QueueReport, node: str) -> tuple[str, ...]:
-    """Return the labels of the queues whose only copy is on `node`: durable classic queues, and single replicas."""
+    """Return the labels of the queues that count as lost with `node`: durable classic queues, and single replicas.
+
+    Every durable classic queue on `node` is included, even one that is mirrored or marked as classic on purpose.
+    """
     return tuple(
         queue.label
         for queue in sorted(report.queues, key=_order)
@@ -381,7 +385,8 @@ class QueueHistory:
         """Record an inspection, and return its report with the fields filled in that depend on earlier ones.
 
         Those are `stuck`, `unproven`, `untracked` and `stays_leaderless` of queues, `lasting` and `is_hung` of parts,
-        and `is_recent` of stranded queues.
+        and `is_recent` of stranded queues. A stuck replica also stops counting as `caught_up`, and the parts of members
+        that are down or drained are dropped.
         """
         # This is part of some symptoms, so that their time starts again when the members change. Elections and
         # starts take a while after that.

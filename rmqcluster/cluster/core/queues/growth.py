@@ -1,8 +1,9 @@
 """Plans which missing replicas the lease holder adds, and on which members. Pure.
 
 A queue's *target* is how many replicas it should have, and `default` is the target of a queue that declares none. A
-stream also gets *extra* replicas beyond that, so that clients can read it through every member. A replica is *withheld*
-if no member is known to have disk space for it.
+stream that declares none also gets *extra* replicas beyond that, so that clients can read it through every member. A
+replica is *withheld* if no member is known to have disk space for it. A queue that RabbitMQ reconciles itself gets no
+replicas here.
 """
 
 from collections import Counter

@@ -27,7 +27,7 @@ class MigrationFacts:
 
 
 def notes(migration: MigrationFacts | None) -> Iterator[QueueNote]:
-    """Yield a note about the migration's progress, and notes about whatever keeps it from forwarding."""
+    """Yield a note about the migration's progress, and notes about the first few things that hinder forwarding."""
     if migration is None:
         return
     subject = f"migration from {migration.source}"

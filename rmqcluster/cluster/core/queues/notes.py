@@ -51,7 +51,7 @@ def in_words(
     *,
     has_older_member: bool = False,
 ) -> tuple[QueueNote, ...]:
-    """Return everything that the operator has to know about the queues, worst first.
+    """Return the notes about this inspection, topic by topic, with the most urgent topics first.
 
     `default` is the default number of replicas, `refusing` is the result of `full`, and `alarms` are the brokers'
     resource alarms. `has_older_member` says that some member does not know `restart-broker`.

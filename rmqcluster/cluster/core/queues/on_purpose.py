@@ -17,7 +17,8 @@ FORM = '{"VHOST": ["QUEUE", "PREFIX*"]}'  # shows the expected value in messages
 def is_classic_on_purpose(mark: object, vhost: str, name: str) -> bool:
     """Tell whether the mark covers this queue. `mark` is the parameter's value, or None if it is not set.
 
-    A malformed part of it marks nothing, so that a mistake hides no queue from the warnings.
+    A malformed part of it marks nothing, so that a mistake hides no queue from the warnings. Only the names are
+    compared: the queue's type is not checked here.
     """
     return isinstance(mark, Mapping) and any(
         _matches(vhost, vhost_pattern)

@@ -72,6 +72,9 @@ class OnlyCopies:
 
 
 def only_on(report: QueueReport, node: str) -> OnlyCopies:
-    """Return the queues and streams whose only copy is on `node`."""
+    """Return the queues and streams that count as lost with `node`.
+
+    Unlike `count`, this also includes those that are auto-delete, mirrored, or marked as classic on purpose.
+    """
     labels = dies_with(report, node)
     return OnlyCopies(node, len(labels), tuple(printable(label, LABEL_CHARACTERS) for label in labels[:LABELS_MAX]))

@@ -32,6 +32,7 @@ def key_of(warning: WorkloadWarning) -> str:
 def is_intended(mark: object, warning: WorkloadWarning) -> bool:
     """Tell whether the mark covers this warning. `mark` is the parameter's value; a malformed part marks nothing."""
     names = mark.get(key_of(warning)) if isinstance(mark, Mapping) and warning.kind in KINDS else None
+    # Despite its name, this function only matches a virtual host and a name against patterns.
     return on_purpose.is_classic_on_purpose(names, warning.subject.vhost, warning.subject.name)
 
 

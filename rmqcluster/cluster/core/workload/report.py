@@ -211,7 +211,10 @@ class WorkloadReport:
         return is_measured or bool(self.queues or self.accounts)
 
     def count(self, kind: WarningKind) -> int | None:
-        """Count the warnings of this kind. Returns None if there are none, but that kind could not be checked."""
+        """Count the warnings of this kind, without the `omitted` ones.
+
+        Returns None if there are none, but that kind could not be checked.
+        """
         count = sum(warning.kind is kind for warning in self.warnings)
         return count if count or not any(kind in gap.kinds for gap in self.unchecked) else None
 
