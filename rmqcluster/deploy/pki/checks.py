@@ -70,7 +70,7 @@ def read_public(cert: Path, key: Path) -> PublicCertificate:
 def verify_public(public: PublicCertificate, ca: Path | None) -> None:
     """Verify the public certificate as a client would that trusts `ca`, or this host's CAs if `ca` is None.
 
-    Raises ConfigurationError if such a client would refuse it.
+    The client asks only for the first of its names. Raises ConfigurationError if such a client would refuse it.
     """
     certificate = pem.certificates(public.cert)[0]
     _check_dates(certificate, public.cert)

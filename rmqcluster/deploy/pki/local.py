@@ -28,6 +28,7 @@ RENEW_WITHIN = timedelta(days=30)
 
 
 def has_authority(directory: Path) -> bool:
+    """Tell whether the directory has the file of the current CA. Its content is not checked."""
     return os.path.lexists(directory / CURRENT)
 
 
@@ -36,8 +37,9 @@ def ensure(
 ) -> dict[str, PemFiles]:
     """Create or update the CA bundle and the certificate of each leaf, and return each leaf's files by its name.
 
-    An empty directory gets a new CA. An existing certificate is kept, unless it lacks a host, expires soon, was issued
-    by another CA, or `renew` is set. `also_trusted` is a file with further CAs for the bundle.
+    A directory without a CA or a bundle gets a new CA. An existing certificate is kept, unless it is unreadable, does
+    not match its key, lacks a host, expires soon, was issued by another CA, or `renew` is set. `also_trusted` is a file
+    with further CAs for the bundle.
     """
     other_authorities = pem.authorities(also_trusted) if also_trusted else []
     with _locked(directory):
@@ -121,7 +123,10 @@ def _can_be_kept(path: Path, leaf: Leaf, authority: KeyPair) -> bool:
 
 @contextmanager
 def _locked(directory: Path) -> Iterator[None]:
-    """Create the directory if necessary, and lock it, so that two commands at once do not each create a CA."""
+    """Create the directory if necessary, and lock it, so that two commands at once do not each create a CA.
+
+    Raises Busy if another command keeps the lock for too long.
+    """
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         with locked(directory, Busy):

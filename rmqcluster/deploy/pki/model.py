@@ -47,7 +47,7 @@ class Trust:
 class PublicCertificate:
     """A second certificate, which is offered to the clients that ask for one of its `names`.
 
-    Nothing inside the cluster trusts its CA.
+    Its CA is not added to those that the cluster's own services trust.
     """
 
     cert: Path

@@ -29,7 +29,7 @@ def settled(o: Observed) -> Observed:
 
 
 def step(o: Observed) -> Step | None:
-    """Return the step that applies the definitions, or None if there is nothing to apply.
+    """Return the step that applies the definitions, or None if there is nothing to apply and nothing is refused.
 
     Until the cluster has compared them, the only sign of a change is that members were started with other files.
     """

@@ -1,6 +1,7 @@
 """Compares configuration files and settings for the plan of a rollout. Pure.
 
-It describes what has changed without showing a secret, and finds the deprecated features that a configuration permits.
+It describes what has changed, and finds the deprecated features that a configuration permits. The values of a `.conf`
+setting are left out if its key or its value looks like a secret.
 """
 
 from collections.abc import Mapping

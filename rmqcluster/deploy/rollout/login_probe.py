@@ -33,10 +33,11 @@ class LoginProbe:
         self._of_proxy: tuple[LoginCheck, ...] | None = None  # None until the proxy has been tried
 
     def completed(self, o: Observed, step: Step) -> Observed:
-        """Return `o` with a login check added for each serving member that makes none itself.
+        """Return `o` with login checks filled in for each ready, undrained member that makes none itself.
 
-        The first time that the cluster is fully replicated, also find out whether a login through the proxy works.
-        Nothing is done unless `step` restarts members.
+        Such a member gets only a check that succeeded, or an empty tuple if no login did. The first time that the
+        cluster is fully replicated, also find out whether a login through the proxy works. Nothing is done unless
+        `step` restarts members.
         """
         if step.kind not in _RESTARTS:
             return o
@@ -52,9 +53,12 @@ class LoginProbe:
         return replace(o, survey=replace(o.survey, members=members))
 
     def proxy_trouble(self, o: Observed, step: Step) -> str:
-        """Say why a login through the proxy no longer reaches a broker after a restart, or return "" if it does."""
+        """Say why a login through the proxy no longer reaches a broker after a restart.
+
+        Return "" if it does reach one, even one that refuses the login, or if it never worked in this rollout.
+        """
         if any(o.survey.member(o.deployment.seat(name).node).logins == () for name in step.names):
-            return ""  # the operator has turned the check off
+            return ""  # the operator has turned the check off, or `completed` found no login that works
         for earlier_check in self._of_proxy or ():
             check = self._log_in(o.deployment.proxy, earlier_check.listener)
             if check is not None and check.outcome in _UNREACHED:

@@ -55,7 +55,7 @@ def lockout(before: Sequence[LoginCheck], now: Sequence[LoginCheck] | None) -> s
     """Say which login worked before the restart and no longer does, or return "" if there is none.
 
     A listener that opens or closes with RMQCLUSTER_TLS has no counterpart, so the best results of all listeners are
-    compared too.
+    compared too. A working listener that has moved to another port than the one in rmqcluster's settings also counts.
     """
     if not now or not any(map(_rank, before)):
         return ""

@@ -218,6 +218,7 @@ class Rollout:
     def _invoke(self, arguments: tuple[str, ...]) -> str:
         """Run a command in the cluster. Return why it has to be tried again, or "" if the rollout can go on.
 
+        It also goes on if `drain` refuses because queues have too few replicas: the member is then restarted undrained.
         Raises OperationRefused if `retire` fails for a reason that waiting does not cure.
         """
         with repeating(NOTE_SECONDS, lambda: self._observer.survey(*self._note)):
@@ -271,7 +272,10 @@ class Rollout:
         raise NotRunning("\n".join([*lines, f"No further member was changed. Fix it, then type: {self._command}"]))
 
     def _roll_back(self, failing: Failing) -> str:
-        """Restart a failed member as it was before, wait until it serves, and return a sentence on the outcome."""
+        """Restart a failed member as it was before, and return a sentence on the outcome.
+
+        It waits up to `WAIT_SECONDS` for the member to serve again.
+        """
         name = failing.name
         reason, _, _ = failing.why.partition("\n")
         self._say(f"rolling {name} back: {reason}")

@@ -80,7 +80,7 @@ class Companion:
     name: str
     differences: tuple[str, ...]  # lines for the plan, which say why
     wanted: bool = True  # False if it is to be removed
-    early: bool = False  # it is deployed before the members; the others are their clients, and come last
+    early: bool = False  # it is deployed before the members; the others, such as their clients, come after them
     awaits_account: bool = False  # it is new, and logs in to the brokers as soon as it starts
 
 
@@ -160,7 +160,8 @@ class Deployment:
     # Secret -> fingerprint of its wanted value, on a platform where the operator can edit the secrets.
     fingerprints: Mapping[str, str] = field(default_factory=dict)
     can_define: bool = False  # the platform has the wanted definitions, so `Platform.define` can be called
-    # The proxy's listeners, in the form of `Seat.addresses`. It is empty while the proxy is due to be replaced.
+    # The proxy's listeners, in the form of `Seat.addresses`. It is empty if there is no proxy, or while the proxy
+    # is due to be replaced or removed.
     proxy: Mapping[str, str] = field(default_factory=dict)
 
     def seat(self, name: str) -> Seat:
@@ -207,7 +208,7 @@ class StepKind(StrEnum):
     """What a step of a plan does."""
 
     DEPLOY = "deploy"  # deploy companions, and members that need not wait for anything
-    REPAIR = "repair"  # restart the members that do not serve, all at once
+    REPAIR = "repair"  # of the members that have to restart, restart those that do not serve, all at once
     INSTALL = "install-secret"
     FULL_STOP = "full-stop"  # restart members at once, because changed and unchanged ones cannot talk to each other
     FLAGS = "enable-flags"
@@ -277,7 +278,7 @@ class RolloutPlan:
 class Platform(Protocol):
     """What runs the members: Docker Swarm or the demo. It knows what is deployed and what is wanted.
 
-    Any method may raise PlatformUnavailable, and is then tried again.
+    Any method may raise PlatformUnavailable. A running `Rollout` then observes and tries again, until its deadline.
     """
 
     def observe(self) -> Deployment:
@@ -298,7 +299,7 @@ class Platform(Protocol):
     def deploy(self, names: Sequence[str]) -> None:
         """Deploy these members and companions as they are wanted. A member that runs is restarted in any case.
 
-        When it returns, their `revision` has changed, and early companions run.
+        When it returns, the members' `revision` has changed, and Redis and PostgreSQL run if they were deployed early.
         """
 
     def install(self, credential: str) -> None:

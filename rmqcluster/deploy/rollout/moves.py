@@ -26,7 +26,7 @@ class Await:
 
 @dataclass(frozen=True, slots=True)
 class Failing:
-    """Report a member that will not come up, which ends the rollout.
+    """Report a member that will not come up, or that locks clients out after its restart. That ends the rollout.
 
     The cluster's report of a failure may be out of date. So unless the failure `is_certain`, it has to last for a while
     before it counts.
@@ -121,7 +121,11 @@ def drain(seat: Seat) -> Invoke:
 
 
 def _deploy(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
-    """Deploy the step's services, but hold back clients of the brokers until their accounts are provisioned."""
+    """Deploy the step's services, but hold back some until the brokers have their accounts.
+
+    During a rotation, a step with any companion that is not `early` waits as a whole. Otherwise only the companions
+    with `awaits_account` wait. Nothing is held back while the cluster is being adopted.
+    """
     are_clients = any(companion.name in step.names and not companion.early for companion in o.deployment.companions)
     if are_clients and (waiting := _unprovisioned(o)):
         return waiting
@@ -166,7 +170,10 @@ def _flags(o: Observed, _step: Step, _done: list[NextMove]) -> NextMove:
 
 
 def _restart(o: Observed, step: Step, done: list[NextMove]) -> NextMove:
-    """Restart one member: wait until it can be spared, record its state, drain it, and deploy it."""
+    """Restart one member: wait until it can be spared, record its state, drain it, and deploy it.
+
+    It is not drained if the step is an outage, because the cluster is then too small to serve without it.
+    """
     seat = o.deployment.seat(step.names[0])
     # A drained member's replicas are behind by now, so require only that the other members serve.
     if o.survey.member(seat.node).drained:
@@ -195,7 +202,10 @@ def _add(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
 
 
 def _catch_up(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
-    """Wait for members that were restarted or added, and remove each from the intent once it is back."""
+    """Wait for members that were restarted or added, and remove each from the intent once it is back.
+
+    A joining member that the cluster has forgotten is told to `rejoin`.
+    """
     intent = o.deployment.intent
     seats = [o.deployment.seat(name) for name in step.names]
     for seat in seats:
@@ -327,8 +337,8 @@ def _progress(seats: Iterable[Seat]) -> str:
 def _failing(o: Observed, seats: Iterable[Seat] | None = None) -> Failing | None:
     """Return the failure of the first of these members that has one, or None. By default, look at all members.
 
-    A failure that the platform reports is certain. One that the cluster reports is ignored while the member has not
-    been restarted yet, because the restart may fix it.
+    A failure that the platform reports is certain. One that the cluster reports is ignored while the member is underway
+    and still has its old process, because the restart may fix it.
     """
     for seat in o.deployment.seats if seats is None else seats:
         underway = o.deployment.intent.underway.get(seat.name)

@@ -1,8 +1,9 @@
 """Derives the remaining steps of a rollout from what is observed. Pure.
 
-No step is recorded as done: it is done when it no longer follows from the observation. If several things change at
-once, they come in this order: the services that members depend on, the members' new secrets, members that are down,
-feature flags, restarts, the cluster's size, the definitions, and everything else.
+There is no list of finished steps: a step is done when it no longer follows from the observation, which includes the
+*intent* that the platform stores about an unfinished change. If several things change at once, they come in this order:
+the services that members depend on, the members' new secrets, members that are down, feature flags, restarts, the
+cluster's size, the definitions, and everything else.
 
 The parameter `o` holds the reports of the platform and of the cluster (`o.survey`). A *seat* is the place of one
 possible member, and a *companion* is any other service. A member is *stale* if it has to be restarted, and *underway*
@@ -29,7 +30,10 @@ REDUNDANT = 3  # the fewest members of which a majority still serves while one i
 
 
 def plan(o: Observed) -> RolloutPlan:
-    """Return the whole plan for the operator: the differences, the steps, their effects, refusals and warnings."""
+    """Return the plan for the operator: the differences, the steps, their effects, refusals and warnings.
+
+    It has only the refusals that follow from `o`. `Observer.plan` adds those for which the cluster has to be asked.
+    """
     remaining_steps = steps(o)
     definitions_plan = o.definitions or DefinitionsPlan()
     return RolloutPlan(
@@ -117,7 +121,7 @@ def is_stale(o: Observed, seat: Seat) -> bool:
 
 
 def is_down(o: Observed, seat: Seat) -> bool:
-    """Tell whether this member is known not to serve.
+    """Tell whether this member does not serve: the cluster says so, or cannot tell while its process does not run.
 
     Stopping it then costs nothing, and the change may be what fixes it.
     """

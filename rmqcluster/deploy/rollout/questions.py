@@ -42,8 +42,9 @@ def restart_intent(deployment: Deployment) -> Intent:
 class Observer:
     """Collects what the platform and the cluster report, and makes plans from that.
 
-    Feature flags and definitions are read only once, because only the rollout itself changes them. `known` is an
-    earlier comparison of the definitions, if there is one.
+    Once feature flags and definitions have been read, they are kept, because only the rollout itself is expected to
+    change them. It then calls `forget_features`, or sets `definitions`. `known` is an earlier comparison of the
+    definitions, if there is one.
     """
 
     def __init__(

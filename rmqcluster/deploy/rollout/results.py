@@ -1,7 +1,7 @@
 """Reads the result of a command of rmqcluster that a rollout has run. Pure.
 
-Decisions use the command's exit code and JSON, and its text is only shown to people. The parameter `said` is the
-finished command, with its exit code and output.
+Decisions use the command's exit code and JSON. Its text is only shown to people, except for two refusals that early
+releases send without a code. The parameter `said` is the finished command, with its exit code and output.
 """
 
 from collections.abc import Mapping
@@ -28,9 +28,10 @@ def document(said: Completed) -> Mapping[str, Any]:
 
 
 def last_words(said: Completed) -> str:
-    """Return the command's final message: the outcome and text in its JSON, or else the last line that it printed.
+    """Return the command's final message: the outcome and text in its JSON, or else its last line.
 
-    Commands that the message names are rewritten so that the operator can paste them.
+    That line is taken from the error output, if there is any. Commands that the message names are rewritten so that the
+    operator can paste them.
     """
     if (answer := document(said)).keys() >= {"outcome", "text"}:
         return from_member(f"{answer['outcome']}: {answer['text']}")

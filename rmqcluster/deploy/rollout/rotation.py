@@ -1,6 +1,7 @@
 """Decides which secrets a `rotate` command means, and when secrets may change. Pure, except `end_rotation`.
 
-A server learns a new secret before its clients use it, and forgets the old one after the last of them has restarted.
+A server learns a new secret before its clients use it. For the cookie and Redis' password, it accepts the old one too
+until the members have restarted. PostgreSQL has only one password at a time, so that is set after their restarts.
 
 The parameter `o` holds the reports of the platform and of the cluster. A *seat* is the place of one possible member.
 The *intent* is what the platform stores about an unfinished change; its `rotating` has the secrets that are changing.
@@ -21,7 +22,7 @@ POSTGRES_PASS = "POSTGRES_PASS"  # noqa: S105 - the name of a variable
 # These two stand for files, but are treated like the names of variables.
 CERTIFICATES = "certificates"
 AUTHORITY = "ca"
-# No member uses these secrets, so the intent may not list them while they are being rotated.
+# No member uses these secrets, so the intent might not list them while they are being rotated.
 UNRECORDED = {REDIS_ADMIN_PASS, "POSTGRES_APP_PASS"}
 # The names that `rotate` accepts, each with a regular expression for the variables that it stands for.
 GROUPS = {
@@ -70,9 +71,10 @@ def blocked(o: Observed) -> tuple[str, ...]:
 
 
 def refusals(o: Observed) -> tuple[str, ...]:
-    """Return why the plan may not change the secrets that members use, such as the cookie.
+    """Return why the plan may not change the cookie or Redis' password, which are the `early` credentials.
 
-    A rotation that has already begun may continue although a member is down.
+    They cannot change while all members restart together. A new rotation also needs all members to serve, but one that
+    has already begun may continue although a member is down.
     """
     deployment = o.deployment
     names = [credential.name for credential in deployment.credentials if credential.early]  # those that members use

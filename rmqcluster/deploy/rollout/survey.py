@@ -224,6 +224,7 @@ def _is_forgotten(failure: str) -> bool:
 def _of_older_image(survey: Survey) -> Survey:
     """Mark a healthy cluster as provisioned.
 
-    An image of an earlier release does not report on the accounts, so health is all that can be waited for.
+    An image of an earlier release does not report on the accounts, so health is all that can be waited for. If an image
+    does report on them, `from_json` puts its answer in place of this guess.
     """
     return survey if survey.unsettled else replace(survey, provisioned=True)

@@ -18,7 +18,7 @@ BEFORE_KHEPRI = f"a plugin has data in Mnesia that the move to Khepri would dele
 
 
 def running(o: Observed) -> dict[str, str]:
-    """Return the version of each member that serves, by node name.
+    """Return the version of each member that serves, by node name. A member whose version is unknown is left out.
 
     The other members need no check here, because each supervisor refuses a disk that its RabbitMQ cannot open.
     """

@@ -140,7 +140,10 @@ def _built_project(engine: Engine, tag: str, base: str, sources: AppSources, say
 def _with_requirements(
     project: Project, engine: Engine, base: str, sources: AppSources, say: Say, lines: Sequence[str]
 ) -> str:
-    """Return the name of an image that is `base` with these requirements installed, and build it if necessary."""
+    """Return the name of an image that is `base` with these requirements installed, and build it if necessary.
+
+    Without any requirements, that is `base` itself.
+    """
     if not lines:
         return base
     context = {**sources.requirements(lines), INSTALLER: assets.ROOT / INSTALLER, **_dockerfile("requirements")}

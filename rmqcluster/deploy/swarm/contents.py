@@ -36,7 +36,7 @@ def tables(client: ManagementClient) -> str:
 def _queue(queue: dict[str, Any]) -> tuple[str, ...]:
     """Return the table row for a queue of the management API.
 
-    A value that the broker does not report, as in the first seconds of a queue, is shown as `?`.
+    A count of messages or consumers that the broker does not report, as in a queue's first seconds, is shown as `?`.
     """
     policy = dict(queue.get("effective_policy_definition") or {})
     limit = queue["arguments"].get("x-max-length") or policy.get("max-length", "-")

@@ -92,7 +92,7 @@ class Service:
     template: str
     constraints: tuple[str, ...] = ()
     ports: Mapping[int, int] = field(default_factory=dict)  # port in the container -> published port
-    replicas: int = 1
+    replicas: int = 1  # also 1 for a global service or a job, which has no such number
     previous_labels: Mapping[str, str] = field(default_factory=dict)  # its labels before its last update
     spec: Mapping[str, Any] = field(default_factory=dict, compare=False, repr=False)  # as Docker's API has it
 

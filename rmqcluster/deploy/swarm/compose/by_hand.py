@@ -3,6 +3,8 @@
 Each service has a label with its *description*: the part of the stack file that it was deployed from. This module
 compares that with the specification that Swarm has now. `docker service update` leaves the label as it is, and a
 rollback restores it together with the rest. The results never contain the value of a secret.
+
+Only the fields that this module names are compared. A change of any other, such as a label, is not found.
 """
 
 import json

@@ -49,7 +49,8 @@ def _without_value(problem: str) -> str:
 def parse(text: str, where: str) -> Any:
     """Parse the text of the file that `where` names.
 
-    Raises ConfigurationError with the number of the faulty line, but not its content, which may hold a password.
+    Raises ConfigurationError. Its message has the number of the faulty line if that is known, but does not quote the
+    line, which may hold a password.
     """
     try:
         return copy.deepcopy(_parsed(text))
@@ -133,7 +134,10 @@ _Representer.add_representer(str, _Representer.represent_str)
 
 
 def text(stack: dict[str, Any]) -> str:
-    """Return the stack as YAML for `docker stack deploy`. Every `$` is escaped, as variables are filled in already."""
+    """Return the stack as YAML for `docker stack deploy`.
+
+    Each `$` in a value is escaped, as variables are filled in already. Keys are not escaped.
+    """
     out = io.StringIO()
     writer = YAML(typ="safe", pure=True)
     writer.Representer = _Representer
@@ -144,7 +148,7 @@ def text(stack: dict[str, Any]) -> str:
 
 
 def _escape(value: Any) -> Any:
-    """Double each `$` in the strings of a nested value, so that Docker does not take it for a variable."""
+    """Double each `$` in the strings of a nested value, so that Docker takes none for a variable. Keys are kept."""
     if isinstance(value, str):
         return str(value).replace("$", "$$")
     if isinstance(value, list):

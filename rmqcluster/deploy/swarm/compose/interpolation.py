@@ -51,7 +51,10 @@ def piece_of(whole: str, text: str) -> str:
 
 
 def is_secret(name: str, value: object) -> bool:
-    """Tell whether a value must be hidden: it comes from a secret, holds a login, or has the name of a secret."""
+    """Tell whether a value must be hidden: it comes from a secret, holds a login, or has the name of a secret.
+
+    A login is a URL with a password. A name that merely sounds like a secret does not count if it ends in `_FILE`.
+    """
     if name.upper() in _SECRET_SETTINGS or (isinstance(value, Filled) and value.is_secret):
         return True
     return bool(_LOGIN.search(str(value)) or (_SECRET_NAME.search(name) and not name.endswith("_FILE")))

@@ -25,7 +25,7 @@ def named(stack: Stack) -> list[str]:
 def filled(stack: Stack, count: int, variables: Mapping[str, str], where: str, warnings: list[str]) -> Stack:
     """Fill in the file's variables and normalise it, as `stack_file.filled` does, with exactly `count` members.
 
-    Raises ConfigurationError if the file is invalid.
+    A file that names no member gets none. Raises ConfigurationError if the file is invalid.
     """
     members_in_file = named(stack)
     # The file is first checked as it is, so that only a valid member is copied.

@@ -26,8 +26,9 @@ _NEEDED = {"ports": ("target",), "volumes": ("type", "target"), "secrets": ("sou
 def stack(document: dict[str, Any], where: str, warnings: list[str]) -> dict[str, Any]:
     """Return a whole stack file in the normal form. `where` names the file in messages.
 
-    Raises ConfigurationError, with the place in the file, for anything that Docker would refuse. Whatever Docker would
-    ignore is appended to `warnings`.
+    Raises ConfigurationError, with the place in the file, for a key or value that the schema does not allow, and for a
+    port or mount that lacks a required key. `stack_rules` finds further mistakes. A key that the schema marks as
+    `Ignored` is dropped, and a warning is appended to `warnings`.
     """
     walk = _Walk(where, warnings)
     converted = walk.value(document, STACK, "")
@@ -43,7 +44,7 @@ def stack(document: dict[str, Any], where: str, warnings: list[str]) -> dict[str
 
 
 def service(described: dict[str, Any]) -> dict[str, Any]:
-    """Return a single service in the normal form. Raises ConfigurationError if Docker would refuse it."""
+    """Return a single service in the normal form. Raises ConfigurationError as `stack` does, but gives no warnings."""
     walk = _Walk("", [])
     return walk.completed(walk.value(described, SERVICE, ""), "")
 

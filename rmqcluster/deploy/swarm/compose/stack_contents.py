@@ -35,7 +35,7 @@ def file_hash(directory: Path, stack: str, kind: str, file: str) -> str:
 def hashed_name(name: str, digest: str) -> str:
     """Append the content's hash to the name of a secret or config, shortening the name if necessary.
 
-    Swarm cannot change a secret or config, so new content needs a new name.
+    Swarm cannot change a secret or config, so new content needs a new name. A name that has the hash already is kept.
     """
     if digest in name:
         return name

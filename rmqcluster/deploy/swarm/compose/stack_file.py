@@ -62,7 +62,8 @@ def fill(text: str, variables: Mapping[str, str], where: str) -> str:
 def merged(stack: Stack, more: Stack) -> Stack:
     """Return the stack with the file `more` on top.
 
-    Mappings are merged, and ports, mounts and constraints are added.
+    Mappings are merged. Lists, such as ports, mounts and constraints, get the items that they lack. Command lines and
+    single values are replaced, except that the higher `version` wins.
     """
     combined: Stack = _merged(stack, more, "")
     if "version" in stack and "version" in more:

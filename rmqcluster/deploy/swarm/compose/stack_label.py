@@ -1,7 +1,11 @@
-"""Records in a label what a service was deployed from, and finds what a new deployment would change.
+"""Records in a label what a service was deployed from, and finds what a new deployment would change. It does no I/O.
 
 A service's *description* is its part of the stack file, plus an entry `names` that resolves its secrets, configs and
-networks. The label holds that as JSON. No secret gets into the label or the differences. The module does no I/O.
+networks. The label holds that as JSON.
+
+A value that `is_secret` recognises is replaced by its hash in the label, and hidden in the differences. It recognises a
+value that was filled in from a secret variable, a URL with a password, and a variable, label or option with a name like
+PASS or TOKEN. A secret that was written into the file in any other way gets into the label as it is.
 """
 
 import functools
@@ -66,7 +70,7 @@ def shown(value: Any) -> str:
 def slow_hash(stack: str, value: bytes) -> str:
     """Return a short hash of a secret, for use in a public name.
 
-    It is slow to compute on purpose, so that a weak password cannot be guessed from it.
+    It is slow to compute on purpose, which hinders guessing a weak password from it.
     """
     return hashlib.scrypt(value, salt=f"rmqcluster {stack}".encode(), n=2**14, r=8, p=1).hex()[:HASH_DIGITS]
 

@@ -1,6 +1,7 @@
-"""Finds the mistakes in a stack file that Docker's loader lets pass. It does no I/O.
+"""Finds mistakes in a stack file that the schema of `normal_form` lets pass. It does no I/O.
 
-Swarm would refuse them only in the middle of a deployment, when some services have been deployed already.
+Swarm would refuse many of them only in the middle of a deployment, when some services have been deployed already.
+Others it would accept, such as a member with several replicas.
 """
 
 import re

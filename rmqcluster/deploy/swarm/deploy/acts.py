@@ -24,10 +24,11 @@ def is_there(engine: Engine, stack: str) -> bool:
 
 
 def down(engine: Engine, stack: str, say: Say) -> None:
-    """Remove the stack's services, network, configs and secrets, but keep its volumes.
+    """Remove the stack's services, networks, configs and secrets, but keep its volumes.
 
-    The workers stop first, and then all other services, including the brokers, stop together. A network to which other
-    containers are attached is kept. Raises CommandFailed if something does not go away in time.
+    The workers stop first, and their running tasks get only a few seconds to finish. Then all other services, including
+    the brokers, stop together. If other containers are attached to one of the networks, all networks are kept. Raises
+    CommandFailed if containers or networks do not go away in time.
     """
     services = engine.services(stack)
     guests = sorted({name for network in engine.networks(stack) for name in engine.guests(network, stack)})

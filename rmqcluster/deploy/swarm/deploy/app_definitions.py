@@ -94,7 +94,8 @@ def of_stack(prepared: Prepared, engine: Engine) -> str:
 def read(engine: Engine, project: Project, image: str, scheduler_image: str) -> str:
     """Import the user's modules in the workers' `image`, and return their task definitions as TOML.
 
-    Raises ConfigurationError if the modules cannot be imported, or if a scheduler would refuse the definitions.
+    Raises ConfigurationError if the modules cannot be imported, or if a scheduler would refuse the definitions. Its
+    message quotes the container's output, in which only the secrets of the application's env file are masked.
     """
     modules = project.variables[APP]
     env_file = worker_wiring.env_file(project.variables, project.directory)
@@ -128,7 +129,8 @@ def read(engine: Engine, project: Project, image: str, scheduler_image: str) -> 
 def apply(inside: Inside, project: Project, text: str, say: Say) -> None:
     """Apply the task definitions in `text` through a scheduler, retrying for up to APPLY_SECONDS.
 
-    This also stops the schedules that the application has removed. Raises CommandFailed.
+    This also stops the schedules that the application has removed, or warns if the schedulers' image is too old for
+    that. Raises CommandFailed.
     """
     source = project.directory / project.variables.get(APP_FROM, "")
     # The path is made relative, because each manager may keep the stack's files in another place.

@@ -107,7 +107,10 @@ def changed_plugins(prepared: Prepared, service: Service, content: Callable[[str
 
 
 def changed_secrets(prepared: Prepared, service: Service) -> tuple[str, ...]:
-    """Return the secrets that the service has with another value than the wanted one, as `rotate` names them."""
+    """Return the secrets that the service has with another value than the wanted one, as `rotate` names them.
+
+    The public certificate is left out, and so is a secret that is only being added or removed.
+    """
     stack = prepared.largest
     if service.name not in stack["services"]:
         return ()

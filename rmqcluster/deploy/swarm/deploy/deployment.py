@@ -54,7 +54,7 @@ def stack_platform(here: Inside, prepared: Prepared | None, command: str, say: S
 def plan(prepared: Prepared, platform: SwarmPlatform, inside: Inside, *, remove_leftovers: bool = False) -> RolloutPlan:
     """Return the plan for the rollout, with all refusals and warnings. Nothing is changed.
 
-    The configuration files are validated only if a step would start a member with them, or apply the definitions.
+    The configuration files are validated only if a step acts on a member, or applies the definitions.
     """
     engine = inside.engine
     project = prepared.project
@@ -88,7 +88,10 @@ def _strays(prepared: Prepared, services: Mapping[str, Service]) -> Iterator[str
 
 
 def about_images(prepared: Prepared, engine: Engine) -> list[str]:
-    """Return notes on the images that are about to be deployed: which are stand-ins, and which hosts must load."""
+    """Return notes on the images that are about to be deployed.
+
+    They name the stand-ins, and say how to copy the images that are in no registry to the other hosts.
+    """
     deployed = {name: service.image for name, service in engine.services(prepared.project.stack).items()}
     new_references = {
         service["image"]
@@ -108,8 +111,9 @@ def about_images(prepared: Prepared, engine: Engine) -> list[str]:
 
 
 def finish(prepared: Prepared, platform: SwarmPlatform, inside: Inside, previous: Path | None = None) -> None:
-    """Complete a rollout: wait for the other services, and remove old versions of secrets and configs.
+    """Complete a rollout: wait for the other services, remove what is no longer wanted, and end any rotation.
 
+    What is removed are the stack's secrets and configs that it no longer declares, unless a service still uses them.
     `previous` is the file that may hold the secrets from before a rotation. It is deleted once they are no longer
     needed. Raises NotRunning or CommandFailed.
     """

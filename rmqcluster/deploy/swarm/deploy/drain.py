@@ -50,7 +50,7 @@ def stop_replaced(engine: Engine, stack: str) -> None:
     """Make Swarm stop the old workers that still run beside their replacements.
 
     If a new worker failed at first, Swarm has paused the update, and would keep the old worker for good. This resumes
-    such updates. Raises CommandFailed if an old worker is still not told to stop.
+    such updates. Raises CommandFailed if an old worker of a resumed update is still not told to stop.
     """
 
     def doubled() -> list[Service]:

@@ -85,7 +85,10 @@ def _of_proxy(here: Inside) -> list[str]:
 
 
 def unreachable_report(error: EngineUnavailable) -> tuple[int, str]:
-    """Return the exit code and the report for a stack that cannot be reached."""
+    """Return the exit code and the report for a stack that cannot be reached.
+
+    It lists the servers of a default stack (three members, Redis and PostgreSQL), whichever this one has.
+    """
     lines = [f"{name}: unreachable" for name in (*BROKERS, REDIS, POSTGRES)]
     return int(ExitCode.UNAVAILABLE), "\n".join(["Service Health", *lines, f"why: {error}"])
 

@@ -74,7 +74,7 @@ from rmqcluster.errors import ExitCode, OperationRefused
 
 INTENT_LABEL = "rmqcluster.intent"
 EARLY = (REDIS, POSTGRES)  # the servers that have to run before the members start
-RUN_SECONDS = 300.0  # the timeout for a command in the probe, and for companions to start
+RUN_SECONDS = 300.0  # the timeout for `switch-cookie` and `survey --schedulers`, and for companions to start
 OF_ROLLOUT = "rollout"  # labels the probe of a command that holds the stack's lock
 LIFE_SECONDS = 86400  # such a probe ends by itself after this time
 
@@ -82,8 +82,9 @@ LIFE_SECONDS = 86400  # such a probe ends by itself after this time
 class SwarmPlatform:
     """The platform for a rollout of one stack.
 
-    `prepared` is the wanted stack. Without it, everything is wanted as it is deployed. `guard` is called before each
-    change: a command that holds the stack's lock sets it to a check that it still does.
+    `prepared` is the wanted stack. Without it, everything is wanted as it is deployed. `guard` is called before a
+    service, a credential or the intent is changed, and before a command with `--yes` is run. A command that holds the
+    stack's lock sets it to a check that it still does.
     """
 
     def __init__(self, engine: Engine, stack: str, prepared: Prepared | None, say: Say) -> None:
@@ -244,7 +245,10 @@ class SwarmPlatform:
                     self._engine.remove_service(service.id)
 
     def await_companions(self, names: Sequence[str]) -> None:
-        """Wait until these companions run, skipping any that are not meant to keep running. Raises NotRunning."""
+        """Wait until these companions run. Raises NotRunning.
+
+        It skips members, jobs, services that may end or have no replicas, and global services other than the proxy.
+        """
         long_running = [name for name in names if name not in MEMBERS and stack_file.expected_tasks(self._wanted[name])]
         long_running += [name for name in names if stack_file.role(self._wanted[name]) == PROXY_ROLE]
         await_running(self._engine, self._stack, long_running, RUN_SECONDS, self._say, self._old_tasks)
@@ -359,7 +363,10 @@ class SwarmPlatform:
         )
 
     def _why_restart_together(self, service: Service) -> str:
-        """Return the reason why a change of TLS needs all members to restart at once, or "" if it does not."""
+        """Return why all members have to restart at once, or "" if they need not.
+
+        The reason is a change of TLS between them, or a certificate that has expired.
+        """
         return tls_stages.together(service, self._prepared.project.tls, datetime.now(UTC)) if self._prepared else ""
 
     def _version(self, service: Service) -> str | None:
@@ -490,7 +497,7 @@ def _container(service: Service) -> Mapping[str, Any]:
 
 
 class Probe(ExitStack):
-    """A temporary container of the wanted image, in which a rollout runs its commands.
+    """A temporary container in which a rollout runs its commands. It has the wanted `image`, or else a member's.
 
     The members' own containers will not do: they are being restarted, and may run an older rmqcluster. The probe copies
     the settings and secrets of one member. It is started on first use, and again if it has ended or if those secrets

@@ -79,7 +79,8 @@ def member_volumes(engine: Engine, prepared: Prepared) -> Iterator[MemberVolume]
 def refusal(engine: Engine, prepared: Prepared, deployed: Collection[str]) -> str | None:
     """Return a refusal if the cookie in `.env` does not fit the existing volumes, otherwise None.
 
-    This applies only while no member is deployed. Deployed members learn a new cookie through a rotation.
+    This applies only while no member is deployed, because deployed members learn a new cookie through a rotation. A
+    cookie in a secret of the operator's own is not checked.
     """
     project = prepared.project
     if any(name in deployed for name in MEMBERS) or COOKIE not in project.secret_variables().values():
@@ -108,7 +109,10 @@ def mismatch(cookie: Secret, volumes: Iterable[MemberVolume]) -> str | None:
 
 
 def common_cookie(volumes: Sequence[MemberVolume]) -> Secret:
-    """Return the cookie that more than half of the volumes have. Raises ConfigurationError if there is none."""
+    """Return the cookie that more than half of the volumes have as their own.
+
+    A volume that could not be read counts towards the total. Raises ConfigurationError if there is no such cookie.
+    """
     counts = Counter(volume.cookies[0] for volume in volumes if volume.cookies)
     for cookie, count in counts.items():
         if 2 * count > len(volumes):

@@ -1,8 +1,8 @@
-"""Refuses, before anything is changed, the changes that no rolling update can apply to a stack.
+"""Refuses, before anything is changed, the changes that a rolling update cannot apply to a stack, or not safely.
 
-The checks compare each wanted service with the label that records what it was deployed from. A difference has a dotted
-key, such as `environment.REDIS_HOST`; `names.KEY` stands for the content of a secret, config or network. Each check
-returns its message, or None if it has no objection.
+Most checks compare a wanted service with the label that records what it was deployed from. A difference has a dotted
+key, such as `environment.REDIS_HOST`; `names.KEY` stands for the content of a secret, config or network. Such a check
+returns the message for the first problem that it finds, or None if it has no objection.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -43,7 +43,7 @@ _EXISTING_NAMES = {"POSTGRES_USER": "select rolname from pg_roles", "POSTGRES_DB
 
 
 def refusals(prepared: Prepared, services: Mapping[str, Service], inside: Inside) -> Iterator[str]:
-    """Yield every reason why the wanted stack cannot be rolled out over the deployed `services`."""
+    """Yield the reasons why the wanted stack cannot be rolled out over the deployed `services`."""
     engine = inside.engine
     project = prepared.project
     stack = prepared.stack
@@ -167,7 +167,8 @@ def _external_volumes(
 ) -> Iterator[str]:
     """Yield a refusal for each external volume of a new member that is not confirmed to exist and be unused.
 
-    Swarm would create a missing volume, and share one that is in use. Each host that may get the member is asked.
+    Swarm would create a missing volume, and share one that is in use. Each ready host on which the member may run
+    is asked.
     """
     for member in (broker for broker in stack_file.brokers(stack) if broker not in deployed):
         service = stack["services"][member]

@@ -24,7 +24,10 @@ PAGE = 15681  # the port of the supervisor's status page
 
 
 def services_text(engine: Engine, stack: str) -> str:
-    """Return a line for each service, and one for each host that is not ready. Raises EngineUnavailable."""
+    """Return the state of each service, and a line for each host that is not ready. Raises EngineUnavailable.
+
+    A service is described by its newest task alone, however many replicas it has. The proxy gets a line for each host.
+    """
     nodes = engine.nodes()
     services = engine.services(stack)
     if not services:

@@ -99,7 +99,8 @@ class Prepared:
 def prepare(project: Project, engine: Engine) -> Prepared:
     """Check all prerequisites, and return the stack that is to be deployed.
 
-    Raises ConfigurationError with all the prerequisites that are missing, and their fixes.
+    Nothing is deployed, but certificates that are due are issued. Raises ConfigurationError as `check` does, and also
+    if the members are of a release that is too old to be replaced one by one.
     """
     if any(map(_signs_nothing, engine.services(project.stack).values())):
         raise ConfigurationError(
@@ -132,7 +133,9 @@ def _signs_nothing(service: Service) -> bool:
 def check(project: Project, engine: Engine, missing_images: Sequence[str] = ()) -> stack_file.Stack:
     """Check the Swarm, the secrets, placements, ports and settings, and return the stack as it would be deployed.
 
-    Raises ConfigurationError with all the prerequisites that are missing, and their fixes.
+    This issues any certificates that are due. Raises ConfigurationError. The prerequisites that `preflight` finds
+    missing are reported together, with their fixes. Any other problem, such as one with the Swarm or TLS, is reported
+    alone.
     """
     images.variant(project.variables)  # raises if the variant is unknown
     trouble = engine.swarm_trouble()

@@ -1,7 +1,7 @@
 """Validates the members' settings and files before any member gets them, by `rmqcluster validate` in their image.
 
-The container has no network and no volume, and gets placeholders for the secrets of `.env`. Nothing is created in
-Swarm.
+The container has no network and no volume. It gets placeholders for the secrets that are not files on this host, such
+as those of `.env`. Nothing is created in Swarm.
 """
 
 import io

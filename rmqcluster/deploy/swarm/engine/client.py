@@ -156,7 +156,10 @@ class Engine:
         return tuple(task for task in map(_task, raw_tasks) if task.container and not task.is_over)
 
     def logs(self, service_id: str, lines: int) -> list[str]:
-        """Return the last lines of the log of all the service's tasks, in order of time."""
+        """Return the last lines of the log of all the service's tasks, in order of time.
+
+        Unlike `timed_logs`, it does not tell if the log is incomplete.
+        """
         return [line for _, line in self.timed_logs(service_id, lines) if line != UNFINISHED_LOG]
 
     def timed_logs(self, service_id: str, lines: int | None, since: int = 0) -> list[tuple[bytes, str]]:
@@ -297,10 +300,10 @@ class Engine:
             return CONTAINERD_STORE in (self.client.info().get("DriverStatus") or ())
 
     def _is_in_registry(self, digest: str) -> bool:
-        """Tell whether a registry has the image with this digest.
+        """Tell whether a registry has the image with this digest. If the registry cannot be asked, the answer is no.
 
-        The registry is not asked about an image that a service already runs. Otherwise an outage of the registry would
-        change the image's reference, and so restart the members.
+        For an image that a service already runs, the answer is yes without asking. Otherwise an outage of the registry
+        would change the image's reference, and so restart the members.
         """
         if "/" not in digest or digest.startswith("rmqcluster/standin-"):  # nobody pushes to such names
             return False

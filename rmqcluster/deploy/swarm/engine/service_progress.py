@@ -38,10 +38,12 @@ def await_running(
     say: Say,
     old_tasks: Mapping[str, str] | None = None,
 ) -> None:
-    """Wait until each service has a running task, other than the one whose id `old_tasks` has for it.
+    """Wait until the newest task of each service runs, and is not the one whose id `old_tasks` has for it.
 
-    A task counts once its health check has succeeded. If the service has none, or has failed before, the task also
-    has to stay up for `STEADY_SECONDS`. Raises NotRunning after `seconds`, or earlier if a service keeps failing.
+    The proxy has to run on every ready host where Swarm wants it, and schedulers that are being replaced have to finish
+    their update. A task counts once its health check has succeeded. If the service has none, or has failed before, the
+    task also has to stay up for `STEADY_SECONDS`. Raises NotRunning after `seconds`, or earlier if a service keeps
+    failing or Swarm has paused its update.
     """
     watch = _Watch(engine, stack, names, say, old_tasks or {})
     for name in Retry(seconds, POLL_SECONDS).until_gone(watch.poll):
@@ -87,7 +89,7 @@ class _Watch:
     def _runs(self, name: str, service: Service | None) -> bool:
         """Report the service's state, and tell whether it has started.
 
-        Raises NotRunning if too many of its tasks have failed, or if Swarm has paused its update.
+        Unless a new task runs, raises NotRunning if too many have failed, or if Swarm has paused the update.
         """
         tasks = self._engine.tasks(service.id) if service is not None else ()
         if service is not None and service.is_proxy:

@@ -49,9 +49,9 @@ def django_project(
 ) -> tuple[str, ...]:
     """Return the modules to deploy if the user has named none, which are those of a Django project.
 
-    `typed_source` and `typed_env_file` are options from the command line. The settings module that was deployed last
-    time wins over that of the shell and of manage.py, which are usually meant for development. Raises WrongArgument or
-    ConfigurationError.
+    `typed_source` and `typed_env_file` are options from the command line. A settings module that the application's env
+    file names comes first. Next, the one that was deployed last time wins over that of the shell and of manage.py,
+    which are usually meant for development. Raises WrongArgument or ConfigurationError.
     """
     overrides = {name: value for name, value in {APP_FROM: typed_source, ENV_FILE: typed_env_file}.items() if value}
     variables = {**project.variables, **overrides}
@@ -129,7 +129,7 @@ def _stack_files(project: Project) -> Iterator[Path]:
 
 
 def _private(code_directory: Path) -> Iterator[Path]:
-    """Yield the paths in the code's directory that may hold secrets.
+    """Yield up to two further paths in the code's directory that are left out, because they may hold secrets.
 
     requirements.txt may have the password of a package index, and `tls` has keys unless it is a Python package.
     """

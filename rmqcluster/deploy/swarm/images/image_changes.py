@@ -1,7 +1,8 @@
 """Decides whether the members, Redis or PostgreSQL may be given a new image. It does no I/O.
 
-A change is refused if the data in the service's volume would not survive it, or if nobody asked for it. `image_facts`
-collects the facts. Each private rule returns its reason for refusing, or "".
+A change is refused if the data in the service's volume would not survive it. It is also refused if nobody asked for it,
+and it switches to or from a stand-in, or to another series. `image_facts` collects the facts. Each private rule returns
+its reason for refusing, or "".
 
 A *series* is a RabbitMQ version such as 4.1, and a *variant* is the Alpine or Ubuntu build of the official image.
 """
@@ -77,7 +78,7 @@ def refusals(change: ImageChange, variables: Mapping[str, str]) -> list[str]:
 
 
 def unbuilt(image: ImageFacts, variables: Mapping[str, str]) -> list[str]:
-    """Return warnings if the members' image is not the one that `build` would make from the current `.env`."""
+    """Return warnings if the members' image has another series or variant than the current `.env` asks for."""
     return [*other_series(image.rabbitmq_version, variables), *_other_variant(image, variables)]
 
 

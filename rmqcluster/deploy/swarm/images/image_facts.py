@@ -153,7 +153,8 @@ def refusals(engine: Engine, project: Project, stack: Stack, services: Mapping[s
         if (change := _observe(engine, project.stack, stack, name, wanted, services.get(name)))
     ]
     reasons = [reason for change in changes for reason in image_changes.refusals(change, project.variables)]
-    # A running service is also refused if nothing is known about its role's data. Redis is exempt: it may start blank.
+    # A new image for a running service is also refused if nothing is known about its role's data. Redis is
+    # exempt: it may start blank.
     covered_roles = {change.role for change in changes if change.old or change.data} | {REDIS_ROLE}
     for change in changes:
         service = services.get(change.service)

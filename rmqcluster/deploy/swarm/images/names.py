@@ -100,6 +100,7 @@ def choose(
 ) -> tuple[list[Chosen], list[str]]:
     """Choose an image on this host for each image variable, except those in `without`.
 
+    The variables of schedulers and workers count only with `has_tasks`, and that of the proxy only with `has_proxy`.
     Returns the chosen images, and a text `NAME (VARIABLE)` for each image that this host lacks.
     """
     chosen = []

@@ -27,7 +27,7 @@ MONITORING = "compose.monitoring.yml"
 
 
 def names() -> list[str]:
-    """Return the names of the files that `env` and `up` read, and of those of the monitoring stack."""
+    """Return the names of the shipped files of a stack's directory, including those of the monitoring stack."""
     configs = [
         config for name in (COMPOSE, MONITORING) for config in stack_file.read(assets.ROOT / name)["configs"].values()
     ]
@@ -75,7 +75,7 @@ def usual_proxy(size: int, tls: TlsStage, plugins: Collection[str] = ()) -> Prox
 def haproxy(size: int, tls: TlsStage = TlsStage.OFF) -> str:
     """Return an example haproxy.cfg with a server for each member. It passes TLS through, and so needs no key.
 
-    Compose runs it, so it carries MQTT and STOMP before anybody has enabled their plugins.
+    The example is run with Compose. It has listeners for MQTT and STOMP, whether or not their plugins are enabled.
     """
     return configuration(usual_proxy(size, tls, [f"rabbitmq_{plugin.name}" for plugin in PLUGINS]))
 

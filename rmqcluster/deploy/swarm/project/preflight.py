@@ -36,7 +36,11 @@ class Prerequisite:
 def placements(
     services: Mapping[str, Mapping[str, Any]], nodes: Sequence[Node], *, single_host: bool = False
 ) -> list[Prerequisite]:
-    """Report each placement that no ready node fulfils. Services with the same constraints are reported once."""
+    """Report each placement that no ready node fulfils. Services with the same constraints are reported once.
+
+    Services that need no host are skipped. If the Swarm has one host, which lacks a node label of the shipped files,
+    the only report is the advice to set SINGLE_HOST.
+    """
     missing: dict[str, Prerequisite] = {}
     free_managers = [node.name for node in nodes if node.is_manager and node.is_ready and not node.labels]
     for service in filter(_needs_a_host, services.values()):

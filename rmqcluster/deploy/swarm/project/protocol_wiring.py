@@ -49,7 +49,10 @@ def publish(wired: Wiring, member: str, enabled: Collection[str], stage: TlsStag
 
 
 def close_plain(wired: Wiring, member: str, conf: Sequence[ConfSetting]) -> None:
-    """Stop publishing a member's plain protocol ports, including those that the stack files publish."""
+    """Stop publishing a member's plain protocol ports, including those that the stack files publish.
+
+    A port stays if `conf`, the member's rabbitmq.conf, has moved a TLS listener onto it.
+    """
     service = wired.stack["services"][member]
     if closed := {plugin.plain_port for plugin in _closed_by_tls(service, conf)}:
         service["ports"] = [port for port in service["ports"] if port["target"] not in closed]
@@ -58,7 +61,8 @@ def close_plain(wired: Wiring, member: str, conf: Sequence[ConfSetting]) -> None
 def warn_of_unreachable(wired: Wiring, member: str, conf: Sequence[ConfSetting]) -> None:
     """Warn of each protocol whose published plain port TLS closes, and whose TLS port is not published.
 
-    This is for a stack without PUBLISH_PROTOCOLS, where we do not open a port that nobody asked for.
+    This is for a stack without PUBLISH_PROTOCOLS, where we do not open a port that nobody asked for. Streams need no
+    warning, because their published port is led to the TLS listener.
     """
     service = wired.stack["services"][member]
     wired.warnings += [

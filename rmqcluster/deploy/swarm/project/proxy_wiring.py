@@ -1,6 +1,7 @@
-"""Adds a service to the normalised stack that runs HAProxy on every host, in front of the members.
+"""Adds a service to the normalised stack that runs HAProxy in front of the members.
 
-It needs nothing about the proxy in the stack files, so the files of any release work. It does no I/O.
+It runs on every Linux host, unless PROXY_PLACEMENT chooses the hosts. The module needs nothing about the proxy in the
+stack files, so the files of any release work. It does no I/O.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -64,7 +65,11 @@ def setup(
 
 
 def host_ports(wired: Wiring, proxy: ProxySetup, *, has_amqp: bool, has_protocols: bool) -> dict[str, int]:
-    """Return the port on the hosts for each of the proxy's listeners that is published, by the listener's name."""
+    """Return the port on the hosts for each of the proxy's listeners that is published, by the listener's name.
+
+    `has_amqp` says that AMQP is to be published (PUBLISH), and `has_protocols` that MQTT and STOMP are
+    (PUBLISH_PROTOCOLS).
+    """
     listeners = {listener.name for listener in proxy.listeners}
     ports = {}
     for protocol, defaults in HOST_PORTS.items():

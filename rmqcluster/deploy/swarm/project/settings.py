@@ -30,9 +30,10 @@ ANSWER_SECONDS = 30.0
 
 
 def check(project: Project, stack: Stack) -> None:
-    """Load each member's settings as the member would, and let Docker's loader check the stack.
+    """Load each member's settings as the member would, and let Docker's loader check the stack if it can be run.
 
-    Raises ConfigurationError with every invalid or unknown setting, or with Docker's objection.
+    Raises ConfigurationError at the first check that fails. For a member, the message has all the settings that it
+    would refuse.
     """
     variables = project.secret_variables()
     values = {key: project.variables.get(name, "") for key, name in variables.items()}

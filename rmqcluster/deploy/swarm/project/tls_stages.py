@@ -1,8 +1,8 @@
 """Tracks how far TLS is switched on in a stack, and decides what the next change deploys. It does no I/O.
 
-Switching TLS takes two changes, so that a port opens before anything uses it: off -> both -> only, or only -> unused ->
-off (see `TlsStage`). The only record is in the labels of the services. Each has its stage and the CAs that it trusts,
-and a server also has the CAs that others need to verify it.
+Switching TLS in a running stack takes two changes, so that a port opens before anything uses it: off -> both -> only,
+or only -> unused -> off (see `TlsStage`). The only record is in the labels of the services. Each service with TLS has
+its stage and the CAs that it trusts, and a server also has the CAs that others need to verify it.
 """
 
 import shlex
@@ -114,7 +114,10 @@ def distrust(setup: TlsSetup, services: Mapping[str, Service]) -> str:
 
 
 def is_trusted_as_deployed(setup: TlsSetup, services: Mapping[str, Service]) -> bool:
-    """Tell whether every service trusts exactly these CAs, and every server has a certificate from the current one."""
+    """Tell whether the deployed services trust, and need, exactly the CAs that `setup` gives them.
+
+    A service without TLS labels is not compared.
+    """
     return all(
         service.labels.get(key) == setup.labels(service.labels[ROLE_LABEL]).get(key)
         for service in having_role(services, *SERVERS, *CLIENTS)

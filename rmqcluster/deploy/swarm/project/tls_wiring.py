@@ -41,7 +41,7 @@ _REFUSE_PLAIN = (
 def wire(wired: Wiring, setup: TlsSetup) -> None:
     """Give each server and client its TLS labels, certificates, settings and ports.
 
-    Raises ConfigurationError for a service that cannot be given TLS.
+    In the stage UNUSED, the clients get nothing. Raises ConfigurationError for a service that cannot be given TLS.
     """
     services = wired.stack["services"]
     own_servers = {name for name, service in services.items() if role(service) == name}
@@ -203,7 +203,8 @@ def _arguments(name: str, service: Mapping[str, Any]) -> list[str]:
 def _publish(variables: Mapping[str, str], name: str, service: dict[str, Any], stage: TlsStage) -> None:
     """Publish a TLS port beside each published plain port, or instead of it in the stage ONLY.
 
-    By default, the members' TLS ports count down from the standard one, because their plain ports count up.
+    This covers AMQP, the management UI and Redis; `protocol_wiring` handles the other protocols. By default, the
+    members' TLS ports count down from the standard one, because their plain ports count up.
     """
     kinds = {"TLS_PUBLISHED": REDIS_PORTS} if role(service) == REDIS_ROLE else {}
     kinds |= {"AMQPS": AMQP_PORTS, "TLS_CONSOLE": CONSOLE_PORTS} if role(service) == BROKER_ROLE else {}

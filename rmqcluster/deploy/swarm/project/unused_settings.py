@@ -37,10 +37,11 @@ _PROTOCOLS = "PUBLISH_PROTOCOLS=1, and that protocol's plugin in enabled_plugins
 def warnings(
     given: Mapping[str, str], used: Collection[str], stack: Stack, *, is_published: bool, uses_tls: bool
 ) -> Iterator[str]:
-    """Yield a warning for each variable in `given`, the content of `.env`, that has no effect.
+    """Yield a warning for each known variable in `given`, the content of `.env`, that has no effect.
 
-    `used` names the variables that took effect while the stack was rendered. There is no warning for a value that
-    applies anyway, such as the default.
+    `used` names the variables that took effect while the stack was rendered. There is no warning for an empty value, or
+    for one that applies anyway, such as the default. An unknown variable gets one only if it looks like a typo, or is
+    SSL_CERT_FILE.
     """
     example_text = (assets.ROOT / ".env.example").read_text("utf-8")
     example = dict(re.findall(r"^#?([A-Z][A-Z0-9_]*)=(.*)$", example_text, re.MULTILINE))

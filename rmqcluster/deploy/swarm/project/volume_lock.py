@@ -2,6 +2,7 @@
 
 Redis has no lock of its own, and PostgreSQL's compares process ids, which mean nothing in another container. So each
 server's entrypoint is wrapped in a script that locks the volume. This works with the stack files of any release.
+If the volume cannot be locked at all, the script prints a warning and starts the server anyway.
 """
 
 import shlex

@@ -69,7 +69,8 @@ SINGLE_HOST_PLACEMENTS = dict.fromkeys(
     ),
     ON_ANY_MANAGER,
 )
-# A value with fewer characters, as in USE_TOKEN=1, is not hidden as a secret: it occurs in too much other text.
+# A variable that only looks like a secret is not hidden if its value has fewer characters, as in USE_TOKEN=1:
+# such a value occurs in too much other text.
 SECRET_MIN = 6
 # unused here, but an earlier release offered this name
 STREAM_PLUGINS = {"rabbitmq_stream", "rabbitmq_stream_management"}
@@ -105,7 +106,7 @@ class Project:
 
     @property
     def size(self) -> int:
-        """The number of members: RMQCLUSTER_SIZE, or else as many as `compose.yml` names."""
+        """The number of members: RMQCLUSTER_SIZE, or else as many as `compose.yml` names, or else DEFAULT_SIZE."""
         size = given(self.variables, table.SIZE.name, _size)
         path = self.directory / COMPOSE
         if size is None and path.exists():
@@ -130,7 +131,7 @@ class Project:
 
     @property
     def has_proxy(self) -> bool:
-        """Whether the stack runs HAProxy on every host."""
+        """Whether the stack runs HAProxy in front of the members."""
         if environment.is_web_proxy(self.variables.get(environment.PROXY_SWITCH, "")):
             return False
         return bool(given(self.variables, environment.PROXY_SWITCH, parse.boolean))
@@ -210,7 +211,7 @@ class Project:
         return self._rendered(members).stack
 
     def members_file(self, stack: Stack, setting: Setting[Path], member: str = "") -> Path | None:
-        """Return the local file that a member gets mounted at the path in `setting`, or None if there is none.
+        """Return the local file that a member gets as a config at the path in `setting`, or None if there is none.
 
         `member` is by default the first one.
         """
@@ -493,7 +494,7 @@ def shell_reading(project: Project, dotenv: Path, variable: str) -> str | None:
     """Return a shell expression that reads the variable from `.env`, so that advice need not show a password.
 
     Returns None if the expression would not give the value in a form that a URL can take: for example, if the value is
-    quoted, needs escaping, or comes from the environment.
+    quoted, needs escaping, or comes from the environment. That is checked only if `.env` and the value exist.
     """
     value = project.variables.get(variable)
     if value and dotenv.is_file():

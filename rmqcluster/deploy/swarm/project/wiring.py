@@ -123,7 +123,7 @@ class Wiring:
             self.used.add(setting.name)
 
     def notify_ca(self, directory: Path) -> None:
-        """Give the members a copy of the CA file for notifications, if the variable names one on this host."""
+        """If a CA file for notifications is set, give the members a copy. The file has to be on this host."""
         name = table.NOTIFY_CA.name
         if not (path := self.variables.get(name)):
             return
@@ -290,7 +290,10 @@ class Wiring:
                 self.used.add(setting.name)
 
     def _unset(self, service: dict[str, Any], *names: str) -> None:
-        """Remove these variables from the service, and unmount the secrets that they point to."""
+        """Remove these variables from the service, and unmount the secrets that they point to.
+
+        A secret that is mounted with options, such as a target or a mode, stays.
+        """
         files = {service["environment"].pop(name, None) for name in names}
         if "secrets" in service:
             service["secrets"] = [key for key in service["secrets"] if f"/run/secrets/{key}" not in files]
@@ -298,7 +301,7 @@ class Wiring:
     def _mount(self, service: dict[str, Any], variable: str, setting: str = "") -> None:
         """Give the service the variable's value as a secret, and the secret's path as `<setting>_FILE`.
 
-        `setting` is by default the variable's own name.
+        `setting` is by default the variable's own name. A service that mounts the secret already is left as it is.
         """
         key = variable.lower()
         if key not in self.stack["secrets"]:

@@ -74,9 +74,10 @@ def wire(wired: Wiring) -> None:
 
 
 def _drain(name: str, service: dict[str, Any], default: float) -> None:
-    """Let a worker service drain before Swarm kills it, and let its replacement start in the meantime.
+    """Let a worker service drain before Swarm kills it.
 
-    A drain time in the stack file wins over `default`.
+    A drain time in the stack file wins over `default`. If the file has none, the service's replacement is also made to
+    start during the drain, unless the two cannot share a host.
     """
     environment = service["environment"]
     deploy = service["deploy"]
@@ -105,7 +106,11 @@ def _app(workers: dict[str, dict[str, Any]], modules: tuple[str, ...], image: st
 
 
 def _let_tasks_submit(wired: Wiring) -> None:
-    """Let running tasks submit others, by giving workers the schedulers' database and the applications' role."""
+    """Let running tasks submit others, by giving workers the schedulers' database and the applications' role.
+
+    Only the workers of the app get them. Nothing is done without a scheduler, that role's password and the database's
+    address.
+    """
     schedulers = [
         service["environment"] for service in wired.stack["services"].values() if role(service) == SCHEDULER_ROLE
     ]
@@ -160,7 +165,7 @@ def env_file(variables: Mapping[str, str], directory: Path) -> Path | None:
 def mount_env_file(wired: Wiring, directory: Path) -> None:
     """Give the workers the file with the application's variables, as a secret whose name changes with its content.
 
-    Raises ConfigurationError.
+    If there is an app, only its workers get the file. A file without variables is left out. Raises ConfigurationError.
     """
     workers = _workers_of_app(wired.stack) if wired.variables.get(APP) else [*_workers(wired.stack).values()]
     if not workers or (path := env_file(wired.variables, directory)) is None:
