@@ -2,6 +2,10 @@
 
 A waiting task is never given a message, but only woken to look again. It takes the message itself, and returns it
 without another `await`. So there is no moment at which a cancellation could strand a message.
+
+This module uses the core's private parts. Deliveries wait in its `_arrived`, and those in its `_put_back` go first.
+`_take` returns the next one, which is then *in work* until it is settled; `_holds` tells whether it still is. `_failed`
+schedules a retry of a message whose handler has raised an exception, or dead-letters it.
 """
 
 import asyncio

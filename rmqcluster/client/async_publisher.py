@@ -52,7 +52,7 @@ class AsyncPublisher(AsyncClient[Publisher]):
         unsent_seconds: float = math.inf,
         name: str = "publisher",
     ) -> None:
-        """Store the arguments, which are those of `Publisher`. It connects only in `async with` or `open`."""
+        """Store the arguments, which mean the same as in `Publisher`. It connects only in `async with` or `open`."""
 
         def create(chosen_servers: Servers) -> Publisher:
             self._waker = LoopWaker(self._report)
@@ -96,6 +96,7 @@ class AsyncPublisher(AsyncClient[Publisher]):
                 outcome, core.publish(exchange, routing_key, body, properties, timeout=timeout, mandatory=mandatory)
             )
             return await outcome
+        # `identified` copies the properties, which the caller may change during the wait, and adds a missing id.
         message = exchange, routing_key, body.encode() if isinstance(body, str) else body, identified(properties)
         ends_at = time.monotonic() + timeout
 
@@ -113,7 +114,8 @@ class AsyncPublisher(AsyncClient[Publisher]):
     async def close(self, timeout: float = TIMEOUT_SECONDS) -> None:
         """Stop accepting messages, wait for the pending confirms and disconnect, as `Publisher.close` does.
 
-        Closing continues if the call is cancelled, and a second call waits for the first.
+        Calls of `publish` that are still waiting because of `in_flight` raise `Closed`, and send nothing. Closing
+        continues if the call is cancelled, and a second call waits for the first.
         """
         for outcome in list(self._waiting):
             self._turn_away(outcome, Closed(f"this {self._name} is closed"))

@@ -53,7 +53,8 @@ class Failures:
     def add(self, message: Hashable, attempts_max: float) -> int:
         """Count one more failure of `message`, and return the new count.
 
-        The count is capped at `attempts_max`, so that a message that was published again starts afresh.
+        `attempts_max` is how often this message can have been tried at most. The count is capped at that, so that a
+        message that was published again does not inherit the failures of the earlier one.
         """
         count = self._counts[message] = int(min(self._counts.pop(message, 0) + 1, attempts_max))
         if len(self._counts) > REMEMBERED:

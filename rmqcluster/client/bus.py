@@ -68,8 +68,8 @@ class _Question:
 class Bus:
     """Connects this instance of an application to the other running instances, its peers, until `close`.
 
-    All methods may be called from any thread. Callbacks run one at a time, on a thread of the bus. The attribute `me`
-    is the `Peer` that describes this instance.
+    All methods may be called from any thread. The functions that are passed to `on`, `on_joined` and `on_left` run one
+    at a time, on a thread of the bus. The attribute `me` is the `Peer` that describes this instance.
     """
 
     def __init__(
@@ -87,8 +87,8 @@ class Bus:
 
         - `name` should stay the same across restarts. The default is the host name.
         - `settings` defaults to `configured_bus()`.
-        - `configuration` is any text. This instance logs a warning about each peer that has passed a different one.
-          Only a part of its hash is sent.
+        - `configuration` is any text. This instance logs a warning about each peer that has passed a different one,
+          unless one of the two is empty. Only a part of its hash is sent.
         - `version`, `console` (a URL), `capabilities` and `info` describe this instance to its peers; see `Peer`.
 
         Raises ConfigurationError if the name or a setting is invalid.
@@ -158,7 +158,7 @@ class Bus:
 
     @property
     def ignored(self) -> Counter[str]:
-        """The number of received messages that were dropped, by reason: they were invalid, or came too fast."""
+        """The number of received messages that were dropped, by reason, such as that they were invalid or too many."""
         return self._post.ignored
 
     # ---- Messages ----
@@ -173,7 +173,8 @@ class Bus:
     def publish(self, topic: str, value: Any = None) -> int:
         """Send `value` to all other instances, and return how many of them are currently known.
 
-        The value is sent as JSON of at most 64 KiB. Delivery is not guaranteed.
+        Delivery is not guaranteed. The value is sent as JSON. Raises TypeError or ValueError if JSON cannot represent
+        it or the message exceeds 64 KiB, and `Full` if 10,000 messages are already waiting for a server.
         """
         self._post.send(PUBLISH, {"topic": topic, "value": value})
         return len(self._post.peers)
@@ -185,7 +186,8 @@ class Bus:
     def ask(self, topic: str, value: Any = None, timeout: float = ANSWER_SECONDS) -> Answers:
         """Send `value` to all other instances, and wait up to `timeout` seconds for their answers.
 
-        Each peer answers with the result of the function that it has set for the topic with `on`.
+        Each peer answers with the result of the function that it has set for the topic with `on`. Only the answers of
+        peers that are known when the call begins are collected. If none is known, nothing is sent.
         """
         self._post.connection.check_process()
         question_id = uuid.uuid4().hex
@@ -206,6 +208,7 @@ class Bus:
 
         `to` is a peer, or a capability that the peer must have. Raises `NotHandedOver` if no such peer has an inbox or
         the message was passed on too often, and the errors of a publish. You must then settle the message yourself.
+        If the final `Delivery.ack` raises `DeliveryLost`, the peer has the message, and it is also delivered again.
         """
         self._post.connection.check_process()
         if isinstance(to, Peer) and to.account not in ("", self._hand_over.account):
@@ -328,12 +331,14 @@ class Bus:
             question.is_answered.set()
 
     def joined(self, peer: Peer) -> None:
+        """Warn if a new peer has another `configuration`, and queue the call of the `on_joined` function."""
         if peer.configuration and self.me.configuration not in (peer.configuration, ""):
             log.warning("%s and its peer %s are configured differently", self.me.name, peer.name)
         if self._on_joined is not None:
             self._calls.put(PRESENCE, partial(self._on_joined, peer))
 
     def left(self, peer: Peer) -> None:
+        """Queue the call of the `on_left` function for a peer that has closed or fallen silent."""
         if self._on_left is not None:
             self._calls.put(PRESENCE, partial(self._on_left, peer))
 

@@ -15,7 +15,8 @@ T = TypeVar("T")
 class Cache(Generic[T]):
     """Caches the result of `load`, and loads it again when any instance may have changed the value.
 
-    The process that changes the value calls `changed` afterwards. All methods may be called from any thread.
+    The process that changes the value calls `changed` afterwards. Even without that, a copy is used for at most a
+    minute, and for only a second while the bus is disconnected. All methods may be called from any thread.
     """
 
     def __init__(self, bus: Bus, name: str, load: Callable[[], T]) -> None:

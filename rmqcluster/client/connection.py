@@ -5,6 +5,9 @@ Each publisher, consumer and bus is the *owner* of one `Connection`, and gets it
 Only received bytes prove that a server is alive, because TCP takes minutes to notice a stopped process, a host without
 power or a dead cable. So the connection pings its server (`liveness.py`). Pings have their own channel, because the
 broker may keep the owner's channel waiting for a queue.
+
+The *grace period* here is how long a client waits for a silent server before it leaves, which is 15 s by default. It
+has nothing to do with the cluster's grace period.
 """
 
 import logging
@@ -34,7 +37,7 @@ from rmqcluster.client.servers import FailedLogins, Servers
 
 log = logging.getLogger("rmqcluster.client")
 
-# So long a gap between two ticks is a stall: the process was stopped, or another thread held the GIL.
+# A gap of this length between two ticks is a *stall*: the process was stopped, or another thread held the GIL.
 STALL_SECONDS = 1.0
 POLL_SECONDS = 0.005
 AGAIN_SECONDS = 0.5  # the pause before opening a new channel, after the broker has closed the last one
@@ -165,7 +168,11 @@ class Connection:
         return self.is_fresh or Retry(seconds, POLL_SECONDS).until(lambda: self.is_fresh or self._channel is None)
 
     def flush(self, seconds: float) -> int:
-        """Wait until the broker has read what the owner has queued. Return how many messages remain unsent."""
+        """Wait up to `seconds` until the broker has read what the owner has queued. Return the remaining `backlog`.
+
+        It first waits for the backlog to be sent. The wait for the broker's proof ends early if there is no channel, or
+        an alarm blocks publishers.
+        """
         ends_at = time.monotonic() + seconds
         Retry(seconds, POLL_SECONDS).until(lambda: not self._backlog())
         began_at = time.monotonic()
@@ -195,7 +202,7 @@ class Connection:
     # ---- Everything below runs on the connection's thread. ----
 
     def leave(self, why: str) -> None:
-        """Drop the connection, and connect to another server.
+        """Drop the connection, and connect anew. Another server is preferred, if one is available.
 
         This does nothing while an alarm blocks publishers, because an alarm blocks them on every server.
         """
@@ -205,7 +212,10 @@ class Connection:
 
     @property
     def leaves_early(self) -> bool:
-        """Whether it may now leave a silent server without waiting for the whole grace period."""
+        """Whether it may now leave a silent server without waiting for the whole grace period.
+
+        That needs `may_leave_early`, and is suspended while the connection keeps leaving servers.
+        """
         return self._may_leave_early and not self._departures.are_frequent(time.monotonic())
 
     @property

@@ -74,6 +74,7 @@ class Consumer:
         - `servers` defaults to `configured()`.
         - `prefetch` is how many unacknowledged messages of each queue the consumer may hold.
         - `window` is how many ids of acknowledged messages it remembers. A duplicate of one of those is not handed out.
+          Duplicates of a message without an id cannot be recognised.
         - `name` is the connection's name, in logs and on the broker.
         """
         self._queues = (queue_name,) if isinstance(queue_name, str) else tuple(queue_name)
@@ -114,7 +115,7 @@ class Consumer:
         """Wait for the next message, and return it.
 
         Raises TimeoutError if none arrives within `timeout` seconds, `Closed` after `close`, and `Refused` if this
-        client may not read the queue.
+        client may not log in or read the queue.
         """
         self._connection.check_process()
         delivery = self._take(time.monotonic() + (math.inf if timeout is None else timeout))
@@ -133,9 +134,9 @@ class Consumer:
 
         The message is acknowledged when the function returns, unless the function has settled it itself. If the
         function raises an exception, the message is retried on the schedule of `backoff`, while other messages go on.
-        When no retry is left, it is moved to its `DeadLetters`.
+        When no retry is left, it is moved to its `DeadLetters`. If that fails, the retries continue.
 
-        Raises `Refused` if this client may not read the queue.
+        Raises `Refused` if this client may not log in or read the queue, and TypeError for an `async def` function.
         """
         # Nothing would await it, so its messages would be acknowledged without being handled.
         if inspect.iscoroutinefunction(function):
@@ -288,7 +289,10 @@ class Consumer:
             self._settled.notify_all()
 
     def _dead_letter(self, delivery: Delivery, reason: str) -> None:
-        """Write a copy of the message to its dead-letter queue, and then settle the original."""
+        """Write a copy of the message to its dead-letter queue, and then settle the original.
+
+        No copy is written if the delivery is no longer in work, or if its channel has ended.
+        """
         self._connection.check_process()
         dead_letter_queue, settlement = self._dead_letter_route(delivery.queue)
         if delivery._channel is self._channel and self._holds(delivery):
@@ -372,7 +376,10 @@ class Consumer:
             self._hand_on(error)
 
     def tick(self) -> None:
-        """Retry the failed messages whose delay is over."""
+        """Hand out the failed messages again whose delay is over.
+
+        The broker has to deliver a message again instead if its channel has ended, or its queue is `_left_to_broker`.
+        """
         now = time.monotonic()
         with self._settled:
             for delivery in [delayed for delayed, due_at in self._delayed.items() if due_at <= now]:
@@ -394,7 +401,7 @@ class Consumer:
             delivery, settlement = self._settlements.popleft()
             if channel is None or delivery._channel is not channel or not channel.is_open:
                 continue
-            if settlement in (ACK, MOVED):
+            if settlement in (ACK, MOVED):  # MOVED: a copy is in the dead-letter queue, and the original is acked
                 # Subscribing again puts this consumer last in line for the queue. Skip that while a subscription
                 # is unconfirmed, because the ack would overtake the cancel.
                 if not self._subscribing and self._steps_back(delivery.queue):
@@ -417,7 +424,7 @@ class Consumer:
             channel.basic_ack(tag)
 
     def _steps_back(self, queue_name: str) -> bool:
-        """Tell whether to let the other consumers that wait for this queue go first. A runner of slices does that."""
+        """Tell whether to let the other consumers that wait for this queue go first. Only a `Runner` does."""
         return False
 
     def _on_subscribed(self, frame: Any) -> None:
@@ -438,7 +445,10 @@ class Consumer:
         self._hand_on(delivery)
 
     def _warn_of_returns(self, delivery: Delivery) -> None:
-        """Warn, once for each queue, of a message that was requeued repeatedly and so may reach a delivery limit."""
+        """Warn, once for each queue, of a message that was requeued repeatedly and so may reach a delivery limit.
+
+        The task queues get no warning, because their messages are dead-lettered at the limit.
+        """
         returns = returns_of(delivery) or 0
         if returns >= RETURNS_WARNED and not TASK_QUEUE.fullmatch(delivery.queue):
             self._warned.add(delivery.queue)

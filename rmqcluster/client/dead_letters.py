@@ -5,7 +5,10 @@ confirms. It cannot rely on a dead-letter exchange: that needs either a queue ar
 existing queue, or a policy, which an application may not set.
 
 A policy's delivery limit also applies to the dead-letter queue, and overrides its arguments. So a letter that was read
-is not requeued, which would count as a delivery. It is replaced with a copy at the end of the queue.
+is not requeued, which would count as a delivery. It is replaced with a copy at the end of the queue. Only a letter that
+cannot be copied is requeued.
+
+`through_any` runs a function on a short-lived connection, and runs it again on another one if that fails.
 """
 
 import logging
@@ -64,7 +67,8 @@ POLL_SECONDS = 0.05
 class DeadLetter:
     """A message that a consumer of `queue` has given up.
 
-    `reason` is the handler's last exception, or the text that was passed to `Delivery.dead_letter`.
+    `reason` is the handler's last exception, or the text that was passed to `Delivery.dead_letter`, cut to 500
+    characters. If the broker has dead-lettered the message, it is the broker's reason, such as `rejected`.
     """
 
     body: bytes
@@ -124,7 +128,7 @@ class DeadLetters:
         """Move the dead letters back to the end of their queue, oldest first, and return how many were moved.
 
         With a `message_id`, only the letters with that id are moved. Raises the errors of a publish, for example if the
-        queue is full. The remaining letters then stay where they are.
+        queue is full. The remaining letters then stay in the dead-letter queue.
         """
         moved = 0
         declared_exchanges: set[str] = set()
@@ -258,8 +262,8 @@ class _Renewal:
     def replace(self, channel: BlockingChannel, letters: Sequence[tuple[int, DeadLetter]]) -> None:
         """Copy the letters, and acknowledge each original whose copy is confirmed.
 
-        It uses a single acknowledgement as far as possible. Of many in a row, the broker drops some when the channel
-        closes.
+        One acknowledgement covers as many letters as possible. If many acknowledgements are sent in a row, the broker
+        drops some of them when the channel closes.
         """
         copied_tags = set(self._copy_all(channel, letters))
         self._first_held = min([self._first_held, *(tag for tag, _ in letters if tag not in copied_tags)])
@@ -422,7 +426,7 @@ def _route(channel: BlockingChannel, exchange: str, queue: str) -> None:
 
 
 def _properties_for_copy(letter: DeadLetter, servers: Servers, headers: Mapping[str, Any]) -> pika.BasicProperties:
-    """Return the properties for a copy of a letter, with `headers` added.
+    """Return the properties for a copy of a letter, without the `DROPPED_HEADERS` and with `headers` added.
 
     The copy does not expire. It also loses another account's `user_id`, which the broker would refuse.
     """

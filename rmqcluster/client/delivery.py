@@ -57,7 +57,9 @@ class Delivery:
     def ack(self) -> None:
         """Acknowledge the message, so that it is not handed out again.
 
-        Raises `DeliveryLost` if its connection has ended and the message has no id. It is then delivered again.
+        If its connection has ended, the broker delivers it again. This consumer then recognises it by its id and drops
+        it, but another consumer may get it instead. Raises `DeliveryLost` if it could not be recognised, because it has
+        no id or the consumer's `window` is 0.
         """
         self._consumer._settle(self, ACK)
 

@@ -1,6 +1,6 @@
 """The exceptions of the client library that an application may have to handle.
 
-Their messages name the server and say what to do. They never contain a password.
+Their messages never contain a password.
 """
 
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError
@@ -29,8 +29,9 @@ class Returned(NotConfirmed):
 
 
 class Unknown(NotConfirmed):
-    """The broker did not answer before the deadline, so the message may or may not be in its queue.
+    """The message may or may not be in its queue.
 
+    The broker did not answer before the deadline or before `close`, or it failed repeatedly while handling the message.
     Publish it again with the same `message_id`, so that consumers can recognise a duplicate.
     """
 
@@ -38,7 +39,8 @@ class Unknown(NotConfirmed):
 class Unsent(Unknown):
     """The message was never sent, so it is in no queue.
 
-    No server could be reached before the deadline, or an alarm blocked publishers.
+    Its time ran out, or the publisher was closed, while it was waiting: usually for a server or for the end of an
+    alarm, and in `Slices` also for earlier messages with its key.
     """
 
 
@@ -47,19 +49,25 @@ class Full(RmqclusterError):
 
 
 class Closed(RmqclusterError):
-    """The publisher, consumer or bus was used after it had been closed."""
+    """A client, such as a publisher, was used after it had been closed, or an asyncio client before it was opened."""
 
 
 class Forked(RmqclusterError):
-    """A forked child used a consumer, a bus or a pending publish of its parent. Create a new one after the fork."""
+    """A forked child used its parent's consumer, bus, asyncio client or pending publish.
+
+    Create a new client after the fork.
+    """
 
 
 class Refused(BrokerUnavailable):
-    """The brokers are reachable, but refuse this client's login, virtual host, action or message."""
+    """The brokers refuse this client's login, virtual host, action or message.
+
+    A publisher also reports this, without asking a broker, for a message that it knows to be invalid.
+    """
 
 
 class DeliveryLost(RmqclusterError):
-    """A delivery could not be settled, because its connection has ended. The message will be delivered again."""
+    """A delivery could not be settled, usually because its connection has ended. It will be delivered again."""
 
 
 class KeyStopped(RmqclusterError):

@@ -31,7 +31,8 @@ from rmqcluster.errors import ConfigurationError
 UNSENT_SECONDS = 1.0  # how long a message waits for a connection to one server, before another is tried
 INSPECT_SECONDS = 5.0  # how long `look_at` tries each server
 REFUSED_SECONDS = 1.0  # the pause before reading again from a server that has refused
-TRY_SECONDS = 5.0  # how long one server is tried with a message that it nacks or does not answer
+# How long one server is tried with a message that it nacks or does not answer. A large body gets more time.
+TRY_SECONDS = 5.0
 
 
 @dataclass(slots=True)
@@ -52,12 +53,12 @@ class _Message:
 class Federation:
     """Uses several independent brokers, each with the same queue, as if they were one.
 
-    Each message is published to one broker, chosen at random among those that are connected, and `consume` reads from
-    all of them. All methods may be called from any thread.
+    Each message is published to one broker, chosen at random among those that accept messages now, if there are any.
+    `consume` reads from all of them. All methods may be called from any thread.
     """
 
     def __init__(self, servers: Servers | None = None, *, in_flight: int = 1000, name: str = "federation") -> None:
-        """Start connecting to every server. The arguments are those of `Publisher`.
+        """Start connecting to every server. The arguments mean the same as in `Publisher`.
 
         Raises ConfigurationError if an entry of `servers` stands for several brokers, as `dns+amqp://` does.
         """
@@ -100,8 +101,9 @@ class Federation:
     ) -> "Future[Receipt]":
         """Publish a message to one of the servers, and return a future as `Publisher.publish` does.
 
-        The servers are tried one after another, until one takes the message. If a server does not answer, it may have
-        the message, so all further tries go to that server. Its consumer can then recognise a duplicate by the id.
+        The servers are tried one after another, until one takes the message. If it was sent to a server that then did
+        not answer, that server may have it, so all further tries go there. Its consumer can then recognise a duplicate
+        by the id.
         """
         ends_at = time.monotonic() + timeout
         content = body.encode() if isinstance(body, str) else body
@@ -132,7 +134,7 @@ class Federation:
         except (Closed, Full) as error:
             self._end(message, error)
             return
-        untrack(future)
+        untrack(future)  # At exit, the process waits for `message.outcome`, and need not wait for this future too.
         future.add_done_callback(lambda outcome: self._after_try(message, server, tried, outcome))
 
     def _after_try(
@@ -173,7 +175,10 @@ class Federation:
         return FederatedConsumer(queue_name, self._servers, prefetch, self._name)
 
     def close(self, timeout: float = TIMEOUT_SECONDS) -> None:
-        """Stop accepting messages, and wait for the pending publishes on all servers."""
+        """Stop accepting messages, wait up to `timeout` seconds for the pending publishes, and disconnect.
+
+        A consumer that `consume` has returned has to be closed separately.
+        """
         ends_at = time.monotonic() + timeout
         self._closed = True
         for _ in range(self._in_flight):  # Once all the room has been acquired, no message is pending.

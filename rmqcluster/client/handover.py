@@ -39,7 +39,7 @@ class HandOver:
         """Publish a copy of the message to the peer's inbox, wait for its confirm, and acknowledge the original.
 
         Raises `NotHandedOver` if the message was passed on too often, and the errors of a publish. The original is then
-        still unsettled.
+        still unsettled. Acknowledging it may raise `DeliveryLost`, when the peer already has the copy.
         """
         headers = dict(delivery.properties.headers or {})
         hops = hops_of(delivery)
@@ -63,7 +63,10 @@ class HandOver:
             return self._publisher
 
     def inbox(self) -> Consumer:
-        """Declare this instance's inbox, and return a consumer of it. Raises TimeoutError if no server is reachable."""
+        """Declare this instance's inbox, and return a consumer of it.
+
+        Raises TimeoutError if no server is reachable, and `Refused` if the login or the declaration is refused.
+        """
         queue = f"{self._exchange}.{self._name}"
 
         def declare(channel: BlockingChannel) -> None:

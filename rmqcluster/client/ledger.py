@@ -61,8 +61,9 @@ class Summary:
 class Ledger:
     """Publishes to quorum queues of its own, and afterwards counts what they deliver.
 
-    Call `declare`, `start`, `stop`, `drain` and `delete`, in that order. Each publisher sends its first message to a
-    different server, which spreads the connections. From its second message on, it may use all servers.
+    Call `declare`, `start`, `stop`, `drain` and `delete`, in that order. To spread the connections, the listed servers
+    are dealt out to the publishers in turn, and each has to use its own for its first message. From its second message
+    on, it may use all servers.
     """
 
     def __init__(
@@ -229,6 +230,7 @@ class Ledger:
 
         Raises TimeoutError if nothing has been delivered for `DRAIN_SECONDS`.
         """
+        # With `window=0` the consumer also hands out duplicates of acknowledged messages, so that they are counted.
         with closing(Consumer(queue, self._servers, window=0, name="ledger")) as consumer:
             while True:
                 try:
@@ -249,6 +251,7 @@ def _counted(outcomes: Iterable[PublishOutcome]) -> dict[PublishOutcome, int]:
 
 
 def _outcome(error: BaseException | None) -> PublishOutcome:
+    """Classify a publish by its exception. Any error but a nack or a return counts as unknown, even a refusal."""
     if error is None:
         return PublishOutcome.OK
     if isinstance(error, Nacked):

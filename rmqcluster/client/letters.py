@@ -42,7 +42,7 @@ class Letter:
 def encode_body(content: dict[str, Any]) -> bytes:
     """Encode a letter's content as JSON.
 
-    Raises ValueError if the result is too long, and TypeError if the content has a value that JSON cannot represent.
+    Raises ValueError if the result is too long or a number is not finite, and TypeError for a type that JSON lacks.
     """
     body = json.dumps(content, allow_nan=False, separators=(",", ":")).encode()
     if len(body) > LETTER_BYTES_MAX:

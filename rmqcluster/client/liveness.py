@@ -4,7 +4,8 @@ AMQP's heartbeat timeout is the same in both directions. It must be long, or the
 busy. So the client also pings, which reveals a hung broker or a dead link much sooner.
 
 Leaving a server requeues a consumer's messages and deletes the queue of a bus, so those clients wait for the whole
-grace period. A publisher risks only a duplicate, so it *leaves early*, after a much shorter silence.
+*grace period*. Here that means `grace_seconds`, 15 s by default, and not the cluster's grace period. A publisher risks
+only a duplicate, so it *leaves early*, after `silence_seconds`, unless its `Departures` are frequent.
 """
 
 import math
@@ -14,7 +15,8 @@ from rmqcluster.client.server import ConnectionTimeouts
 
 PING_SECONDS = 1.0
 TICK_SECONDS = 0.1  # how often a connection calls `Liveness.tick`
-# One failure can make a client leave twice: the lost member, and then a member that is still waiting for it.
+# One failure can make a client leave two servers: the lost member, and then one that is still waiting for the
+# lost one.
 DEPARTURES_MAX = 2
 DEPARTURES_SECONDS = 30.0
 

@@ -26,7 +26,7 @@ class FilePassword(str):
         return password
 
     def current(self) -> str:
-        """Return the password that the file holds now, or the last good one while the file is missing or empty."""
+        """Return the password that the file holds now, or the last good one while the file is unreadable or invalid."""
         with suppress(ValueError):
             self._last, _ = read_secret_file(self._path)
         return self._last

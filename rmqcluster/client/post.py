@@ -73,7 +73,9 @@ class Post:
 
     @property
     def is_listening(self) -> bool:
-        """Whether it can currently hear the other instances."""
+        """Whether it can currently hear the other instances: it is subscribed, its server answers, and no alarm is
+        on.
+        """
         connection = self.connection
         is_deaf = connection.is_blocked or connection.is_silent or connection.is_inherited
         return self._channel is not None and not is_deaf
@@ -98,9 +100,10 @@ class Post:
         self.connection.wake()
 
     def close(self, timeout: float) -> None:
-        """Send the letters that are still queued, say goodbye, and disconnect.
+        """Wait up to `timeout` seconds for the queued letters to be sent, say goodbye, and disconnect.
 
-        The queued letters matter, because they may be the only notice that the peers get of a change.
+        The queued letters matter, because they may be the only notice that the peers get of a change. There is no wait
+        for them while the brokers refuse this account.
         """
         Retry(timeout, CLOSING_SECONDS).until(lambda: not self._waiting or self.refusal is not None)
         with suppress(Closed, Full):
@@ -166,7 +169,10 @@ class Post:
             self._send(self._channel, *self._waiting.popleft())
 
     def tick(self) -> None:
-        """Send a hello if one is due, report the peers that have fallen silent, and acknowledge what has arrived."""
+        """Send a hello if one is due, report the peers that have fallen silent, and acknowledge what has arrived.
+
+        While it is not listening, it does none of that, and counts the peers' silence afresh (`Roster.excuse`).
+        """
         now = time.monotonic()
         if self._must_leave and not self._closed:
             self._must_leave = False

@@ -66,8 +66,9 @@ class Receipt:
 class Publisher:
     """Publishes messages with confirms, and keeps doing so through every failure that the cluster survives.
 
-    A message is sent again with the same `message_id` until it is confirmed or its timeout expires, so a consumer may
-    see it twice. All methods may be called from any thread.
+    After a nack or a lost connection, a message is sent again with the same `message_id` until it is confirmed or its
+    timeout expires, so a consumer may see it twice. A message that the broker refuses or cannot route fails without
+    waiting for its timeout. All methods may be called from any thread.
 
     In a forked child, a publisher opens a connection of its own at the first use. Messages that were published before
     the fork stay with the parent.
@@ -189,7 +190,7 @@ class Publisher:
     def close(self, timeout: float = TIMEOUT_SECONDS) -> None:
         """Stop accepting messages, wait up to `timeout` seconds for the pending confirms, and disconnect.
 
-        Messages that are still unanswered then fail as `Unknown`.
+        Messages that are still pending then fail as they would at their timeout, usually as `Unknown` or `Unsent`.
         """
         self._closed = True
         ends_at = time.monotonic() + timeout
@@ -228,7 +229,8 @@ class Publisher:
     def lost(self, reason: BaseException) -> None:
         """Queue the unanswered messages of a lost channel to be sent again, first and in their order.
 
-        If the broker has closed the channel because of a certain message, that message fails instead.
+        If the broker has closed the channel or connection because of a certain message, which is an *objection*, that
+        message may fail instead. `_blame` decides that, but a returned message is retried while a new binding spreads.
         """
         if not isinstance(reason, ChannelClosed):
             self._election_ends_at = time.monotonic() + ELECTION_SECONDS

@@ -19,7 +19,7 @@ SUPERVISOR_PORT = 15680
 ASK_SECONDS = 1.0  # the default timeout for a DNS lookup or a request to a supervisor
 HEARTBEAT_SECONDS_MAX = 3600
 ANSWER_BYTES_MAX = 1024 * 1024
-LEAVING = ("drained", "stopping")  # the states of members that are running, but take no clients
+LEAVING = ("drained", "stopping")  # the states of members whose broker may still run, but takes no clients
 ALLOWED = (
     "amqp://user@host:port/vhost, amqps://…, dns+amqp://name or http://supervisor; special characters percent-encoded"
 )
@@ -39,7 +39,7 @@ class ConnectionTimeouts:
     heartbeat_seconds: int = 10
     connect_seconds: float = 10.0  # for the TCP handshake, TLS and the login together
     tcp_seconds: float = 2.5  # for the TCP handshake alone
-    grace_seconds: float = 15.0  # how long all other clients wait for a silent server
+    grace_seconds: float = 15.0  # how long a consumer or a bus waits, and a publisher that keeps leaving servers
 
 
 DEFAULT_TIMEOUTS = ConnectionTimeouts()
@@ -87,7 +87,7 @@ def check_timeouts(heartbeat_seconds: int | None, **others: float | None) -> Non
 
 
 def parse_servers(text: str, fallback: Server, setting: str) -> list[Server]:
-    """Parse a list of addresses. What an address leaves out is taken from `fallback`.
+    """Parse a list of addresses. `parse_server` says what each of them takes from `fallback`.
 
     Addresses are separated by commas, semicolons, spaces or line breaks, and a line that begins with # is a comment.
     Raises ConfigurationError, which names the `setting` and the position of the invalid address.
@@ -104,7 +104,10 @@ def parse_servers(text: str, fallback: Server, setting: str) -> list[Server]:
 
 
 def parse_server(url: str, fallback: Server, what: str = "this") -> Server:
-    """Parse one address. What the URL leaves out is taken from `fallback`.
+    """Parse one address.
+
+    A user, password, virtual host or timeout that the URL leaves out is taken from `fallback`. The port never is: its
+    default is the usual one for the scheme. In an `http://` address, the port is the supervisor's.
 
     Raises ConfigurationError, whose message calls the address `what`. The message quotes no part of the URL, because in
     a malformed one any part may be the password.
@@ -154,7 +157,8 @@ def _with_options(server: Server, query: str) -> Server:
 def look_up(server: Server, seconds: float = ASK_SECONDS) -> list[Server]:
     """Return the brokers that an address currently stands for. A plain address stands only for itself.
 
-    Raises OSError if DNS or the supervisor gives no usable answer within `seconds`.
+    The members that a supervisor lists are expected on port 5672, or on 5671 if they accept only TLS. Raises OSError if
+    DNS or the supervisor gives no usable answer within `seconds`.
     """
     if server.supervisor_port:
         plain = replace(server, supervisor_port=0)
@@ -169,7 +173,7 @@ def look_up(server: Server, seconds: float = ASK_SECONDS) -> list[Server]:
 def _members(server: Server, seconds: float) -> dict[str, bool]:
     """Ask a supervisor for the members. Return each one's host, and whether it accepts only TLS.
 
-    Members that take no clients are left out, unless that would leave none.
+    Members that it reports as not running, drained or stopping are left out, unless that would leave none.
     """
     try:
         connection = TimedConnection(server.host, server.supervisor_port, timeout=seconds)

@@ -103,7 +103,7 @@ def _servers(reader: Reader, setting: table.Setting[str], account: tuple[str, st
 
 
 def _password(reader: Reader) -> str:
-    """Return the configured password. One that comes from a file is returned as a `FilePassword`."""
+    """Return the configured password, or "guest" if there is none. One from a file is returned as a `FilePassword`."""
     password = reader.secret(table.CLIENT_PASSWORD)
     file = reader.file_of(table.CLIENT_PASSWORD)
     if password is None:
@@ -182,7 +182,7 @@ class Servers:
 
     @property
     def silence_seconds(self) -> float:
-        """How long a publisher waits for a silent server. Setting it also sets the limit of all other clients."""
+        """How long a publisher waits for a silent server. Once it is set, consumers and buses wait equally long."""
         return self._silence_seconds or SILENCE_SECONDS
 
     @silence_seconds.setter
@@ -267,14 +267,17 @@ class Servers:
 
     @property
     def found(self) -> frozenset[Server]:
-        """The individual brokers that the listed servers stood for when they were last looked up."""
+        """The individual brokers that the listed servers stood for when they were last looked up successfully.
+
+        A broker appears once for each spelling of its password.
+        """
         return frozenset(broker for server in self._servers for broker in self._found.get(server, ()))
 
     def choose(self) -> tuple[Server, float]:
         """Return the server to try next, and the seconds to wait before trying it.
 
         The server is a random one of those that are not being skipped after a failure. If all are, it is the one that
-        is due first. This resolves names and asks supervisors, so it may block for as long as the resolver does.
+        is due first, and the wait is at most a second. This resolves names and asks supervisors, so it may block.
         """
         brokers = [broker for server in self._servers for broker in self._look_up(server)]
         with self._lock:
@@ -305,7 +308,7 @@ class Servers:
         return brokers
 
     def failed(self, server: Server) -> bool:
-        """Record a failed connection, so that the server is skipped for 1, 2, 4 … 30 s.
+        """Record a failed connection, so that `choose` prefers other servers for the next 1, 2, 4 … 30 s.
 
         Returns True if this is the server's first failure since it last worked.
         """

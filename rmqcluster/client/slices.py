@@ -1,8 +1,9 @@
-"""`Slices`: has the messages of each key processed in order, one at a time, by one of many processes.
+"""`Slices`: lets many processes share a load of messages, while those with the same key are handled in order.
 
 The keys are hashed to a fixed number of *slices*, each a queue with a single active consumer. The consuming processes
 are the *runners*. Every runner subscribes to all slices, so the broker switches to the next runner as soon as it loses
-one. Runners find each other on the bus, and all compute the same owner for each slice.
+one. Runners find each other on the bus. Those that see the same runners compute the same *owner* for each slice, which
+is the runner that should consume it.
 
 To keep the order while publishing, only one message of a key is in flight at a time. The others wait in that key's
 *line*.
@@ -192,11 +193,14 @@ class Slices:
         except (Closed, Full, ValueError) as error:
             self._advance(publisher, message, error)
             return
-        untrack(future)
+        untrack(future)  # At exit, the process waits for `message.outcome`, and need not wait for this future too.
         future.add_done_callback(lambda done: self._advance(publisher, message, done.exception() or done.result()))
 
     def _advance(self, publisher: Publisher, message: _Message, outcome: Receipt | BaseException) -> None:
-        """End the first message of a line. Send the next if it was confirmed, and otherwise fail all behind it."""
+        """Give the first message of a line its outcome.
+
+        If it was confirmed, send the next one. Otherwise stop the key, and fail the rest of the line with `KeyStopped`.
+        """
         is_confirmed = isinstance(outcome, Receipt)
         with self._lock:
             line = self._lines[message.key]
@@ -249,7 +253,10 @@ class Slices:
         return Runner(self, self._servers, self._bus, runner)
 
     def close(self, timeout: float = TIMEOUT_SECONDS) -> None:
-        """Stop accepting messages, and wait up to `timeout` seconds for those that are unconfirmed or not yet sent."""
+        """Stop accepting messages, and wait up to `timeout` seconds for those that are unconfirmed or not yet sent.
+
+        A consumer that `consume` has returned has to be closed separately.
+        """
         ends_at = time.monotonic() + timeout
         with self._lock:
             self._closed = True
@@ -272,7 +279,10 @@ def _cut_late(line: deque[_Message], now: float) -> list[_Message]:
 
 @dataclass(frozen=True, slots=True)
 class Slice:
-    """The state of one slice, as `look_at` reports it. `owner` is "" while there is no runner."""
+    """The state of one slice, as `look_at` reports it.
+
+    `owner` is the runner to which it is assigned, which may not have taken it over yet. It is "" if there is no runner.
+    """
 
     queue: str
     messages: int
