@@ -91,8 +91,11 @@ def up(
 ) -> DemoState:
     """Create and start a new demo, and wait until all members serve.
 
-    An existing demo is changed by a rollout instead. `choice` selects the RabbitMQ as in `rabbitmq.choose`, and None
-    means the installed one. Raises NotRunning, naming what did not come up.
+    Then start the proxy if HAProxy is installed, and `with_tasks` also PostgreSQL, the scheduler and the workers.
+    `choice` selects the RabbitMQ as in `rabbitmq.choose`, and None means the installed one.
+
+    Raises NotRunning, naming what did not come up. Raises OperationRefused if `link` exists: to change an existing
+    demo, callers use a rollout (`change.py`).
     """
     owner = layout.find_owner()
     scripts = rabbitmq.choose(choice or rabbitmq.SYSTEM, say)
@@ -159,7 +162,7 @@ def start_services(demo: DemoState, owner: Owner, say: Say) -> DemoState:
 
 
 def start_missing(demo: DemoState, owner: Owner, say: Say) -> DemoState:
-    """Start Redis, epmd and the supervisors that do not run, all supervisors at once."""
+    """Start Redis, epmd and the supervisors that do not run. This does not wait for the members to come up."""
     demo = start_services(demo, owner, say)
     for member in demo.nodes:
         if not member.is_up:
@@ -180,7 +183,8 @@ def start_supervisor(demo: DemoState, number: int, owner: Owner, extra: Mapping[
 def start_or_await(link: Path, number: int, say: Say) -> DemoState:
     """Take the lock and `start` a member, or wait for the member if another command starts it.
 
-    A change that holds the lock either starts a missing member itself or ends, so this waits for one of the two.
+    A change that holds the lock either starts a missing member itself or ends, so this waits for one of the two. Raises
+    Busy if neither happens within `READY_SECONDS`.
     """
     say_once = changes(say)
 
@@ -220,9 +224,10 @@ def start(link: Path, number: int, say: Say) -> DemoState:
 
 
 def kill(link: Path, number: int, say: Say) -> DemoState:
-    """Kill a member's supervisor and broker with SIGKILL, and wait until a surviving member has noticed.
+    """Kill a member's supervisor and broker with SIGKILL.
 
-    Raises OperationRefused if none of its processes runs, and CommandFailed if one of them survives.
+    If other members run, wait up to `LOSS_SECONDS` for one of them to notice, and only say so if none does. Raises
+    OperationRefused if none of the member's processes runs, and CommandFailed if one of them survives.
     """
     demo = state.load(link)
     member = demo.node(number)

@@ -57,7 +57,7 @@ def deploy(
     left out.
 
     Raises WrongArgument, ConfigurationError, CommandFailed or OperationRefused before anything is changed. After a
-    later error, such as NotRunning, the workers run the earlier code again.
+    later error, such as NotRunning, `_go_back` tries to restart the workers with the earlier code.
     """
     app = requested_app(demo.app, modules, source, secrets, env_file)
     check_ready(demo)
@@ -91,7 +91,7 @@ def requested_app(
 def check_ready(demo: DemoState) -> None:
     """Check that the demo's workers can be replaced now.
 
-    Raises OperationRefused if the demo does not run, is too old for tasks, or has a development worker. Raises
+    Raises OperationRefused if no member runs, or if the demo is too old for tasks or has a development worker. Raises
     ConfigurationError if a setting for the workers is invalid.
     """
     if not any(node.is_up for node in demo.nodes):
@@ -155,10 +155,10 @@ def _copied(demo: DemoState, app: DemoApp, say: Say) -> DemoApp:
 
 
 def _sqlite_warnings(source: Path, code: Sequence[Path]) -> Iterator[str]:
-    """Yield a warning for each SQLite database in the project, because the workers do not share it.
+    """Yield a warning for each SQLite database among the copied files, `code`, because the workers do not share it.
 
-    That includes a database at the top of `source` that is not copied, since the .dockerignore of many Django projects
-    excludes it.
+    A database at the top of `source` gets one even if it is not copied, since the .dockerignore of many Django projects
+    excludes it. Only files with one of the `SQLITE_SUFFIXES` are examined.
     """
     for path in sorted({*code, *(Path(entry.name) for entry in source.iterdir())}):
         if path.suffix in SQLITE_SUFFIXES and _is_sqlite(source / path):
@@ -200,7 +200,7 @@ def _switch(
     """Stop the workers, apply the definitions, and start the workers with the new code. Undo that after an error.
 
     The definitions change while no worker runs, so that no task gets the code of one revision and the limits of the
-    other.
+    other. The scheduler is restarted too if `tasks.outdated` finds another change, such as a new setting or release.
     """
     from rmqcluster.deploy.demo import stored_definitions
     from rmqcluster.tasks.client import Tasks
@@ -240,8 +240,8 @@ def _go_back(
 ) -> None:
     """Undo a failed deploy: restore the definitions, and restart the workers with the earlier code.
 
-    Errors in these two steps are printed instead of raised, so that they do not hide the original one. The workers are
-    started even if the definitions cannot be restored.
+    An RmqclusterError from restoring or from starting is printed instead of raised, so that it does not hide the
+    original error. The workers are started even if the definitions cannot be restored.
     """
     say("the deploy did not finish, so the workers go back to what they had")
     demo = replace(state.load(before.directory), app=before.app, worker_settings=before.worker_settings)

@@ -1,6 +1,8 @@
 """Reads the task definitions that the user's project declares, such as each function's limits and schedule.
 
-The project's modules are imported by a child process, which finds them as a worker will.
+A child process imports the project's modules and prints the definitions. `of_copy` runs it on the demo's copy of the
+project, with the workers' working directory and Python path. `in_place` runs it on the user's own files, for the
+development worker. The *env file* has the project's environment variables (`--env-file`).
 """
 
 import sys
@@ -33,10 +35,10 @@ class _ModulesNotLoaded(ConfigurationError):
 
 
 def of_copy(demo: DemoState, app: DemoApp, say: Say, env_file: str = "") -> list["Definition"]:
-    """Read the definitions from the demo's copy of the project, in the environment that the workers get.
+    """Read the definitions from the demo's copy of the project, with the workers' Python path.
 
-    If `env_file` is given, it is used instead of the copied file of variables. Raises ConfigurationError if the project
-    cannot be loaded, or a task lacks a secret.
+    If `env_file` is given, it is used instead of the demo's copy of the env file. Raises ConfigurationError if the
+    project cannot be loaded, or a task lacks a secret.
     """
     env_file = env_file or (str(tasks.env_file_of(demo, app)) if app.env_file else "")
     secrets = secret_names(tasks.secrets_of(demo, app))
@@ -57,9 +59,10 @@ def in_place(app: DemoApp, say: Say) -> list["Definition"]:
 
 
 def check_edited_env_file(demo: DemoState) -> None:
-    """Raise ConfigurationError if the user has edited the file of variables, and the project does not load with it.
+    """Raise ConfigurationError if the user has edited the env file, and the deployed project does not load with it.
 
-    Call this before the workers are stopped in order to get that file.
+    The workers get an edited file only by a restart. Call this before stopping them, so that they keep running if the
+    edit is faulty.
     """
     if demo.app is not None and tasks.edited_env_file(demo) is not None:
         of_copy(demo, demo.app, lambda _: None, demo.app.env_file)
@@ -70,7 +73,11 @@ def _read(
 ) -> list["Definition"]:
     """Import the modules in a child process that starts in `code`, and return the definitions that it prints.
 
-    Its error output is shown with secrets masked, and with the user's own paths instead of the copy's.
+    The child inherits this process's environment if `environment` is None. `secrets` has the names of the available
+    secrets, and ConfigurationError is raised for the first task that needs another.
+
+    In the child's error output, the path `code` is replaced with the user's own. The values in `env_file` are masked,
+    except short ones and those that only name code. The contents of the secrets' files are not masked.
     """
     from rmqcluster.tasks.definition import read
 

@@ -1,8 +1,9 @@
 """Plans a change of the demo: works out what is wanted, checks it, and returns the plan for a rollout.
 
 A `DemoRequest` has what the user asked for, and a `WantedDemo` completes that with what the demo already has. The
-checks here find what is bound to fail without asking the cluster, such as invalid files. `Scripts` is an installation
-of RabbitMQ, and a *series* is its version without the patch number.
+checks here need no running cluster, and find mistakes such as invalid files. `Scripts` is an installation of RabbitMQ,
+and a *series* is its version without the patch number. A member's *setup* is what it was started with, including its
+own copies of the user's files.
 """
 
 import tempfile
@@ -89,7 +90,8 @@ def planned(
 ) -> tuple[DemoPlatform, RolloutPlan]:
     """Plan the requested change of an existing demo, and return the platform that can apply it, with the plan.
 
-    With `say`, first start the processes that the plan depends on. Without it, change nothing.
+    With `say`, first start the processes that the plan depends on, unless the checks refuse the change. Without `say`,
+    nothing in the demo is started or changed.
     """
     with_tasks = tasks.are_wanted(demo) if request.tasks is None else request.tasks
     new_secrets = rotation.pending(demo) | dict(request.secrets)
@@ -151,7 +153,7 @@ def checked(demo: DemoState, wanted: WantedDemo) -> RolloutPlan:
 
 
 def made_whole(demo: DemoState, wanted: WantedDemo, owner: Owner, say: Say) -> DemoState:
-    """Start Redis and epmd, and also the stopped members if the plan depends on them.
+    """Start Redis and epmd. Also start the stopped members if the change is an upgrade, a resize or a rotation.
 
     Only a running cluster can tell whether it may be upgraded or resized, and only a running one can take a new cookie.
     A member that does not come back is left to the rollout, because the change may be what fixes it.
@@ -198,8 +200,9 @@ def way_back(demo: DemoState) -> str:
 def _findings(demo: DemoState, wanted: WantedDemo) -> tuple[list[str], list[str]]:
     """Return the problems and warnings of the user's files, with no more validation than the change needs.
 
-    RabbitMQ's parser takes seconds and does not read the definitions. So it is skipped if all members already run with
-    the other files.
+    There are two shortcuts if every member `_is_current`. If no file was edited, nothing is validated. If only the
+    definitions were edited and all members run, RabbitMQ's parser is skipped, which takes seconds and does not read the
+    definitions.
     """
     edited = {name for member in demo.nodes for name in setups.edited(demo, member)}
     if all(_is_current(demo, member, wanted) for member in demo.nodes):

@@ -1,7 +1,8 @@
 """The development worker, which replaces the demo's workers, runs a project in place, and reloads it after an edit.
 
-This process never imports the project; only the processes of its slots do. So a reload is just a new `Worker` on a new
-thread, while the previous one finishes its tasks. All slots end with this process, however it ends.
+This process never imports the project. Child processes do that: those of its slots, and one that reads the task
+definitions. So a reload is just a new `Worker` on a new thread, while the previous one finishes its tasks. All slots
+end with this process, however it ends.
 """
 
 import os

@@ -69,7 +69,10 @@ def _code_below(top: Path) -> Iterator[Path]:
 
 
 def _may_have_code(directory: Path) -> bool:
-    """Tell whether to search a directory. Hidden ones, data, virtual environments and demos are skipped."""
+    """Tell whether to search a directory.
+
+    Hidden ones, virtual environments and demos are skipped, and so are `DATA_DIRECTORIES` that are not Python packages.
+    """
     if directory.name in DATA_DIRECTORIES:
         return os.access(directory / "__init__.py", os.F_OK)
     marks = (*ENVIRONMENT_MARKS, "secrets/cookie")  # a directory with `secrets/cookie` is a demo

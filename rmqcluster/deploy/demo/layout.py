@@ -1,5 +1,7 @@
 """Creates and removes the demo's directory, DIR, and writes its files with the right owner and mode.
 
+Its main entries are:
+
     DIR/state.json   what runs: names, ports and process ids, but no secret
     DIR/secrets/     a file for the cookie and each password, for the owner only; next/ has a rotation's new ones
     DIR/pki/         with TLS: the CA, including its key
@@ -90,7 +92,10 @@ def create(link: Path, owner: Owner) -> Path:
 
 
 def remove(link: Path) -> None:
-    """Remove the demo's directory. The target of a symbolic link is removed only if `create` made it."""
+    """Remove the demo's directory.
+
+    The target of a symbolic link is removed only if it has the place and the kind of name that `create` gives it.
+    """
     link = link.absolute()
     real = link.resolve()
     if link.is_symlink():
@@ -131,7 +136,7 @@ def shipped(name: str) -> str:
 
 
 def tail(path: Path, lines: int = 15, most_bytes: int = 64 * 1024, start: int = 0) -> list[str]:
-    """Return the last `lines` lines of a log, or none if the file does not exist.
+    """Return the last `lines` lines of a log, or an empty list if the file does not exist.
 
     Only its last `most_bytes` are read, and nothing before the offset `start`.
     """

@@ -43,7 +43,7 @@ def provide(place: Path, lines: Sequence[str], source: Path, revision: str, say:
 def build(target: Path, code: Path, lines: Sequence[str], source: Path, say: Say) -> str:
     """Install the project in `code` into `target`, without its dependencies, and return its package metadata.
 
-    Raises CommandFailed if that fails.
+    Of `lines`, only the options for package indexes are used. Raises CommandFailed if the installation fails.
     """
     say(f"building the project of {source / app_project.PYPROJECT}")
     # build from a copy, because a build writes into its directory

@@ -1,8 +1,8 @@
 """The settings that `up` passes on from its own environment to the demo's members.
 
-The demo remembers such a setting until `up` is given an empty value for it. Some are secrets, so each is stored in a
-private file. The wanted value is among the demo's secrets, and each member has a copy of the value that it was started
-with.
+The demo remembers such a setting until `up` is given another value for it. An empty value or the default removes it.
+Some are secrets, so each is stored in a private file. The wanted value is in the demo's directory `secrets`, and each
+member has a copy of the value that it was started with.
 """
 
 from collections.abc import Mapping

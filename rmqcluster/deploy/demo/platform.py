@@ -92,13 +92,15 @@ class WantedDemo:
 
 
 class DemoPlatform:
-    """Carries out a rollout on the demo. Nothing is written before `commit`.
+    """Carries out a rollout on the demo.
 
-    If `wanted` is None, the members are wanted as they are, as for a plain restart.
+    Planning writes nothing to the demo: until `commit`, `remember` changes the record only in memory. Call `commit`
+    before any move, such as `deploy`. If `wanted` is None, the members are wanted as they are, as for a plain restart.
 
-    `survey` runs the command of that name in this process, because a new process every second would take CPU time from
-    the brokers. `provision` does the same for its command. It is not used if queues may be converted: that can take
-    hours, so it runs in a child process, which is watched for silence.
+    Commands of rmqcluster run in a child process, with two exceptions. If the function `survey` is given, it runs the
+    command of that name in this process, because a new process every second would take CPU time from the brokers.
+    `provision` does the same for its command, but only for a plan, or for edits that convert no queue. A conversion can
+    take hours, so it runs in a child process, which is watched for silence.
     """
 
     def __init__(
@@ -178,7 +180,10 @@ class DemoPlatform:
         )
 
     def invoke(self, arguments: Sequence[str], seconds: float) -> Completed:
-        """Run a command of rmqcluster on the demo. Raises PlatformUnavailable if it takes longer than `seconds`."""
+        """Run a command of rmqcluster on the demo. Raises PlatformUnavailable if it takes longer than `seconds`.
+
+        That limit does not apply to a `survey` that runs in this process.
+        """
         if self._survey and arguments[0] == "survey":
             return self._survey(arguments[1:])
         environment = {layout.DIRECTORY_VARIABLE: str(self.demo.directory)}
@@ -200,7 +205,7 @@ class DemoPlatform:
         return result
 
     def remember(self, intent: Intent) -> None:
-        """Store the intent in the demo's record, and note the setup to which each member can be rolled back.
+        """Store the intent in the demo's record, and note the setup of each member that may be rolled back.
 
         That setup is noted only when the member's change begins. Otherwise a second attempt would note the setup of the
         first, which has failed.
@@ -304,7 +309,8 @@ class DemoPlatform:
     def _next_setup(self, member: NodeState) -> Setup:
         """Create the setup for a member's next start, and write its copies of the files, secrets and settings.
 
-        A member that is leaving keeps its old size. If no change is wanted, the new setup is a copy of the current one.
+        A member that is leaving keeps the cluster size that it was started with. If no change is wanted, the new setup
+        is a copy of the current one.
         """
         wanted = self._wanted
         setup = replace(setups.of_node(self.demo, member), revision=secrets.token_hex(4), unknown=())

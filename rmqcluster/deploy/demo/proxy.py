@@ -39,7 +39,8 @@ def directory(demo: DemoState) -> Path:
 def differences(demo: DemoState, *, members_change: bool) -> tuple[str, ...]:
     """Return the plan's line on why the proxy has to be started or restarted, or nothing if it need not be.
 
-    `members_change` says that the number of members or their ports are about to change.
+    There is no line if HAProxy is not installed. `members_change` says that the number of members or their ports are
+    about to change.
     """
     if not is_installed():
         return ()

@@ -100,7 +100,10 @@ def of_demo(demo: DemoState | Setup, say: Callable[[str], None] = print) -> Scri
 
 
 def wanted(demo: DemoState, choice: str, say: Callable[[str], None]) -> Scripts:
-    """Return the RabbitMQ that `choice` means for an existing demo, which keeps its own unless the series differs."""
+    """Return the RabbitMQ that `choice` means for an existing demo.
+
+    The demo keeps its own if `choice` is `auto`, or stands for the series that it already has.
+    """
     check_choice(choice)
     current = of_demo(demo, say)
     series = _of_system().series if choice == SYSTEM else choice
@@ -114,7 +117,7 @@ def check_readable(scripts: Scripts, owner: layout.Owner) -> None:
 
 
 def check_choice(choice: str) -> None:
-    """Raise WrongArgument unless `choice` is a supported series, `auto` or `system`."""
+    """Raise WrongArgument unless `choice` is `auto`, `system`, or has the form of a series from `OLDEST` on."""
     is_series = re.fullmatch(r"[0-9]{1,2}\.[0-9]{1,2}", choice) and (as_numbers(choice) or ()) >= OLDEST
     if not is_series and choice not in (AUTO, SYSTEM):
         raise WrongArgument(f'"{choice}" is not a supported RabbitMQ series: give 3.13, 4.1, 4.2, {SYSTEM} or {AUTO}')

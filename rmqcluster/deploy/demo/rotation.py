@@ -65,7 +65,7 @@ def keep(demo: DemoState, values: dict[str, bytes], owner: Owner) -> None:
 
 
 def changing(demo: DemoState, node: NodeState, values: dict[str, bytes]) -> list[str]:
-    """Return the variables for which this member does not have the new value yet."""
+    """Return the variables for which this member does not have the new value yet, except those in `OF_POSTGRES`."""
     changed_files = {name for name, value in values.items() if demo.secret_file(name, node).read_bytes() != value}
     return [variable for variable, name in FILES.items() if name in changed_files and variable not in OF_POSTGRES]
 
@@ -105,10 +105,10 @@ def install_postgres(demo: DemoState, owner: Owner) -> DemoState:
 
 
 def publish(demo: DemoState, owner: Owner, say: Say) -> None:
-    """Finish a rotation: move the new values into `secrets`, and make Redis forget its old password.
+    """Finish a rotation: move the new values into `secrets`, and make Redis forget its old password if that changed.
 
-    If a password of the scheduler or the workers has changed, they are stopped, so that the rollout starts them with
-    the new one.
+    If the password of the scheduler, the workers or PostgreSQL's application role has changed, the scheduler and the
+    workers are stopped, so that the rollout starts them with the new one.
     """
     values = pending(demo)
     if "redis" in values:

@@ -90,7 +90,7 @@ def redis_port(state: DemoState) -> int:
 
 
 def start_redis(state: DemoState, owner: Owner) -> DemoState:
-    """Start Redis and wait until it answers. The password is only in the configuration file."""
+    """Start Redis, and wait until it accepts connections. Its password is passed only in its configuration file."""
     directory = state.directory / "redis"
     environment = _environment(state, "redis")
     argv = [find_program(REDIS, REDIS), str(directory / "redis.conf")]

@@ -223,7 +223,7 @@ class DemoState:
         return own_copy if own_copy and os.access(own_copy, os.F_OK) else self.directory / "secrets" / name
 
     def settings_directory(self, node: NodeState | None = None) -> Path:
-        """Return the directory of the settings in `passed_on.py`: this member's copies, or else the wanted ones."""
+        """Return the directory of the settings in `passed_on.py`: `node`'s copies, or without it the wanted ones."""
         return self.files_directory(node) if node else self.directory / "secrets"
 
     def next_secret_file(self, name: str) -> Path:
@@ -286,7 +286,8 @@ def load(directory: Path) -> DemoState:
 def client_environment(directory: Path) -> dict[str, str]:
     """Return the environment variables with which a command talks to the demo. Secrets are given as files.
 
-    The command acts as if it ran beside the first member that is up. Raises OperationRefused if there is no demo.
+    The command acts as if it ran beside the first member that is up, or beside the very first if none is. Raises
+    OperationRefused if there is no demo.
     """
     state = load(directory)
     member = next((node for node in state.nodes if node.is_up), state.nodes[0])

@@ -48,7 +48,8 @@ def notes_on_missing_code(plan: ProjectPlan, before: Sequence[StoredDefinition])
 def restore(client: Tasks, url: str, failed: ProjectPlan, before: Sequence[StoredDefinition], say: Say) -> None:
     """Undo what the `failed` deploy wrote to the definitions, in one transaction.
 
-    A definition that it added stays, but loses its schedule, because tasks may already have been submitted for it.
+    A definition that somebody has changed since is left alone. One that the deploy added stays, because tasks may
+    already have been submitted for it. It loses its schedule, and belongs to no project.
     """
     if not (restored := list(_undone(failed, before, read(client)))):
         return

@@ -92,7 +92,10 @@ def edited_env_file(demo: DemoState) -> bytes | None:
 
 
 def switched_on(demo: DemoState) -> DemoState:
-    """Record that tasks are wanted, and save that. Call this before a `start` that is not part of a rollout."""
+    """Record that tasks are wanted, and save that. Call this before a `start` that is not part of a rollout.
+
+    If none of the services runs, also record the present number of members and TLS mode as theirs.
+    """
     if not any(service.is_up for service in demo.tasks.values()):
         demo = replace(demo, tasks_size=len(demo.nodes), tasks_tls=tls.use(demo, demo.tls_in_use))
     state.save(demo := replace(demo, tasks_stopped=False))
@@ -255,7 +258,8 @@ def _without_replaced(demo: DemoState, names: Sequence[str]) -> Sequence[str]:
 def stop_workers(demo: DemoState, say: Say) -> None:
     """Stop the workers, including a development worker.
 
-    They let their tasks finish for as long as the drain time with which the workers were started.
+    Running tasks may finish first, within the drain time with which the workers were started. A worker that is still
+    there `STOP_SECONDS` after that is killed.
     """
     running = [process for name in WORKERS for process in processes(demo, name)] + development_workers(demo)
     drain_seconds = Reader(demo.worker_settings, None, lenient=False).value(table.WORKER_DRAIN)

@@ -14,7 +14,7 @@ _given: set[int] = set()
 
 
 def free_ports(count: int, taken: Collection[int] = ()) -> list[int]:
-    """Return `count` random ports that are free on all addresses, not in `taken`, and not returned before.
+    """Return `count` random ports that are free on all IPv4 addresses, not in `taken`, and not returned before.
 
     Raises OSError if there are too few.
     """

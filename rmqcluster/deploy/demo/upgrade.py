@@ -1,7 +1,7 @@
 """Brings the directory of a demo that an earlier release created up to date.
 
-It adds what such a demo may lack: accounts, the queues for tasks, and a port for the scheduler's metrics. Upgrades of
-RabbitMQ are in `deploy/rollout/upgrade.py`.
+It adds what such a demo may lack: accounts, the queues for tasks, a port for the scheduler's metrics, and the setting
+for the application's own virtual host. Upgrades of RabbitMQ are in `deploy/rollout/upgrade.py`.
 """
 
 import json

@@ -164,7 +164,11 @@ def await_healthy(state: DemoState, seconds: float) -> bool:
 
 
 def await_loss(state: DemoState, number: int, seconds: float) -> bool:
-    """Wait until a surviving member reports member `number` as lost, and another as master. Tell whether one did."""
+    """Wait up to `seconds` until a surviving member has noticed the loss of member `number`, and tell whether one
+    did.
+
+    Its status must show the lost member as neither registered nor running, and must name a master other than that one.
+    """
     lost_name = state.node(number).name
 
     def has_noticed(node: NodeState) -> bool:
