@@ -42,7 +42,11 @@ def holds_claim(s: Contents, me: Actor) -> bool:
 
 
 def next_epoch(s: Contents, me: Actor, floor: int) -> int:
-    """Store and return a new epoch, which is above `floor` and above every epoch that Redis holds anywhere."""
+    """Store and return a new epoch.
+
+    It is above `floor`, the stored epoch, and the epochs in the cluster record, the lease, the claim and the
+    announcements.
+    """
     recorded_epochs = [record.epoch for record in (s.record, s.lease, s.claim) if record is not None]
     epoch = 1 + max(
         s.epoch, floor, *recorded_epochs, *(announcement.epoch_high for announcement in s.announcements.values())

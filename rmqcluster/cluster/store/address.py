@@ -6,9 +6,10 @@ The URL has one of these forms:
 - the same with `rediss://`, for TLS
 - `redis+sentinel://[user:password@]host1[:26379],host2[:26379]/service[/db]`
 
-A user or password that is missing from the URL is taken from `REDIS_USER` and `REDIS_PASS`. The query may give the
-paths `ssl_ca_certs`, `ssl_certfile` and `ssl_keyfile`, and for Sentinel also `tls=true`, `sentinel_username` and
-`sentinel_password`. Certificates and host names are always verified; there is no way to switch that off.
+A user or password that is missing from the URL is taken from `REDIS_USER` and `REDIS_PASS`. Except with `redis://`,
+the query may give the paths `ssl_ca_certs`, `ssl_certfile` and `ssl_keyfile`. For Sentinel it may also give `tls=true`,
+`sentinel_username` and `sentinel_password`. With TLS, certificates and host names are always verified; there is no way
+to switch that off.
 """
 
 from dataclasses import dataclass, field

@@ -1,7 +1,8 @@
 """Creates redis-py clients with our credentials, TLS and Sentinel settings, and with a timeout on every wait.
 
-Nothing is retried here, because the caller's next round is the retry. redis-py closes a connection that timed out, so a
-late reply can never be mistaken for the reply to another command.
+No command is retried here, because the caller's next round is the retry. Only a refused login may get a second try
+(`_log_in`). redis-py closes a connection that timed out, so a late reply can never be mistaken for the reply to another
+command.
 """
 
 import socket
@@ -31,7 +32,7 @@ class FreshLogin(CredentialProvider):
     """Credentials that are read from the password file for every new connection, so a rotation needs no restart.
 
     If the file cannot be read, the password from startup is used. That is the normal case for a file that only root may
-    read, once the process has dropped its privileges.
+    read, once the process has dropped its privileges. If there is no such password, PasswordUnreadable is raised.
     """
 
     def __init__(self, login: Login) -> None:

@@ -113,7 +113,7 @@ def _mac(key: str, body: str, cookie: Secret) -> str:
 
 
 def _remark_fields(announcement: Announcement) -> dict[str, object]:
-    """Return the JSON fields for an announcement's *remarks*: its hold, its queue notes and its blockers.
+    """Return the JSON fields for an announcement's *remarks*: its hold, queue notes and blockers (`findings`).
 
     Each remark is stored as plain text, which every release can read. Its kind and its commands go into parallel
     fields. Newer kinds of notes get a list of their own, because earlier releases take an unknown note for a fault.

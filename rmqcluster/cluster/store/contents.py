@@ -85,7 +85,7 @@ class Contents:
         self.keys = keys
         self.clock = clock
         self.values: dict[str, tuple[Any, float | None]] = {}  # each value, with the time at which it expires
-        self.newer: frozenset[str] = frozenset()  # keys in a later release's format, which we must not change
+        self.newer: frozenset[str] = frozenset()  # keys in a later release's format; see `put`
         # Values that are unsigned, or signed with another cookie. They are never trusted, but can be a reason for
         # caution.
         self.foreign: dict[str, Any] = {}
@@ -115,8 +115,8 @@ class Contents:
     def put(self, key: str, value: Any, seconds: float | None = None) -> None:
         """Set a key, which expires after `seconds` if they are given.
 
-        Raises NewerFormat if a later release wrote a key of the whole cluster. A node's own keys may always be
-        overwritten, since only that node writes them.
+        Raises NewerFormat if the key's present value is in a later release's format. That does not apply to the keys of
+        a single node, since only that node sets them.
         """
         if key in self.newer:
             node_keys_prefix = self.keys.owner("").removesuffix("owner")[:-1]  # "PREFIX:node:"
@@ -126,6 +126,7 @@ class Contents:
         self.changes.append(Put(key, value, seconds))
 
     def drop(self, *keys: str) -> None:
+        """Delete these keys, even if a value is in a later release's format."""
         for key in keys:
             self.values.pop(key, None)
             self.changes.append(Delete(key))
@@ -149,7 +150,7 @@ class Contents:
         self.changes.append(event)
 
     def seconds_left(self, key: str) -> float | None:
-        """Return the seconds until the key expires, or None if it is absent or has no TTL."""
+        """Return the seconds until the key expires, or None if it is absent or has no TTL. This read is not logged."""
         _, until = self.values.get(key, (None, None))
         seconds = None if until is None else until - self.clock()
         return seconds if seconds is not None and seconds > 0 else None
@@ -174,7 +175,7 @@ class Contents:
 
     @property
     def roll_call_seconds(self) -> float | None:
-        """How long ago the roll call began, or None if no node has announced itself yet."""
+        """How long ago the latest roll call began, or None if Redis has no record of one."""
         began_at: float | None = self.get(self.keys.roll_call)
         return None if began_at is None else self.clock() - began_at
 

@@ -1,8 +1,8 @@
 """Validators for the records in Redis, which say field by field what each may hold.
 
 A validator (the type `Part`) takes a value from parsed JSON, and returns it in its Python form or raises Malformed.
-`each`, `maybe` and `record` build validators from others. The validators at the end of the file decode whole keys. No
-value is converted from another type, and free text is escaped so that it is safe to print.
+`each`, `maybe` and `record` build validators from others. The validators at the end of the file decode whole keys. A
+value of the wrong JSON type is refused, such as "1" for a number. Free text is escaped so that it is safe to print.
 """
 
 from collections.abc import Callable, Mapping
@@ -116,8 +116,9 @@ def counted(value: Any) -> tuple[str, int]:
 def record(kind: Callable[..., T], fields: Mapping[Part, str], later: Mapping[Part, str] | None = None) -> Part:
     """Return a validator that reads a JSON object, and calls `kind` with its fields as keyword arguments.
 
-    `fields` maps each validator to the names of the fields that it checks, separated by spaces. `later` does the same
-    for fields that earlier releases do not write: if one is missing or null, `kind` is called without it.
+    `fields` maps each validator to the names of the fields that it checks, separated by spaces. A missing one is
+    validated as null. `later` does the same for fields that earlier releases do not write: if one of those is missing
+    or null, `kind` is called without it.
     """
     required = {name: part for part, names in fields.items() for name in names.split()}
     optional = {name: part for part, names in (later or {}).items() for name in names.split()}

@@ -1,7 +1,8 @@
 """The actions on Redis by which a cluster is founded, and those on the *cluster record* that the founding leaves.
 
-One blank node takes the claim, offers itself as master so that others can join it, and then commits the record. None of
-this may happen while any node has another cluster's data, or might have.
+One blank node takes the claim, offers itself as master so that others can join it, and then commits the record. The
+claim and the commit are refused while an announcement shows that a node has another cluster's data, or might have. An
+announcement `has_identity` if its node's disk belongs to an existing cluster.
 
 `s` is the reading of Redis that a function reads and changes, and `me` is the supervisor or command that acts. An
 action returns False if its condition does not hold.
@@ -16,8 +17,8 @@ from rmqcluster.cluster.store.contents import Contents
 def claim_founding(s: Contents, me: Actor, _: actions.ClaimFounding) -> bool:
     """Give the actor the claim to found a cluster, with a new cluster id and a new epoch.
 
-    There must be neither a cluster record nor a claim. A majority of the nodes, this instance among them, must have
-    announced themselves, and none may have data.
+    There must be neither a cluster record nor a claim. A majority of the cluster's configured size, this instance among
+    them, must have announced themselves, and no announced node may have data.
     """
     announcements = s.announcements
     own = announcements.get(me.node)
@@ -63,7 +64,7 @@ def commit_founding(s: Contents, me: Actor, act: actions.CommitFounding) -> bool
 
 
 def restore_record(s: Contents, _: Actor, act: actions.RestoreRecord) -> bool:
-    """Write the cluster record that the members' disks carry, and delete any claim.
+    """Write the cluster record that the members' disks carry, raise the epoch to match it, and delete any claim.
 
     Redis must still hold the cluster id `act.replaces`, or no record if that is None.
     """
@@ -89,8 +90,9 @@ def offer_founder(s: Contents, me: Actor, act: actions.OfferFounder) -> bool:
 def clear_identity(s: Contents, cluster_id: str) -> tuple[str, ...]:
     """Delete the record of the cluster with this id, so that a new cluster can be founded.
 
-    Returns an empty tuple on success. Otherwise it changes nothing, and returns the nodes that are registered, are
-    alive or may have data. If Redis holds another cluster's record or none, it returns `("record",)`.
+    The claim, the time of the roll call and the workload report are deleted with it. Returns an empty tuple on success.
+    Otherwise it changes nothing, and returns the nodes that are registered, are alive or may have data. If Redis holds
+    another cluster's record or none, it returns `("record",)`.
     """
     record = s.record
     if record is None or record.cluster_id != cluster_id:

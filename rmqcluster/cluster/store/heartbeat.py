@@ -1,8 +1,8 @@
 """The write that a supervisor makes to Redis at every heartbeat.
 
-It stores the node's announcement, and renews whatever the node holds: its name, its registration, the lease and the
-claim. It also tidies the two sets of node names: `members` has the registered nodes, and `known` all that have
-announced themselves. `s` is the reading of Redis that is changed, and `me` is the supervisor.
+It stores the node's announcement and renews its name. As far as the `Heartbeat` asks for it, it also renews the node's
+registration, lease and claim. And it tidies the two sets of node names: `members` has the registered nodes, and `known`
+all that have announced themselves. `s` is the reading of Redis that is changed, and `me` is the supervisor.
 """
 
 from rmqcluster.cluster.core.model import Announcement
@@ -50,9 +50,10 @@ def write_heartbeat(s: Contents, me: Actor, heartbeat: Heartbeat) -> bool:
 
 
 def _call_the_roll(contents: Contents, me: Actor, announcement: Announcement) -> None:
-    """Add this node to the known ones, and remove the names of nodes that are gone for good.
+    """Add this node to the known ones, and remove the names that no supervisor uses from both sets.
 
-    If no node has an announcement, as after Redis was emptied, this also starts the roll call.
+    This also starts the roll call if no node has an announcement, as after Redis was emptied, or if the roll call's
+    time is missing or in the future.
     """
     announced = {name for name in contents.known if contents.has(contents.keys.announcement(name))}
     for name in sorted(contents.known - announced - contents.members):

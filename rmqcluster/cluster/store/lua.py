@@ -1,8 +1,8 @@
 """The Lua scripts that Redis runs for us, each of them atomically.
 
-`READ` returns the cluster's keys, each with a *fingerprint*: a short text that changes when the value does. `WRITE`
-makes a list of changes, but only if the keys that an action has read still have those fingerprints. A key of the wrong
-Redis type reads as absent.
+`READ` returns the cluster's keys, except the history and the workload report. Each comes with a *fingerprint*: a text
+that is made from the end of a string, or from the names in a set. `WRITE` makes a list of changes, but only if the keys
+that an action has read still have those fingerprints. A key of the wrong Redis type reads as absent.
 
 The scripts interpret nothing. Python decides what a value means, with the same code that the simulation runs.
 `reader.py` and `write_arguments.py` build the scripts' arguments.
@@ -159,7 +159,8 @@ end
 return 1
 """)
 
-# Runs each command that the other scripts use, and fails with the name of the first one that Redis refuses.
+# Runs the commands of the other scripts, except TIME and XREVRANGE, on a spare key. It fails with the name of the
+# first one that Redis refuses.
 TRY_COMMANDS = _script("""
 -- ARGV: a key that nothing uses. It is absent afterwards, whichever command fails: DEL is tried before it is needed.
 local key = ARGV[1]

@@ -1,11 +1,11 @@
 """The actions on the operation record: the one Redis key that requests an operation and locks out all others.
 
-The record expires at the operation's deadline. Its beginning and its end are each written together with an event, so
-the history always agrees with it.
+`start_operation` and `end_operation` each add an event to the history in the same write. The record also expires at the
+operation's deadline, which writes no event.
 
 `s` is the reading of Redis that a function reads and changes, and `me` is the supervisor or command that acts. An
-action returns False if its condition does not hold. One that carries an epoch above 0 requires that the actor holds the
-lease of that epoch.
+action returns False if its condition does not hold. To start or claim an operation with an epoch above 0, the actor has
+to hold the lease of that epoch.
 """
 
 from dataclasses import replace
@@ -29,7 +29,7 @@ def start_operation(s: Contents, me: Actor, act: actions.StartOperation) -> bool
 
     No operation begins during a roll call, while members may still restore a record that Redis has lost. If no roll
     call has ever begun, there is no member to wait for. After Redis went back to an older copy, only a `recover` may
-    begin until the epoch has risen.
+    begin until the epoch has risen, or the key `went_back` has expired.
     """
     current = s.operation
     went_back_epoch = s.get(s.keys.went_back)

@@ -35,7 +35,7 @@ DECODERS: Mapping[str, Part] = {
     "written": fields.plain(fields.seconds),
     **dict.fromkeys(("epoch", "went_back", "generation", "schedulers"), fields.plain(fields.number)),
 }
-"""The validator of each signed key, by its name in `Keys`. All other keys hold plain text, and are only hints."""
+"""The validator of each signed key in a reading, by its name in `Keys`. A reading's other keys are unsigned."""
 
 # The cluster's sets and strings that every reading fetches, by their names in `Keys`.
 SETS = ("members", "known")
@@ -134,7 +134,8 @@ class ReplyReader:
     def _plain(self, key: str, name: str, raw: str, ttl_ms: float, now: float) -> tuple[Any, float | None]:
         """Decode an unsigned key, and return its value and the time at which it expires.
 
-        The key is the master's name, the time of the roll call, or a heartbeat. Only a heartbeat's TTL matters.
+        The key is the master's name, the time of the roll call, or a heartbeat. The first two are read as never
+        expiring. A heartbeat without a TTL is read as if it had just been renewed.
         """
         if name == "master":
             return next(iter(self._names(key, [raw], "")), None), None

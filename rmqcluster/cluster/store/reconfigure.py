@@ -1,4 +1,7 @@
-"""Changes the ports and passwords of the demo's Redis while it runs. Its only user is `default`."""
+"""Changes the ports, TLS settings and passwords of the demo's Redis while it runs.
+
+The passwords are those of the Redis user `default`, which is the only account that the demo's Redis has.
+"""
 
 import hashlib
 from collections.abc import Mapping, Sequence

@@ -1,11 +1,14 @@
 """`RedisStore`, through which supervisors and commands read and change the cluster's state in Redis.
 
-One Lua script reads all keys, so a *reading* is consistent. An action runs in Python on such a reading. A second script
-writes the action's changes, but only if everything that it read is unchanged; otherwise the action is retried on a new
-reading. Only values that a holder of the Erlang cookie has signed are trusted.
+One Lua script reads all keys except the history and the workload report, so a *reading* is consistent. An action runs
+in Python on such a reading. A second script writes the action's changes, but only if everything that it read is
+unchanged; otherwise the action is retried on a new reading.
 
-Every call can raise StoreUnavailable, or StoreRefused if Redis answered but denied access. After either, the next call
-reconnects.
+The records are signed with the Erlang cookie, and one without a valid signature is not trusted. A process that has no
+cookie reads them unverified, and cannot carry out actions.
+
+Every call can raise StoreUnavailable, or StoreRefused if waiting will not help, as after a refused login. After an
+error from Redis or the network, the next call reconnects.
 """
 
 import threading
@@ -120,7 +123,10 @@ class RedisStore:
         return replace(view, warnings=(*cookie_warnings, *self._server_warnings, *contents.warnings))
 
     def apply(self, action: actions.StoreAction) -> bool:
-        """Carry out an action atomically. Returns False if its condition did not hold."""
+        """Carry out an action atomically.
+
+        Returns False if its condition did not hold, or if it would overwrite a value in a later release's format.
+        """
         named_nodes = {getattr(action, name, None) for name in ("node", "missed")} - {None}
         return self._act(lambda contents: carry_out(contents, self._actor, action), frozenset(map(str, named_nodes)))
 
@@ -145,7 +151,7 @@ class RedisStore:
         return self._events(reversed(rows))
 
     def wait_for_event(self, last_id: str, seconds: float) -> list[Event]:
-        """Return the events after `last_id`, and wait for one if there is none yet. "$" means from now on.
+        """Return up to 100 events after `last_id`, and wait for one if there is none yet. "$" means from now on.
 
         The wait lasts at most `seconds`, and never longer than the `follow_seconds` that the store was created with.
         """
@@ -232,7 +238,10 @@ class RedisStore:
         ]
 
     def sign_again(self, cookie: Secret) -> None:
-        """Sign all values and the history with `cookie`, as far as an accepted cookie has signed them."""
+        """Sign the values of a reading and the history with `cookie`, as far as an accepted cookie has signed them.
+
+        The workload report and values in a later release's format are left as they are.
+        """
 
         def rewrite_history() -> None:
             with self._calling(self._redis):
@@ -311,7 +320,7 @@ class RedisStore:
     def _write(self, contents: Contents, fingerprints: Mapping[str, str], cookie: Secret | None = None) -> bool:
         """Sign and write the changes in `contents`.
 
-        Returns False, without writing, if a key that was read has changed.
+        Returns False, without writing, if a key that was read has changed. Raises StoreRefused if no cookie is set.
         """
         if not self._settings.cookie:
             raise StoreRefused("Redis was not changed: it takes the brokers' cookie (RABBITMQ_ERLANG_COOKIE) to sign")
