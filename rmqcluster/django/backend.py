@@ -40,7 +40,8 @@ class TaskBackend(backends.BaseTaskBackend):  # type: ignore[misc]
     """A backend that runs Django's tasks on rmqcluster's workers.
 
     Its `OPTIONS` may have `database`, `on_commit`, and the keys of rmqcluster's own `@task` that can apply to many
-    tasks.
+    tasks. Creating it also makes the project's SQLite transactions take the write lock when they begin, unless the
+    project has set `transaction_mode` itself.
     """
 
     task_class = DjangoTask

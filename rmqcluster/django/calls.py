@@ -1,7 +1,8 @@
 """Wraps a Django task in a function that rmqcluster's workers can run, and builds the payload for it.
 
 The wrapper has a single argument, the *call*: a JSON object with the task's arguments, priority, queue name and times.
-A *definition* is the entry for a task function in the task database.
+A *definition* is the entry for a task function in the task database. `update` sets fields of Django's frozen
+dataclasses, and `project_time` makes a time naive and local if the project does not use time zones.
 """
 
 import hashlib

@@ -20,7 +20,8 @@ _NAMING_A_DATABASE = table.DATABASE_URL, table.POSTGRES_HOST, table.POSTGRES_PAS
 def client_of(option: str | None) -> "rmqcluster.tasks.Tasks":
     """Return the task client for the backend's option `database`.
 
-    Without that option, use the database that rmqcluster's settings name. If they name none, use the project's demo.
+    Without that option, use the database that rmqcluster's settings name. If they name none, use the project's demo,
+    and without a demo the settings' defaults.
     """
     return _client(option if option is not None or _is_configured() else _demo_url())
 
@@ -37,7 +38,7 @@ def _client(database: str | None) -> "rmqcluster.tasks.Tasks":
 
 @cache
 def _is_configured() -> bool:
-    """Tell whether the environment or `.env` names a task database."""
+    """Tell whether the environment or `.env` sets a task database's URL, host or password."""
     values = Reader(os.environ, Path(".env"), lenient=True).values
     return any(values.get(name) for setting in _NAMING_A_DATABASE for name in setting.names)
 

@@ -89,7 +89,8 @@ def read(tasks: "Tasks", task_id: str) -> Any:
 def _call_of(row: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return the task's arguments and options from its payload, as `calls.call_of` wrote them.
 
-    The result is empty for a payload that `enqueue` did not write. Such a task fails, and its errors say why.
+    The result is empty if the payload has no usable `call`, as may happen when a task is submitted by hand. Such a task
+    fails, and its errors say why.
     """
     try:
         return dict(parse_json(row["payload"])["call"])
@@ -125,6 +126,7 @@ def _error(summary: str, traceback: str) -> RecordedError:
     """Build the error for a failure from its one-line `summary` and its `traceback`.
 
     The summary has only the bare name of the exception's class, so the class's module is looked up in the traceback.
+    If it is not found there, the error gets the class `TaskFailed`, and the summary in place of the traceback.
     """
     name = re.escape(summary.partition(":")[0])
     paths = re.findall(rf"^(?:  \| )?((?:[\w<>]+\.)*{name})(?::|$)", traceback, re.MULTILINE)
