@@ -38,8 +38,8 @@ class AdoptionPlan:
     def refusal(self, announced: Sequence[Announcement], asked: str) -> str | None:
         """Say why the adoption must not go ahead on this plan, or return None.
 
-        The plan must be for the members that are `announced` in Redis, and for their settings, and must have no item
-        that is refused. `asked` names the broker that was inspected.
+        The plan must be for exactly the confirmed members among those `announced` in Redis, and for their settings. It
+        must also have no item that is refused. `asked` names the broker that was inspected.
         """
         members = [member for member in announced if member.mutual]
         if self.versions.keys() != {member.node for member in members}:

@@ -1,7 +1,8 @@
 """Chooses the broker that a command talks to, and its login, for the management API, for Erlang and for AMQP.
 
-A caller states the members that it prefers and the logins that it may use; nothing here falls back to another account.
-A password is sent only to the addresses in `Session.brokers`.
+A caller states the members that it prefers and the logins that it may use, and no other account is tried. If a setting
+closes the management API, `read_api` and `rows_as_administrator` use the Erlang cookie instead. A password is sent only
+to the hosts in `Session.brokers`.
 """
 
 import os
@@ -50,10 +51,11 @@ def first_answer(
     failure: str = "",
     passed_over: type[RmqclusterError] = BrokerUnavailable,
 ) -> Answer:
-    """Call `ask` for each of `nodes` in turn, and return the first answer. `passed_over` is the error that moves on.
+    """Call `ask` for each of `nodes` in turn, and return the first answer.
 
-    Raises BrokerUnavailable with the last node's reason, or with `if_none` if there is no node to ask. If `failure` is
-    given, the message begins with it and ends with advice.
+    After an error of the type `passed_over`, the next node is tried. If none answers, this raises BrokerUnavailable
+    with the last node's reason, or with `if_none` if there is no node to ask. An earlier ApiClosed is preferred as the
+    reason. If `failure` is given, the message begins with it and ends with advice.
     """
     cause: RmqclusterError | None = None
     for node in nodes:
@@ -192,8 +194,8 @@ def member_servers(session: Session) -> "Servers":
 def application_login(session: Session) -> tuple[str, str] | None:
     """Return the user and password with which a command runs a client, or None if no account is configured.
 
-    It is the first account in the settings, which is the administrator's if there is one. A password that comes from a
-    file is read again when that file changes.
+    It is the first account in the settings, which is MQ_ADMIN_USER's if that is set. A password that comes from a file
+    is read again when that file changes.
     """
     from rmqcluster.client.password_file import FilePassword
     from rmqcluster.client.servers import DOTENV

@@ -61,7 +61,10 @@ def consequences(view: StoreView, node: str) -> tuple[str, ...]:
 
 
 def why_wait(report: QueueReport, node: str) -> str | None:
-    """Name the queues that need this member only until their other replicas have caught up, or return None."""
+    """Name the queues that need this member only until their other replicas have caught up, or return None.
+
+    A queue that would need it even then is no reason to wait.
+    """
     always_needed = critical_without(report, node, in_the_end=True)
     needed_now = tuple(label for label in critical_without(report, node) if label not in always_needed)
     if not needed_now:
@@ -74,7 +77,10 @@ def _evaluator(session: Session) -> Evaluate:
 
 
 def _check_queues(evaluate: Evaluate, view: StoreView, node: str) -> None:
-    """Inspect the queues through another member, and raise OperationRefused if one of them needs `node` for now."""
+    """Inspect the queues through another member, and raise OperationRefused if one of them needs `node` for now.
+
+    If no other member serves, nothing is checked.
+    """
     inspector = min(members.serving(view) - {node}, default=None)
     if inspector is not None:
         answer = evaluate(inspector, inspection.EXPRESSION, inspection.DEADLINE_SECONDS)
@@ -84,8 +90,8 @@ def _check_queues(evaluate: Evaluate, view: StoreView, node: str) -> None:
 def end_broker(session: Session, node: str) -> None:
     """Check again, since the operator may have taken long to agree, and end the broker.
 
-    The operation's record is held until the supervisor reports the exit, so no second member is ended meanwhile.
-    Raises CommandFailed, Busy or OperationRefused.
+    The operation's record is held until the supervisor reports the exit, for up to ANSWER_SECONDS, so no second member
+    is ended meanwhile. Raises CommandFailed, Busy or OperationRefused.
     """
     evaluate = _evaluator(session)
     record = CommandRecord(session.store, OperationKind.RESTART_BROKER, operator(), node)

@@ -1,7 +1,7 @@
 """Keeps the operation record in Redis for a command that does the work itself, such as `convert`.
 
 The record locks out all other operations. The command renews it every second, so that others can tell when the command
-has died. A member may then take the operation over.
+has died. If the operation is a conversion, a member may then take it over.
 """
 
 import uuid
@@ -49,7 +49,8 @@ class CommandRecord:
     def held(self) -> Iterator[None]:
         """Begin the operation, and renew its record while the block runs. Raises Busy.
 
-        If the block fails or is interrupted, the operation is ended as failed or refused. After a success, call `end`.
+        If the block raises an RmqclusterError or is interrupted, the operation is ended as failed or refused. After any
+        other exception, the record is left to expire. After a success, call `end`.
         """
         self.begin()
         try:
@@ -65,7 +66,8 @@ class CommandRecord:
     def begin(self) -> None:
         """Write the record, waiting up to WAIT_SECONDS for an operation of the members to end. Raises Busy.
 
-        The record of a command that has died is ended first. That of a command that still renews it is not waited for.
+        The record of a command that has died is ended first. If another command is seen to renew its record, Busy is
+        raised without further waiting.
         """
         first_seen = self._store.snapshot().operation
 

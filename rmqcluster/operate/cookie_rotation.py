@@ -32,7 +32,8 @@ def unreachable(cookies: Mapping[str, Secret | None], new: Secret | None) -> lis
 class CookieRotation:
     """The switch of one cluster to the cookie `new`. If that is None, only `check` may be called.
 
-    Methods raise Busy while a member is down, OperationRefused and CommandFailed.
+    `check` and `run` raise Busy while a member is down, unless another member already has the new cookie. They may also
+    raise OperationRefused and CommandFailed.
     """
 
     def __init__(self, session: Session, new: Secret | None) -> None:

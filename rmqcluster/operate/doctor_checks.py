@@ -1,7 +1,7 @@
 """The general checks of `doctor`: settings, files, Redis, members, ports and a client's round trip.
 
-Each check takes a bounded time, and yields findings. A finding that something is wrong comes with its fix. The checks
-of queues and accounts are in the other `doctor_*` modules.
+Each check takes a bounded time, and yields findings. A finding that something is wrong usually comes with its fix. The
+checks of queues, accounts and the management API are in the other `doctor_*` modules.
 """
 
 import os
@@ -76,7 +76,8 @@ def configuration(settings: Settings) -> Iterator[Finding]:
 def broker_files(settings: Settings) -> Iterator[Finding]:
     """Check the broker's configuration files for what the supervisor would leave out or refuse.
 
-    It also checks the limit of open files, and with TLS only, says which arguments `rabbitmqctl` needs.
+    Unless the files are refused, it also raises this process's limit of open files, and warns if that stays too low. If
+    the cluster accepts only TLS, it says which arguments `rabbitmqctl` needs.
     """
     try:
         _, warnings = sift(settings.paths)
@@ -184,7 +185,7 @@ def cluster(status: Status) -> Iterator[Finding]:
 
 
 def workload(report: WorkloadReport | None) -> Iterator[Finding]:
-    """Report the warnings about applications. None is WRONG, because such warnings change no exit code."""
+    """Report the warnings about applications. No finding is WRONG, because such warnings change no exit code."""
     for warning in report.warnings if report else ():
         text = f"{warning.kind}, {since_words(warning)}: {warning.text} {warning.culprit}".rstrip()
         yield Finding("workload", Level.WARN, text, f"see its remedy: {STATUS}")
@@ -196,7 +197,10 @@ def workload(report: WorkloadReport | None) -> Iterator[Finding]:
 
 
 def peers(view: StoreView | None, settings: Settings) -> Iterator[Finding]:
-    """Check that the members' names resolve here, that their cookies and versions agree, and that confirms are safe."""
+    """Check that the members' names resolve here, and that their cookies and versions agree.
+
+    In a cluster of several members, it also warns of a RabbitMQ version that can confirm a message too early.
+    """
     if view is None:
         yield Finding("peers", Level.UNKNOWN, "Redis does not list them")
         return
@@ -225,7 +229,11 @@ def peers(view: StoreView | None, settings: Settings) -> Iterator[Finding]:
 
 
 def temporary_queues(view: StoreView | None, settings: Settings) -> Iterator[Finding]:
-    """Suggest removing an unreachable member's temporary queues, as new clusters do, until the operator has chosen."""
+    """Suggest the setting that removes an unreachable member's temporary queues, as new clusters have it.
+
+    This applies only while the operator has not chosen a value, and only to a cluster of several members with a
+    RabbitMQ version on which those queues can be removed.
+    """
     announced = view.announcements.values() if view is not None else ()
     is_concerned = settings.policy.size > 1 and any(can_run_janitor(announcement.version) for announcement in announced)
     if is_concerned and settings.remove_temporary_queues is None:
@@ -271,7 +279,8 @@ def cookie_file(settings: Settings) -> Iterator[Finding]:
 def ports(settings: Settings) -> Iterator[Finding]:
     """Check the member's ports on this machine.
 
-    If a supervisor answers here, the ports in use are taken to be its own. Otherwise another process has them.
+    If a supervisor answers here, the ports in use are taken to be its own. Otherwise another process has them, which is
+    a warning. The port of epmd, which Erlang nodes share, is only reported.
     """
     try:
         fetch(f"127.0.0.1:{settings.http_port}", "/livez")

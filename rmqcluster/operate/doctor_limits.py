@@ -18,7 +18,7 @@ _FIX = (
 
 
 def connection_limits(ask: Callable[[str], object], settings: Settings) -> list[Finding]:
-    """Name the accounts that have a limit, and its cost. This is a warning until the operator has chosen a value.
+    """Name the accounts that have a limit, and its cost. This is a warning unless RMQCLUSTER_CONNECTIONS_MAX is set.
 
     `ask` returns the management API's answer for a path, or raises BrokerUnavailable.
     """

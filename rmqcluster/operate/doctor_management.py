@@ -23,7 +23,8 @@ _STATISTICS_FIX = "remove management.disable_stats and management_agent.disable_
 def management_api(session: Session, view: StoreView | None) -> list[Finding]:
     """Check the management API of one serving member, this machine's if possible.
 
-    No finding is WRONG, because the cluster works without that API.
+    No finding is WRONG, because the cluster works without that API. There is none at all without a `view` of Redis, or
+    if this machine knows the address of no serving member.
     """
     serving = members.serving(view) if view is not None else frozenset()
     node = next((node for node in own_first(session) if node in serving), None)

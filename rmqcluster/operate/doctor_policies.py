@@ -1,6 +1,7 @@
 """The check of `doctor` for queues whose policy discards messages, or whose dead-lettering does not work.
 
-Limits in a queue's own arguments are not reported: whoever declared it chose them for that queue.
+Limits in a queue's own arguments are not reported: whoever declared it chose them for that queue. The exception is a
+queue that was declared to refuse publishers at its length limit, and that a policy makes drop messages instead.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -46,9 +47,10 @@ class _Topology:
 
 
 def queue_policies(ask: Callable[[str], object]) -> list[Finding]:
-    """Check every queue, and return one finding for each risk, which names the queues that have it.
+    """Check the queues, and return one finding for each risk, which names the queues that have it.
 
-    `ask` returns the management API's answer for a path, or raises BrokerUnavailable.
+    Streams and exclusive queues are left out, and so are the virtual hosts that the account cannot see into. `ask`
+    returns the management API's answer for a path, or raises BrokerUnavailable.
     """
     try:
         topology = _read(ask)

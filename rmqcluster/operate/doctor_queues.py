@@ -32,7 +32,8 @@ Row = Mapping[str, object]
 def delivery_limits(ask: Callable[[str], object]) -> list[Finding]:
     """Find the quorum queues that have a delivery limit, but no dead-letter exchange that exists.
 
-    `ask` returns the management API's answer for a path, or raises BrokerUnavailable.
+    A limit of UNREACHED_LIMIT or more counts as none. For a queue that matches OWN_QUEUE, a dead-letter exchange does
+    not count. `ask` returns the management API's answer for a path, or raises BrokerUnavailable.
     """
     try:
         findings = list(_findings(ask))
@@ -66,7 +67,8 @@ def _findings(ask: Callable[[str], object]) -> Iterator[Finding]:
 def _risk(queue: Row, exchanges: Collection[tuple[object, object]], has_default: bool) -> Finding | None:
     """Return the finding for a quorum queue that drops messages at its delivery limit, or None.
 
-    `has_default` means that this RabbitMQ limits the deliveries of a queue that sets no limit.
+    The finding is UNKNOWN if the broker does not report the queue's policy yet. `has_default` means that this RabbitMQ
+    limits the deliveries of a queue that sets no limit.
     """
     if queue.get("effective_policy_definition") is None:
         return Finding(ABOUT, Level.UNKNOWN, "the broker reports no policies yet", "run this again in a few seconds")

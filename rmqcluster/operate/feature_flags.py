@@ -57,7 +57,10 @@ class FlagSurvey:
 
 
 class FeatureFlags:
-    """Surveys and enables a cluster's feature flags. `keep_mnesia` leaves Khepri's flag out of the pending ones."""
+    """Surveys and enables a cluster's feature flags.
+
+    The methods' argument `keep_mnesia` leaves Khepri's flag out of the pending ones.
+    """
 
     def __init__(self, session: Session) -> None:
         self._session = session
@@ -122,7 +125,11 @@ class FeatureFlags:
             )
 
     def _survey(self, view: StoreView, keep_mnesia: bool) -> FlagSurvey:
-        """Ask in parallel the brokers that Redis lists as running, or else all known ones, and merge their answers."""
+        """Ask the brokers in parallel, and merge their answers.
+
+        Those are the members that `view` lists and whose addresses are known here or, if there are none, all known
+        ones.
+        """
         announced = finalizing.running_versions(view)
         brokers = self._session.brokers
         addresses = {node: address for node, address in brokers.items() if node in announced} or brokers
@@ -177,7 +184,7 @@ class FeatureFlags:
             raise OperationRefused(f"stopped before {flag}: {reason}")
 
     def _enable(self, address: str, flag: str, step: str) -> None:
-        """Enable one flag, and repeat the request for as long as RabbitMQ is still working on it."""
+        """Enable one flag, and repeat the request while RabbitMQ is still working on it, for up to ENABLE_SECONDS."""
 
         def attempt() -> None:
             self._show_step(step)

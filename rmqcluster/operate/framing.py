@@ -3,8 +3,9 @@
 The host has the file and the terminal, and runs `exchange`. The program can reach the cluster, and runs `serve`. It
 gets one request on its standard input, calls back to the host as it works, and ends with its answer.
 
-It waits for the reply to each call except a write and a note. So it acknowledges no message before that is on the
-host's disk, and it stops when the command does. Other releases read these frames too, so the format must stay.
+The program waits for the host's reply to a read and to a progress report, but not to a write or a note. So an export
+that removes messages can wait until they are on the host's disk, and the program notices when the command has ended.
+Other releases read these frames too, so the format must stay.
 """
 
 import json
@@ -81,7 +82,11 @@ def given_fields(request: Any) -> dict[str, Any]:
 
 
 def checked(reply: dict[str, Any]) -> dict[str, Any]:
-    """Return the reply, or raise the error that it reports, with that error's exit code."""
+    """Return the reply, or raise the error that it reports, with that error's exit code.
+
+    The original class is not kept: by its exit code, the error becomes BrokerUnavailable, ConfigurationError or else
+    CommandFailed.
+    """
     if "error" not in reply:
         return reply
     code = ExitCode(reply["exit_code"])
@@ -141,7 +146,8 @@ def _framed(kind: bytes, payload: bytes) -> bytes:
 def serve(respond: Callable[[dict[str, Any], "Operator"], dict[str, Any]]) -> None:
     """Read one request from standard input, and write the answer of `respond`, or its error, to standard output.
 
-    `respond` must not return an empty answer, nor one with the key "error".
+    Only an RmqclusterError is sent as an error. `respond` must not return an empty answer, nor one with the key
+    "error".
     """
     operator = _DistantOperator(sys.stdin.buffer, sys.stdout.buffer)
     try:

@@ -1,7 +1,8 @@
 """Protects the data of plugins when `finalize` moves RabbitMQ's metadata from Mnesia to Khepri.
 
-The move deletes every Mnesia table that RabbitMQ does not migrate. So it is refused while such a table has rows, and
-otherwise runs under a *guard*, which blocks writes to those tables and restarts the plugins afterwards.
+The move deletes every Mnesia table that RabbitMQ does not migrate. So it is refused while such a table has rows, or the
+tables cannot be read. Otherwise, if a plugin uses Mnesia, it runs under a *guard*, which blocks writes to those tables
+and restarts the plugins afterwards.
 """
 
 from collections.abc import Callable, Iterator

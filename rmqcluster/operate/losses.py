@@ -46,8 +46,8 @@ PLUGINS_UNSEEN = "Nor is it known what plugins keep there."
 class Losses:
     """What giving up some nodes would lose.
 
-    `dying` has the labels of the queues and tables that are known to be lost. `sentences` tell the operator that, what
-    is unknown, and what the lease holder last found.
+    `dying` has the labels of the queues and tables that are known to be lost; a list from the lease holder names only
+    the first few queues. `sentences` tell the operator that, what is unknown, and what the lease holder last found.
     """
 
     dying: tuple[str, ...]
@@ -84,8 +84,9 @@ def losses(session: Session, view: StoreView, gone: frozenset[str]) -> Losses:
 
 
 def _inspected(view: StoreView, gone: frozenset[str]) -> OnlyCopies | None:
-    """Return the lease holder's list of the queues with their only copy on the node, if `gone` is one that has a
-    list.
+    """Return the lease holder's list of the queues whose only copy is on the node that is `gone`.
+
+    The result is None if `gone` is not exactly one node, or if the lease holder has no list for it.
     """
     holder = view.announcements.get(view.lease.node) if view.lease is not None else None
     return next((copies for copies in (holder.only_copies if holder else ()) if gone == {copies.node}), None)
@@ -123,6 +124,7 @@ def _announced_plugin_data(view: StoreView) -> PluginData | None:
 def classic_queues(session: Session, view: StoreView, nodes: frozenset[str]) -> dict[str, tuple[str, ...]]:
     """Map each of `nodes` to the classic queues that would be lost with it. Raises BrokerUnavailable.
 
+    Those are the durable ones and the others that hold messages, but no exclusive ones. A node without any is left out.
     Only an administrator sees all virtual hosts; without that account here, the provisioned ones are read.
     """
     rows: dict[tuple[object, object], Mapping[str, object]] = {}

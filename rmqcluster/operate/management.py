@@ -1,4 +1,4 @@
-"""Reads the management API of whichever broker answers, with the monitoring account."""
+"""Reads the management API of whichever broker answers, by default with the monitoring account."""
 
 from rmqcluster.broker.admin.logins import Logins, monitor_logins
 from rmqcluster.cluster.control import members
@@ -21,8 +21,8 @@ def ask_a_broker(
 ) -> object:
     """GET `path` from the master's broker, or else from another running one. Raises BrokerUnavailable.
 
-    Without a `view` of Redis, every broker that this machine knows may be asked. The nodes in `without` never are. The
-    logins in `prefer` are tried before the monitoring account.
+    At most ASKED_MAX brokers are tried. But without a `view` of Redis, every broker that this machine knows may be
+    asked. The nodes in `without` never are. The logins in `prefer` are tried before the monitoring account.
     """
     if not session.settings.cookie:
         raise BrokerUnavailable("the brokers' cookie is not configured here (RABBITMQ_ERLANG_COOKIE)")

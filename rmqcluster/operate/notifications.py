@@ -23,7 +23,10 @@ from rmqcluster.supervisor.run.notifier import origin_of
 
 
 def member_settings(session: Session) -> Settings:
-    """Load the settings with which members send notifications. Raises ConfigurationError for an unusable URL."""
+    """Load the settings with which members send notifications. Raises ConfigurationError for an unusable URL.
+
+    Except for the demo, they come from this process's environment and `.env`, which are taken to be a member's.
+    """
     if not session.demo:
         return _with_usable_urls(os.environ, Path(".env"))
     # Use a demo member's settings. Those of its commands do not show that it is a demo, so the test message would

@@ -1,4 +1,4 @@
-"""Lists the queues of every virtual host for `queues`, without changing any account's permissions."""
+"""Lists the queues for `queues`, in all virtual hosts that its account sees. No account's permissions are changed."""
 
 from contextlib import suppress
 from dataclasses import dataclass
@@ -31,6 +31,7 @@ def list_queues(session: Session, view: StoreView | None) -> QueueListing:
     admin = administrator_logins(session.settings)
     rows = list(queue_rows(ask_a_broker(session, view, PATH, READ_SECONDS, prefer=admin)))
     parameters = _global_parameters(session, view, admin) if admin else None
+    # Being able to read the global parameters is taken as proof that the administrator's login works.
     if parameters is None:
         return QueueListing(queues_of(rows), max(0, _total(session, view) - len(rows)))
     return QueueListing(queues_of(rows, parameters.get(on_purpose.PARAMETER)), 0)

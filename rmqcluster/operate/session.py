@@ -39,8 +39,9 @@ class Session:
     def brokers(self) -> dict[str, str]:
         """The "host:port" of each management API that may be sent our passwords, by node name.
 
-        On plain hosts these are this machine's and those that its own disk names. Neither Redis nor another supervisor
-        may decide where a password goes.
+        The demo has them in its state file, and a stack's container has the members' names in its environment. On plain
+        hosts they are this machine's and those that its own disk names. Neither Redis nor another supervisor may decide
+        where a password goes.
         """
         if self.demo:
             return state.load(default_directory()).management_addresses()
@@ -57,7 +58,10 @@ class Session:
 
     @property
     def start_commands(self) -> dict[str, Command]:
-        """The command that starts each stopped member of the demo, by node name. Other platforms restart their own."""
+        """The command that starts each stopped member of the demo, by node name. Other platforms restart their own.
+
+        If the demo's Redis or epmd is stopped too, it is the command that starts the whole demo.
+        """
         if not self.demo:
             return {}
         demo = state.load(default_directory())

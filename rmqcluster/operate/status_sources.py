@@ -41,7 +41,7 @@ from rmqcluster.supervisor.api.task_health import as_deployed, read_task_health
 
 ANSWER_SECONDS = 2.0
 ANSWER_BYTES_MAX = 1024 * 1024
-ADDRESSES_MAX = 16  # how many supervisors or brokers are asked directly
+ADDRESSES_MAX = 16  # how many supervisors or brokers are asked at once; no further round begins after this many
 T = TypeVar("T")
 SCHEDULER_SECONDS = ANSWER_SECONDS  # an alias that earlier releases offered
 Trouble = tuple[str, str]  # why Redis cannot be used, and the fix
@@ -61,7 +61,7 @@ def read_status(
     proxies: ProxyCount | None = None,
     tasks: TaskHealth | None = None,
 ) -> Status:
-    """Read the cluster once, and return its status. It raises only ConfigurationError.
+    """Read the cluster once, and return its status. A server that does not answer is reported there, not raised.
 
     With `stack`, the health of the task services is read too, unless it is given as `tasks`. The other arguments are
     what a Swarm manager has found out, and are passed on to the status.
@@ -90,7 +90,7 @@ def read_tasks(session: Session) -> TaskHealth:
 
 
 def read_sources(session: Session) -> Sources:
-    """Read what `read_status` summarises, except for the health of the task services."""
+    """Read what `read_status` summarises, without the task services' health or the state of Swarm or the demo."""
     return _read(session, partial(_directly, session, session.supervisors, session.brokers))
 
 
@@ -168,8 +168,8 @@ def _directly(
 ) -> Sources:
     """Build the sources by asking all supervisors and brokers that can be found.
 
-    This is for a Redis that is silent or holds no broker's view. If every supervisor reports trouble with Redis, its
-    content is ignored too: one that can be read but not written is out of date.
+    This is for a Redis that is silent or holds no broker's view. If all supervisors that answer report trouble with
+    Redis, its content is ignored too: a Redis that can be read but not written is out of date.
     """
     settings = session.settings
     if store is not None and not session.demo:
@@ -229,7 +229,7 @@ def _redis_trouble(document: Mapping[str, Any]) -> Trouble:
 def ask_supervisors(known: Mapping[str, str]) -> dict[str, dict[str, Any]]:
     """Fetch `/status` from the `known` supervisors and from those that they name; return the documents by node.
 
-    `known` maps "host:port" to a node name.
+    `known` maps "host:port" to a node name. A document that comes from `rmqcluster monitor` is left out.
     """
     documents: dict[str, dict[str, Any]] = {}
     asked: set[str] = set()
@@ -253,7 +253,10 @@ def ask_supervisors(known: Mapping[str, str]) -> dict[str, dict[str, Any]]:
 
 
 def ask_brokers(settings: Settings, addresses: Mapping[str, str]) -> dict[str, View]:
-    """Ask each broker which members it lists, and return the views of those that answer, by node name."""
+    """Ask each broker which members it lists, and return the views of those that answer, by node name.
+
+    Without the cookie, from which the monitoring account's password is derived, none is asked.
+    """
     if not settings.cookie:
         return {}
     api = ManagementApi(settings)

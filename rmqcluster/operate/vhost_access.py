@@ -1,8 +1,8 @@
 """Gives a command access to any virtual host, through a temporary account.
 
 The administrator may have no permissions there, and may not publish under another account's `user_id`. The
-administrator's own account is never changed. A command that is killed leaves an account whose password nobody knows,
-and the next command removes it.
+administrator's own account is never changed. A command that is killed leaves an account whose password nobody knows.
+A later use of `vhost_access` removes it, once it is CONNECT_SECONDS old and has no connection.
 """
 
 import re

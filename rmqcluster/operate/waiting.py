@@ -98,7 +98,10 @@ class OperationSeries:
 
 
 def spread_replicas(session: Session, seconds: float, say: Say) -> OperationOutcome:
-    """Request moves of replicas until they are spread evenly or one goes wrong, and return the last outcome."""
+    """Request moves of replicas until they are spread evenly, and return the last outcome.
+
+    A refusal, an interruption or ATTEMPTS failures in a row end it earlier.
+    """
     outcome = OperationSeries(session, scaling.spreading, seconds, say).follow(
         lambda done: done.code != Code.UNFINISHED
     )
@@ -119,7 +122,10 @@ def retirement_refusals(session: Session, view: StoreView, leaving: frozenset[st
 
 
 def drain_when_safe(session: Session, wanted: OperationRequest, seconds: float, say: Say) -> OperationOutcome:
-    """Drain a member, retrying for `seconds` while that is refused. Raises NotSafeInTime with the last refusal."""
+    """Drain a member, retrying for `seconds` while that is refused or another operation is under way.
+
+    Raises NotSafeInTime with the last reason.
+    """
 
     def drain() -> OperationOutcome:
         refuse(guards.drain(session.store.snapshot(), wanted.subject))

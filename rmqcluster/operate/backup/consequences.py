@@ -75,7 +75,8 @@ def without_losses(
 ) -> list[Deviation]:
     """Return the deviations, with every policy refused that would make a queue drop its waiting messages.
 
-    The check is repeated, because another policy may apply in place of a refused one.
+    Only the queues in `backlogs` are checked. The check is repeated, because another policy may apply in place of a
+    refused one.
     """
     while True:
         reasons: dict[PolicyName, str] = {}
@@ -91,7 +92,7 @@ def without_losses(
 def of_restore(
     saved: Inventory, running: Inventory, deviations: Sequence[Deviation], backlogs: Mapping[QueueName, WaitingMessages]
 ) -> list[Consequence]:
-    """Return all side effects of restoring these deviations."""
+    """Return the side effects of restoring these deviations, as far as this module knows of them."""
     return [
         *_of_policies(running, deviations, backlogs),
         *_of_types(saved, running, deviations),

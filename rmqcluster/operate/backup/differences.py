@@ -1,7 +1,7 @@
 """Compares a backup (`saved`) with the cluster (`running`), to find what a restore would change in the brokers.
 
-A restore never deletes anything, and the running cluster keeps whatever identifies it. A `target` tells what this
-cluster's RabbitMQ version and plugins support. Nothing here contacts a broker.
+A restore adds and overwrites definitions but deletes none, and the running cluster keeps whatever identifies it. A
+`target` tells what this cluster's RabbitMQ version and plugins support. Nothing here contacts a broker.
 """
 
 import math
@@ -38,7 +38,7 @@ class Effect(StrEnum):
     OVERWRITE = "overwrite"
     KEEP = "keep"  # the running cluster's settings define it, and they win
     CONFLICT = "conflict"  # it exists with other properties, which only deleting it could change
-    SKIP = "skip"  # it needs something that neither the cluster nor the backup has
+    SKIP = "skip"  # it needs something that will not exist, or only RabbitMQ may give its name
     REFUSE = "refuse"  # RabbitMQ would not import it, or it would do harm
 
 
@@ -223,7 +223,8 @@ def _absent(lacking: Reference) -> str:
 def missing_replicas(saved: Inventory, running: Inventory) -> list[NewReplica]:
     """Return the replicas to add to existing queues that have fewer than they had at the time of the backup.
 
-    Each goes to the member with the fewest replicas, as long as there are members that have none of that queue.
+    Each goes to the member with the fewest replicas, as long as there are members that have none of that queue. A queue
+    whose type has changed since the backup gets none.
     """
     replica_counts = Counter(node for queue in running.queues.values() for node in queue.members)
     replicas = []
@@ -250,8 +251,8 @@ def _is_configured(section: str, row: Row, accounts: frozenset[str]) -> bool:
 def _restorable(saved: Inventory, section: str) -> Iterator[Row]:
     """Yield the backup's rows of this section that may be restored, in the form in which they are imported.
 
-    This leaves out what is specific to the saved cluster or its RabbitMQ version, and transient queues with their
-    bindings.
+    This leaves out the `amq.` exchanges, the global parameters that describe the saved cluster, rmqcluster's own policy
+    and global parameters (named after PARAMETER), and transient queues with their bindings.
     """
     durable_queues = {(row.get("vhost"), row.get("name")) for row in saved.rows("queues") if row.get("durable")}
     for row in rings.in_order(saved) if section == "bindings" else saved.rows(section):

@@ -19,7 +19,8 @@ def fitting(
     """Return the replicas that may be added, and the reason why the others may not ("" if there is none).
 
     `count` returns the number of messages in each queue, and `evaluate` evaluates Erlang on the broker of `node`. An
-    empty queue needs no room, so a restore into a new cluster measures no disk and needs no cookie.
+    empty queue needs no room, so a restore into a new cluster measures no disk and needs no cookie. If a queue is not
+    known to be empty and the broker's inspection does not list it, its replicas are left out without a reason.
     """
     counts: dict[tuple[str, str], int] = {}
 

@@ -1,6 +1,7 @@
 """Formats the result of a backup and the plan of a restore, as text and as JSON.
 
-Definitions are shown only by name, never with their values, which may be secret.
+Definitions are listed by name, without their values, which may be secret. Only a note or the reason for a refusal may
+quote a value, such as a policy's limit.
 """
 
 from collections import Counter

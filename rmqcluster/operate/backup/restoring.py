@@ -1,7 +1,8 @@
 """Plans and carries out a restore: first the definitions, then the task database, then the queues' replicas.
 
-No progress is stored. What is left to do follows from comparing backup and cluster again, so a restore that was killed
-is simply run again. Throughout, `only` is the value of `--only`: DEFINITIONS, TASKS, or None for both.
+What is left to do in the brokers follows from comparing backup and cluster again, so a restore that was killed is
+simply run again. The task database is not compared: each run that includes it loads it anew. Throughout, `only` is the
+value of `--only`: DEFINITIONS, TASKS, or None for both.
 """
 
 import re
@@ -219,7 +220,10 @@ def unfinished(agreed: RestorePlan, done: Restored) -> RmqclusterError | None:
 def _restore_definitions(
     site: BackupSite, saved: Inventory, agreed: RestorePlan, say: Callable[[str], None]
 ) -> list[Deviation]:
-    """Import the planned rows, wait until they exist, and return those that RabbitMQ has refused or ignored."""
+    """Import the planned rows, and return those that RabbitMQ has refused or ignored.
+
+    It waits for the added rows to appear, except for those that `_may_be_unseen`. Overwritten rows are not checked.
+    """
     to_write = [deviation for deviation in agreed.deviations if deviation.effect in WRITTEN]
     if not to_write:
         return []
@@ -249,8 +253,8 @@ def _key(deviation: Deviation) -> tuple[str, str]:
 def _may_be_unseen(deviation: Deviation, running: Inventory) -> bool:
     """Tell whether this row may be missing from the cluster's definitions although its import has succeeded.
 
-    A queue may have expired, and a shovel may have finished. Containers of an earlier release may not list an internal
-    exchange.
+    A queue or exchange may have expired or deleted itself, with its bindings, and a shovel may have finished. So this
+    is true of all bindings and parameters. Containers of an earlier release may not list an internal exchange.
     """
     if deviation.section in ("bindings", "parameters") or (
         deviation.row.get("internal") and running.omits_internal_exchanges
@@ -282,7 +286,7 @@ def _continue_backups(site: BackupSite, backup: Archive, only: str | None) -> No
 
 
 def _check_members(running: Inventory, sections: set[str], *, grows: bool) -> None:
-    """Refuse the restore if it would create vhosts, queues or replicas while a member is down."""
+    """Refuse the restore if it would write vhosts or queues, or add replicas (`grows`), while a member is down."""
     down_members = sorted(node for node, is_running in running.nodes.items() if not is_running)
     if down_members and (grows or "queues" in sections or "vhosts" in sections):
         raise _refusal(f"queues get their replicas only while all members run. Start {', '.join(down_members)}")
@@ -309,8 +313,8 @@ def import_rows(rows: Sequence[Deviation], declare: Callable[[dict[str, list[Row
     RabbitMQ stops an import at the first row that it refuses, so a refused batch is tried again in halves. A row that
     refers to a refused one is refused too.
 
-    `declare` raises CommandFailed only if RabbitMQ has refused a row (HTTP 400). Any other error says nothing about the
-    rows, and is passed on.
+    `declare` raises CommandFailed only if RabbitMQ has refused a row. Any other error says nothing about the rows, and
+    is passed on.
     """
     refused: list[Deviation] = []
     absent: set[Reference | None] = set()

@@ -1,8 +1,8 @@
 """Decides which of the dated backups (*generations*) in a directory may be deleted. It touches no file.
 
-A generation is deleted once `keep` later ones of the same cluster can each take its place, which means that they have
-not lost much of what it has. So the backups of a cluster that was emptied replace each other, but never those from
-before the loss.
+A generation is deleted once `keep` later ones of the same cluster, among them the new one, can each take its place.
+That means that they have not lost much of what it has (see `losses`). So the backups of a cluster that was emptied
+replace each other, but not those from before the loss.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -96,7 +96,11 @@ def _lost_definitions(earlier: BackupGeneration, later: BackupGeneration) -> Ite
 
 
 def count_rows(contents: Inventory) -> dict[str, RowCount]:
-    """Count the rows of each section, leaving out the queues, exchanges and bindings that come and go with clients."""
+    """Count the rows of each section in COUNTED.
+
+    This leaves out the queues, exchanges and bindings that come and go with clients, and the exchange LANDMARK, which
+    only marks that the cluster has had a task database.
+    """
     provisioned = wanted_rows.history(contents.parameter(PARAMETER)).ever
     temporary = {
         (kind, row.get("vhost"), row.get("name"))

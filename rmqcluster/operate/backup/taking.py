@@ -1,8 +1,8 @@
 """Takes a backup, either to a single file or as a dated *generation* in a directory.
 
-An earlier backup is replaced only by a complete one, and never by the backup of a cluster that has started over. A
-backup is *incomplete* if its definitions refer to something that they do not define, or may lack the internal
-exchanges.
+A complete backup is never replaced by an incomplete one. Nor is a backup that has a cluster id replaced by that of a
+cluster that has started over, unless that cluster was restored from the former one (see `_continues`). A backup is
+*incomplete* if its definitions refer to something that they do not define, or may lack the internal exchanges.
 """
 
 import os
@@ -53,8 +53,8 @@ class Taken:
 def take(site: BackupSite, file: Path, *, with_tasks: bool) -> Taken:
     """Write a backup to `file`, and record its time in the cluster.
 
-    An incomplete backup never replaces an existing file: it gets another name, and is not recorded. Raises
-    OperationRefused if `file` is the backup of another cluster.
+    If the backup is incomplete and `file` exists, it gets another name instead, and is not recorded. Raises
+    OperationRefused if `file` is the backup of another cluster from which this one was not restored.
     """
     path = file.resolve()  # Write to the target of a symbolic link, so that the link stays.
     previous = archive.previous(path)
@@ -78,7 +78,11 @@ def take(site: BackupSite, file: Path, *, with_tasks: bool) -> Taken:
 
 
 def take_generation(site: BackupSite, path: Path, keep: int, *, with_tasks: bool) -> Taken:
-    """Add a dated backup to the directory `path`, and then delete the earlier ones that have expired."""
+    """Add a dated backup to the directory `path`, and then delete the earlier ones that have expired.
+
+    Its time is recorded in the cluster, unless it is incomplete and the directory has an earlier backup of this
+    cluster.
+    """
     directory.create(path)
     file: Path
     with archive.replacing(path / directory.STEM, lambda: file, shown=path) as stream:

@@ -123,7 +123,10 @@ class VhostConversion:
         self._close()
 
     def _check_fence(self, names: Sequence[str]) -> None:
-        """Raise OperationRefused if raising the fence now would lose messages, or fail to stop a consumer."""
+        """Raise OperationRefused if raising the fence now would do harm.
+
+        That is so if it would lose messages, fail to stop a consumer, or end a shovel for good.
+        """
         surveys = self._steps.survey({self._vhost: names}, survey.away_seconds(self._expected_seconds))
         if refusals := [str(refusal) for vhost_survey in surveys for refusal in survey.refusals(vhost_survey)]:
             raise OperationRefused(". ".join(refusals[:REFUSALS_SHOWN]))

@@ -34,7 +34,7 @@ class VhostFacts:
     Rows have the form of a definitions file, with these additional keys:
 
     - A queue has "type" and "exclusive". Its "namesakes" are the queues of other vhosts that would have the same name
-      in Raft.
+      in Raft. "is_shard" says that it belongs to the sharding plugin.
     - A queue that answered has "arguments", "messages" and "bytes". If it is classic, it also has "exclusive_consumer",
       "global_qos" and "cancels_on_failover", which describe its consumers.
     - A policy may have "names": the queues that its pattern matches.
@@ -84,7 +84,10 @@ class ConversionFacts:
 
     @property
     def version(self) -> str:
-        """The RabbitMQ version of the member that runs the oldest series."""
+        """The RabbitMQ version of the member that runs the oldest series.
+
+        If no member reports one, it is OLDEST: the first version on which queues can be converted.
+        """
         versions = (member.version for member in self.members if member.version)
         return min(versions, key=lambda release: series(release) or (0, 0), default=OLDEST)
 

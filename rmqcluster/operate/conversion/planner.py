@@ -51,10 +51,13 @@ def decide(
     all_in: Collection[str] = (),
     make_default: Collection[str] = (),
 ) -> ConversionPlan:
-    """Return the plan that converts the `wanted` queues, and all classic queues in the vhosts of `all_in`.
+    """Return the plan that converts the `wanted` queues, and the classic queues in the vhosts of `all_in`.
 
-    If a `wanted` queue cannot be converted, the plan has a refusal. Any other such queue just stays classic. The vhosts
-    of `make_default` are converted like those of `all_in`, and then get quorum as their default queue type.
+    If a `wanted` queue cannot be converted, the plan has a refusal. Any other queue stays classic if it cannot be
+    converted, would lose a feature, or is marked as classic on purpose.
+
+    The vhosts of `make_default` are converted like those of `all_in`, and then get quorum as their default queue type.
+    There, a queue that stays classic may cause a refusal too (see `_check_new_default`).
     """
     version = facts.version
     if facts.is_too_old:
@@ -254,7 +257,8 @@ class _VhostPlanner:
         """Record what a new quorum default means for a queue that stays classic.
 
         Clients that declare the queue without a type would be refused, and we cannot see whether any do. That is a
-        caveat if the queue is classic on purpose, and otherwise a refusal.
+        caveat if the queue is classic on purpose, and otherwise a refusal. Nothing is recorded if the default does not
+        change, or does not apply to this queue.
         """
         name = queue["name"]
         if not self._changes_default or not queues.can_be_quorum(queue) or name.startswith("amq."):

@@ -27,7 +27,8 @@ from rmqcluster.operate.session import Session
 class Selection:
     """The queues that the operator wants to convert, and the changes to their arguments.
 
-    Without `names`, all classic queues are meant. Without `vhost`, all vhosts are searched.
+    Without `names`, all classic queues are meant, and the changes to the arguments are not used. Without `vhost`, all
+    vhosts are searched.
     """
 
     names: Sequence[str] = ()
@@ -44,7 +45,7 @@ def plan_conversion(
 ) -> ConversionPlan:
     """Read the cluster, and return the plan. The arguments are those of `planner.decide`.
 
-    Refusals are part of the plan. Raises BrokerUnavailable, StoreUnavailable or ConfigurationError.
+    Refusals are part of the plan. Raises BrokerUnavailable, StoreUnavailable, CommandFailed or ConfigurationError.
     """
     queues = tuple(wanted)
     vhosts = {*all_in, *make_default, *(queue.vhost for queue in queues)}
@@ -84,7 +85,7 @@ def _defined_queues(session: Session) -> Sequence[Row]:
 def wanted_queue(facts: ConversionFacts, selection: Selection, name: str) -> WantedQueue:
     """Find the queue of this name in the facts, and apply the selection's changes to its arguments.
 
-    Raises WrongArgument unless exactly one queue has that name.
+    Raises WrongArgument unless exactly one queue has that name, or if an argument to unset looks like a typo.
     """
     return _wanted(_by_name(facts).get(name, {}), selection, name)
 
@@ -124,7 +125,8 @@ def _wanted(rows_by_vhost: Mapping[str, Row], selection: Selection, name: str) -
 def read_facts(session: Session, vhosts: Collection[str] | None) -> ConversionFacts:
     """Read the facts of these vhosts, or of all if `vhosts` is None.
 
-    They come from the first broker that answers, and this machine's own is tried first.
+    They come from the first serving broker that answers, and this machine's own is tried first. If a member announces a
+    RabbitMQ that is too old to convert, no broker is asked, and the result has only the members' versions.
     """
     cookie = members_cookie(session)
     expression = conversion_facts.expression(vhosts)

@@ -33,7 +33,8 @@ from rmqcluster.operate.session import Session
 FINISHER_SECONDS = 900.0  # how long a command waits for a takeover to end
 TAKEOVERS = 3  # If this many takeovers were cut short, the next would be too.
 _PATIENTLY = Retry(10.0, 0.5, (CommandFailed,))
-# A fence lasts 30 s. It is renewed much more often, because each attempt may reach another member that is away.
+# Without a renewal, a fence ends after 30 s unless a helper queue holds messages. It is renewed much more often,
+# because each attempt may reach another member that is away.
 FENCE_RENEW_SECONDS = 6.0
 
 
@@ -74,7 +75,8 @@ def carry_out(session: Session, plan: ConversionPlan, say: Callable[[str], None]
     """Finish what an earlier run left, and then carry out the plan, which may be empty. `say` gets a line for each
     step.
 
-    Raises Busy or OperationRefused before a queue is touched. After any other error, running it again continues.
+    Busy and OperationRefused are raised before any work on the plan's queues begins. After any other error, running it
+    again continues.
     """
     view = session.store.snapshot()
     refuse(_series_refusal(view))
@@ -107,8 +109,8 @@ def carry_out(session: Session, plan: ConversionPlan, say: Callable[[str], None]
 def finish_abandoned(session: Session, say: Callable[[str], None]) -> None:
     """Finish the conversion that a dead command began, if there is one. This runs on a member.
 
-    Raises Busy if that command is still alive. If the conversion cannot be continued, this lets the clients back in and
-    raises CommandFailed.
+    Raises Busy if that command is still alive, or another operation is in the way. If the conversion cannot be
+    continued, this tries to let the clients back in, and raises CommandFailed.
     """
     record = CommandRecord(session.store, OperationKind.CONVERT, session.settings.node, "its command has died")
     view = session.store.snapshot()
@@ -141,7 +143,7 @@ def _running(record: CommandRecord, steps: ConversionSteps) -> Iterator[None]:
     """Hold the operation's record in Redis, and keep renewing the fence, while the block runs.
 
     If the block ends or fails with one of our errors, `steps.stop` tells the lease holder not to take over, so a
-    failure is not repeated. After a kill or an interruption, the lease holder does take over.
+    failure is not repeated. It does take over if a fence is still up, and after a kill or an interruption.
     """
     with record.held(), repeating(FENCE_RENEW_SECONDS, steps.renew):
         try:

@@ -40,7 +40,8 @@ def steps_on(session: Session, view: StoreView, run: str) -> ConversionSteps:
 def surveyed(session: Session, plan: ConversionPlan) -> ConversionPlan:
     """Return the plan with the survey's caveats and refusals added. This changes nothing in the cluster.
 
-    Raises CommandFailed if no broker answers.
+    No survey is taken for a plan that already has a refusal, or converts no queue. Raises CommandFailed if no broker
+    answers.
     """
     if plan.refusals or not plan.queues:
         return plan

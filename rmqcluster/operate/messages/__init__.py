@@ -1,1 +1,1 @@
-"""The work behind `rmqcluster messages`: peeks at, moves, exports and imports the messages of any queue."""
+"""The work behind `rmqcluster messages`: peeks at, moves, exports and imports the messages of a queue in any vhost."""

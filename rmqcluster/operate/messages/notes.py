@@ -1,7 +1,7 @@
 """Tells the operator what a `messages` command changes for applications.
 
-Each note is shown before the change happens, and is also in the command's JSON answer. A *return exchange* is a fanout
-that is bound only to the target queue, through which moved messages are published.
+A note is shown as soon as it is known, and is also in the command's JSON answer. A *return exchange* is a fanout that
+is bound only to the target queue, through which moved messages are published.
 """
 
 from collections.abc import Callable

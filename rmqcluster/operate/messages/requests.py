@@ -47,8 +47,8 @@ class MessageRequest:
     queue: str
     vhost: str | None = None  # None for the only virtual host that has this queue
     limit: int | None = None  # the most messages to take
-    force: bool = False  # go on although a limit of a queue may drop messages
-    target: str | None = None  # the queue to move to
+    force: bool = False  # go on although a limit, TTL or expiry of a queue may drop messages
+    target: str | None = None  # the queue to move to; with `back`, only the letters that died there are moved
     target_vhost: str | None = None  # None for the source's
     back: bool = False  # move dead letters back to the queues in which they died
     remove: bool = False  # an export removes the messages from the queue
@@ -111,7 +111,8 @@ class _Queues:
     def body_bytes(self, queue: Row, messages: int) -> float:
         """Return the total size of the queue's ready bodies, according to the management statistics.
 
-        `messages` is how many are known to be ready. The result is infinite while the statistics show fewer.
+        `messages` is how many are known to be ready. The result is infinite while the statistics show fewer. If they
+        cannot be read it is infinite too, or 0 if `messages` is.
         """
         with suppress(RmqclusterError, KeyError):
             row = self._admin.get(api_path("queues", queue["vhost"], queue["name"]))
@@ -177,7 +178,10 @@ def answer(session: Session, request: MessageRequest, operator: Operator) -> dic
 
 
 def _check_source(queue: Row, limits: DropLimits, request: MessageRequest) -> None:
-    """Raise OperationRefused if the request would consume a stream, or could drop messages at a delivery limit."""
+    """Raise OperationRefused if the request would consume a stream, or could drop messages at a delivery limit.
+
+    `force` accepts the delivery limit, but only for a request that takes the messages out of the queue.
+    """
     name = printable(request.queue)
     consumes = request.verb == "move" or request.remove
     if consumes and queue["type"] == "stream":
@@ -201,8 +205,9 @@ def _check_source(queue: Row, limits: DropLimits, request: MessageRequest) -> No
 def _check_hazards(mover: Mover, queues: _Queues, ends: tuple[Row, Row], request: MessageRequest, notes: Notes) -> None:
     """Refuse a request that is likely to lose messages, unless it is forced, and note all other hazards.
 
-    `ends` are the source and the target. A request that holds messages is checked against the source, and one that
-    writes them against the target. Holding only a few messages is always allowed.
+    `ends` are the source and the target. A peek, a copying export and a move with `back` hold messages unacknowledged,
+    so they are checked against the source. They are not refused here if their limit is GLANCE or less. An import and
+    any other move are checked against the target. An export that removes the messages is not checked.
     """
     source, target = map(queues.traits, ends)
     if request.back or (request.verb == "export" and not request.remove):
@@ -232,7 +237,7 @@ def _check_room(queue: Row, room: tuple[float, float], size: tuple[float, float]
 
 
 def _checked_limit(mover: Mover, queues: _Queues, ends: tuple[Row, Row], request: MessageRequest) -> int | None:
-    """Return how many messages to move, or None for all, after checking that they fit into the target."""
+    """Return how many messages to move, or None for all. Unless the move is forced, check that they fit the target."""
     source, target = ends
     limit = request.limit
     room = queues.room(target, lambda name: mover.count(name, at_target=True))
@@ -272,7 +277,10 @@ def _inside_broker(
 def _send_back(
     mover: Mover, queues: _Queues, source: Row, request: MessageRequest, operator: Operator, notes: Notes
 ) -> MovedMessages:
-    """Move dead letters back to their queues, as far as those exist, have room, and would not let them expire."""
+    """Move dead letters back to their queues, as far as those exist, have room, and would not let them expire.
+
+    `force` ignores room and expiry. The letters of an exclusive queue always stay.
+    """
     rooms: dict[str, tuple[float, float]] = {}  # the messages and bytes that each queue can still take
 
     def room_of(row: Row) -> tuple[float, float]:
@@ -295,7 +303,7 @@ def _send_back(
 
 
 def _import(mover: Mover, queues: _Queues, queue: Row, request: MessageRequest, operator: Operator) -> MovedMessages:
-    """Publish the file's messages. An error says which `--skip` continues the import."""
+    """Publish the file's messages. If the broker refuses one or is lost, the error says which `--skip` continues."""
     _check_room(queue, queues.room(queue, mover.count), request.size, request)
     lines = io.BufferedReader(_Upload(operator))
     messages = islice(export_format.read_export(lines.readline, "the file"), request.skip, None)

@@ -1,7 +1,7 @@
 """Ends a migration: finishes it once the source (the old broker) is no longer used, or aborts it.
 
 Either way, the vhosts are removed from the migration's journal, which makes the forwarder process stop moving their
-messages, and the forwarder's account loses its access to them at the source.
+messages. The forwarder's account loses its access to them at the source, unless an abort has to do without the source.
 """
 
 from contextlib import suppress
@@ -28,7 +28,8 @@ def finish(run: MigrationRun) -> dict[str, Any]:
     """End the migration of the request's vhosts, unless the source still has messages, publishers or new
     definitions.
 
-    The answer's outcome is "finished", "refused", or "incomplete" if the source came into use again meanwhile.
+    Messages that are never moved, such as those of streams and temporary queues, do not count. The answer's outcome is
+    "finished", "refused", or "incomplete" if the source came into use again meanwhile.
     """
     _sign(run)
     if not run.vhosts:
@@ -56,7 +57,10 @@ def finish(run: MigrationRun) -> dict[str, Any]:
 
 
 def abort(run: MigrationRun) -> dict[str, Any]:
-    """Stop forwarding the request's vhosts, whatever is left at the source. This works even if the source is gone."""
+    """Stop forwarding the request's vhosts, whatever is left at the source. This works even if the source is gone.
+
+    But if the source answers and refuses the login, this raises BrokerRefused and stops nothing.
+    """
     if not run.knows_source:
         return _abort_without_source(run, "the journal has no signature of its command, and --from was not given")
     if run.request.password is None:
@@ -128,7 +132,7 @@ def _end(run: MigrationRun, outcome: str) -> MigrationProgress:
 
 
 def _stop_forwarding(run: MigrationRun) -> Migration:
-    """Remove the request's vhosts from the journal, and wait until the forwarder has let go of them.
+    """Remove the request's vhosts from the journal, and wait up to STOP_SECONDS for the forwarder to let go of them.
 
     Returns the migration of the remaining vhosts.
     """

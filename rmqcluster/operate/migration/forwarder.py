@@ -1,8 +1,8 @@
 """The program that moves a migration's messages from the source (the old broker) into this cluster.
 
 The lease holder's supervisor starts it by this module's name. It keeps reading the migration's journal (`journal.py`),
-and runs a *link* for each vhost that is listed there: a thread with its own connections. It writes a report beside the
-journal, and exits when the journal names no vhost.
+and if that is signed, runs a *link* for each vhost that is listed there: a thread with its own connections. It writes a
+report beside the journal. It exits on a signal, or when the journal is gone, names no vhost or is another migration's.
 
 The class `Journal` that is imported here is the supervisor's log, and has nothing to do with that journal.
 """
@@ -124,8 +124,8 @@ class Links:
     def follow(self, is_stopping: bool) -> bool:
         """Read the journal, start and stop links to match it, and update the report.
 
-        Returns False when the forwarder has nothing left to do. Raises BrokerUnavailable, and the links then go on
-        unchanged.
+        With `is_stopping`, or if the journal is unsigned, all links are told to stop. Returns False when the forwarder
+        has nothing left to do. Raises BrokerUnavailable; if the journal could not be read, the links go on unchanged.
         """
         admin = administrator(self._session)
         migration, stored_report = journal.read(admin, self._signer)
@@ -181,7 +181,7 @@ class Links:
         return ForwarderReport(user, connected, forwarded, troubles[:TROUBLES_MAX], self._current_returns())
 
     def stop(self) -> None:
-        """Stop all links, and give each time to finish its batch, so that no message is duplicated."""
+        """Stop all links, and wait up to END_SECONDS for them to finish their batches, which avoids duplicates."""
         ends_at = time.monotonic() + END_SECONDS
         for link in self._links.values():
             link.stopping.set()

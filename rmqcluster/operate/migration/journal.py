@@ -48,8 +48,8 @@ class Migration:
     `url` is the source's management API, `amqp` has its listeners, and `ca` the PEM certificates that verify it. `user`
     and `password` are the forwarder's own account there. `vhosts` has the forwarded queues, by vhost and name.
 
-    `copied` has a digest of each account, permission and policy as it was copied. That shows later on which side such a
-    row has changed.
+    `copied` has a digest of each account, permission, policy and vhost limit as it was copied. That shows later on
+    which side such a row has changed.
     """
 
     url: str

@@ -1,6 +1,7 @@
 """The plan of a migration from another broker (the *source*), and its forms as JSON, text and a definitions file.
 
-`planner.py` builds the plan. Its JSON and its text show no password hash, and no URI of a shovel or upstream.
+`planner.py` builds the plan. Its JSON and its text show no password hash, and no URI of a shovel or upstream. The
+definitions file does have the accounts' password hashes.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,8 +1,9 @@
 """Decides what a migration copies, from the facts of the *source* (the old broker) and the *target* (this cluster).
 
-"Here" is this cluster, and "there" is the source. A row that already exists here is left as it is, unless it is an
-unchanged copy of a row that has since changed at the source. Queues and policies are planned in `queues.py`. Nothing
-here contacts a broker.
+"Here" is this cluster, and "there" is the source. A row that already exists here is left as it is, with two exceptions.
+An unchanged copy of an account, permission, policy or limit follows a later change at the source. And before RabbitMQ
+4.0, a vhost gets its default queue type stored. Queues and policies are planned in `queues.py`. Nothing here contacts a
+broker.
 """
 
 from collections import Counter, defaultdict
@@ -202,9 +203,11 @@ class _Planner:
         return due_rows | {"vhosts": due_rows["vhosts"] + self._pinned}
 
     def _is_due(self, section: str, row: Row) -> bool:
-        """Tell whether this row has to be imported, and record a clash if it differs from the one that is here.
+        """Tell whether to import this row. Record a clash if an exchange or editable row conflicts with ours.
 
-        A row that was changed or deleted here since it was copied is left that way.
+        An *editable* row is an account, permission, policy or limit. If it was changed here since it was copied, it is
+        left that way. If it was deleted here, it is copied again only once the source has changed it, or if its vhost
+        is not being forwarded. Any other row that is missing here is always imported.
         """
         key = rows.key(section, row)
         source_digest = digest_of(section, row)

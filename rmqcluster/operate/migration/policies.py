@@ -1,7 +1,9 @@
 """Translates the policies of a migration's source (the old broker), so that they have the same effect here.
 
-Each policy keeps its name, and loses only the keys that this cluster refuses or that are specific to classic queues.
-Where that is not enough for a queue, `PolicyTranslation` adds further policies. Nothing here contacts a broker.
+A policy loses the keys that this cluster refuses or that are specific to classic queues, and may be left out if no key
+remains. Its pattern is narrowed so that it reaches no queue to which it did not apply. It keeps its name, unless that
+pattern would be too long (see `_stripped`). Where all this is not enough for a queue, `PolicyTranslation` adds further
+policies. Nothing here contacts a broker.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence

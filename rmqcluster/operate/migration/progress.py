@@ -93,8 +93,8 @@ def progress(
     """Combine the source's statistics and the forwarder's report into the migration's progress.
 
     `routes` are the forwarded queues, by vhost and name. `asked` has the counts that the queues gave when asked
-    directly. These take precedence, because the statistics in `activity` are seconds old. `version` is that of this
-    cluster's RabbitMQ.
+    directly. These take precedence, because the statistics in `activity` are seconds old; only a quorum queue's 0 ready
+    messages is not believed. `version` is that of this cluster's RabbitMQ.
     """
     queues = []
     uncopied = []

@@ -1,8 +1,9 @@
 """Plans what becomes of the queues, policies and bindings of one vhost of a migration's source (the old broker).
 
-A classic queue becomes a quorum queue here, unless it would lose something. Each classic or quorum queue gets a
-*route*, which tells the forwarder how to move its messages. "Here" is this cluster, also called the target. Nothing in
-this module contacts a broker.
+A classic queue becomes a quorum queue here, unless it cannot be one, would lose something, is marked as classic on
+purpose, or exists here as a classic queue. Each classic or quorum queue that is copied gets a *route*, which tells the
+forwarder how to move its messages. "Here" is this cluster, also called the target. Nothing in this module contacts a
+broker.
 """
 
 import math
@@ -51,7 +52,8 @@ class TargetFacts:
 def why_not_copied(queue: Row, version: str) -> str:
     """Return the reason why this queue is not copied to a cluster of RabbitMQ `version`, or "" if it is.
 
-    Such a queue is declared again by its clients, and nothing would ever delete a copy.
+    Temporary queues and those with reserved names are declared again by their owners, and nothing would ever delete a
+    copy. A transient queue is left out only where RabbitMQ refuses it.
     """
     if queue.get("exclusive") or queue.get("auto_delete"):
         return "exclusive" if queue.get("exclusive") else "auto-delete"

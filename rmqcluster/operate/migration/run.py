@@ -43,7 +43,11 @@ POLL_SECONDS = 0.25
 
 @dataclass(frozen=True, slots=True)
 class MigrationRequest:
-    """One request of `migrate`. A field that is not given is taken from the migration under way."""
+    """One request of `migrate`.
+
+    If `url`, `amqp`, `ca` or `vhosts` is not given, it is usually taken from the migration under way. The password
+    never is, because the journal does not have it.
+    """
 
     verb: str  # source, plan, start, show, finish or abort
     password: str | None = field(default=None, repr=False)  # of the source's administrator
@@ -138,7 +142,7 @@ class MigrationRun:
         """Return a trusted version of an unsigned journal, with only what the operator and the source confirm.
 
         Anybody may have written such a journal. So its account must have permissions at the source that the operator
-        has named, and its listeners are kept only if they are on that host.
+        has named. Its listeners are kept only if they are on that host, and the request names none.
         """
         if not begun.vhosts.keys() <= source.rights_of(begun.user).keys():
             problem = f"the journal of the migration names an account that {self.address.endpoint} has not admitted"

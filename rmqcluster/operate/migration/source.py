@@ -1,7 +1,7 @@
 """Reads and changes the *source* of a migration, the old broker, through its management API.
 
-The only change made there is the account of the *forwarder*, the process that moves the messages. Listings are read in
-one request, since no release of RabbitMQ pages them unless it is asked to.
+This module changes only one thing there: the account of the *forwarder*, the process that moves the messages. Listings
+are read in one request, since no release of RabbitMQ pages them unless it is asked to.
 """
 
 import json

@@ -97,9 +97,9 @@ class Topology:
     def wider_reach(self, forwarded: Sequence[str]) -> Iterator[Concern]:
         """Yield a caveat for each account that return exchanges let bypass bindings and topic permissions.
 
-        Every exchange counts, because a queue may hold messages of an exchange that is not bound to it. Only the first
-        of the `forwarded` queues is examined: the return exchanges for one original differ only in their final digits,
-        so one queue stands for all.
+        Every exchange other than the `amq.` ones counts, because a queue may hold messages of an exchange that is not
+        bound to it. Only the first of the `forwarded` queues is examined: the return exchanges for one original differ
+        only in their final digits, so one queue stands for all.
         """
         originals_by_account: dict[str, list[str]] = defaultdict(list)
         for queue in forwarded[:1]:
@@ -172,7 +172,10 @@ class Topology:
                 yield str(definition[ALTERNATE])
 
     def _queues_behind(self, exchange: str) -> list[str]:
-        """Return the queues to which this exchange can route with any key, also through other exchanges."""
+        """Return the queues that this exchange's bindings lead to, whatever their keys.
+
+        This follows bindings to other exchanges, and alternate exchanges.
+        """
         visited = {("exchange", exchange)}
         to_visit = [exchange]
         while to_visit:

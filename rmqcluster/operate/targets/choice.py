@@ -64,7 +64,9 @@ class TheDemo:
 class TheSettings:
     """The choice of the cluster whose addresses are in the settings."""
 
-    overriding: str = ""  # the name of the setting that won over a stack's directory, if one did
+    # A command in a stack's directory normally acts on that stack. If it does not, because a setting such as
+    # REDIS_URL points to another cluster, this is that setting's name. Otherwise it is "".
+    overriding: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +92,7 @@ class Directory:
     path: Path
     is_of_stack: bool  # it has the Compose file from which `up` deploys a stack
     settings: Mapping[str, str]  # from the environment and `.env`
-    stack_in_file: str  # the stack's name according to `.env`, or to the file that ENV_FILE names
+    stack_in_file: str  # the stack's name in `.env` or in the file that ENV_FILE names; by default DEFAULT_STACK
     has_other_env_file: bool  # ENV_FILE names a stack's settings file other than `.env`
     has_dotenv: bool
 
@@ -168,6 +170,7 @@ def choose(
     """
     if named.demo:
         return _demo(named)
+    # This variable is set in a stack's containers, whose settings lead to that same stack.
     if (enclosing_stack := environ.get(STACK_VARIABLE)) and not named.swarm:
         if named.stack not in (None, enclosing_stack):
             raise WrongArgument(f"this shell is inside stack {enclosing_stack}. {_NOTHING_DONE}. Type it on a manager")

@@ -67,8 +67,11 @@ class DemoTarget(LocalTarget):
 class HostsTarget(LocalTarget):
     """The cluster whose addresses are in the settings.
 
-    A command that runs inside one of a stack's containers gets this target too. `overriding` is the name of the setting
-    that won over a stack's directory, if one did.
+    A command that runs inside one of a stack's containers gets this target too. `enclosing_stack` is then that stack's
+    name.
+
+    A command that is typed in a stack's directory normally acts on that stack. It gets this target instead if a setting
+    such as REDIS_URL points to another cluster. `overriding` is then the name of that setting, and otherwise "".
     """
 
     def __init__(self, overriding: str = "") -> None:
@@ -91,6 +94,7 @@ class HostsTarget(LocalTarget):
         directory.
         """
         own_setup = container_setup(os.environ)
+        # `plain_file` names the operator's own Compose or stack file here that runs members without `up`, if any.
         is_beside_compose_file = own_setup is ContainerSetup.NONE and plain_file(Path(), os.environ)
         return ContainerSetup.COMPOSE_OR_STACK if is_beside_compose_file else own_setup
 

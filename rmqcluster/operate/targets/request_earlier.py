@@ -1,7 +1,7 @@
 """Sends requests to a container that runs rmqcluster 0.10 or earlier.
 
 Those releases lack the common entry point in `requests.py`. They have a separate module and format for each kind of
-request. This file translates, so that callers get the same answers as from a current release.
+request. This file translates, so that callers get answers of the same form as from a current release.
 """
 
 import io

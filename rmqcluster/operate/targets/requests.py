@@ -1,8 +1,8 @@
 """The requests that a command can send to its target, and the functions that handle them.
 
 A request is the part of a command that needs the cluster's network. For the demo and for plain hosts, it is handled in
-the command's own process. For a stack, a member's container runs `python3 -m rmqcluster.targets.requests`. Other
-releases call this module by that name, so the name has to keep working.
+the command's own process. For a stack, a member's container runs `python3 -m rmqcluster.targets.requests`. That is
+this module's former name (see `_moved.py`). Other releases call it by that name, so the name has to keep working.
 
 The first frame (see `framing.py`) that the container reads is the request's `envelope`. A new kind of request or a new
 field needs no new VERSION, because a release refuses whatever it does not know.

@@ -82,7 +82,10 @@ class StackTarget(ClusterTarget):
 
     @property
     def dotenv(self) -> Path:
-        """The path of the stack's `.env` file, which need not exist. Raises as `directory` does."""
+        """The path of the stack's `.env`, or of the file that ENV_FILE names. It need not exist.
+
+        Raises as `directory` does.
+        """
         return wanted.dotenv(self.directory, os.environ)
 
     @cached_property

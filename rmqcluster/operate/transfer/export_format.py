@@ -2,6 +2,7 @@
 
 The file is JSON Lines. The first line names the format, and each further line is one message. A header is written as
 `[name, type, value]`. Text that is not UTF-8, and a number that JSON cannot express, is written as `{"base64": …}`.
+So is any body that is longer than TEXT_BYTES_MAX.
 """
 
 import base64

@@ -1,10 +1,12 @@
 """Keeps moving the messages of one virtual host's queues into queues of the same names on another broker.
 
-A migration uses it: the *source* is the old broker, and the *target* is this cluster. The forwarder polls, and never
-stays subscribed, so a queue's own consumers at the source get all of its messages for as long as they are there.
+A migration uses it: the *source* is the old broker, and the *target* is this cluster. The forwarder polls instead of
+staying subscribed, and leaves a queue alone while it sees consumers on it at the source. So those consumers keep
+getting its messages.
 
-A *return* is a requeue at the source. Each counts towards a quorum queue's delivery limit, so a message that the target
-refuses is *held* unacknowledged instead (`holding.py`).
+A *return* is a requeue at the source. Each counts towards a quorum queue's delivery limit. So from a queue with such a
+limit, messages go one by one until a batch is safe, and a single message that the target refuses is *held*
+unacknowledged instead of being returned (`holding.py`).
 """
 
 import math

@@ -1,9 +1,9 @@
 """Takes single messages from quorum queues, and holds each unacknowledged until another broker has confirmed it.
 
 A migration's forwarder uses this for queues with a delivery limit. Each *return* (requeue) of a message counts towards
-that limit, and the return beyond it drops the message. So a message that the target refuses is held, not requeued. Only
-a restart, a lost connection or the source's consumer timeout returns it. Those returns are counted, and the message is
-not taken again unless it would survive one more.
+that limit, and the return beyond it drops the message. So a message that the target refuses is held, not requeued. It
+is still returned by a restart, a lost connection or the source's consumer timeout, and on purpose by `check` and
+`close`. Those returns are counted, and `may_take` tells the forwarder whether the message would survive one more.
 """
 
 from collections.abc import Callable

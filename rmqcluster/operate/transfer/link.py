@@ -44,7 +44,7 @@ _CAPABILITIES = ("basic.nack", "connection.blocked", "consumer_cancel_notify", "
 
 
 class TransferFailed(RmqclusterError):
-    """The broker refused to accept or to deliver a message. `words` is the error's text.
+    """A transfer cannot go on, because the broker or one of our own checks refuses it. `words` is the error's text.
 
     `code` tells programs why: full, missing, alarm, locked, too_large, shared, no_room, silent or refused.
     """

@@ -1,7 +1,7 @@
 """Moves messages over AMQP: from a queue to another queue, to a file, or back from a file.
 
-Nothing in a message changes, except for what `NOT_KEPT` lists. A message leaves its source only after the target has
-confirmed it, so a crash duplicates at most one batch (1,000 messages).
+Nothing in a message changes, except for what `NOT_KEPT` lists and what `send_back` does to a dead letter. A message
+leaves its source only after the target has confirmed it, so a crash duplicates at most one batch (1,000 messages).
 
 Commands get their `Servers` for any virtual host from `rmqcluster.operate.vhost_access.vhost_access`.
 """
@@ -137,7 +137,8 @@ class Mover:
         """Move each dead letter back to the queue in which it last died, if `accepts(queue, message)` agrees.
 
         It gets back the routing key that it had then, and the exchange that it had then decides which exchange it is
-        published to. Other messages stay in the source, and count towards `limit` too.
+        published to. The headers that the client library adds to a dead letter are removed (DROPPED_HEADERS). Other
+        messages stay in the source, and count towards `limit` too.
         """
 
         def target_of(message: RawMessage) -> str | None:

@@ -7,6 +7,8 @@ That matters because each message that goes back to a quorum queue counts toward
   quorum queue would debit it with the messages that are still unacknowledged.
 - A quorum queue keeps the order of requeued messages only within one subscription. So a subscription whose messages are
   to stay in the queue keeps its own channel, and those channels are closed in order.
+
+None of this applies to a stream, which `QueueReader.stream` reads without taking its messages.
 """
 
 import math
@@ -137,8 +139,8 @@ class QueueReader:
         """Yield the messages that are ready now. All stay unacknowledged until the end, and are then requeued in
         order.
 
-        With `room`, they are fetched in steps that fit into the members' memory. Raises TransferFailed if there is no
-        room for the next step.
+        The order may change if consumers are taking them by then. With `room`, they are fetched in steps that fit into
+        the members' memory. Raises TransferFailed if there is no room for the next step.
         """
         remaining = min(self.count() or 1, math.inf if limit is None else limit)
         held = []
@@ -279,7 +281,7 @@ class QueueReader:
 
 
 def as_published(delivery: Arrival) -> RawMessage:
-    """Return the delivered message without the count headers that a quorum queue adds to a redelivery."""
+    """Remove the count headers that a quorum queue adds to a redelivery, in place, and return the message."""
     if delivery.is_redelivered:
         delivery.message.properties = without_headers(delivery.message.properties, COUNT_HEADERS)
     return delivery.message

@@ -59,7 +59,10 @@ def memory_cost(messages: int, size: int) -> int:
 
 
 def shortage(members: Sequence[MemberRoom], memory: float, disk: float | None) -> str | None:
-    """Return why this many more bytes of memory or disk do not fit on some member, or None if they do. Pure."""
+    """Return why this many more bytes of memory or disk do not fit on some member, or None if they do. Pure.
+
+    A figure that a member does not report is not checked. Nor is the disk if `disk` is None.
+    """
     for member in members:
         node = printable(member.node)
         if member.spare_memory is not None and member.spare_memory < memory:

@@ -15,7 +15,8 @@ from rmqcluster.operate.transfer.content import RawMessage
 from rmqcluster.operate.transfer.link import ANSWER_SECONDS, POLL_SECONDS, RawLink, TransferFailed
 from rmqcluster.operate.transfer.returning import exchange_for, return_exchange
 
-# The most return exchanges for one queue. Further messages share the one that is named after the queue.
+# The most return exchanges that a writer sets up for one queue. Further messages share one more, which is named
+# after the queue.
 EXCHANGES_MAX = 100
 # Federation does not pass a binding upstream once it has used up its hops. So with these arguments, a federation
 # policy that matches a return exchange brings no messages into it.
