@@ -22,9 +22,9 @@ R = TypeVar("R")
 
 
 class AsyncTasks:
-    """The asyncio counterpart of `Tasks`, with the same arguments, results and errors.
+    """The asyncio counterpart of `Tasks`. Its methods have the same results and errors as those of `Tasks`.
 
-    It submits, awaits, inspects and cancels tasks; use `Tasks` to manage definitions.
+    It submits, awaits, inspects and cancels tasks; use `Tasks` to manage definitions, and for `on_commit=True`.
 
     Every call is safe to cancel. That ends only the call: the tasks go on, and a submission that was already sent may
     still take effect, so give it a key if you will repeat it.
@@ -183,11 +183,11 @@ class AsyncTasks:
         return await (await self._pool()).run(records.rows(query, values))
 
     async def look(self, task: str) -> dict[str, Any]:
-        """Return the task's row as a dict, with its attempts and its history."""
+        """Return a dict with the task's row, its attempts and its history. See `Tasks.look`."""
         return await (await self._pool()).run(records.look(task))
 
     async def explain(self, task: str) -> str:
-        """Return a sentence that says what the task is waiting for, or why it has ended."""
+        """Return a sentence that says what the task is waiting for, since when it runs, or why it has ended."""
         return await (await self._pool()).run(explanation.explain(task))
 
     async def close(self) -> None:

@@ -27,8 +27,8 @@ class LoopPool:
     """The PostgreSQL connections of one event loop, and the listener that hears which tasks have ended.
 
     A caller first waits for a *turn*, of which there is one for each connection. Its statements then run to their end
-    in an asyncio task of their own. So a cancelled caller returns at once, and neither the pool nor a connection is
-    ever interrupted.
+    in an asyncio task of their own. So a cancelled caller returns at once, and interrupts neither the pool nor a pooled
+    connection. Statements on a connection that the caller has passed in run directly, without a turn.
     """
 
     def __init__(self, where: str, size: int) -> None:
@@ -79,7 +79,10 @@ class LoopPool:
         return task.result()
 
     async def _pause(self, step: Interval) -> None:
-        """Sleep for the interval, or until its event is set. The first wait for an event starts the listener."""
+        """Sleep for the interval, or until its event is set.
+
+        A wait for an event also starts the listener if it does not run yet, unless the connections go through a pooler.
+        """
         if step.event is None:
             await asyncio.sleep(step.seconds)
             return

@@ -1,7 +1,7 @@
 """Parses the arguments of `submit` and `map`: which belong to the task's function, and which are options of the
 task.
 
-The real clients and their test doubles all use it, so they accept and refuse the same calls.
+The real clients and their test doubles all use it, so they check arguments in the same way.
 """
 
 import getpass
@@ -23,7 +23,7 @@ from rmqcluster.tasks.storage.submission import ANY_FUNCTION, Submission
 
 F = TypeVar("F", bound=Callable[..., Any])
 # The later options were added after programs could already have arguments with those names. So where such a name
-# is ambiguous, it goes to the function.
+# is ambiguous in a call of `submit`, it goes to the function.
 FIRST_OPTIONS = ("key", "priority", "not_before", "deadline", "connection")
 LATER_OPTIONS = ("unique_key", "on_commit")
 OPTIONS = (*FIRST_OPTIONS, *LATER_OPTIONS)
@@ -73,7 +73,8 @@ def call_of_submit(by: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> C
 def call_of_map(by: str, target: Any, iterables: Sequence[Iterable[Any]], given: Mapping[str, Any]) -> Call:
     """Parse the arguments of `map` into a `Call`, whose payloads are encoded only as they are read.
 
-    `target` is a task function or the name of a definition. `given` has all options, with None for those not set.
+    `target` is a task function or the name of a definition. `given` has the options of `map`; one that is None, or
+    `on_commit=False`, counts as not set.
     """
     options = {name: value for name, value in given.items() if value is not None}
     if options.get("on_commit") is False:

@@ -47,8 +47,8 @@ class Tasks:
     Create one and share it: it is safe to use from several threads, and after a fork. A `task` argument is a task's id
     or an unambiguous beginning of one. A `timeout` is in seconds, or None for no limit.
 
-    Every method raises DatabaseUnavailable if PostgreSQL does not answer. A submission may or may not have been stored
-    then. Give it a `key`, so that repeating it finds the same task.
+    A method that needs PostgreSQL raises DatabaseUnavailable if that does not answer. A submission may or may not have
+    been stored then. Give it a `key`, so that repeating it finds the same task.
     """
 
     def __init__(self, database: str | None = None, by: str | None = None, *, connections: int = CONNECTIONS) -> None:
@@ -57,7 +57,8 @@ class Tasks:
         `database` is a PostgreSQL URL or connection string; by default it comes from `RMQCLUSTER_DATABASE_URL` or the
         `POSTGRES_` settings. `by` is the name that the history records for this client's actions; the default is
         `user@host`. The client opens up to `connections` connections as it needs them, and one more that all waits
-        share.
+        share. It opens the first one at once. On workers to which `app` or `dev` has given the task database, that
+        waits for the first call, so that a module can create a client when it is imported.
         """
         self._database = database if database is not None else configured_database()
         self._by = by or calls.this_user()
@@ -100,17 +101,19 @@ class Tasks:
         Call it as `submit(function, *args, **kwargs)` with a function under `@task`, or as `submit(name, payload)` with
         the name of a definition. Both forms take these options:
 
-        - `key` makes the submission safe to repeat. The same key with the same payload returns the same task; with
-          another payload it raises OperationRefused.
+        - `key` makes the submission safe to repeat. While the task is stored, the same key for the same definition
+          returns that task if the payload is the same, and raises OperationRefused if it differs.
         - `unique_key` is like `key`, but is free again once its task has ended.
         - `priority` is "high", "normal" or "low", and overrides that of the definition.
         - `not_before` delays the task, and `deadline` makes it expire. Each is a `datetime`, or a `timedelta` from now.
         - `connection`, a psycopg connection to the task database, makes the submission part of that connection's
           transaction, which you commit.
-        - `on_commit=True` submits the task when Django's open transactions have committed, or as soon as you ask about
-          the task.
+        - `on_commit=True` submits the task when Django's open transactions have committed, or at once if none is
+          open. Waiting for the task or looking it up submits it early, and a rollback then no longer withdraws it. It
+          cannot be combined with a key or with `connection`.
 
-        Raises WrongArgument if the definition has not been applied, and TypeError if the arguments do not fit.
+        Raises WrongArgument if the definition has not been applied or runs another function, TypeError if the arguments
+        do not fit, and ConfigurationError for an invalid option or a payload that is too large.
         """
         call = calls.call_of_submit(self._by, args, kwargs)
         if call.on_commit and (connections := transactions.open_transactions()):
@@ -194,8 +197,9 @@ class Tasks:
     def gather(self, tasks: Iterable[str], timeout: float | None, *, return_exceptions: bool = False) -> list[Any]:
         """Wait for all these tasks, and return their results in the same order. The timeout is for all together.
 
-        Raises TaskFailed as soon as one task has failed; the others go on. With `return_exceptions`, the TaskFailed
-        takes that task's place in the list instead. Raises StillRunning if some have not ended in time.
+        Raises TaskFailed as soon as one task has failed, expired or been cancelled; the others go on. With
+        `return_exceptions`, the TaskFailed takes that task's place in the list instead. Raises StillRunning if some
+        have not ended in time.
         """
         pool = self._pool
         return pool.run(waiting.gather(pool.board, submit_all_now(tasks), timeout, return_exceptions))
@@ -227,7 +231,7 @@ class Tasks:
         return self._pool.run(records.outcome(submit_now(task)))
 
     def cancel(self, task: str) -> None:
-        """Ask the scheduler to cancel the task, which it does within a second.
+        """Ask the scheduler to cancel the task, which normally takes less than a second. This does not wait for it.
 
         Raises OperationRefused if the task has already ended.
         """
@@ -237,7 +241,9 @@ class Tasks:
     def retry(self, task: str) -> str:
         """Submit a copy of a task that has failed, expired or been cancelled, and return the new id.
 
-        The original keeps its state and history. Raises OperationRefused for a task in any other state.
+        The original keeps its state and history. The copy has its payload, priority and `unique_key`, but no `key`,
+        `not_before` or `deadline`. If another task holds that unique key now, `submit`'s rules for keys apply. Raises
+        OperationRefused for a task in any other state.
         """
         return self._pool.run(records.retry(task, self._by))
 
@@ -259,17 +265,24 @@ class Tasks:
         return self._pool.run(records.rows(query, values))
 
     def look(self, task: str) -> dict[str, Any]:
-        """Return the task's row as a dict, with its attempts and its history."""
+        """Return a dict with the task's row, its attempts and its history.
+
+        Its keys are `task`, `attempts`, `attempts_without_result` and `history`. The payload and the result are cut to
+        their first 1,000 bytes.
+        """
         return self._pool.run(records.look(submit_now(task)))
 
     def explain(self, task: str) -> str:
-        """Return a sentence that says what the task is waiting for, or why it has ended."""
+        """Return a sentence that says what the task is waiting for, since when it runs, or why it has ended."""
         return self._pool.run(explanation.explain(submit_now(task)))
 
     # Methods for the operator's commands
 
     def apply(self, definitions: Sequence[Definition]) -> None:
-        """Add or update these definitions. All others stay as they are."""
+        """Add or update these definitions. All others stay as they are.
+
+        A definition that this changes no longer belongs to a project, until one deploys it again.
+        """
         self._pool.run(catalog.apply(definitions, self._by))
 
     def differences(self, definitions: Sequence[Definition]) -> list[str]:
@@ -284,22 +297,32 @@ class Tasks:
         return self._pool.run(projects.plan(definitions, project))
 
     def deploy(self, plan: ProjectPlan) -> None:
-        """Carry out a plan of `plan_deploy`: apply the project's definitions, and stop the schedules it has removed."""
+        """Carry out a plan of `plan_deploy`: apply the project's definitions, and stop the schedules it has removed.
+
+        The schedule of a removed definition goes on if another project still has that definition.
+        """
         self._pool.run(projects.deploy(plan, self._by))
 
     def deletion_blocker(self, name: str) -> OperationRefused | None:
-        """Return the OperationRefused that `delete_definition` would raise now, or None if nothing prevents it."""
+        """Return an OperationRefused that says why the definition cannot be deleted now, or None.
+
+        `delete_definition` may still be refused if a task is being submitted at that moment.
+        """
         return self._pool.run(deletion.blocker(name))
 
     def delete_definition(self, name: str) -> None:
         """Delete a definition. Its tasks and their history are kept.
 
-        Raises OperationRefused unless all its tasks have ended.
+        Raises OperationRefused unless all its tasks have ended, and also while one may be being submitted.
         """
         self._pool.run(deletion.delete(name, self._by))
 
     def enable(self, name: str, enabled: bool) -> None:
-        """Enable or disable a definition. While it is disabled, its tasks wait and its schedule is paused."""
+        """Enable or disable a definition.
+
+        While it is disabled, none of its tasks is offered to a worker, and its schedule is paused. Tasks that are
+        already running go on.
+        """
         self._pool.run(catalog.enable(name, enabled, self._by))
 
     def newest(self, wanted: TaskFilter, limit: int) -> list[dict[str, Any]]:
@@ -307,7 +330,10 @@ class Tasks:
         return self._pool.run(selection.newest(wanted, limit))
 
     def select_to_cancel(self, wanted: TaskFilter) -> SelectedTasks:
-        """Select the tasks that match the filter and have not ended, for `cancel_selected`."""
+        """Select the tasks that match the filter and have not ended, for `cancel_selected`.
+
+        Those whose cancellation is already requested are left out.
+        """
         return self._pool.run(selection.to_cancel(wanted))
 
     def cancel_selected(self, selected: SelectedTasks) -> int:
@@ -317,14 +343,15 @@ class Tasks:
     def select_to_retry(self, wanted: TaskFilter) -> SelectedTasks:
         """Select the tasks that match the filter and have not been retried yet, for `retry_selected`.
 
-        Only failed tasks are selected, unless the filter names states.
+        Only failed tasks are selected, unless the filter names states. A task is left out if its definition was
+        deleted, or if its `unique_key` is in use or was submitted again with the same payload.
         """
         return self._pool.run(selection.to_retry(wanted))
 
     def retry_selected(self, selected: SelectedTasks) -> int:
         """Submit a copy of each selected task, and return how many were submitted.
 
-        No task is retried twice, even by two calls at the same time.
+        It skips a task that has been retried already, even by another call at the same time.
         """
         return self._pool.run(selection.retry(selected, self._by))
 

@@ -1,8 +1,8 @@
 """Finds deadlocks: running tasks that wait for other tasks, which cannot run until a waiting task has ended.
 
-A task keeps its slot while it waits, so waiting tasks can use up all the slots that their subtasks need. This module
-does no I/O; `storage.waits` reads its input. Whatever is in doubt counts as a way out, so a wait that could still end
-is never reported as a deadlock.
+A task keeps its slot while it waits, so waiting tasks can use up all the slots that their subtasks need. Tasks may also
+wait for each other in a circle. This module does no I/O; `storage.waits` reads its input. Whatever is in doubt counts
+as a way out, so that a wait which the present workers could still end is not reported as a deadlock.
 """
 
 import math
@@ -49,10 +49,10 @@ class WorkerSlots:
 def deadlocked(
     waiting: Iterable[WaitingTask], workers: Sequence[WorkerSlots], definitions: Mapping[str, Definition]
 ) -> list[WaitingTask]:
-    """Return the tasks that block each other, sorted by their timeouts.
+    """Return the tasks that block each other, with the one whose wait times out first at the beginning.
 
-    Nothing but its timeout can therefore end the wait of the first. A task that only waits for the deadlocked ones is
-    left out, because it may go on once they do.
+    As things stand, only its timeout can end the wait of that first task. A task that only waits for the deadlocked
+    ones is left out, because it may go on once they do.
     """
     stuck = {task.id: task for task in waiting}
     # Keep removing tasks that block nobody, or that wait for something which can still go on, until none is removed.
@@ -82,7 +82,7 @@ def _holders(
     """Return the ids of the stuck tasks that keep every task of the definition `wanted` from starting.
 
     They do so by using up its `most_at_once`, or all the slots that could run it. The set is empty if one of its tasks
-    could start without them.
+    could start without them, and also if no worker suits it at all.
     """
     by_worker = defaultdict[str, list[WaitingTask]](list)
     for task in stuck:

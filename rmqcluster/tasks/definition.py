@@ -56,7 +56,7 @@ class Definition:
     wall_seconds: float = 3600.0
     processes: int = 100
     retries: int = 3  # how many more tries follow a failed first one
-    backoff_seconds: float = 5.0  # the delay before the first retry, which doubles with each further one
+    backoff_seconds: float = 5.0  # the delay before the first retry; it doubles with each one, up to about an hour
     schedule: str = ""  # as in a crontab
     missed: str = "once"  # whether runs that were due while no scheduler worked are made up for once, or skipped
     most_at_once: int = 0
@@ -75,7 +75,11 @@ class Definition:
 
     @property
     def needs(self) -> Abilities | None:
-        """What a worker must have to run these tasks, or None if any worker of the tier can run them."""
+        """What a worker must have to run these tasks, or None if any worker of the tier can run them.
+
+        It is None only without a function, an environment and secrets. Any other task goes to one worker as a direct
+        offer, even if the abilities that it needs are empty.
+        """
         if not (self.function or self.environment or self.secrets):
             return None
         features = frozenset([CONCURRENCY] if self.concurrency > 1 else [])
@@ -133,7 +137,7 @@ _SCHEDULES = {
 def read(text: str, source: str = "") -> list[Definition]:
     """Parse and check the definitions in a TOML text. `source` is the file's name, for error messages.
 
-    Raises ConfigurationError, which lists everything that is wrong.
+    Raises ConfigurationError for invalid TOML, and for invalid definitions as `of_tables` does.
     """
     place = f"{printable(source, 400)}: " if source else ""
     try:
@@ -149,7 +153,8 @@ def read(text: str, source: str = "") -> list[Definition]:
 def of_tables(tables: Mapping[str, object], source: str = "") -> list[Definition]:
     """Check and build definitions from a mapping of each one's name to its settings.
 
-    Raises ConfigurationError, which lists everything that is wrong, each line beginning with `source`.
+    Raises ConfigurationError with a line for each problem, which begins with `source` if that is given. Conflicts
+    between a definition's settings are reported only once each of them is valid.
     """
     place = f"{printable(source, 400)}: " if source else ""
     problems: list[str] = []

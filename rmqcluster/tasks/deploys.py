@@ -105,7 +105,10 @@ def removed_by(
 
 
 def left_without_function(removed: Sequence[RemovedDefinition], deployed: Sequence[Definition]) -> list[str]:
-    """Return the names of the removed definitions whose function is gone, so that no worker will take their tasks."""
+    """Return the names of the removed definitions whose function is gone, so that no worker will take their tasks.
+
+    A definition that another project still has is left out.
+    """
     unshared = (removal.definition for removal in removed if not removal.other_projects)
     return [definition.name for definition in unshared if _lacks_function(definition, deployed)]
 
@@ -113,7 +116,7 @@ def left_without_function(removed: Sequence[RemovedDefinition], deployed: Sequen
 def unclaimed_schedules(
     deployed: Sequence[Definition], stored: Sequence[StoredDefinition], removed: Sequence[RemovedDefinition]
 ) -> list[str]:
-    """Return the names of scheduled definitions that this project may have removed, though that cannot be proven.
+    """Return the names of enabled, scheduled definitions that this project may have removed, without proof of that.
 
     An earlier release applied them, so their project is unknown. Their function is missing from this deploy, and only
     its top-level package connects it with the project. Their schedules go on, and the operator is told.

@@ -11,7 +11,10 @@ from rmqcluster.tasks.model import State
 
 
 class DatabaseUnavailable(StoreUnavailable):
-    """PostgreSQL did not answer, or ended the connection. The call may or may not have taken effect."""
+    """PostgreSQL did not answer, ended the connection, or could not do the work.
+
+    That includes a refused login, a missing right and missing tables. The call may or may not have taken effect.
+    """
 
 
 class TablesMissing(DatabaseUnavailable):
@@ -28,15 +31,15 @@ class StillRunning(RmqclusterError, TimeoutError):
 class Deadlock(StillRunning):
     """A wait inside a task was ended before its timeout, because it is part of a deadlock.
 
-    The tasks that it waits for cannot run until one of the waiting tasks has ended.
+    The tasks that it waits for cannot start, or cannot finish, until one of the waiting tasks has ended.
     """
 
 
 class TaskFailed(RmqclusterError):
     """A task has ended without a result: its `state` is failed, cancelled or expired.
 
-    If its function raised an exception, `type`, `message` and `traceback` describe that. Otherwise `message` is the
-    reason, and the other two are empty.
+    If it failed because its function raised an exception in the last try, `type`, `message` and `traceback` describe
+    that. Otherwise, as after a time limit, `message` is the reason, and the other two are empty.
     """
 
     def __init__(self, task: str, state: State, type: str, message: str, traceback: str) -> None:  # noqa: A002

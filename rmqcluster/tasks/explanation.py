@@ -37,7 +37,10 @@ _FEATURE_PHRASES = {
 
 
 def explain(task: str) -> Steps[str]:
-    """Explain the state of the task with this id, and say so if it has been separated from others in a shared slot."""
+    """Explain the state of the task with this id.
+
+    If the task has not ended, and was separated from others in a shared slot (see `separation`), say that too.
+    """
     columns = f"""id, definition, state, ready_at, cancel_by, {records.HAS_VALUES} as has_values,
         {SEPARATIONS} as separations"""
     row = yield from records.find(task, columns)
@@ -52,6 +55,7 @@ def explain(task: str) -> Steps[str]:
 def _explain_state(row: Any) -> Steps[str]:
     """Explain why the task in this row is in its state. For a waiting task, name the first obstacle that applies."""
     [last_change] = yield Statement(_LAST_HISTORY_LINE, (row.id,))
+    # The running tasks that are in a deadlock now. This task may be one of them, or be kept out of a slot by them.
     stuck = [] if State(row.state).is_final else (yield from waits.deadlock())
     is_kept_out = row.state != State.RUNNING and any(row.definition in waiter.unstarted for waiter in stuck)
     is_in_deadlock = is_kept_out or any(waiter.id == row.id.hex for waiter in stuck)

@@ -1,8 +1,9 @@
 """Counts how often a task has been treated leniently after the loss of its worker.
 
-An idempotent task then runs again without using up a retry. Any other task, after its first loss, is retried without a
-backoff. No column holds the count: it is the number of lines in the task's history that name those two rules of
-`scheduling.rules`.
+An idempotent task then runs again without using up a retry, up to `FREE_LOSSES_MAX` times. Any other task uses up a
+retry, but after its first loss it need not wait for a backoff. No column holds the count: it is the number of lines in
+the task's history that name those two rules of `scheduling.rules`. Other losses are not counted, such as that of a task
+which was only reserved and is not idempotent.
 """
 
 # These numbers are stored in the history, so never change them.

@@ -58,15 +58,16 @@ class Task:
     worker: str = ""  # the id of the worker process that claimed it
     account: str = ""  # that worker's RabbitMQ account, which the broker has verified
     failures: int = 0  # failed attempts that have used up a try
-    postponed: int = 0  # how often the task itself asked to run again later
+    postponed: int = 0  # how often it was postponed, at its own wish or because a worker could not start it
     preempted: int = 0  # how often it was stopped to make room for a task of high priority
     needs: Abilities | None = None  # None if any worker of its tier can run it, even one of an earlier release
     addressee: str = ""  # the id of the worker that it is offered to directly, if any; not stored in the database
     is_reserved: bool = False  # a worker has taken it in advance, and has not yet announced a free slot for it
     concurrency: int = 1  # how many tasks of its definition may share a slot; fewer after each separation
     separations: int = 0  # how often it failed together with others in a shared slot
-    losses: int = 0  # how often it was spared a retry or a backoff after the loss of its worker
-    is_idempotent: bool = False  # its definition says so, and it has not lost too many workers yet
+    losses: int = 0  # how often a loss of its worker cost it no retry, or no backoff; see `losses.py`
+    # Its definition is idempotent and allows retries, and `losses` is still below `FREE_LOSSES_MAX`.
+    is_idempotent: bool = False
 
     @property
     def ticket(self) -> Ticket:
@@ -75,11 +76,15 @@ class Task:
 
     @property
     def has_retries(self) -> bool:
+        """Whether a retry is left, so that the task would be tried again if its current try failed."""
         return self.failures < self.retries
 
     @property
     def takes_slot(self) -> bool:
-        """Whether the task counts against its worker's slots, because it may have started."""
+        """Whether the task counts against its worker's slots, because it may have started.
+
+        A reserved task does not, although its state is RUNNING too.
+        """
         return self.state is State.RUNNING and not self.is_reserved
 
     @property

@@ -51,7 +51,7 @@ def result_of(row: Any, return_exceptions: bool = False) -> Any:
     """Return the result of a task that has ended: a function's decoded value, or the bytes of an executable.
 
     If the task did not succeed, raises TaskFailed, or returns it with `return_exceptions`. Raises OperationRefused if a
-    function's result cannot be decoded.
+    function's result cannot be decoded. The row comes from the query `_ENDED` in `waiting`.
     """
     if row.state != State.SUCCEEDED:
         if return_exceptions:

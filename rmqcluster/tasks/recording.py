@@ -60,8 +60,7 @@ class SubmittedTask:
 
 
 class Recording:
-    """The tasks that were submitted to one double. Its methods behave like the real client's methods of the same
-    name.
+    """The tasks that were submitted to one double, with the methods that stand in for those of the real client.
 
     A parameter named `given` is a task's id, or the beginning of one, as the caller gave it.
     """
@@ -185,7 +184,10 @@ def _cancel(task: SubmittedTask, by: str) -> None:
 
 
 def _run(task: SubmittedTask, function: TaskFunction[..., Any]) -> Steps[None]:
-    """Run the task until it reaches a final state, with all its retries but without the delays between them."""
+    """Run the task until it reaches a final state, with all its retries but without the delays between them.
+
+    Unlike a worker, this calls no hooks and enforces no limits.
+    """
     retries = int(tables([function])[function.name].get("retries", Definition(task.name).retries))
     postponements_left = POSTPONED_MAX
     failures = 0

@@ -72,8 +72,10 @@ class _WaitsOfTask:
         return time.monotonic() + REPEAT_SECONDS
 
     def _confirmed_deadlock(self, deadline: float) -> Steps[str]:
-        """Record what this task waits for. Describe the deadlock if it has lasted and this task must give way; else
-        "".
+        """Record what this task waits for, and look for a deadlock.
+
+        Return its description if it has lasted and this task must give way, or else "". Nothing is recorded or found if
+        the task waits for more than `waits.AWAITED_MAX` tasks, or if this role cannot read the table of waits.
         """
         token = self._token
         awaited = set[str]().union(*(ids for ids, _ in self.waits.copy().values()))
@@ -118,7 +120,8 @@ def watched(pending: Collection[str], deadline: float) -> Iterator[Look]:
 def _this_attempt() -> tuple[str, int] | None:
     """Return the id and the attempt number of the task that this code runs in, or None outside a task.
 
-    A thread that a task has started does not count, because the task may go on, and end, while that thread waits.
+    A thread that a task has started does not count, because the task may go on, and end, while that thread waits. The
+    exception is a thread with a copy of the task's context, as `asyncio.to_thread` starts it.
     """
     if (task := current_task()) is not None:
         task_id = task.id

@@ -1,6 +1,7 @@
 """Test doubles of `Tasks` and `AsyncTasks` for an application's own tests. They need no server.
 
 They encode and refuse the same values as the real clients, record each task, and run it in this process on request.
+They need no applied definitions, call no hooks, and ignore limits, priorities, delays, deadlines and timeouts.
 """
 
 import asyncio
@@ -66,13 +67,14 @@ class _Double:
 class FakeTasks(_Double, Tasks):
     """A `Tasks` for tests, which needs no servers.
 
-    A task runs in the calling thread, when you call `run` or wait for that task. Methods that need the database raise
-    OperationRefused.
+    A task runs when you call `run` or wait for that task: a plain function in the calling thread, and an `async` one on
+    an event loop in another thread. Methods that need the database raise OperationRefused.
     """
 
     def run(self, *, return_exceptions: bool = False) -> list[Any]:
-        """Run the waiting tasks in order, including those that they submit, and return their results as `gather`
-        does.
+        """Run the waiting tasks in order, including those that they submit, and return results as `gather` does.
+
+        A task that was submitted by name stays waiting unless `register` has made its function known.
         """
         return drive(self._recording.run_all(return_exceptions), _call)
 
@@ -158,8 +160,9 @@ class FakeAsyncTasks(_Double, AsyncTasks):
     close = _awaitable(FakeTasks.close)
 
     async def run(self, *, return_exceptions: bool = False) -> list[Any]:
-        """Run the waiting tasks in order, including those that they submit, and return their results as `gather`
-        does.
+        """Run the waiting tasks in order, including those that they submit, and return results as `gather` does.
+
+        A task that was submitted by name stays waiting unless `register` has made its function known.
         """
         return await drive_async(self._recording.run_all(return_exceptions), _call_async)
 

@@ -74,7 +74,7 @@ class ThreadedPool:
     def _perform(self, callers_connection: Connection | None, step: Any) -> list[Any] | None:
         """Carry out one step. Return the rows of its last statement, or None after a pause.
 
-        The first pause that waits for an event starts the listener.
+        The first pause that waits for an event starts the listener, unless the connections go through a pooler.
         """
         if isinstance(step, Interval):
             if step.event is not None and self._state.can_listen and self._has_listener.acquire(blocking=False):

@@ -1,8 +1,8 @@
 """Implements `on_commit=True`: holds tasks back until Django's open transactions have committed.
 
 A project may have transactions open on several databases, and nothing says which of them has a task's data. So the task
-is submitted if all of them commit, dropped if none does, and logged as an error if only some do. This module never
-imports Django itself.
+is submitted if all of them commit, dropped if none does, and logged as an error if only some do. The exception is a
+task that its caller asks about before the commit; see `submit_now`. This module never imports Django itself.
 """
 
 import logging
@@ -154,7 +154,7 @@ class _WaitingBatch:
 
 
 def open_transactions() -> list[Any]:
-    """Return this thread's Django connections that are inside an `atomic` block.
+    """Return this thread's Django connections that are inside an `atomic` block which will commit at its end.
 
     Raises ConfigurationError if the program does not use Django.
     """
@@ -172,7 +172,8 @@ def open_transactions() -> list[Any]:
 def call_when_submitted(task: str, callback: Callable[[], object]) -> bool:
     """Have the callback called once a task that waits for a commit has been submitted.
 
-    Returns False, and never calls it, if the task is not waiting for a commit.
+    Returns False, and never calls it, if the task was not held back for a commit. Call this right after the submission:
+    a callback that is added after `submit_now` has sent the task is not called either.
     """
     if (waiting := _waiting.get(task)) is not None:
         waiting.callbacks.append(callback)
@@ -196,7 +197,8 @@ def cancel_if_waiting(task: str, by: str) -> bool:
 def submit_now(task: str) -> str:
     """Submit the task at once if it is waiting for a commit, and return the id unchanged.
 
-    A caller that asks about its task inside the transaction would otherwise wait for its own commit.
+    A caller that asks about its task inside the transaction would otherwise wait for its own commit. The other tasks of
+    the same `map` are submitted with it, and a later rollback withdraws none of them.
     """
     if _waiting and (waiting := _waiting.get(_digits(task))) is not None:
         waiting.send()

@@ -147,7 +147,8 @@ class TaskWait:
     def more(self) -> Steps[list[Any]]:
         """Wait until at least one more task has ended, and return the rows of those that were found.
 
-        Raises StillRunning at the timeout, and WrongArgument for a task that does not exist.
+        Raises StillRunning at the timeout, and WrongArgument for a task that does not exist. Inside a task, it may
+        raise Deadlock before the timeout (see `subtasks`).
         """
         with watched(self.pending, self._deadline) as check_deadlock:
             return (yield from self._more(check_deadlock))
@@ -239,7 +240,10 @@ def outcome(board: Board, task: str, timeout: float | None) -> Steps[TaskOutcome
 
 
 def gather(board: Board, tasks: Iterable[str], timeout: float | None, return_exceptions: bool) -> Steps[list[Any]]:
-    """Wait for all the tasks to end, and return their results in the order given."""
+    """Wait for all the tasks to end, and return their results in the order given.
+
+    Without `return_exceptions`, raises TaskFailed as soon as one has ended without success.
+    """
     with board.wait(timeout) as wait:
         ids = yield from wait.begin(tasks)
         results = {}

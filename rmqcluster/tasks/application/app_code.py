@@ -1,7 +1,8 @@
 """Selects the files in a user's directory that are deployed to the workers.
 
 Every task can read those files, and a registry may store them. So hidden files, private keys, secrets, backups and
-whatever `.dockerignore` names are left out, unless the user lists them in `.rmqcluster-include`.
+whatever `.dockerignore` names are left out. A file that the user lists in `.rmqcluster-include` is deployed all the
+same. Listing a directory there only exempts it from `.dockerignore`.
 """
 
 import os
@@ -43,8 +44,8 @@ def select(
 ) -> AppCode:
     """Select the files below `source` that the workers get. A symbolic link counts as what it points to.
 
-    The paths in `excluded` are left out, and `.dockerignore` does not apply to the relative paths in `unignored`. If it
-    would exclude one of the `modules`, it is not used at all.
+    The paths in `excluded` are left out, except for files that `.rmqcluster-include` lists. `.dockerignore` does not
+    apply to the relative paths in `unignored`, and is not used at all if it would exclude one of the `modules`.
 
     Raises ConfigurationError if a file cannot be read, if there is too much, or if a module contains a private key.
     """
@@ -87,7 +88,7 @@ def _included(top: Path) -> set[Path]:
 
 
 def files_of(top: Path, module: str) -> list[Path]:
-    """Return the files below `top` that importing the module runs, relative to `top`.
+    """Return the module's own file and the `__init__.py` of its packages, as far as they exist, relative to `top`.
 
     If there are none, they are looked for in `src`, from where they can be imported only once the project is installed.
     """
@@ -192,7 +193,7 @@ class _Walk:
 
 
 def _is_no_code(path: Path) -> bool:
-    """Tell whether the path is hidden, a cache, a directory of secrets, a demo cluster or a Python environment."""
+    """Tell whether the path matches `NO_CODE`, or is a directory of secrets, a demo cluster or a Python environment."""
     if any(fnmatch(path.name, pattern) for pattern in NO_CODE):
         return True
     holds_secrets = path.name.lower() == "secrets" and not any(path.glob("*.py"))
@@ -215,7 +216,10 @@ def _secrets_of_stack(directory: Path) -> list[Path]:
 
 
 def _notes(top: Path, verdicts: Mapping[Path, str | None]) -> Iterator[str]:
-    """Yield a line for each reason for which paths were left out, and then advice on how to include them."""
+    """Yield a line for each reason for which paths were left out.
+
+    Advice on how to include them follows, unless `NOT_CODE` was the only reason.
+    """
     for reason in (*Private, IGNORED, NOT_CODE):
         paths = [path for path, path_reason in verdicts.items() if path_reason == reason and path.name != "__pycache__"]
         paths.sort(key=lambda path: len(path.parts))

@@ -69,7 +69,7 @@ def parse(content: bytes, name: str) -> dict[str, str]:
 
 
 def secret_values(variables: Mapping[str, str]) -> list[str]:
-    """Return the values that must be masked in output.
+    """Return the values to mask in output: all with at least `SECRET_MIN` characters, except the `NAMES_OF_CODE`.
 
     The password of a URL is also listed by itself, because a driver's error may show it without the rest.
     """
@@ -85,7 +85,8 @@ def _is_long(value: str) -> bool:
 def with_database(variables: Mapping[str, str], address: str, password: str) -> dict[str, str]:
     """Return the variables with those added that make `Tasks()` work inside a task.
 
-    `address` is a URL with a user but no password. If the variables already name a task database, that one is kept.
+    `address` is a URL with a user but no password. If the variables already have the URL of a task database, that one
+    is kept.
     """
     variables = {**variables, CONNECT_LATER: "1"}
     if any(variables.get(name) for name in table.DATABASE_URL.names):

@@ -50,8 +50,9 @@ def _lines(file: Path, tasks_extra: Sequence[str], above: tuple[str, ...]) -> It
 
 
 def without_ours(line: str, tasks_extra: Sequence[str]) -> Sequence[str]:
-    """Return the requirement in a list, unless it is rmqcluster: then `tasks_extra` if it has that extra, or
-    nothing.
+    """Return a list with just this requirement, unless it is rmqcluster itself.
+
+    For rmqcluster, return `tasks_extra` if the line asks for the extra `tasks`, and otherwise nothing.
     """
     if not _OURS.search(line.split()[0]):
         return [line]

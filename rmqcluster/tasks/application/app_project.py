@@ -1,8 +1,8 @@
 """Works out what a user's `pyproject.toml` asks to be installed, so that the demo and Swarm treat it alike.
 
 The project is built without its dependencies, which are installed together with its requirements.txt. So an edit of the
-code does not install them again, and rmqcluster is never fetched from an index. Throughout, `lines` are the lines of
-requirements.txt, and `say` prints a message for the user.
+code does not install them again, and rmqcluster itself can be left out of their list. Throughout, `lines` are the lines
+of requirements.txt, and `say` prints a message for the user.
 """
 
 import re
@@ -42,7 +42,8 @@ def read(
 ) -> Pyproject | None:
     """Read the project's pyproject.toml, if it is among the deployed files in `code`.
 
-    Returns None if there is nothing to install, or if requirements.txt already installs the project.
+    Returns None if the file is not among them, describes no project or rmqcluster itself, or cannot be read, which gets
+    a warning. It also returns None if requirements.txt already installs the project.
     """
     if PYPROJECT not in code or any(map(_ITSELF.match, lines)):
         return None
@@ -97,6 +98,7 @@ def dependencies(pyproject: Pyproject, metadata: str | None, say: Say, tasks_ext
     """Return the project's dependencies as lines of a requirements.txt, without those of its extras.
 
     They come from the `metadata` of its build if there is any. rmqcluster is replaced as in `app_files.requirements`.
+    A package that `tool.uv.sources` takes from elsewhere is left out, with a message.
     """
     declared = (
         pyproject.dependencies if metadata is None else HeaderParser().parsestr(metadata).get_all("Requires-Dist", [])
@@ -117,7 +119,7 @@ def install(
     """Call the installer `run` with the requirements and `more`, the project's dependencies, and return its result.
 
     A project whose modules are not in `src` may work without its dependencies. If those fail, it gets a warning and the
-    requirements alone. Raises CommandFailed for any other failure.
+    requirements alone. Raises CommandFailed for any other failure. If the requirements have hashes, `more` is not used.
     """
     # A requirements.txt with hashes must already list every package.
     if pyproject is None or not more or any("--hash" in line for line in lines):

@@ -1,7 +1,7 @@
 """Works out from type annotations which classes a value, and each part inside it, is allowed to have.
 
-A payload never names a class, so `extended` uses this to rebuild enums, dataclasses and models. Every function returns
-*hints*: the alternatives that an annotation allows, with unions, aliases and type variables resolved.
+A payload never names a class, so `extended` uses this to rebuild enums, dataclasses and models. The functions named
+`of_…` return *hints*: the alternatives that an annotation allows, with unions, aliases and type variables resolved.
 """
 
 import inspect

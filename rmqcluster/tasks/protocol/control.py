@@ -21,7 +21,10 @@ class DoNotRetry(Exception):
 
 
 class RetryIn(Exception):
-    """Raise this in a task to set the delay before its next try, in place of the backoff. It uses up a retry."""
+    """Raise this in a task to set the delay before its next try, in place of the backoff.
+
+    It uses up a retry, so the task fails if none is left.
+    """
 
     __module__ = "rmqcluster.protocol.control"
 
@@ -80,7 +83,8 @@ class CurrentTask:
     try_number: int = 1
 
 
-# Identifies the worker's slot: each slot imports this module once, and forks its tasks from that process.
+# Identifies the worker's slot: its warm process imports this module once, and the processes of its tasks are
+# forks of that one.
 SLOT_ID = os.urandom(7).hex()
 RUNNING: ContextVar[CurrentTask | None] = ContextVar("rmqcluster.task", default=None)
 # The hooks that the application has registered, which `lifecycle` calls.
@@ -93,7 +97,8 @@ TASK_FAILURE: list[Hook] = []
 def current_task() -> CurrentTask | None:
     """Return the task that this code is running in.
 
-    Returns None if the function was called directly, and in a thread that the task has started.
+    Returns None outside a task, as when a test calls the function directly. It also does in a thread that the task has
+    started, unless that thread has a copy of the task's context, as with `asyncio.to_thread`.
     """
     return RUNNING.get()
 
@@ -106,13 +111,16 @@ def on_process_start(hook: H) -> H:
 def on_task_start(hook: H) -> H:
     """Register `hook(task)`, plain or `async`, to be called before each task.
 
-    If the hook raises an exception, the task fails without having run.
+    If the hook raises an exception, the function is not called, and the try ends as if the function had raised it.
     """
     return _register(TASK_START, hook, "on_task_start", "task")
 
 
 def on_task_end(hook: H) -> H:
-    """Register `hook(task)`, plain or `async`, to be called after each task, even one that has raised an exception."""
+    """Register `hook(task)`, plain or `async`, to be called after each try, even one that has raised an exception.
+
+    It is not called if the task's process is killed. An exception in the hook is only logged.
+    """
     return _register(TASK_END, hook, "on_task_end", "task")
 
 

@@ -26,9 +26,9 @@ _WITHOUT_TASKS = ("__main__", "conftest", "migrations", "tests")  # submodules t
 def expanded(modules: Sequence[str]) -> list[str]:
     """Return the names of the modules, with `django:SETTINGS` replaced by the project's modules that have tasks.
 
-    In that case Django is set up, and the module `tasks` of each installed app is imported. DJANGO_SETTINGS_MODULE
-    takes precedence over the settings in the name. Raises ConfigurationError if there is no task at all, and whatever
-    an import raises.
+    In that case Django is set up, and the module or package `tasks` of each installed app is imported.
+    DJANGO_SETTINGS_MODULE takes precedence over the settings in the name. Raises ConfigurationError if the project has
+    no task and no other module is named, and whatever an import raises.
     """
     plain_modules = [name for name in modules if not name.startswith(DJANGO_PREFIX)]
     if not (settings_modules := [name.removeprefix(DJANGO_PREFIX) for name in modules if name not in plain_modules]):
@@ -48,7 +48,10 @@ def expanded(modules: Sequence[str]) -> list[str]:
 
 
 def _import_tasks_of(app: Any) -> None:
-    """Import the module or package `tasks` of an installed app, if it has one."""
+    """Import the module or package `tasks` of an installed app, if it has one.
+
+    A library's module that needs one of the `OTHER_QUEUES`, which is not installed, is skipped with a warning.
+    """
     name = f"{app.name}.tasks"
     if not hasattr(app.module, "__path__") or find_spec(name) is None:
         return

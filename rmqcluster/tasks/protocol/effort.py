@@ -57,7 +57,8 @@ def decimal_steps(number: Decimal) -> int:
 def collision_steps(keys: Iterable[Hashable], sources: Iterable[object]) -> int:
     """Return the steps needed to compare those keys of a dict or set that have the same hash.
 
-    `sources` has, for each key, the data that it was made from, whose length measures the cost of a comparison.
+    `sources` has, for each key, the data that it was made from, whose length measures the cost of a comparison. Up
+    to `FEW_KEYS` keys with the same hash cost nothing.
     """
     by_hash = defaultdict(list)
     for key, source in zip(keys, sources, strict=True):

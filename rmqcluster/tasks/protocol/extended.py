@@ -1,8 +1,8 @@
 """Converts Python values that plain JSON cannot carry to the JSON of the *extended form*, and back.
 
 `values` uses this for the arguments and results of task functions. To *pack* a value is to turn it into data that JSON
-can carry: scalars become tagged strings like `~uuid:…` (see `scalars`), and objects become dicts like `{"~dataclass":
-{…}}`.
+can carry. Single values that JSON has no type for become tagged strings like `~uuid:…` (see `scalars`), and objects
+become dicts like `{"~dataclass": {…}}`.
 
 The JSON says where an enum, a dataclass or a pydantic model was, but never which class it had. Only the function's
 annotation names a class, and *hints* are the alternatives that it allows (see `annotations`). Outside such an object,

@@ -53,7 +53,10 @@ class TaskOptions(TypedDict, total=False):
 
 
 class Postpone(Exception):
-    """Raise this in a task to have it run again later, without using up a retry."""
+    """Raise this in a task to have it run again later, without using up a retry.
+
+    A task can be postponed 100 times. After that, this counts as a failed try.
+    """
 
     # This is the module's path in earlier releases. It is stored in tracebacks, and those releases look it up.
     __module__ = "rmqcluster.protocol.functions"
@@ -177,7 +180,7 @@ def variable_of(name: str) -> str:
 
 
 def payload_of(function: TaskFunction[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
-    """Encode a call of the function as a payload: a JSON object of its arguments by name.
+    """Encode a call of the function as a payload: its arguments by name, as JSON or in the extended form.
 
     Raises TypeError if the call itself would, and UnfitValue for an argument that cannot be sent.
     """

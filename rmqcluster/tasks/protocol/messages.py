@@ -83,7 +83,8 @@ class Part:
     def parse(cls, given: object, data: bytes = b"") -> Self:
         """Build the record from parsed JSON. A field of type `bytes` gets `data`, which followed the line of JSON.
 
-        Raises ValueError for a field that is missing or has a wrong value. Unknown fields are ignored.
+        Raises ValueError for a field that has a wrong value, or is missing and not among `OPTIONAL`. Unknown fields are
+        ignored.
         """
         if not isinstance(given, dict):
             raise ValueError(f"no {cls.__name__.lower()}")
@@ -185,8 +186,8 @@ class WorkerReport(TaskMessage):
     worker: str  # an id that is unique to this worker process
     name: str
     tier: str
-    slots: int
-    granted: tuple[Ticket, ...]
+    slots: int  # only those in use while it drains, and otherwise 0 while its disk is full
+    granted: tuple[Ticket, ...]  # the tasks that it was given, and whose end no broker has confirmed yet
     claimed: tuple[Ticket, ...]  # its claims that have not been answered yet
     at: float  # when it was sent, by the worker's own clock, as in a claim
     protections: str  # how it confines its tasks, in words for the operator
@@ -211,12 +212,13 @@ class Result(TaskMessage):
     ticket: Ticket
     name: str  # the name of the task's definition
     error: str
-    again: bool  # the task asked to be postponed, which uses up no retry
+    # The task is to be postponed, which uses up no retry: it asked for that, or the worker could not start it.
+    again: bool
     exit_code: int
     seconds: float
     cpu_seconds: float
     memory_bytes: int
-    log: str  # the end of its standard error
+    log: str  # the end of its standard error, which for a function includes its standard output
     output: bytes
     raised: bool = False  # `output` is a function's exception: a JSON object of type, message and traceback
     # The reserved task that the worker is about to start in the slot that has become free. Announcing it here

@@ -8,7 +8,7 @@ from collections import deque
 
 AHEAD_MAX = 100  # the most tasks that a worker takes beyond its slots
 GATHER_SECONDS_MAX = 0.05
-BACKLOG_SECONDS = 0.002  # how much longer messages may wait for each task that is queued behind a slot
+BACKLOG_SECONDS = 0.002  # how much longer messages may wait for each task, after the first, queued behind a slot
 BUSY_RATE = 50  # above this many tasks a second, messages wait even without a backlog
 BUSY_SECONDS = 0.02  # how long they wait at twice that rate or more
 WAIT_SECONDS = 1.0  # how long a claimed task may wait for a slot before it is given back
@@ -18,8 +18,8 @@ NO_ROOM = "this worker has no free slot"
 def ahead(ended_at: deque[float], now: float, most: int = AHEAD_MAX) -> int:
     """Return how many tasks a worker may take beyond its slots, given the times at which its last tasks ended.
 
-    That is half of the number that ended within `WAIT_SECONDS`, so that each gets a slot in time. Older times are
-    removed from `ended_at`.
+    That is half of the number that ended within `WAIT_SECONDS`, rounded up and at most `most`, so that each is likely
+    to get a slot in time. Older times are removed from `ended_at`.
     """
     while ended_at and now - ended_at[0] > WAIT_SECONDS:
         ended_at.popleft()

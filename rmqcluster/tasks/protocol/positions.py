@@ -16,6 +16,7 @@ def by_current_names(arguments: dict[str, Any], positional: int, signature: Sign
     """Return the arguments, with the first `positional` ones renamed to the parameters that now have their places.
 
     A name that still exists takes precedence over its position, so that parameters can also be reordered or inserted.
+    If one of those names has moved to another position, nothing is renamed.
     """
     if not positional or arguments.keys() <= signature.parameters.keys():
         return arguments

@@ -3,7 +3,7 @@
 PRIORITIES = ("high", "normal", "low")
 TIERS = ("small", "medium", "large")  # a worker takes tasks of its own tier and of all smaller ones
 OFFERS = "tasks.direct"  # the exchange for the scheduler's offers
-WORDS = "results.topic"  # the exchange for all that workers tell the scheduler: claims, reports and results
+WORDS = "results.topic"  # the exchange for all that workers tell the scheduler: claims, reports, results, releases
 METRICS = "metrics.topic"  # the exchange for copies of the workers' reports
 INBOX = "scheduler.inbox"  # the queue from which the leading scheduler reads the workers' messages
 DEAD = "dlq"  # the dead-letter queue

@@ -79,8 +79,9 @@ def is_extended(payload: bytes) -> bool:
 
 
 def payload_from(function: _Function, arguments: Mapping[str, Any]) -> bytes:
-    """Encode a function's arguments, given by name, as a payload. Raises UnfitValue for any that a worker would
-    refuse.
+    """Encode a function's arguments, given by name, as a payload.
+
+    Raises UnfitValue for any that a worker could not decode. The payload's size is checked later, at its submission.
     """
     subject = f"an argument of {function.name}()"
     if data := _plain(arguments, subject):

@@ -47,7 +47,8 @@ class Barrier:
     def passed(self, marker: BarrierMarker, now: float) -> float | None:
         """Handle a marker that has come back, and return the time up to which every live worker has been heard.
 
-        Returns None if this marker proves nothing, because it is not the newest or was held up.
+        Returns None if this marker is not the newest. It also does for the first marker that was held up, so that the
+        workers get time to reconnect. Later markers count even if they are slow.
         """
         sent_at = self._sent.pop(marker, None)
         if sent_at is None:

@@ -87,7 +87,8 @@ class Capacity:
     def take(self, task: Task) -> Task:
         """Use up the room for a task that fits, and return the task.
 
-        If not every worker can run it, it is returned addressed to the least busy worker that can.
+        A task with `needs` is returned addressed to the least busy worker that can run it, and one that shares a slot
+        to the worker that `_seat` chooses. Any other is returned unchanged, for the queues.
         """
         if task.concurrency > 1:
             return self._take_seat(task)
@@ -270,7 +271,8 @@ def to_preempt(waiting: Iterable[Task], offered: Mapping[str, Task], rooms: Mapp
     room.
 
     `offered` is in the order in which the tasks were offered, and `rooms` is by worker. A task that shares its slot is
-    never chosen, because stopping it would not free the slot.
+    never chosen, because stopping it would not free the slot. Nor is one that may run only once, or that has been
+    stopped `PREEMPTED_MAX` times.
     """
     urgent_tasks = sorted(
         (waiter for waiter in waiting if waiter.priority == "high"), key=lambda waiter: -TIERS.index(waiter.tier)

@@ -74,7 +74,7 @@ class Upkeep:
         self._due_at = time.monotonic() + TICK_SECONDS
         with translated():
             self._run_schedules()
-            self._connection.execute(PUT_AHEAD)
+            self._connection.execute(PUT_AHEAD)  # moves tasks up the line if a running task waits for them
             self._requeue(publisher)
             self._remove_old()
 
@@ -110,7 +110,7 @@ class Upkeep:
     def bury(self, deliveries: Iterable[Delivery]) -> list[Undelivered]:
         """Handle messages from the dead-letter queue, and return an `Undelivered` for each offer among them.
 
-        A message that is not one of the scheduler's or the workers' is stored for the operator.
+        A message that is not one of the scheduler's or the workers' is stored for the operator. The rest are dropped.
         """
         undelivered = []
         for delivery in deliveries:

@@ -100,7 +100,11 @@ class Leader:
 
     @property
     def gather_seconds(self) -> float:
-        """How long the next round may wait to collect more messages. It is 0 if a slot may be waiting for a grant."""
+        """How long the next round may wait to collect more messages.
+
+        It is 0 if a slot may be waiting for a grant: if a claim is deferred, if no task is reserved, or if some task is
+        on its last try, and so cannot be reserved.
+        """
         tasks = self._tasks.values()
         workers = self._workers.values()
         if self._deferred or not any(task.is_reserved for task in tasks) or not all(task.has_retries for task in tasks):
@@ -184,7 +188,11 @@ class Leader:
         return False
 
     def _read_report(self, report: WorkerReport, heard: Heard, now: float) -> bool:
-        """Update the roster from a worker's report, and decide on each task it lists. Tell whether it was accepted."""
+        """Update the roster from a worker's report, and decide on each task it lists.
+
+        Tell whether the roster has accepted the report. Its tasks are decided either way, since the rules check the
+        sender's account themselves.
+        """
         if (worker := self._workers.believe(report, heard, self._account, now)) is None:
             self.refused[heard.account, "it cannot be that worker"] += 1
         reserved = set(report.reserved)
@@ -332,7 +340,8 @@ class Leader:
     def _offer_again(self, task: Task, now: float) -> None:
         """Repeat a direct offer, which no queue keeps, or take the task back if its worker is gone or unknown.
 
-        The worker is unknown if an earlier leader made the offer, because the addressee is not stored.
+        The worker is unknown if an earlier leader made the offer, because the addressee is not stored. The task is also
+        taken back if the worker no longer takes direct offers, as while it drains.
         """
         worker = self._workers.get(task.addressee)
         if worker is None or not worker.is_present(now) or worker.abilities is None:
@@ -419,6 +428,7 @@ class Leader:
         )
         self._tasks[task.id] = offered
         self._heard_at[task.id] = now
+        # An offer is no row of the table of rules. The history records it under the number 5.
         self._decided.changes.append(Change(offered, task.state, Transition(5, "a worker has room"), "scheduler"))
         if not task.addressee:
             self._decided.acts.append(Dispatch(offered))

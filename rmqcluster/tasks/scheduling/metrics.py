@@ -1,6 +1,7 @@
 """A scheduler's HTTP endpoints, for Prometheus, `status` and the status page.
 
-Each request for figures reads the database, so all schedulers give the same ones.
+Each request for figures reads the database, so all schedulers give the same ones, apart from whether they lead.
+`/health` answers from this scheduler's own latest probe instead.
 """
 
 from collections.abc import Iterator
@@ -69,7 +70,7 @@ def served(
 ) -> Iterator[None]:
     """Serve `/metrics`, `/tasks`, `/database` and `/health` at the address, if there is one, during the block.
 
-    Raises ConfigurationError if the port cannot be used.
+    `/health` is served only if `health` is given. Raises ConfigurationError if the port cannot be used.
     """
 
     def respond(request: Request) -> Answer:

@@ -44,7 +44,10 @@ class KnownWorker:
         return now - self.heard_at <= GONE_SECONDS and now < self.closed_at
 
     def takes_reservations(self, now: float) -> bool:
-        """Tell whether a direct offer to this worker may also reserve the task, so that no claim is needed."""
+        """Tell whether a direct offer to this worker may also reserve the task, so that no claim is needed.
+
+        The worker must have that among its optional features (`words`), and have reported within `LATE_SECONDS`.
+        """
         is_able = self.abilities is not None and RESERVED_OFFERS in self.abilities.words
         return is_able and now - self.heard_at <= LATE_SECONDS
 
@@ -63,7 +66,8 @@ class KnownWorker:
         """Record that a task has ended on this worker, which decides how many it is given ahead."""
         if task is None or task.concurrency == 1:
             self.ended_at.append(now)
-        # Longer tasks do not count: they end in bursts, after which no seat becomes free for a while.
+        # In a shared slot, longer tasks do not count: they end in bursts, after which no seat becomes free for a
+        # while.
         elif result.seconds < WAIT_SECONDS:
             self.shared_ended_at.setdefault(task.name, deque()).append(now)
 

@@ -80,7 +80,10 @@ class TaskStore(Protocol):
         ...
 
     def endings(self) -> Sequence[tuple[Task, Cancelled | TimeOver]]:
-        """Return unfinished tasks that have been cancelled or have passed their deadline, each with that event."""
+        """Return unfinished tasks that have been cancelled or have passed their deadline, each with that event.
+
+        If there are very many, one call returns only some of them.
+        """
         ...
 
     def waiting(self, most: Mapping[str, int], plain: Container[str] = ()) -> Sequence[Task]:

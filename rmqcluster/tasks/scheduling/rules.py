@@ -1,10 +1,12 @@
 """The table that decides what becomes of a task when something happens to it. It does no I/O.
 
 The first row of `RULES` whose event type and conditions match decides. Only the leading scheduler follows the table,
-and it records each change in the task's history with the row's number and reason.
+and it records each change of state in the task's history with the row's number and reason.
 
-The functions here are the rows' conditions, which return a bool, and their actions, which return a `Transition`. Their
+Most functions here are the rows' conditions, which return a bool, and their actions, which return a `Transition`. Their
 names appear in the table in docs/tasks.md. Each takes the `Case` as `c`.
+
+A worker may *reserve* a task before it has a free slot for it. The state of such a task is already RUNNING.
 """
 
 import zlib
@@ -38,7 +40,7 @@ class LeaseEnded:
 
 @dataclass(frozen=True, slots=True)
 class NotClaimed:
-    """No worker has taken the offer for a long time although they take others, or its addressee is gone."""
+    """No worker has taken the offer for a long time although one could have, or its addressee is gone or draining."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +68,8 @@ class Undelivered:
     reason: str
 
 
-Word = TaskClaim | Held | Result | Release  # the events that come from a worker
+# A *word* is something that a worker says about one attempt. Each of these events has a `worker` and a `ticket`.
+Word = TaskClaim | Held | Result | Release
 Event = Word | Undelivered | LeaseEnded | NotClaimed | NoSlot | TimeOver | Cancelled
 
 
@@ -74,7 +77,7 @@ Event = Word | Undelivered | LeaseEnded | NotClaimed | NoSlot | TimeOver | Cance
 class Case:
     """An event and the task that it concerns. `account` is the sender's, if the event is a worker's message."""
 
-    task: Task | None  # None if the leader does not have it, because it is not offered or running
+    task: Task | None  # None if the event names an attempt of a task that is not offered or running
     event: Event
     account: str = ""
     has_free_slot: bool = True  # whether the sender has a slot, judged by the tasks that it may have started
@@ -97,7 +100,7 @@ class Transition:
 
 
 def is_over(c: Case) -> bool:
-    """Tell whether the event is about an attempt that is no longer the task's current one."""
+    """Tell whether the event is about an earlier attempt, or about a task that is not offered or running any more."""
     ticket = c.event.ticket if isinstance(c.event, Word | Undelivered) else None
     return c.task is None or c.task.ticket != ticket or not c.task.is_offered
 
@@ -114,6 +117,7 @@ def is_of_another(c: Case) -> bool:
 
 
 def is_claimed(c: Case) -> bool:
+    """Tell whether some worker has been given the task's current attempt, to run it or only to reserve it."""
     return c.task is not None and bool(c.task.worker)
 
 
@@ -127,19 +131,29 @@ def asks_to_reserve(c: Case) -> bool:
 
 
 def is_reserved(c: Case) -> bool:
+    """Tell whether a worker has taken the task in advance, and has not yet announced that it starts it."""
     return c.task is not None and c.task.is_reserved
 
 
 def is_idempotent(c: Case) -> bool:
+    """Tell whether the task may run again for free after the loss of its worker.
+
+    Its definition must be idempotent and allow retries, and the task must have lost fewer than `losses.FREE_LOSSES_MAX`
+    workers so far.
+    """
     return c.task is not None and c.task.is_idempotent
 
 
 def is_first_loss(c: Case) -> bool:
+    """Tell whether no earlier loss of a worker was counted for the task. See `losses.py` for which ones count."""
     return c.task is not None and not c.task.losses
 
 
 def has_no_slot(c: Case) -> bool:
-    """Tell whether starting the task would take a slot that the worker does not have."""
+    """Tell whether starting the task would take a slot that the worker does not have.
+
+    A task that `takes_slot` is running and not merely reserved. It has its slot already, and needs no free one.
+    """
     return c.task is not None and not c.task.takes_slot and not c.has_free_slot
 
 
@@ -148,11 +162,15 @@ def succeeded(c: Case) -> bool:
 
 
 def forbids_retry(c: Case) -> bool:
+    """Tell whether the worker says that no retry can help, as after `DoNotRetry` or a payload that does not fit."""
     return isinstance(c.event, Result) and c.event.is_final
 
 
 def asks_for_time(c: Case) -> bool:
-    """Tell whether the task has asked to be postponed, and has not done so too often."""
+    """Tell whether the result asks to postpone the task, which has not been postponed too often yet.
+
+    Either the task itself asked for that, or its worker could not start it.
+    """
     return isinstance(c.event, Result) and c.event.again and c.task is not None and c.task.postponed < POSTPONED_MAX
 
 
@@ -178,6 +196,7 @@ def was_cut_short(c: Case) -> bool:
 
 
 def has_retries(c: Case) -> bool:
+    """Tell whether the task has a retry left, before the current try is counted."""
     return c.task is not None and c.task.has_retries
 
 
@@ -227,7 +246,7 @@ def reserve(c: Case) -> Transition:
 
 
 def defer(c: Case) -> Transition:
-    """Put off the answer to a claim until the worker has a free slot."""
+    """Put off the answer to a claim until the worker has a free slot. For a `Held`, nothing happens."""
     return Transition(defers=isinstance(c.event, TaskClaim))
 
 

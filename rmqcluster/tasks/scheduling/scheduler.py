@@ -79,7 +79,7 @@ class Scheduler:
         self._me = uuid.uuid4().hex
         self._account = servers.listed[0].user
         self._stopping = Event()
-        self._at_once = AT_ONCE  # the most deliveries in a round; it drops to 1 after a bug
+        self._at_once = AT_ONCE  # the most deliveries in a round; it drops to 1 after a bug, and then doubles
         self._arrived: queue.SimpleQueue[Arrival] = queue.SimpleQueue()
         self._health = HealthProbe(lambda: read_facts(database), self._me)
 
@@ -192,7 +192,8 @@ class Scheduler:
         """Deal with a round that has raised an unexpected exception, so that no message stops all schedulers for
         good.
 
-        The next term takes the messages one at a time. The one that fails on its own is stored as a dead letter.
+        The next term begins with one message in a round, and doubles that number after each round that works. A message
+        that fails in a round of its own is stored as a dead letter.
         """
         log.error("a bug, with %d messages: %r", len(deliveries), bug, exc_info=bug)
         if len(deliveries) == 1:

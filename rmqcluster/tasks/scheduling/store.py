@@ -186,7 +186,7 @@ class PostgresStore:
         return [replace(self._task(row), is_reserved=row.is_reserved and row.state == State.RUNNING) for row in rows]
 
     def endings(self) -> list[tuple[Task, Cancelled | TimeOver]]:
-        """Return unfinished tasks that have been cancelled or have passed their deadline, each with that event."""
+        """Return up to 1,000 unfinished tasks that were cancelled or are past their deadline, each with that event."""
         with translated():
             rows = self._connection.execute(_ENDINGS).fetchall()
         return [(self._task(row), Cancelled(row.cancel_by) if row.cancel_by else TimeOver()) for row in rows]

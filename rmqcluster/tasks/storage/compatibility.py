@@ -45,7 +45,7 @@ _EMPTY = {
     "worker_extension": """(select '' as id, false as takes_direct_offers, null::text[] as functions,
         null::text[] as secrets, false as draining, now() as seen_at limit 0)""",
 }
-# Stores an extension, which has two keys besides the settings.
+# Stores an extension, and gives it two keys besides the settings.
 # `switches` lists when the definition changed between an executable and a function, and which it was before. That
 # decides whether an earlier task's result is read as bytes or as JSON.
 # `former_functions` lists the functions that it has had. Applications that have not been restarted since a function
@@ -64,7 +64,8 @@ _EXTEND = """
 def query(statement: Statement, *, after: Sequence[Statement] = ()) -> Steps[list[Any]]:
     """Run the statement and return its rows. The statements in `after` run first, in the same transaction.
 
-    If it joins an extension table that no scheduler has created yet, that table counts as empty.
+    If it joins one of the two tables in `_EMPTY`, and no scheduler has created those yet, they count as empty. Any
+    other missing table raises TablesMissing.
     """
     rows: list[Any]
     try:
@@ -91,8 +92,8 @@ def may_read(table: str) -> Steps[bool]:
 def first_content(definition: "Definition") -> dict[str, Any]:
     """Return the settings that go into the table `definition`, which a scheduler of 0.1.0 reads.
 
-    If that release could not run the tasks correctly, it gets a `most_at_once` below 0, so that it offers no more of
-    them, and an executable that no worker has.
+    That release could not run the tasks correctly if they have a function, an environment or secrets. It then gets a
+    `most_at_once` below 0, so that it offers no more of them, and an executable that no worker has.
     """
     content = {key: getattr(definition, key) for key in FIRST_KEYS}
     return content if definition.needs is None else content | {"run": UNKNOWN_PROGRAM, "most_at_once": -1}

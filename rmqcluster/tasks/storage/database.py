@@ -84,9 +84,10 @@ def configured_database(environ: Mapping[str, str] = os.environ, dotenv: Path | 
 
 @contextmanager
 def translated() -> Iterator[None]:
-    """Turn psycopg's errors in the block into DatabaseUnavailable, or its subclass TablesMissing.
+    """Turn some of psycopg's errors in the block into DatabaseUnavailable, or its subclass TablesMissing.
 
-    That covers a lost or refused connection, a missing right, and a server that cannot do its work.
+    That covers a lost or refused connection, a missing right, and a server that cannot do its work. Other errors, such
+    as invalid SQL or a violated constraint, pass unchanged.
     """
     try:
         yield
@@ -170,7 +171,8 @@ def execute(
 ) -> list[Any]:
     """Execute the statements, inside the transaction or savepoint `bracket` if any, and return the last one's rows.
 
-    The rows are named tuples, whatever row or cursor factory the connection has.
+    The rows are named tuples, whatever row or cursor factory the connection has. With `may_prepare`, a statement that
+    `is_frequent` is prepared on the server.
     """
     return drive(bracketed(statements, bracket), partial(_rows, connection, may_prepare))
 

@@ -25,7 +25,8 @@ _UNFINISHED = """(
 # on the definition's row would stop a submission only at the foreign key, when it has already read the
 # definition. The leading scheduler has to wait behind this lock, so each try gives up quickly.
 _LOCK = Statement("set local lock_timeout = '200ms'; lock table task in share mode")
-# This deletes nothing while a scheduled run is due, because the leader may already have read the definition.
+# While a scheduler leads, this deletes nothing if a scheduled run is due within a second, because the leader may
+# already have read the definition.
 _DELETE = f"""
     with before as (select * from {DEFINITIONS} where name = %(name)s and {catalog.IS_DEFINED}),
     deleted as (
@@ -43,7 +44,7 @@ _DELETE = f"""
 
 
 def blocker(name: str) -> Steps[OperationRefused | None]:
-    """Return the error that says why the definition cannot be deleted now, or None if it can.
+    """Return the error that says why the definition cannot be deleted now, or None if `delete` may try.
 
     Raises WrongArgument if there is no such definition.
     """

@@ -27,8 +27,9 @@ SETTLED_SECONDS = 600.0  # the pause otherwise; checks go on because the brokers
 
 
 def lost_at(connection: Connection) -> str:
-    """Return the time, as text, at which this database started empty in place of another, or "" if no loss is
-    recorded.
+    """Return the time, as text, at which this database started empty in place of another.
+
+    Returns "" if no loss is recorded, and also if the table `task_origin` is missing or this role may not read it.
     """
     row = None
     with translated(), suppress(psycopg.errors.UndefinedTable, psycopg.errors.InsufficientPrivilege):

@@ -93,7 +93,8 @@ def cancel(task: str, by: str) -> Steps[None]:
 def retry(task: str, by: str) -> Steps[str]:
     """Submit a copy of a task that has ended without success, and return the new id.
 
-    Raises OperationRefused for a task in any other state.
+    The copy has the same payload, priority and unique key. If another task holds that key, `submit_one` returns that
+    task's id or refuses. Raises OperationRefused for a task in any other state.
     """
     row = yield from find(task, _FOR_RETRY)
     if not State(row.state).is_final or row.state == State.SUCCEEDED:
@@ -105,7 +106,8 @@ def retry(task: str, by: str) -> Steps[str]:
 def first_retries(ids: Sequence[str], by: str) -> Steps[int]:
     """Retry those of the tasks that have not been retried yet, and return how many were submitted.
 
-    A task with a unique key is skipped if it has been submitted again since, or if another task holds the key.
+    A task is skipped if its definition was deleted. One with a unique key is also skipped if it has been submitted
+    again since, or if another task holds the key.
     """
     keys = yield from unique_keys.of_tasks(ids)
     values = first_history_values(by) | {"channel": WAKE}

@@ -99,8 +99,8 @@ def grant(connection: Connection, role: str, by: str) -> None:
 def provide(database: str, role: ApplicationRole | None, ended: Event) -> None:
     """Create the applications' role, if one is configured, and bring the rights of all such roles up to date.
 
-    The leader runs this on a thread of its own until its term has `ended`, so that no task waits for it or is stopped
-    by its failure.
+    The leader runs this once in each term, on a thread of its own, so that no task waits for it or is stopped by its
+    failure. While PostgreSQL is unavailable it tries again, until the term has `ended`.
     """
     if role is not None:
         _set_up(database, partial(_create, role=role), f"POSTGRES_APP_USER: the role {role.name!r} is", ended)

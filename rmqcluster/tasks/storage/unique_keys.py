@@ -19,8 +19,9 @@ TAKE = """
 HOLDER = """
     select id, payload from task_unique_key k join task on id = k.task
     where k.definition = %s and k.key = %s and is_held"""
-# Removes the keys of tasks that no longer exist. A foreign key could do that, but would keep a backup of an
-# earlier release from replacing the table of tasks.
+# Removes some of the keys that are older than the given number of days, and whose tasks no longer exist. A
+# foreign key could remove them too, but would keep a backup of an earlier release from replacing the table of
+# tasks.
 REMOVE_OLD = """
     delete from task_unique_key where task = any(array(
         select task from task_unique_key k

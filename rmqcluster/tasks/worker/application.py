@@ -130,8 +130,8 @@ class Application:
     def prepare(self, kind: object = None, secrets: Mapping[str, str] | None = None) -> None:
         """Get ready for a task of this kind: resume its parked child, if any, and start a warm process if none runs.
 
-        Children of other kinds are parked if they have the same secrets, and are ended otherwise. Raises NotHere if the
-        modules cannot be imported.
+        Children of other kinds are parked if they have the same secrets, and are ended otherwise. If `secrets` is None,
+        as for a shared slot, they are always ended. Raises NotHere if the modules cannot be imported.
         """
         self._notice_loss()
         if secrets != self._secrets or (secrets is None and kind != self._kind):

@@ -38,7 +38,10 @@ def find(directory: Path, name: str) -> Path:
 
 
 class Executable:
-    """A running executable, which is a child of this process. Implements `watch.Running`."""
+    """A running executable, which is a child of this process. Implements `watch.Running`.
+
+    `warm` is the pid of the slot's warm process, or 0. That process is no part of the task, and is not killed with it.
+    """
 
     rollup: int | None = None
     spent_seconds = 0.0

@@ -70,11 +70,14 @@ class Home:
         return Path.cwd() if self.in_place else here
 
     def secret_values(self) -> list[str]:
-        """Return the values in `environment` that no log and no error may show."""
+        """Return the values in `environment` to mask in logs and errors: nearly all, except very short ones.
+
+        The files in `secrets` are not among them: a slot adds those that a task is given.
+        """
         return app_env.secret_values(self.environment)
 
     def give(self, here: Path, pipes: Pipes) -> None:
-        """Make the slot's user the owner of the directory `here` and of the child's ends of the pipes.
+        """Make the slot's user, if any, the owner of the directory `here` and of the child's ends of the pipes.
 
         Only the owner of a pipe may open it again, as `> /dev/stderr` does.
         """

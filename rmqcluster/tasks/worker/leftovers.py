@@ -1,7 +1,8 @@
 """Checks whether a process that has run a function is clean enough to be reused for the next task.
 
 This runs in that process, a fork of the slot's warm process, after each successful task. The process is not reused if
-its tasks have left behind threads, child processes or asyncio tasks, or too many descriptors or too much memory.
+its tasks have left behind threads, child processes or asyncio tasks, or too many descriptors or too much memory. Nor
+is it if they have replaced its standard streams, or if its rlimit leaves too little processor time for another run.
 """
 
 import ctypes

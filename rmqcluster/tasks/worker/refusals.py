@@ -8,5 +8,6 @@ class NotAllowed(Exception):
 class NotHere(NotAllowed):
     """This worker lacks something that the task needs, so the task is to run again without using up a try.
 
-    Another worker may have it, because a new image reaches the workers one after the other.
+    Another worker may have it, because a new image reaches the workers one after the other. The scheduler treats this
+    as a postponement, so it does use up a try once the task has been postponed too often.
     """

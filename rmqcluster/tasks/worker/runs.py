@@ -59,8 +59,9 @@ def read_exception(one: RunOutcome, masker: Masker) -> None:
     After a success, the output is the result, and a missing one is an error. After a failure, it may be an exception as
     JSON.
 
-    An exception is masked and becomes the error, and its traceback is added to the log. The function's process is not
-    trusted to keep to this format, so output that cannot be parsed is dropped.
+    An exception is masked, and becomes the error unless the run was cut short. Its traceback is added to the log unless
+    the task is to be postponed. The function's process is not trusted to keep to this format, so output that cannot be
+    parsed is dropped.
     """
     if not one.error:
         one.error = "" if one.output else "ended without a result"
@@ -86,10 +87,9 @@ def read_exception(one: RunOutcome, masker: Masker) -> None:
 
 
 def variables_of(offer: Offer, home: Home, here: Path) -> dict[str, str]:
-    """Return the environment variables that are the same for every task of the offer's definition.
+    """Return the environment variables of a run, apart from its secrets and those that identify its task.
 
-    These are the slot's basic variables, overridden by the definition's own. Secrets are left out. `here` is the run's
-    temporary directory.
+    These are the slot's basic variables, overridden by the definition's own. `here` is the run's temporary directory.
 
     Raises NotAllowed if an entry of the definition's environment is malformed.
     """

@@ -3,7 +3,7 @@
 It runs in a child of the slot's warm process, which has imported the application. The slot (`shared_slot.py`) numbers
 the tasks, and exchanges the frames of `frames.py` with this process.
 
-The module is imported only if the application has an async function, because asyncio makes every fork slower.
+The warm process imports this module only if the application has an async function, because asyncio slows every fork.
 """
 
 import asyncio

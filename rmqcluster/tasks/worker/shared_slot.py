@@ -4,8 +4,8 @@ It hands all tasks to one process (`shared_call.py`), a child of the warm proces
 watches the limits of that process, and the deadline of each task.
 
 A single task can only be asked to end. If it does not, or if the process exceeds a limit, the process is killed with
-all of its tasks. Which task was the cause is not known here, so their results say that the failure is *shared*, and the
-scheduler then runs them in smaller groups.
+all of its tasks. If it has had more than one task, the cause is not known here. Their results then say that the
+failure is *shared*, and the scheduler runs them in smaller groups if their definition allows retries.
 """
 
 import math
@@ -298,8 +298,9 @@ class _Process:
     def _look(self, now: float) -> None:
         """Measure the process, send the logs that are due, and enforce the limits.
 
-        A task that is over its processor time is cancelled. The process is killed if it exceeds a limit, or if a task
-        has missed its deadline. Raises RunLost if the killed process does not end.
+        Processor time cannot be measured for one task, so a task is cancelled once the whole process has used more than
+        the limit since that task was added. The process is killed if it exceeds the limit on memory or processes, or if
+        a task has not ended by its `ends_at`. Raises RunLost if the killed process does not end.
         """
         limits = self._first.limits
         reason = self._meter.look(now)

@@ -2,7 +2,8 @@
 
 An executable runs as a child of the slot. A function runs in a child of the slot's *warm process*, which has imported
 the application (`application.py`). That child is reused only for a task with the same definition, limits and secrets. A
-few such children are kept, stopped, while tasks of other definitions with the same secrets run.
+few such children are kept, stopped, while tasks of other definitions with the same secrets run. While async tasks share
+the slot, it runs many at a time instead (`shared_slot.py`).
 
 The slot adopts the orphans of whatever it starts, so no descendant of a task escapes it. When the worker ends in any
 way, the slot sees its connection close, ends its task, and exits. The worker's side is in `slots.py`.

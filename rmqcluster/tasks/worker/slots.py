@@ -42,7 +42,8 @@ log = logging.getLogger("rmqcluster.worker")
 READY_SECONDS = 60.0  # how long a slot may take to start, on top of the time for the imports
 END_SECONDS = 15.0  # how long to wait for a slot to end
 START_SECONDS = 1.0  # between two tries to start a process
-# All that a slot inherits of the worker's environment, which may contain passwords.
+# All that a slot inherits of the worker's environment, which may contain passwords. With `in_place`, which is for
+# development, it inherits everything.
 INHERITED = ("PATH", "PYTHONPATH", "PYTHONDONTWRITEBYTECODE", "LANG", "TMPDIR")
 
 
@@ -200,7 +201,10 @@ class Slots:
         return tuple(sorted(answers[0]["functions"]))
 
     def _start(self) -> _Slot:
-        """Start a slot's process with a directory of its own, and with a user of its own if the worker is root."""
+        """Start a slot's process with a directory of its own.
+
+        Its tasks get a user of their own if the worker is root, except with `in_place`.
+        """
         with ExitStack() as undo:
             user, claim = claim_user() if os.geteuid() == 0 and not self._home.in_place else (None, None)
             if claim is not None:

@@ -1,8 +1,8 @@
 """The warm process of a slot: imports the application's modules once, and forks the children that run tasks.
 
-It runs as the slot's user, and knows neither the worker's credentials nor any task's payload or secrets: the slot sends
-it a socket for each child, and talks through that to the child alone. It adopts and kills the processes that a child
-leaves behind.
+It runs as the slot's user. It has the application's variables, but not the worker's credentials, except in development
+(`Home.in_place`). It never sees a task's payload or the secrets of a definition: the slot sends it a socket for each
+child, and talks through that to the child alone. It adopts and kills the processes that a child leaves behind.
 
 One child is in use at a time. A few others may be *parked*, which means stopped until their kind of task comes again.
 The slot's side of the conversation is in `application.py`, and a child's code is in `call.py`.

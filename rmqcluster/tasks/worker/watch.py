@@ -54,7 +54,7 @@ class Ending:
 
 
 class Running(Protocol):
-    """A task that has been started. All descendants of this process belong to it, except for `warm`."""
+    """A task that has been started. All descendants of this process belong to it, except `warm` and parked forks."""
 
     warm: int  # the pid of the slot's warm process, or 0
     since: int  # the lowest pid that its processes can have, unless pids wrap around
@@ -75,7 +75,7 @@ class FunctionRun(Protocol):
 
     @property
     def has_returned(self) -> bool:
-        """Whether the function has returned or raised. Its process is then exiting, with a deadline of its own."""
+        """Whether the function has returned or raised, and its process is exiting, with a deadline of its own."""
         ...
 
     def parked(self) -> Mapping[int, int | None]:
@@ -202,7 +202,7 @@ def watch(
 
     `orders` is a descriptor that becomes readable when the worker wants the run ended. `on_turn` is called with the
     time in each round. To end a run, its processes get SIGTERM and then SIGKILL. A function that reaches its time limit
-    first gets TimeLimitExceeded, and time to clean up.
+    first gets TimeLimitExceeded, and time to clean up. A run that exceeds its memory limit gets SIGKILL at once.
 
     Raises RunLost if the run does not end even then.
     """

@@ -127,7 +127,7 @@ class Worker:
         self._publisher = Publisher(servers, name=f"worker {self._name}", on_reply=self._on_reply)
 
     def stop(self) -> None:
-        """Take no more tasks, and let those that run go on for `stop_seconds`."""
+        """Take no more tasks, give back those that have not started, and let the others go on for `stop_seconds`."""
         self._stopping.set()
 
     def stop_now(self) -> None:
@@ -304,6 +304,7 @@ class Worker:
         self, key: str, body: bytes, properties: BasicProperties, messages: Sequence[TaskClaim | Result | Release]
     ) -> None:
         """Publish a body that contains `messages`, and let the main loop handle the confirm or the failure."""
+        # `WORDS` is the exchange for all that workers tell the scheduler.
         confirmation = self._publisher.publish(WORDS, key, body, properties)
         confirmation.add_done_callback(lambda future: self._events.put(partial(self._handle_confirm, messages, future)))
 
@@ -413,7 +414,7 @@ class Worker:
     def _take(self) -> None:
         """Consume offers whenever there is room, until the worker stops.
 
-        A full worker has no consumer, because its prefetch would keep offers from other workers.
+        A worker that stays full has no consumer, because its prefetch would keep offers from other workers.
         """
         last_error = ""
         while not self._stopping.is_set():
