@@ -68,6 +68,8 @@ def member_word(member: MemberStatus) -> str:
         return "unknown"
     if not member.running:
         return "down" if member.state in (None, *UP_STATES) else member.state
+    if member.has_failed_disk:
+        return f"running, but its disk is unusable ({member.disk_state})"
     if member.drained:
         return "drained"
     if member.mutual is False:

@@ -8,6 +8,7 @@ import pytest
 from rmqcluster.cluster.core.disk import DiskHealth
 from rmqcluster.cluster.core.model import BrokerPhase
 from rmqcluster.cluster.status.model import Verdict
+from rmqcluster.cluster.status.text import health_text
 from rmqcluster.cluster.store import fields
 from rmqcluster.supervisor.api.metrics import metrics_text
 from tests.support.builders.status_builder import ALL, C, coordinator, status, store
@@ -30,6 +31,7 @@ def test_a_member_that_cannot_write_does_not_serve(state, symptom):
     assert report.headline.startswith("DEGRADED  2 of 3 members serve")
     assert report.reasons[0].startswith(f"{C} DISK FAILED (host attic): the disk of /data {symptom}")
     assert report.lacking
+    assert f"c: running, but its disk is unusable ({state})" in health_text(report, "healthy")
 
 
 def test_the_metric_names_the_disk_and_its_host():
