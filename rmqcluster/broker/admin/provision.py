@@ -5,12 +5,12 @@ what was provisioned last. Its *stamp* is a hash of the accounts, passwords and 
 record is written last and every step can be repeated, so an interrupted run is simply done again.
 
 Only rows that the operator has edited, or that were lost, are imported. Drift stays until the operator agrees to its
-correction.
+correction. The monitoring account's rows always count as edited.
 
 Definitions can also be applied without a restart, so the members' own files may be older than those in force. The
 record therefore keeps the applied definitions too (`Applied`), with the fingerprints of the files that they supersede.
-Such a file is *held* as long as members have had it ever since. Only a file that is not held comes into force again
-when all members go back to it.
+A superseded file is *held* if some member has had it ever since the last apply. If all members have a file that is not
+held, the operator has gone back to it, and it comes into force again.
 """
 
 import base64

@@ -1,4 +1,4 @@
-"""Has every TLS listener of the broker choose the public certificate by the name that a client asks for.
+"""Makes every TLS listener of the broker choose the public certificate by the name that a client asks for.
 
 rabbitmq.conf has no key for that, and advanced.config would replace the operator's `ssl_options` as a whole. But
 RabbitMQ reads a configuration schema from each application on its plugin path, and a schema can add one option.

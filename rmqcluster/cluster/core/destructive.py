@@ -1,4 +1,4 @@
-"""Defines, in one place, which actions cannot be undone.
+"""Defines which of the rules' actions are *destructive*: they put a member's data, broker or membership at risk.
 
 No rule may return such an action because something is unknown, and the agent drops one whose observation is stale.
 """
@@ -17,7 +17,9 @@ def is_destructive(action: object, o: Observation) -> bool:
     For an operation, `KINDS` decides. Of a destructive kind, the request and the first step count, and of a `recover`
     every step does.
 
-    Stopping a broker does not count if it is stopping anyway, or has no data of a member or of a cluster to adopt.
+    Stopping a broker does not count if it is stopping anyway, or if its disk is blank or still marked as founding or
+    joining.
+
     `LoadTables` does not count either, because it first only asks the brokers; `mnesia.why_not_load` then decides on
     their answers.
     """

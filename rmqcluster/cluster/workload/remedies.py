@@ -106,7 +106,7 @@ def length_limit(sample: Sample, queue: QueueSample, messages: float) -> RemedyS
 def dead_letter_queue(queue: QueueSample, *, is_capped: bool = False) -> tuple[RemedyStep, dict[str, object]]:
     """Return the step that declares a dead-letter queue for `queue`, and the policy keys that route to it.
 
-    A capped one deletes its oldest messages, so set `is_capped` only for messages that would be lost without it.
+    A capped one deletes its oldest messages, so set `is_capped` only for messages that would otherwise be dropped.
     """
     name = f"{_shortened(queue.name, 250)}.dead"
     arguments: dict[str, object] = {"x-queue-type": "quorum"}

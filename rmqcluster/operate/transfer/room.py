@@ -16,7 +16,7 @@ from rmqcluster.cluster.core.queues.room import MESSAGE_OVERHEAD_BYTES, RESERVE,
 from rmqcluster.operate.transfer.link import TransferFailed
 
 MIB = 1024 * 1024
-# the memory for a message besides its body; one that is held from a classic queue takes 5.5 KiB
+# the memory for a message besides its body; an unacknowledged message of a classic queue takes 5.5 KiB
 MESSAGE_MEMORY = 8 * 1024
 COPIES = 3  # how many copies of a body the broker may have: in buffers, in a log, and in its segments
 DISK_LAG_SECONDS = 20.0  # RabbitMQ checks its disk every 10 s, and publishes the result every 5 s.

@@ -21,7 +21,8 @@ from rmqcluster.supervisor.api.http_server import HttpServer
 from rmqcluster.supervisor.api.metrics import metrics_text
 from rmqcluster.supervisor.api.page.document import POLICY, page_html
 
-# An older reading is not shown. This is longer than a reading takes even if Redis and all members time out.
+# An older status is not shown, although its history is. This is longer than a reading takes even if Redis and all
+# members time out.
 STALE_SECONDS = 30.0
 
 

@@ -1,7 +1,7 @@
 """Looks up, cancels and retries individual tasks.
 
 A `task` argument is an id or the beginning of one, and `by` names who acts. The functions that return `Steps` are
-generators, which yield SQL statements and are sent the rows (see `steps`).
+generators, which yield SQL statements and are sent the rows (see `steps.py`).
 """
 
 import re

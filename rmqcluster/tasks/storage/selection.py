@@ -2,7 +2,7 @@
 
 Selecting and changing are separate, so that a command can show the numbers and ask first. An *obstacle* is the code of
 a reason to leave a matching task out, like `already_retried`. The functions that return `Steps` are generators, which
-yield SQL statements and are sent the rows (see `steps`).
+yield SQL statements and are sent the rows (see `steps.py`).
 """
 
 from collections import Counter

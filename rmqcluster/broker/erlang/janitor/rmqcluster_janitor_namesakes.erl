@@ -1,4 +1,5 @@
-%% A job of the janitor: protects namesakes, the durable queues that were declared under the name of a removed queue.
+%% A job of the janitor: protects namesakes, the durable queues that were declared under the name of a lost member's
+%% temporary queue after the janitor had removed it.
 %%
 %% If the lost member was only cut off, its old queue may expire or lose its consumers. RabbitMQ then deletes the record
 %% with that name, whichever queue it belongs to by now. The namesake goes on running with its messages, so this job

@@ -9,8 +9,8 @@ fun(Parts) ->
     FilesOfAReplica = 8,
 
     %% Tells whether a sound replica could work here: files can be written, Ra's writers run, and processes are left. Ra
-    %% does not pass on why a start failed, so a crash is held against a replica only then. The supervisor's disk probe
-    %% would not do: it needs neither free space nor any of the broker's file descriptors.
+    %% does not pass on why a start failed, so a replica is blamed for a crash only if this check passes. The
+    %% supervisor's disk probe would not do: it needs neither free space nor any of the broker's file descriptors.
     CouldWork = fun() ->
         Probes = [filename:join(rabbit:data_dir(), lists:concat(["rmqcluster-probe", erlang:unique_integer()]))
             || _ <- lists:seq(1, FilesOfAReplica)],
