@@ -22,7 +22,8 @@ from rmqcluster.client.errors import Forked
 log = logging.getLogger("rmqcluster.client")
 
 EXIT_SECONDS = 5.0  # the wait at exit: half of what `docker stop` allows
-LAST_SECONDS = 1.0  # the shortest second wait, for what other threads and exit handlers publish after the first
+# A second flush waits at least this long, for what other threads and exit handlers publish after the first.
+LAST_SECONDS = 1.0
 T = TypeVar("T")
 
 

@@ -28,7 +28,7 @@ class Peer:
     - `instance` is a random id of this process, whereas `name` stays the same across restarts.
     - `account` is its RabbitMQ account, which the broker has verified. It is empty in `Bus.me`.
     - `started_at` is in seconds since the epoch.
-    - `configuration` is the beginning of a hash of the text that it passed to `Bus`.
+    - `configuration` is a short hash of its `Bus(configuration=…)`, to detect peers that are configured differently.
     - `version`, `console` (a URL), `capabilities` and `info` are what it passed to `Bus`.
     - `interval_seconds` is how often it announces itself.
     - `is_self` marks the instance that is asking.

@@ -159,7 +159,7 @@ class Publisher:
 
         The future's result is a `Receipt`. Its exception is `Nacked`, `Returned` or `Unknown` if the message was not
         confirmed, or `Refused` if the brokers do not let this client publish it. The future's callbacks run on the
-        connection's thread, and must not block.
+        connection's thread, or in `close` for a message that it fails. They must not block.
 
         The message is persistent and gets a random id, unless `properties` say otherwise. With `mandatory=False`, which
         replies need, it is confirmed even if no queue takes it.
@@ -210,7 +210,7 @@ class Publisher:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    # ---- Everything below runs on the connection's thread. ----
+    # ---- The methods below run on the connection's thread. Only `close` also calls `_fail` on its caller's. ----
 
     def opened(self, channel: Channel) -> None:
         """Turn on confirms on a new channel, and send the messages that are waiting."""

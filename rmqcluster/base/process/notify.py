@@ -52,7 +52,7 @@ class NotifySocket:
 
     @property
     def view_path(self) -> Path:
-        """The path at which the broker may open the socket for its supervisor's probes. It is removed with this one."""
+        """The path of a second socket, on which the broker may answer probes. `close` removes it too."""
         return self._directory / VIEW_FILE_NAME
 
     def fileno(self) -> int:

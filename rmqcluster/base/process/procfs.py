@@ -19,12 +19,15 @@ class ProcessId:
     start_ticks: int
 
     def is_alive(self) -> bool:
-        """Tell whether the process still runs. A zombie counts until its last thread ends and releases its files."""
+        """Tell whether the process still runs.
+
+        A zombie counts as running until its last thread ends and releases its files.
+        """
         return identify(self.pid) == self
 
 
 def identify(pid: int) -> ProcessId | None:
-    """Return the process that has this pid now, or None if there is none or only a zombie."""
+    """Return the process that has this pid now, or None if there is none, or all its threads have ended."""
     try:
         text = (_PROC / str(pid) / "stat").read_text("utf-8", "replace")
     except (FileNotFoundError, ProcessLookupError):
@@ -64,7 +67,7 @@ def marked(marker: str) -> list[ProcessId]:
 
 
 def everyone() -> list[ProcessId]:
-    """Return all processes except this one and zombies, oldest first."""
+    """Return all processes that still have a thread, except this one, oldest first."""
     pids = sorted(int(entry.name) for entry in _PROC.iterdir() if entry.name.isdigit())
     processes = [process for pid in pids if pid != os.getpid() and (process := identify(pid)) is not None]
     return sorted(processes, key=lambda process: (process.start_ticks, process.pid))

@@ -270,7 +270,7 @@ class RabbitProcess:
             self._exits = ()
 
     def _leave_founding_vhost(self) -> None:
-        """Remove the founder's placeholder default vhost from the configuration file, once the broker has booted.
+        """Remove the founding's placeholder default vhost from the configuration file, once the broker has booted.
 
         RabbitMQ reads that file again if its application restarts, and must then get the final default.
         """

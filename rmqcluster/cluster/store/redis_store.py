@@ -4,8 +4,9 @@ One Lua script reads all keys except the history and the workload report, so a *
 in Python on such a reading. A second script writes the action's changes, but only if everything that it read is
 unchanged; otherwise the action is retried on a new reading.
 
-The records are signed with the Erlang cookie, and one without a valid signature is not trusted. A process that has no
-cookie reads them unverified, and cannot carry out actions.
+Values that carry rights or identity are signed with the Erlang cookie, and are not trusted without a valid signature.
+A few, such as the heartbeats and the master label, are unsigned (see `keys.py`). A process that has no cookie reads
+everything unverified, and cannot carry out actions.
 
 Every call can raise StoreUnavailable, or StoreRefused if waiting will not help, as after a refused login. After an
 error from Redis or the network, the next call reconnects.
@@ -104,8 +105,8 @@ class RedisStore:
         """Write this node's announcement, and renew the keys that `heartbeat` asks to keep alive.
 
         Returns the reading on which the write was based, with the changes applied. Returns None without writing if
-        another instance owns the node name, or if Redis has gone back to an older copy. The heartbeat's operation is
-        written again only if Redis was emptied after it began.
+        another instance owns the node name, or if Redis has gone back to an older copy. If Redis was emptied during
+        the operation that this node carries out, its record is restored.
         """
         updated = self._act(lambda contents: write_heartbeat(contents, self._actor, heartbeat) and contents)
         return self._view(updated) if updated else None
@@ -238,7 +239,7 @@ class RedisStore:
         ]
 
     def sign_again(self, cookie: Secret) -> None:
-        """Sign the values of a reading and the history with `cookie`, as far as an accepted cookie has signed them.
+        """Sign the values of a reading and the history with `cookie`, but only those that an accepted cookie signed.
 
         The workload report and values in a later release's format are left as they are.
         """

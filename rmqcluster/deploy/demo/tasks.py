@@ -1,7 +1,7 @@
 """Starts and stops the demo's services for tasks: PostgreSQL, the scheduler and the workers.
 
-They need a running cluster. `demo.tasks` records them by name: `postgres`, `scheduler`, `worker1` and `worker2`. The
-*app* is the user's project, of which the workers run a copy. While a development worker runs, it replaces them.
+They need a running cluster. `DemoState.tasks` records them by name: `postgres`, `scheduler`, `worker1` and `worker2`.
+The *app* is the user's project, of which the workers run a copy. A development worker replaces both while it runs.
 """
 
 import os

@@ -130,7 +130,8 @@ def is_continued(variables: Collection[str], o: Observed, command: str, fingerpr
             f"the unfinished rotation has other values for {', '.join(mismatched)} than the files here. "
             f"Copy them from the manager that began it; or, to go on with these values instead, type: {command}"
         )
-    # Every requested variable must be part of that rotation. Unrecorded ones count only if no other is requested.
+    # Every requested variable must be part of that rotation. Those in `UNRECORDED` are exempt, unless only they
+    # are requested.
     if rotating and not (set(variables) - UNRECORDED or set(variables)) <= rotating.keys():
         raise OperationRefused(f"the rotation of {', '.join(sorted(rotating))} is unfinished. First type: {command}")
     return bool(rotating)

@@ -88,7 +88,8 @@ class Service:
     labels: Mapping[str, str]
     update: str  # the state of its last update, such as completed, paused or updating; "" if there was none
     update_words: str  # Swarm's message about that update
-    # The JSON of [task template without its placement, ports]. When this changes, Swarm replaces the tasks.
+    # A JSON pair: the task template (without its placement), and the ports. When this changes, Swarm replaces the
+    # tasks.
     template: str
     constraints: tuple[str, ...] = ()
     ports: Mapping[int, int] = field(default_factory=dict)  # port in the container -> published port

@@ -1,6 +1,6 @@
 %% Reads what a running cluster holds and how its nodes are configured, to plan its adoption. A node that does not
 %% answer is left out.
-%% Bindings is definitions/bindings.erl, and HasKhepri is khepri/is_enabled.erl.
+%% Bindings and HasKhepri are the funs in definitions/bindings.erl and khepri/is_enabled.erl.
 fun(Bindings, HasKhepri) ->
     Text = fun(Term) when is_binary(Term) -> Term;
         (Term) -> unicode:characters_to_binary(io_lib:format("~0tp", [Term])) end,

@@ -1,4 +1,4 @@
-"""Keeps a second Redis or PostgreSQL from starting on a volume that is in use. It does no I/O.
+"""Keeps a second Redis or PostgreSQL on the same host from starting on a volume that is in use. It does no I/O.
 
 Redis has no lock of its own, and PostgreSQL's compares process ids, which mean nothing in another container. So each
 server's entrypoint is wrapped in a script that locks the volume. This works with the stack files of any release.
