@@ -1,8 +1,8 @@
 """`Consumer`: reads queues through every failure that the cluster survives, drops duplicates, and retries handlers.
 
 The connection's thread puts each delivery into `_arrived`, from which the application's threads take it. A message is
-*in work* from then until it is *settled*, which means acknowledged, rejected or dead-lettered. Any thread may settle a
-message: it queues the settlement, and the connection's thread sends that to the broker.
+*in work* from when it is handed out until it is *settled*, which means acknowledged, rejected or dead-lettered. Any
+thread may settle a message: it queues the settlement, and the connection's thread sends that to the broker.
 """
 
 import inspect
@@ -424,7 +424,7 @@ class Consumer:
             channel.basic_ack(tag)
 
     def _steps_back(self, queue_name: str) -> bool:
-        """Tell whether to let the other consumers that wait for this queue go first. Only a `Runner` does."""
+        """Tell whether to let the other consumers that wait for this queue go first. Only `slices.Runner` does."""
         return False
 
     def _on_subscribed(self, frame: Any) -> None:

@@ -58,8 +58,9 @@ class ClosedAddresses:
     def find(self, addresses: Mapping[str, bool], witnesses: Sequence[BrokerWitness], now: float) -> list[str]:
         """Return the addresses that have closed. Each is returned only once.
 
-        `addresses` maps each address to whether it is urgent. An urgent one is checked at every call. Any other is
-        checked only until it has been seen open since the last break, so that it can be judged later.
+        `addresses` maps each address to whether it is urgent. An urgent one, such as that of a worker with an
+        idempotent task, is checked at every call. Any other is checked only until it has been seen open since the last
+        break, so that it can be judged later.
         """
         self._breaks_when_open = {
             address: breaks for address, breaks in self._breaks_when_open.items() if address in addresses

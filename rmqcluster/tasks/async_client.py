@@ -1,6 +1,7 @@
 """`AsyncTasks`, the client that submits tasks and waits for them in applications that use asyncio.
 
-It runs the same generators of SQL statements as `Tasks` (see `storage.steps`), through a pool for each event loop.
+It runs the same generators of SQL statements as `Tasks` (see `storage.steps`), through one connection pool for each
+event loop.
 """
 
 import asyncio

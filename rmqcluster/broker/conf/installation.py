@@ -38,7 +38,7 @@ class Known:
 
 @dataclass(frozen=True, slots=True)
 class Installation:
-    """An installed RabbitMQ. `places` are the directories that hold its plugins, and the broker's own application."""
+    """An installed RabbitMQ. `places` are the directories with both its plugins and the broker's own application."""
 
     places: tuple[Path, ...]
 

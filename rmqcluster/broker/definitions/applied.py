@@ -31,7 +31,7 @@ from rmqcluster.cluster.core.differences import MemberFiles
 FILES_MAX = 16  # how many fingerprints the record keeps
 _BYTES_MAX = 32 * 1024 * 1024  # the limit for the decompressed record; a definitions file has at most 1 MiB
 # The field that replaces a plain password. It has two hashes that are keyed with the cookie, joined by a colon: one
-# of nothing, which identifies the cookie, and one of the password.
+# of the empty string, which identifies the cookie, and one of the password.
 PASSWORD_DIGEST = "password_digest"  # noqa: S105 - the name of a field
 
 
@@ -89,7 +89,7 @@ class Applied:
 
 
 def read(record: Mapping[str, Any]) -> Applied | None:
-    """Return the applied definitions in the record, or None if an earlier release wrote it or it is malformed.
+    """Return the applied definitions in the record, or None if it is malformed or predates them.
 
     The signature is not checked; see `is_signed`.
     """
@@ -125,7 +125,7 @@ def stamp_in(record: object) -> tuple[str, tuple[str, ...]]:
 def lineage(fingerprint: str, before: Applied | None, held: tuple[str, ...]) -> tuple[str, ...]:
     """Return `Applied.files` for after the file with this fingerprint has been applied.
 
-    If there are too many, the oldest fingerprints that no member has (`held`) are forgotten first.
+    If there are too many, the oldest fingerprints that are not in `held` are forgotten first.
     """
     return tuple(dict.fromkeys((fingerprint, *held, *(before.files if before else ()))))[:FILES_MAX]
 

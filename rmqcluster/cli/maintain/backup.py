@@ -88,7 +88,7 @@ def _site(target: ClusterTarget) -> BackupSite:
 def _keep_from_git(target: "StackTarget", file: Path) -> None:
     """Make the stack's `.gitignore` cover the backup, so that it is not committed by accident.
 
-    Nothing is done unless the stack's files are on this host.
+    This applies only if the stack's files are on this host, and the backup is inside their directory.
     """
     from rmqcluster.deploy.swarm.project import gitignore, wanted
 
@@ -128,9 +128,9 @@ def run_restore(
 ) -> int:
     """Show what restoring `file` would change and, unless `plan` is set, restore it. Return the exit code.
 
-    If `file` is a directory, its newest backup is used, unless `newest_in` refuses because that choice is doubtful. The
-    operator is asked only if data would be overwritten, or queues that are in use would be affected. If RabbitMQ
-    refuses or would refuse definitions, and `skip_refused` is not set, an error is raised after the output.
+    If `file` is a directory, its newest backup is used, unless `newest_in` refuses, for example because an older one
+    holds more. The operator is asked only if data would be overwritten, or queues that are in use would be affected. If
+    RabbitMQ refuses or would refuse definitions, and `skip_refused` is not set, an error is raised after the output.
     """
     if is_directory := os.path.isdir(file):  # noqa: PTH112 - Path.is_dir raises if access is denied
         file = restoring.newest_in(site, file, only)

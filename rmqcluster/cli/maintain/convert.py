@@ -111,7 +111,7 @@ def convert(
             continued_results.append(running.carry_out(session, ConversionPlan(), progress))
     selection = Selection(queues, vhost, assigned, removed)
     plan = plan_selection(session, selection) if queues or is_all else ConversionPlan()
-    try:  # Even an empty plan is proposed. It asks and converts nothing, but prints the command's result.
+    try:  # Even an empty plan is proposed. That only prints the command's result.
         return carry_out(_proposal(session, selection, plan, continued_results, options), options)
     except _PlanRefused as refusal:
         if options.as_json:

@@ -1,9 +1,9 @@
 """The lease holder's rules for routine upkeep: the cluster's state in Redis, provisioning, and the queues.
 
 The *labels* are the list of registered members and the master. A member without a heartbeat counts as gone only if
-Redis replies steadily and the brokers confirm it. Filling an empty master label needs neither. Nothing here starts or
-stops a broker, and only a member that has lost its data is removed from RabbitMQ. The rules of `monitor_operations.py`
-come before these.
+Redis replies steadily and the brokers confirm it. An empty master label is filled without those two checks. Nothing
+here starts or stops a broker, and only a member that has lost its data is removed from RabbitMQ. The rules of
+`monitor_operations.py` come before these. Rules 820 and 990, which do nothing, apply to the other members too.
 
 Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
 all files, and the matching row with the lowest number decides.
@@ -46,7 +46,10 @@ def silent(o: Observation) -> list[str]:
 
 
 def all_heartbeats_gone(o: Observation) -> bool:
-    """Tell whether there are several other registered members, and none of them has a heartbeat."""
+    """Tell whether there are several other registered members, and none of them has a heartbeat.
+
+    This does not apply while this member is proven to be the whole cluster, as after a recovery.
+    """
     other_members = [node for node in store(o).members if node != o.me]
     return len(other_members) > 1 and len(silent(o)) == len(other_members) and not evidence.stands_alone_by_right(o)
 
@@ -112,8 +115,7 @@ def must_provision(o: Observation) -> bool:
 def inspection_due(o: Observation) -> bool:
     """Tell whether the queues were not inspected recently, or not since the members changed.
 
-    Before the first provisioning, an inspection is due only if a member is wiped, since provisioning waits for its
-    return.
+    Before the first provisioning, an inspection is due only if a member is wiped, because replacing it needs one.
     """
     is_unprovisioned = o.wanted_stamp is not None and not o.broker.stamp and not upkeep.wiped(o)
     return not is_unprovisioned and joiner_inspection_due(o)
@@ -134,7 +136,7 @@ def a_member_can_be_replaced(o: Observation) -> bool:
 
 
 def repair_due(o: Observation) -> bool:
-    """Tell whether a current inspection calls for a repair that has tries left, and that every member knows."""
+    """Tell whether a current inspection calls for a repair that has tries left, and that all releases here support."""
     return repairs.due(o) is not None
 
 
@@ -185,7 +187,7 @@ def all_members_present(o: Observation) -> bool:
     if registered_count >= o.policy.size or o.lease_since is None:
         return registered_count >= o.policy.size
     unfinished = (DiskKind.BLANK, DiskKind.UNCOMMITTED)
-    # Wiped members are not waited for: they need a queue inspection, which comes after provisioning.
+    # A wiped member does not count as joining, because it has to be replaced first.
     wiped = upkeep.wiped(o)
     some_are_joining = any(
         peer.disk in unfinished and peer.held is None and node not in wiped for node, peer in evidence.others(o).items()

@@ -1,8 +1,8 @@
 """The program that lets the forwarder continue a migration that an earlier release began.
 
 Such a release left the migration's journal unsigned, and the forwarder follows only a signed one. So this program signs
-it as *inherited* (see `journal.JournalTrust`). After its update, a supervisor starts the program by this module's name,
-until it has once exited with 0.
+it as *inherited* (see `journal.JournalTrust`). A supervisor that was updated from such a release starts the program by
+this module's name, until it has once exited with 0.
 """
 
 import sys

@@ -1,7 +1,8 @@
 %% Keeps the mandate: a file on each member with the goals of the conversion that a holder of the cookie has started.
 %% The goals are the queues to convert and the vhosts whose default queue type changes. The conversion's journal lists
-%% them too, but any policymaker can write that global parameter, or put an old one back. So the steps act only on goals
-%% that are in both. While the file exists, the lease holder finishes the conversion if its command dies.
+%% them too, but any policymaker can write that global parameter, or put an old one back. So the steps in
+%% rmqcluster_conversion act only on goals that are in both. While the file exists, the lease holder finishes the
+%% conversion if its command dies.
 -module(rmqcluster_mandate).
 -export([grant/1, take_over/0, withdraw/0, obey/0, agreed/2, read/0, read_here/0, write_here/1]).
 
@@ -31,7 +32,7 @@ agreed(Kind, Journal) ->
     end.
 
 %% Returns the mandate, or `none`. It takes the newest copy among the members that answer, since a member may have
-%% missed a write.
+%% missed a write. A withdrawal leaves no copy, so a member that missed it brings the mandate back.
 read() ->
     Answers = erpc:multicall([node() | nodes()], rmqcluster_mandate, read_here, [], 5000),
     element(2, lists:max([{0, none} | [Copy || {ok, {_, _} = Copy} <- Answers]])).
