@@ -39,7 +39,8 @@ class HandOver:
         """Publish a copy of the message to the peer's inbox, wait for its confirm, and acknowledge the original.
 
         Raises `NotHandedOver` if the message was passed on too often, and the errors of a publish. The original is then
-        still unsettled. Acknowledging it may raise `DeliveryLost`, when the peer already has the copy.
+        still unsettled. If the acknowledgement raises `DeliveryLost`, the peer has the copy, and the original is also
+        delivered again.
         """
         headers = dict(delivery.properties.headers or {})
         hops = hops_of(delivery)

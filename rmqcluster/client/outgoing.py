@@ -37,7 +37,7 @@ class Outgoing:
     nacked: bool = False  # the broker has answered a try with a nack
     unanswered: bool = False  # a try got no answer, so the message may be in its queue
     crashes: int = 0  # how often the broker closed the connection with an error that was blamed on this message
-    # It already has its outcome. This is checked because the connection's thread may outlive `close`.
+    # It already has its outcome. This is checked because the connection's thread may outlive `Publisher.close`.
     ended: bool = False
     returned: str = ""  # why the broker returned the current try as unroutable, if it did
     not_before: float = 0.0  # the earliest time for the next try

@@ -63,8 +63,8 @@ def of_import(cluster: ExistingCluster, wanted: Sections) -> Iterator[AdoptionEf
 def _of_policies(cluster: ExistingCluster, wanted: Sections) -> Iterator[AdoptionEffect]:
     """Yield what the new policies change for each queue.
 
-    A length or size limit that a classic or quorum queue already exceeds is refused, because it would drop messages at
-    once. Any other lowered limit is only a change.
+    A length or size limit is refused if it would drop messages at once: a classic or quorum queue already exceeds it,
+    and its overflow does not reject publishers. Any other lowered limit is only a change.
     """
     facts = {(queue.vhost, queue.name): queue for queue in cluster.queues.queues}
     arguments = {(row["vhost"], row["name"]): row.get("arguments") for row in cluster.definitions.get("queues", ())}
@@ -102,7 +102,7 @@ def _of_default_types(cluster: ExistingCluster, wanted: Sections) -> Iterator[Ad
 
 
 def _of_bindings(present: Sections, wanted: Sections) -> Iterator[AdoptionEffect]:
-    """Yield the exchanges that spread messages over their bindings, such as by a hash, and would get another one."""
+    """Yield the exchanges that spread messages over their bindings, such as by a hash, and would get a new binding."""
     destinations = defaultdict(set)
     for row in present.get("bindings", ()):
         destinations[row["vhost"], row["source"]].add(row["destination"])

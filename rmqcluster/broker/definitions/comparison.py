@@ -2,7 +2,7 @@
 
 The history of what was applied before tells why a row differs: either the operator has edited it, or the broker was
 changed by other means (drift). An edit is imported without asking, whereas correcting drift needs the operator's
-*consent*. There are two exceptions, which need none: a lasting queue, exchange or binding that is missing is *lost* and
+*consent*. Two kinds of drift need no consent: a lasting queue, exchange or binding that is missing is *lost* and
 comes back, with its vhost if necessary, and the monitoring account's rows count as edited. Rows are matched by their
 *key* (`rows.key`).
 """
@@ -123,7 +123,8 @@ class _Comparison:
             live_row = self._live_rows.get(key)
             is_edit = self._history.is_edit(key, self._wanted.digests[key])
             if live_row is None and self._history.is_only_rekeyed(key, self._wanted.digests[key]):
-                is_edit = False  # A new cookie must not bring back an account that was deleted.
+                # Digests depend on the cookie. A new cookie is no edit, and must not bring back a deleted account.
+                is_edit = False
             cause = Cause.EDIT if is_edit or MONITOR_USER in (row.get("name"), row.get("user")) else Cause.DRIFT
             template = RowDifference(Action.ADD, cause, section, key, row)
             difference = self._missing(template) if live_row is None else self._present(template, live_row)
@@ -158,7 +159,8 @@ class _Comparison:
         exist.
 
         A conversion changes a vhost's default queue type last, because otherwise clients could not declare their
-        classic queues in the meantime. So a quorum default shows that the vhost is done, unless its entry is new.
+        classic queues in the meantime. So a quorum default shows that the vhost is done, unless it was only just added
+        to that setting.
         """
         live_vhosts = [str(row["name"]) for row in self._live.definitions["vhosts"]]
         queues = self._live.definitions["queues"]

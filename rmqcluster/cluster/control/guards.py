@@ -196,7 +196,7 @@ def rejoin(view: StoreView, node: str) -> str | None:
 def accept(view: StoreView, node: str) -> str | None:
     """Refuse to accept a member's disk unless the member is held for an old copy or for damaged files.
 
-    A disk that the cluster replaces by itself must never vote.
+    A member that is not held may still be rebuilt automatically, so it must not vote with those files.
     """
     announcement = view.announcements.get(node)
     if announcement is None:
@@ -256,7 +256,8 @@ def recover(view: StoreView, verdict: Verdict, node: str) -> str | None:
 
 
 def adopt(view: StoreView) -> str | None:
-    """Refuse an adoption unless one is pending, and every member serves under a supervisor that knows this command.
+    """Refuse an adoption unless the cluster waits for consent to one, and every member serves under a supervisor that
+    knows this command.
 
     Provisioning and repairs count on a supervisor beside each broker.
     """

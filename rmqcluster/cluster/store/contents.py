@@ -1,8 +1,8 @@
 """An in-memory copy of the cluster's keys in Redis, on which actions are carried out.
 
 An action reads and changes a `Contents` like a dictionary, which logs the keys that were read and the changes that were
-made. `RedisStore` then has Redis make those changes, but only if none of those keys has changed meanwhile. This is
-optimistic locking, and it means that no action's condition has to be written in Lua.
+made. `RedisStore` then has Redis make those changes, but only if none of the keys that were read has changed meanwhile.
+This is optimistic locking, and it means that no action's condition has to be written in Lua.
 """
 
 from collections.abc import Callable

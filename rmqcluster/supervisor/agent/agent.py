@@ -139,8 +139,8 @@ class Agent:
         """Observe once, decide and act. Return the request to exit, if there is one.
 
         There are two tables of rules. The member's rules look after this node. The monitor's rules look after the
-        cluster. Every member that can read Redis evaluates them, but only the lease holder acts for the cluster. The
-        others can only take a free lease, or do small chores such as ending an abandoned operation.
+        cluster. Every member that can read Redis evaluates the monitor's rules, but only the lease holder acts for the
+        cluster. The others can only take a free lease, or do small chores such as ending an abandoned operation.
         """
         observation = self._remember_peers(self._observe())
         self._log_new_warnings(observation)

@@ -7,7 +7,7 @@ from rmqcluster.base.process.reserve import Reserve
 from rmqcluster.supervisor.agent.journal import Journal
 
 AFTER_BUG_SECONDS = 1.0
-# Each thread keeps enough file descriptors for a new connection, so that heartbeats continue even if this process
+# Each `Stepper` keeps enough file descriptors for a new connection, so that heartbeats continue even if this process
 # has used up all others.
 RESERVED_DESCRIPTORS = 3
 

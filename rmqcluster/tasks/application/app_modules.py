@@ -39,7 +39,7 @@ def chosen(typed: Sequence[str], source: Path, *environments: Mapping[str, str])
 def of_django(source: Path, *environments: Mapping[str, str]) -> tuple[str, ...]:
     """Return a tuple with the entry `django:SETTINGS` for the project in `source`, or an empty one without Django.
 
-    Raises ConfigurationError if the settings are not named like a module.
+    Raises ConfigurationError if DJANGO_SETTINGS_MODULE is not a valid module name.
     """
     if not (settings := django_settings(source, *environments)):
         return ()

@@ -97,8 +97,8 @@ TASK_FAILURE: list[Hook] = []
 def current_task() -> CurrentTask | None:
     """Return the task that this code is running in.
 
-    Returns None outside a task, as when a test calls the function directly. It also does in a thread that the task has
-    started, unless that thread has a copy of the task's context, as with `asyncio.to_thread`.
+    Returns None outside a task, as when a test calls the function directly. It also returns None in a thread that the
+    task has started, unless that thread has a copy of the task's context, as with `asyncio.to_thread`.
     """
     return RUNNING.get()
 

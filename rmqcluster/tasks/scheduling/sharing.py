@@ -38,7 +38,7 @@ class Share:
 
 
 class Started:
-    """Counts the tasks that each worker was granted and may have started, so that it gets no more than its slots hold."""
+    """Counts each worker's granted tasks, which may have started, so that it gets no more than its slots hold."""
 
     def __init__(self, tasks: Iterable[Task]) -> None:
         self._tasks: dict[tuple[str, str], dict[Group, int]] = {}  # by worker and account

@@ -1,4 +1,4 @@
-"""Tasks that are executables: finds the file, waits for its process, and explains why a script does not start."""
+"""Tasks that are executables: finds the file, tells how its process ended, and explains why a script cannot start."""
 
 import codecs
 import os
