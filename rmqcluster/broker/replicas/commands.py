@@ -71,8 +71,8 @@ class Replicas:
     """Inspects and changes the cluster's queues through the broker `node`.
 
     This is the part of the supervisor's `Commands` interface that is about queues. `default_target` is the number of
-    replicas for a queue that declares none. The methods are slow, so call them on a worker thread. All of them raise
-    CommandFailed.
+    replicas for a queue that declares none. The methods are slow, so call them on a worker thread. Any of them may
+    raise CommandFailed.
     """
 
     def __init__(
@@ -221,7 +221,7 @@ class Replicas:
 
         This takes 1 s for 270 leaders on 4.3.6. A drain would take 52 s, and close the member's ports first; here
         clients stay connected. It does not wait for the new leaders: a replica that lags refuses, and the queue then
-        elects another. It also ends the broker's statistics, which would delay the stop.
+        elects another. It also stops the broker's statistics handler, which would otherwise delay the stop.
         """
         self._tools.eval_json(_TRANSFER_LEADERS, deadline_seconds=seconds)
 

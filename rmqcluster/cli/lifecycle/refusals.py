@@ -1,7 +1,7 @@
 """Refuses a command or option that the chosen kind of cluster does not support, and says what to do instead.
 
-A `HostsTarget` stands for plain hosts, and also for the cluster as seen from inside one of its containers. Its
-`overriding` names a setting that chose it although the current directory holds a stack.
+A `HostsTarget` stands for plain hosts, and also for the cluster as seen from inside one of its containers. If a setting
+such as REDIS_URL chose it instead of this directory's stack, `overriding` is that setting's name.
 """
 
 from collections.abc import Mapping

@@ -14,7 +14,9 @@ DO = " DO: "  # separates a fact from its advice, where both are sent as one tex
 
 
 class HoldKind(StrEnum):
-    """Why a member is held. For each, a test in `tests/sim/test_sim_holds.py` follows its advice to the end."""
+    """Why a member is held. For each but OTHER, a test follows its advice to the end; see
+    `tests/sim/test_sim_holds.py`.
+    """
 
     OTHER = auto()  # a hold of an earlier or later release that we do not recognise; it permits nothing
     FORGOTTEN = auto()  # it has retired, or its peers no longer list it; it may rejoin

@@ -1,8 +1,8 @@
 """The program that finishes a conversion whose command has died.
 
-The lease holder's supervisor starts it by this module's name, and sends environment variables as JSON on its standard
-input. It exits with 0 if it has finished the conversion, or has found none to continue. After an error it exits with
-TRY_AGAIN, even if it has given the conversion up: the next run then finds none to continue.
+The lease holder's supervisor starts it by this module's name, and sends the variables with its secrets as JSON on its
+standard input. It exits with 0 if it has finished the conversion, or has found none to continue. After an error it
+exits with TRY_AGAIN, even if it has given the conversion up: the next run then finds none to continue.
 
 The class `Journal` is the supervisor's log, not the journal of the conversion.
 """

@@ -64,7 +64,7 @@ def _limits(queue: Row, definitions: Sequence[Row], version: str) -> DropLimits:
         # A negative limit means none to RabbitMQ 4, and is exceeded at once in 3.x.
         deliveries = min((max(limit, 0) for limit in delivery_limits if limit >= 0 or is_before_4), default=math.inf)
     # Queue types and versions differ in whether the argument or the policy wins. So the queue counts as rejecting
-    # publishers only if all of them say so.
+    # publishers only if every `overflow` value, in its arguments and policies, says so.
     rejecting_modes = {"reject-publish", *(("reject-publish-dlx",) if queue["type"] == "classic" else ())}
     if queue["type"] == "stream" or (values("overflow") and rejecting_modes.issuperset(values("overflow"))):
         return DropLimits(deliveries, math.inf, math.inf)

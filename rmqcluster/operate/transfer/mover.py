@@ -136,9 +136,9 @@ class Mover:
     ) -> MovedMessages:
         """Move each dead letter back to the queue in which it last died, if `accepts(queue, message)` agrees.
 
-        It gets back the routing key that it had then, and the exchange that it had then decides which exchange it is
-        published to. The headers that the client library adds to a dead letter are removed (DROPPED_HEADERS). Other
-        messages stay in the source, and count towards `limit` too.
+        It gets back the routing key that it had then, and its return exchange is chosen from the exchange that it had
+        then (see `returning.py`). The headers that the client library adds to a dead letter are removed
+        (DROPPED_HEADERS). Other messages stay in the source, and count towards `limit` too.
         """
 
         def target_of(message: RawMessage) -> str | None:

@@ -1,6 +1,7 @@
 """The handlers of the read-only routes that show what this supervisor knows. `routes.py` gives them their paths.
 
-They never show a secret. The accounts and addresses of RabbitMQ's clients appear only if the request has the token.
+They never show a secret. The accounts and addresses of RabbitMQ's clients appear only if the request has the HTTP
+token.
 """
 
 from dataclasses import asdict, replace
@@ -40,8 +41,8 @@ def metrics(context: Context) -> Answer:
 def page(context: Context) -> Answer:
     """Answer with the status page.
 
-    Each open page reloads every second and at every event, so the HTML is rendered once and shared between them. Before
-    the first tick, the answer is a 503 that makes the browser try again.
+    The script of each visible page fetches it again every second and at every event, so equal requests share one
+    rendering for a moment. Before the first tick, the answer is a 503 that makes the browser try again.
     """
     snapshot = context.snapshot
     request = context.request

@@ -1,4 +1,4 @@
-"""Selects tasks by name, state and age, and cancels or retries the selected ones.
+"""Selects tasks by their definition's name, their state and their age, and cancels or retries the selected ones.
 
 Selecting and changing are separate, so that a command can show the numbers and ask first. An *obstacle* is the code of
 a reason to leave a matching task out, like `already_retried`. The functions that return `Steps` are generators, which

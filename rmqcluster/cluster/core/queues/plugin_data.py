@@ -95,8 +95,8 @@ def in_words(tables: Iterable[PluginTable]) -> str:
 def retained_loss(data: PluginData | None, gone: frozenset[str]) -> tuple[str, ...]:
     """Return the sentences that warn of losing the retained MQTT messages on the members in `gone`.
 
-    There are none if MQTT is known to be off. A count is never presented as complete, because it is older than the
-    member's end, and not every vhost's count is announced.
+    There are none if MQTT is known to be off. A count is never presented as complete, because it was taken before the
+    member was lost, and not every vhost's count is announced.
     """
     loss = "retained MQTT messages that were published through " + ", ".join(sorted(gone))
     stores = [table for table in data.tables if not table.in_mnesia] if data else []
