@@ -253,9 +253,14 @@ class FederatedConsumer:
         """
         while not self._closed:
             try:
-                delivery = consumer.get()
+                # A consumer that is still refused raises at once, so a timeout shows that its refusal has ended.
+                delivery = consumer.get(REFUSED_SECONDS if consumer in self._refusals else None)
             except Closed:
                 return
+            except TimeoutError:
+                with self._changed:
+                    self._refusals.pop(consumer, None)
+                continue
             except Refused as error:
                 with self._changed:
                     self._refusals[consumer] = error
