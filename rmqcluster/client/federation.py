@@ -152,7 +152,7 @@ class Federation:
             message.properties.headers = {**(message.properties.headers or {}), TRY_HEADER: message.repeats + 1}
             message.doubt = error if isinstance(error, Unknown) else message.doubt
         candidates = [server] if message.doubt else self._next_candidates(tried)
-        # A timeout or a nack may pass. Any other error is final once there is no other server to try.
+        # A timeout or a nack may be temporary. Any other error is final once there is no other server to try.
         is_final = not isinstance(error, Unknown | Nacked) and (message.doubt is not None or not candidates)
         if is_final or time.monotonic() >= message.ends_at:
             self._end(message, error)

@@ -47,7 +47,8 @@ class Losses:
     """What giving up some nodes would lose.
 
     `dying` has the labels of the queues and tables that are known to be lost; a list from the lease holder names only
-    the first few queues. `sentences` tell the operator that, what is unknown, and what the lease holder last found.
+    the first few queues. `sentences` tell the operator what is lost, what is unknown, and what the lease holder last
+    found.
     """
 
     dying: tuple[str, ...]

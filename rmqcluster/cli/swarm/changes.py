@@ -117,7 +117,7 @@ def scale(size: str, options: PlanOptions) -> int:
 
 
 def resize(target: StackTarget, size: str, options: PlanOptions) -> int:
-    """Roll out a new number of members, and return the exit code. It is written to `.env` once it is agreed to."""
+    """Roll out a new number of members, and return the exit code. The number is written to `.env` after consent."""
     new_size = str(rollout.size_of(size))
     dotenv = target.dotenv
     if os.environ.get(SIZE.name, new_size) != new_size:

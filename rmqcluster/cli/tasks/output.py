@@ -30,7 +30,7 @@ def opened(session: Session) -> Iterator["Tasks"]:
     from rmqcluster.tasks.client import Tasks
     from rmqcluster.tasks.storage.database import configured_database, described
 
-    # Questions usually name a cluster by its Redis. These commands use none, so they name the database.
+    # Confirmation prompts usually name a cluster by its Redis. These commands use none, so they name the database.
     if not (session.demo or os.environ.get(STACK_VARIABLE)):
         questions.name_cluster(lambda: f"the one with {described(configured_database())}")
     logging.getLogger("psycopg.pool").setLevel(logging.ERROR)  # the command reports a failure itself, and only once

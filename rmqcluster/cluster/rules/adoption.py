@@ -85,7 +85,10 @@ def refuse_before_consent(o: Observation) -> Outcome:
 
 
 def record_consent(o: Observation) -> Outcome:
-    """Write the marker again without its `adopting` flag, and end the operation. The other members then do the same."""
+    """Write the marker again without its `adopting` flag, and end the operation.
+
+    The other members then clear their flags too.
+    """
     assert o.disk.marker is not None, "a registered member has a marker"
     text = f"adopted, as {under_way(o).by} agreed: accounts, topology and replicas follow the configuration from now on"
     write_marker = WriteMarker(o.disk.marker.cluster_id, Stage.MEMBER, o.disk.marker.epoch)
@@ -123,7 +126,7 @@ MONITOR_RULES = section(lease_is_mine,
     *section(adopting,
         Rule(812, (joiner_inspection_due,), inspect_queues, "the next member is converted when all have caught up"),
         Rule(815, (members_unconverted,), wait_for_conversion,
-             "their scripts may still keep the members and the master in Redis"),
+             "the operator's old scripts may still write the members and the master to Redis"),
         Rule(855, (), wait_for_consent, "a cluster that rmqcluster did not found is only watched"),
     ),
 )

@@ -1,8 +1,9 @@
 """Rules for a member whose broker boots or runs. It serves while it and a majority of the members list each other.
 
-These rules also help a boot that is stuck, stop a broker that the cluster has forgotten, and mark data that rmqcluster
-did not create. A volume is *foreign* if it belongs to another cluster. A forgotten or foreign broker is stopped only
-once its peers' brokers confirm that directly. On the word of Redis alone, it keeps running, and is held once ready.
+These rules also help a boot that is stuck, stop a broker that the cluster has forgotten, and write a marker for data
+that rmqcluster did not create. A volume is *foreign* if it belongs to another cluster. A forgotten or foreign broker is
+stopped only once its peers' brokers confirm that directly. On the word of Redis alone, it keeps running, and is held
+once ready.
 
 Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
 all files, and the matching row with the lowest number decides.

@@ -18,7 +18,7 @@ def claim_founding(s: Contents, me: Actor, _: actions.ClaimFounding) -> bool:
     """Give the actor the claim to found a cluster, with a new cluster id and a new epoch.
 
     There must be neither a cluster record nor a claim. A majority of the cluster's configured size, this instance among
-    them, must have announced themselves, and no announced node may have data.
+    them, must have announced themselves, and no announced node may have an existing cluster's data.
     """
     announcements = s.announcements
     own = announcements.get(me.node)

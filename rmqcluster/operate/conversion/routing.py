@@ -87,7 +87,7 @@ class VhostRouting:
     def of_deleting(self, deleted: Collection[str]) -> Iterator[Concern]:
         """Yield a caveat for each queue that shares a hashing exchange with one of the `deleted` queues.
 
-        Those are the queues that disappear when their clients are disconnected, which redistributes the routing keys.
+        The `deleted` queues disappear when their clients are disconnected, which redistributes the routing keys.
         """
         sources = {binding["source"] for queue in deleted for binding in self._to[queue]}
         for source in sorted(sources):

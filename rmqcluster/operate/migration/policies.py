@@ -136,7 +136,7 @@ class SourcePolicies:
         return reported_policy == row["name"] if matches is None else matches
 
     def _needed(self, policies: Sequence[QueuePolicy]) -> Iterator[QueuePolicy]:
-        """Yield the policies, except for those that have no key left and hide no policy of lower priority."""
+        """Yield the policies. One with no key left stays only if another has keys, and no higher priority."""
         for policy in policies:
             if policy.definition:
                 yield policy

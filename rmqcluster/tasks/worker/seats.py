@@ -56,7 +56,10 @@ class Seats:
         return next((slot for slot in free if slot.kind == kind_of(offer)), None)
 
     def has_room(self, slot: SharedSlot | None) -> bool:
-        """Tell whether another task fits into this shared slot if it is in use, or else whether a slot is free."""
+        """Tell whether another task fits.
+
+        A shared slot that is in use needs a free seat, on a worker that is not overbooked. Any other needs a free slot.
+        """
         if slot is not None and slot in self._free_seats:
             return self._free_seats[slot] > 0 and self.free_slots >= 0
         return self.free_slots > 0
