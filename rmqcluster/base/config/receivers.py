@@ -1,5 +1,4 @@
-"""Parses the URLs of the webhooks and mail servers that get notifications, or the regular call to
-RMQCLUSTER_HEARTBEAT_URL.
+"""Parses the URLs of the webhooks and mail servers that get notifications, and the URL in RMQCLUSTER_HEARTBEAT_URL.
 
 The URLs are secrets, so no error repeats any part of one. As in `parse.py`, a ValueError says what is allowed.
 """

@@ -30,7 +30,8 @@ from rmqcluster.tasks.protocol.messages import Offer, Result
 def dev(
     target: ClusterTarget, modules: tuple[str, ...], source: str | None, secrets: str | None, env_file: str | None
 ) -> None:
-    """Run your tasks in place on the demo, and reload after an edit. Starts the demo if need be; Ctrl-C ends it.
+    """Run your tasks in place on the demo, and reload after an edit. Starts the demo if need be. Ctrl-C ends only the
+    worker.
 
     Tasks have your Python, user, variables and the project's directory, so they use its SQLite database and media
     files. Without MODULE, they are found in Django's installed apps. The demo's own workers stop in the meantime.

@@ -71,7 +71,7 @@ def master_wait_over(o: Observation) -> bool:
 def only_blank_disks_present(o: Observation) -> bool:
     """Tell whether a majority of the members is present, and none of them has data.
 
-    Held nodes count too, but not those whose unfinished join may have succeeded.
+    Held nodes count too. A node whose unfinished join may have succeeded does not.
     """
     return (
         not evidence.identities(o)

@@ -1,7 +1,7 @@
 """Every key that rmqcluster keeps in Redis: its name, type and time to live, who writes it, and what it means.
 
-The two sets of names, the master label, the heartbeats and the time of the roll call are unsigned. Supervisors do read
-them, but rights and identity come only from signed values (see `codec.py`).
+The sets `members` and `known`, the master label, the heartbeats and the time of the roll call are unsigned. Supervisors
+do read them, but rights and identity come only from signed values (see `codec.py`).
 
 Nothing ever scans for keys. Instead, the Lua scripts build each node's keys from the names in `members` and `known`. So
 Redis Cluster is not supported, because it requires a script to declare all its keys.

@@ -1,8 +1,8 @@
 """The actions on Redis that change who owns a node name, holds the lease, is registered or is the master.
 
 `s` is the reading of Redis that a function reads and changes, and `me` is the supervisor or command that acts. An
-action returns False if its condition does not hold. One that only the lease holder may take carries the epoch of its
-lease, and is refused under any other lease.
+action returns False if its condition does not hold. An action that only the lease holder may take carries the epoch of
+its lease, and is refused under any other lease.
 """
 
 from rmqcluster.cluster.core import actions

@@ -89,7 +89,7 @@ class Mover:
     def count(self, queue: str, *, at_target: bool = False) -> int:
         """Return the number of ready messages in a queue at the source, or at the target.
 
-        A 0 does not prove that the queue is empty, whereas `MovedMessages.is_empty` does.
+        Only `MovedMessages.is_empty` proves that no message is ready; a 0 does not.
         """
         with closing(QueueReader(self._target if at_target else self._source, queue)) as reader:
             return reader.count()
@@ -138,7 +138,7 @@ class Mover:
 
         It gets back the routing key that it had then, and its return exchange is chosen from the exchange that it had
         then (see `returning.py`). The headers that the client library adds to a dead letter are removed
-        (DROPPED_HEADERS). Other messages stay in the source, and count towards `limit` too.
+        (DROPPED_HEADERS). Messages that are not sent back stay in the source, and count towards `limit` too.
         """
 
         def target_of(message: RawMessage) -> str | None:
@@ -173,8 +173,8 @@ class Mover:
     ) -> Generator[RawMessage, None, None]:
         """Yield the first messages of a queue without removing them.
 
-        The queue's consumers do not get those messages until the generator is closed. `mean_bytes` is the expected size
-        of a body, if that is known.
+        Unless it is a stream, the queue's consumers do not get those messages until the generator is closed.
+        `mean_bytes` is the expected size of a body, if that is known.
         """
         with closing(QueueReader(self._source, queue, auto_delete=auto_delete)) as reader:
             yield from reader.stream(limit) if is_stream else reader.browse(limit, mean_bytes, self._room)

@@ -58,7 +58,8 @@ def _import_tasks_of(app: Any) -> None:
     try:
         _import_with_submodules(name)
     except ModuleNotFoundError as error:
-        # A library may ship tasks for a queue that the project does not use.
+        # A library may ship tasks for a queue that the project does not use. An app counts as the project's own if its
+        # top-level package is in the working directory.
         if error.name not in OTHER_QUEUES or Path(app.name.partition(".")[0]).is_dir():
             raise
         sys.stderr.write(f"warning: {name} is left out: it needs {error.name}, which is not installed\n")

@@ -124,7 +124,8 @@ def is_claimed(c: Case) -> bool:
 def asks_to_reserve(c: Case) -> bool:
     """Tell whether the worker asks to reserve the task, and may do so.
 
-    A task on its last try cannot be newly reserved, because it runs again if its announcement is lost.
+    A task on its last try cannot be newly reserved, because it could run twice if the announcement of its start were
+    lost.
     """
     assert c.task is not None
     return isinstance(c.event, TaskClaim | Held) and c.event.reserves and (c.task.has_retries or is_claimed(c))

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from rmqcluster.base.commands import MIGRATE, Advice, Command
 from rmqcluster.cluster.core.remarks import NoteKind, QueueNote
 
-SILENT_SECONDS = 45.0  # the forwarder reports every 10 s, and a new lease holder has to start one first
+SILENT_SECONDS = 45.0  # the forwarder reports every 10 s, and a new lease holder has to start a forwarder first
 _TROUBLES_SHOWN = 3
 _TROUBLE_CHARACTERS = 240
 
