@@ -153,7 +153,8 @@ def test_a_released_project_keeps_its_messages_and_secrets(host: Host, images: I
     assert host.docker("ps", "--quiet", "--filter=ancestor=rmqcluster:dev") == ""
     assert_replicated(shell.type(f"{COMPOSE} exec rabbitmq1 {LIST_QUEUES}"))
     await_page_and_console(shell, secrets.split()[2])
-    assert shell.type(f"{CURL} http://$({COMPOSE} port rabbitmq1 15680)/readyz && echo served").endswith("served")
+    with host.on_its_network():
+        assert "rabbitmq1" in shell.type(f"{CURL} http://$({COMPOSE} port rabbitmq1 15680)/")
     application.has_lost_nothing()
 
 
