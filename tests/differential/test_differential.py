@@ -179,8 +179,7 @@ def test_a_conversion_changes_only_what_its_plan_names(member, ours, version, se
 
 
 @pytest.mark.proves("H2")
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", release_first(SEEDS))
 def test_a_migration_changes_only_what_its_plan_names(member, ours, source, version, seed):
     topology, (control, changed) = topologies.generate(seed, version), (f"staying-{seed}", f"migrated-{seed}")
     topology.limits["max-queues"] += 1  # the forwarder's lock

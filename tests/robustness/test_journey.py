@@ -11,12 +11,7 @@ from rmqcluster.base.config.settings import TlsMode
 from tests.robustness import changes
 from tests.robustness.life import EARLIER_RELEASE, Lives, Stage
 
-pytestmark = [
-    pytest.mark.release,
-    pytest.mark.broker,
-    pytest.mark.xdist_group("journey"),
-    pytest.mark.timeout(1200),
-]
+pytestmark = [pytest.mark.broker, pytest.mark.xdist_group("journey"), pytest.mark.timeout(1200)]
 ENCRYPTED = Stage(tls=TlsMode.ONLY)
 
 
@@ -26,12 +21,14 @@ def lives():
         yield shared
 
 
+@pytest.mark.release
 @pytest.mark.proves("S6")
 def test_a_cluster_of_an_earlier_release_is_updated(lives):
     with lives.at(Stage("4.1", release=EARLIER_RELEASE)) as life:
         changes.update(life)
 
 
+@pytest.mark.release
 @pytest.mark.proves("S6", "S8")
 def test_it_is_upgraded_and_moves_to_khepri(lives):
     with lives.at(Stage("4.1")) as life:
@@ -54,11 +51,13 @@ def test_all_its_secrets_are_rotated(lives):
         changes.rotate(life)
 
 
+@pytest.mark.alone  # five members under load take both cores
 def test_it_grows_to_five(lives):
     with lives.at(ENCRYPTED) as life:
         changes.scale(life, 5)
 
 
+@pytest.mark.alone
 @pytest.mark.proves("S8")
 def test_it_shrinks_to_three(lives):
     with lives.at(Stage(tls=TlsMode.ONLY, size=5)) as life:
