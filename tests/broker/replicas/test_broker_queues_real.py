@@ -30,12 +30,12 @@ OVERFLOWS = [
     ("classic", "drop-head", "reject-publish", False),
 ]
 # Gives each queue whose name ends in "_OVERFLOW" a policy with that overflow.
-SET_POLICIES = """fun() ->
+SET_POLICIES = """(fun() ->
     [ok = rabbit_policy:set(<<"/fog">>, Overflow, <<"_", Overflow/binary, "$">>, [{<<"overflow">>, Overflow}], 0,
         <<"queues">>, <<"t">>) || Overflow <- [<<"drop-head">>, <<"reject-publish">>, <<"reject-publish-dlx">>]],
-    null end"""
+    null end)"""
 # Deletes the replica of the queue `stranded`, and makes its record name other nodes.
-STRAND = """fun(NodeNames) ->
+STRAND = """(fun(NodeNames) ->
     [First | _] = Nodes = [binary_to_atom(NodeName) || NodeName <- NodeNames],
     Name = rabbit_misc:r(<<"/fog">>, queue, <<"stranded">>),
     {ok, Queue} = rabbit_amqqueue:lookup(Name),
@@ -44,7 +44,7 @@ STRAND = """fun(NodeNames) ->
     State = maps:put(nodes, Nodes, amqqueue:get_type_state(Queue)),
     Stranded = amqqueue:set_pid(amqqueue:set_type_state(Queue, State), {RaName, First}),
     rabbit_amqqueue:update(Name, fun(_) -> Stranded end),
-    null end"""
+    null end)"""
 
 
 @pytest.fixture(scope="module")
