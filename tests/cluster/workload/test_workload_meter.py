@@ -65,3 +65,39 @@ def test_the_overflow_in_force_depends_on_the_queues_type():
         [false, false, true, false, true, false, false] = [Refuses(rabbit_quorum_queue, O) || O <- ArgumentAndPolicy],
         [false, false, true, true, false, true, true] = [Refuses(rabbit_classic_queue, O) || O <- ArgumentAndPolicy]""",
     )
+
+
+@pytest.mark.parametrize(
+    ("miscounts_replies", "second_member", "blamed"),
+    [
+        ("false", "counted", "[Replier, Publisher]"),
+        ("false", "away", "[Publisher]"),
+        ("false", "restarted", "[Publisher]"),
+        ("true", "counted", "[Publisher]"),
+        ("true", "away", "[]"),
+        ("true", "restarted", "[]"),
+    ],
+)
+def test_what_may_be_a_direct_reply_is_no_drop(miscounts_replies, second_member, blamed):
+    second_reading = {"counted": ", Reading(b, 15, [])", "restarted": ", Reading(b, null, [])", "away": ""}
+    assert_in_erlang(
+        "rmqcluster_meter_sample",
+        f"""[Replier, Publisher] = Drops = [{{{{Account, host, connection}}, 0.7}} || Account <- [scheduler, shop]],
+        Reading = fun(Node, Seconds, Receivers) -> {{Node, #{{seconds => Seconds,
+            clients => #{{receivers => Receivers, miscounts_replies => {miscounts_replies}}}}}}} end,
+        Readings = [Reading(a, 15, [{{scheduler, host}}]){second_reading[second_member]}],
+        Kept = fun(Exchange) ->
+            rmqcluster_meter_sample:without_replies({{resource, vhost, exchange, Exchange}}, Drops, Readings, [a, b])
+        end,
+        {blamed} = Kept(<<>>),
+        Drops = Kept(<<"events">>)""",
+    )
+
+
+def test_a_client_whose_channel_has_just_closed_is_still_a_receiver():
+    assert_in_erlang(
+        "rmqcluster_meter_clients",
+        """Flows = #{{inbox, delivered, {scheduler, host, connection}} => 10, {inbox, delivered, null} => 1,
+                   {inbox, routed, {shop, host, connection}} => 10},
+        [{scheduler, host}] = rmqcluster_meter_clients:receivers([], Flows, #{})""",
+    )

@@ -15,8 +15,13 @@ remembered_max() -> 200000.
 %% - `counters`: the values of the broker's counters that were seen last.
 %% - `flows`: the messages since the last reading, by {Resource, Measure, Client}.
 %% - `opened`: the connections and channels opened since then, by {Client, Measure}.
+%% - `miscounts_replies`: what `miscounts_replies/0` said at the last reading, when these counts began.
 new() ->
-    #{known => #{}, counters => maps:from_list(counters('_')), flows => #{}, opened => #{}}.
+    #{known => #{}, counters => maps:from_list(counters('_')), flows => #{}, opened => #{},
+      miscounts_replies => miscounts_replies()}.
+
+%% Tells whether RabbitMQ counts every direct reply as dropped by the default exchange, even one that it delivers.
+miscounts_replies() -> rabbit_feature_flags:is_enabled('rabbitmq_4.2.0', non_blocking) =/= true.
 
 %% Builds a connection's identity. Get returns one of its properties.
 identity(Get) ->
@@ -89,8 +94,8 @@ harvest({{Channel, Target} = Key, Counts}, #{counters := Counters, flows := Flow
     end,
     State#{counters := Counters#{Key => Counts}, flows := lists:foldl(Add, Flows, Counts)}.
 
-%% Returns {Reading, NextState}, and starts counting anew.
-read(#{known := Identities, opened := Opened} = State) ->
+%% Returns {Reading, NextState}, and starts counting again.
+read(#{known := Identities, opened := Opened, miscounts_replies := MiscountsReplies} = State) ->
     Counters = counters('_'),
     #{flows := Flows} = lists:foldl(fun harvest/2, State, Counters),
     Connections = [{Pid, Identity}
@@ -100,12 +105,18 @@ read(#{known := Identities, opened := Opened} = State) ->
     Open = sums([{{Client, VHost, Measure}, 1}
         || {Measure, Processes} <- [{connections, Connections}, {channels, Channels}],
         {_, #{client := Client, vhost := VHost}} <- Processes]),
-    Receivers = lists:usort([{Account, Address} || {{Channel, {resource, _, queue, _}}, _} <- Counters,
-        #{client := {Account, Address, _}} <- [of_channel(Channel, Identities)]]),
-    Reading = #{flows => Flows, receivers => Receivers, opened => Opened, open => Open,
-                crowded => crowded(Channels, Live),
+    Reading = #{flows => Flows, receivers => receivers(Counters, Flows, Identities), opened => Opened, open => Open,
+                crowded => crowded(Channels, Live), miscounts_replies => MiscountsReplies,
                 connection_max => application:get_env(rabbit, connection_max, infinity)},
-    {Reading, #{known => Live, counters => maps:from_list(Counters), flows => #{}, opened => #{}}}.
+    {Reading, #{known => Live, counters => maps:from_list(Counters), flows => #{}, opened => #{},
+                miscounts_replies => miscounts_replies()}}.
+
+%% Returns {Account, Address} of the clients that have received messages: on an open channel at any time, or since the
+%% last reading on one that has closed.
+receivers(Counters, Flows, Identities) ->
+    OnOpenChannels = [client(of_channel(Channel, Identities)) || {{Channel, {resource, _, queue, _}}, _} <- Counters],
+    Recent = [Client || {_, delivered, Client} <- maps:keys(Flows)],
+    lists:usort([{Account, Address} || {Account, Address, _} <- OnOpenChannels ++ Recent]).
 
 %% Returns the processes in one of the broker's tables that still run. The row of a killed process stays for a while.
 alive(Table) ->

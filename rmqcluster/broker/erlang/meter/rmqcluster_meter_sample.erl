@@ -31,7 +31,7 @@ take(#{<<"mark">> := IntendedParameter} = Options) ->
       down => Members -- Running, silent => Running -- [Node || {Node, _} <- Readings],
       queues => [Row || {_, Row} <- Shown], omitted_queues => length(Queues) - length(Shown),
       policies => policies([Queue || {Queue, _} <- Shown]),
-      exchanges => exchanges(ByResource, Readings),
+      exchanges => exchanges(ByResource, Readings, Members),
       clients => clients(Readings, Open, Flows), limits => limits(Readings, Open),
       links => links(Readings, Running),
       intended => attempt(fun() ->
@@ -161,10 +161,10 @@ policies(Queues) ->
 %% Exchanges
 
 %% Returns the exchanges that have dropped unroutable messages, with their publishers.
-exchanges(ByResource, Readings) ->
+exchanges(ByResource, Readings, Members) ->
     Nodes = [Node || {Node, _} <- Readings],
     Dropping = [{Name, Drops} || {{Name, dropped}, AllDrops} <- maps:to_list(ByResource),
-        [_ | _] = Drops <- [without_replies(Name, AllDrops, Readings)]],
+        [_ | _] = Drops <- [without_replies(Name, AllDrops, Readings, Members)]],
     Subscribed = maps:from_keys([Name || Dropping =/= [], {ok, Names}
         <- erpc:multicall(Nodes, rmqcluster_meter, knows_subscriber, [[Name || {Name, _} <- Dropping]], 2000),
         Name <- Names], true),
@@ -173,17 +173,23 @@ exchanges(ByResource, Readings) ->
            had_subscriber => Exchange =:= <<>> orelse is_map_key(Name, Subscribed)}
             || {{resource, VHost, _, Exchange} = Name, Drops} <- Dropping]).
 
-%% Leaves out the drops that may be direct replies, which before 4.2 count as dropped by the default exchange. Only a
-%% client that also receives messages can be replying.
-without_replies({resource, _, _, <<>>}, Drops, Readings) ->
-    case rabbit_feature_flags:is_enabled('rabbitmq_4.2.0', non_blocking) of
-        true -> Drops;
+%% Leaves out the drops that may be direct replies, which go through the default exchange. RabbitMQ counts a reply as
+%% dropped if the caller's member is away, and before 4.2 it counts every reply so.
+%% Only a client that also receives messages can be replying. But it may have received them from a member that has not
+%% counted for the whole sample. Then, before 4.2, no drop can be told from a reply.
+without_replies({resource, _, _, <<>>}, Drops, Readings, Members) ->
+    Counts = [Clients || {_, #{clients := Clients, seconds := Seconds}} <- Readings, Seconds =/= null],
+    HaveAllCounted = length(Counts) =:= length(Members),
+    MiscountsReplies = lists:member(true, [Miscounts || #{miscounts_replies := Miscounts} <- Counts]),
+    case {MiscountsReplies, HaveAllCounted} of
+        {false, true} -> Drops;
+        {true, false} -> [];
         _ ->
             Receivers = maps:from_keys([Host
                 || {_, #{clients := #{receivers := OfMember}}} <- Readings, Host <- OfMember], true),
             [Drop || {{Account, Address, _}, _} = Drop <- Drops, not is_map_key({Account, Address}, Receivers)]
     end;
-without_replies(_, Drops, _) -> Drops.
+without_replies(_, Drops, _, _) -> Drops.
 
 %% Clients
 
