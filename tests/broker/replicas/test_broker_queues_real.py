@@ -34,14 +34,15 @@ SET_POLICIES = """(fun() ->
     [ok = rabbit_policy:set(<<"/fog">>, Overflow, <<"_", Overflow/binary, "$">>, [{<<"overflow">>, Overflow}], 0,
         <<"queues">>, <<"t">>) || Overflow <- [<<"drop-head">>, <<"reject-publish">>, <<"reject-publish-dlx">>]],
     null end)"""
-# Deletes the replica of the queue `stranded`, and makes its record name other nodes.
-STRAND = """(fun(NodeNames) ->
+# Stops or deletes a queue's replica, and makes its record name other nodes.
+STRAND = """(fun(QueueName, End, NodeNames) ->
     [First | _] = Nodes = [binary_to_atom(NodeName) || NodeName <- NodeNames],
-    Name = rabbit_misc:r(<<"/fog">>, queue, <<"stranded">>),
+    Name = rabbit_misc:r(<<"/fog">>, queue, QueueName),
     {ok, Queue} = rabbit_amqqueue:lookup(Name),
     {RaName, _} = Server = amqqueue:get_pid(Queue),
-    ok = ra:force_delete_server(quorum_queues, Server),
-    State = maps:put(nodes, Nodes, amqqueue:get_type_state(Queue)),
+    ok = apply(ra, binary_to_atom(End), [quorum_queues, Server]),
+    State = maps:update_with(nodes, fun(#{}) -> maps:from_keys(Nodes, <<"uid">>); (_) -> Nodes end,
+        amqqueue:get_type_state(Queue)),
     Stranded = amqqueue:set_pid(amqqueue:set_type_state(Queue, State), {RaName, First}),
     rabbit_amqqueue:update(Name, fun(_) -> Stranded end),
     null end)"""
@@ -86,7 +87,7 @@ def test_recovery_deletes_a_queue_whose_replicas_were_all_on_lost_members(rig: R
         declare(client, "stranded", "quorum")
         declare(client, "kept", "quorum")
         client.basic_publish("", "kept", b"precious")
-    rig.ctl.eval_json(json_call(STRAND, as_json(lost)))
+    rig.ctl.eval_json(json_call(STRAND, as_json("stranded"), as_json("force_delete_server"), as_json(lost)))
 
     assert rig.ctl.recovery.settle(frozenset(lost)) == ()
 
@@ -95,3 +96,20 @@ def test_recovery_deletes_a_queue_whose_replicas_were_all_on_lost_members(rig: R
         assert client.basic_get("kept", auto_ack=True)[2] == b"precious"
         declare(client, "stranded", "quorum")
         client.basic_publish("", "stranded", b"")
+
+
+def test_recovery_keeps_a_replica_that_the_queues_record_does_not_name_yet(rig: Rig) -> None:
+    lost = ["lost1@localhost", "lost2@localhost"]
+    with channel(rig) as client:
+        declare(client, "growing", "quorum")
+        client.basic_publish("", "growing", b"precious")
+    rig.ctl.eval_json(json_call(STRAND, as_json("growing"), as_json("stop_server"), as_json(lost)))
+
+    rig.ctl.recovery.settle(frozenset(lost))
+
+    def replicas() -> list[frozenset[str]]:
+        return [queue.members for queue in rig.ctl.replicas.queues().queues if queue.name == "growing" and queue.leader]
+
+    assert wait_until(replicas, PATIENCE_SECONDS, "the queue has a leader") == [{rig.settings.node}]
+    with channel(rig) as client:
+        assert client.basic_get("growing", auto_ack=True)[2] == b"precious"

@@ -49,19 +49,40 @@ fun(LostNames) ->
     NodesOf = fun(Queue) -> case maps:get(nodes, amqqueue:get_type_state(Queue), []) of
         Map when is_map(Map) -> maps:keys(Map); List -> List end end,
 
+    %% Changes a queue's record. Old versions of RabbitMQ need a transaction around that.
+    Update = fun(Queue, Change) ->
+        Write = fun() -> rabbit_amqqueue:update(amqqueue:get_name(Queue), Change) end,
+        case erlang:function_exported(rabbit_misc, execute_mnesia_transaction, 1) of
+            true -> rabbit_misc:execute_mnesia_transaction(Write);
+            false -> Write() end end,
+
     %% Shrinks a quorum queue. If RabbitMQ has no function for that, it also corrects the queue's record.
     Shrink = fun(Queue) ->
-        {resource, VHost, queue, Name} = Resource = amqqueue:get_name(Queue),
+        {resource, VHost, queue, Name} = amqqueue:get_name(Queue),
         case erlang:function_exported(rabbit_quorum_queue, force_shrink_member_to_current_member, 2) of
             true -> rabbit_quorum_queue:force_shrink_member_to_current_member(VHost, Name);
             false ->
                 {RaName, _} = amqqueue:get_pid(Queue),
                 ok = MakeAlone({RaName, node()}),
-                Update = fun(Record) -> amqqueue:set_pid(
+                _ = Update(Queue, fun(Record) -> amqqueue:set_pid(
                     amqqueue:set_type_state(Record, maps:put(nodes, [node()], amqqueue:get_type_state(Record))),
-                        {RaName, node()}) end,
-                _ = rabbit_misc:execute_mnesia_transaction(fun() -> rabbit_amqqueue:update(Resource, Update) end),
+                        {RaName, node()}) end),
                 ok end end,
+
+    %% A new replica joins its Raft group before the queue's record names it, and this member's copy of the record may
+    %% lag. So a replica that has files here is started and added to the record, or its queue would count as lost.
+    Claim = fun(Queue) ->
+        {RaName, _} = amqqueue:get_pid(Queue),
+        case ra_directory:uid_of(quorum_queues, RaName) of
+            undefined -> ok;
+            Uid ->
+                _ = ra:restart_server(quorum_queues, {RaName, node()}),
+                #{nodes := Nodes} = State = amqqueue:get_type_state(Queue),
+                WithThis = case is_map(Nodes) of true -> Nodes#{node() => Uid}; false -> [node() | Nodes] end,
+                Update(Queue, fun(Record) -> amqqueue:set_type_state(Record, State#{nodes := WithThis}) end) end end,
+
+    _ = [Claim(Queue) || Queue <- rabbit_amqqueue:list(), amqqueue:get_type(Queue) =:= rabbit_quorum_queue,
+        not lists:member(node(), NodesOf(Queue))],
 
     Coordinator = {rabbit_stream_coordinator, node()},
     IsCoordinatorDone = whereis(rabbit_stream_coordinator) =:= undefined orelse (catch MakeAlone(Coordinator)) =:= ok,
