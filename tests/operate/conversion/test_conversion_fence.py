@@ -437,6 +437,16 @@ def test_a_vhost_without_mqtt_clients_here_is_listed_for_retained_messages(membe
     assert rows == "[0]"
 
 
+def test_a_withdrawn_mandate_outranks_the_copy_of_a_member_that_missed_the_withdrawal(member):
+    member.steps("").is_mandated()  # loads the modules
+    outcome = member.evaluate("""
+        ClockAhead = os:system_time(microsecond) + 3600000000, Missed = {ClockAhead, #{takeovers => 0}},
+        ok = rmqcluster_mandate:write_here(Missed), rmqcluster_mandate:withdraw(),
+        element(2, lists:max([Missed, rmqcluster_mandate:read_here()]))""")
+
+    assert (outcome, member.steps("").is_mandated()) == ("none", False)
+
+
 def test_a_step_waits_for_the_local_copy_of_khepri(member):
     """Last, since it leaves Khepri enabled."""
     member.steps("").is_mandated()  # loads the modules

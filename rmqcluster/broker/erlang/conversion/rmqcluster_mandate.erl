@@ -1,8 +1,8 @@
 %% Keeps the mandate: a file on each member with the goals of the conversion that a holder of the cookie has started.
 %% The goals are the queues to convert and the vhosts whose default queue type changes. The conversion's journal lists
 %% them too, but any policymaker can write that global parameter, or put an old one back. So the steps in
-%% rmqcluster_conversion act only on goals that are in both. While the file exists, the lease holder finishes the
-%% conversion if its command dies.
+%% rmqcluster_conversion act only on goals that are in both. Until the mandate is withdrawn, the lease holder finishes
+%% the conversion if its command dies.
 -module(rmqcluster_mandate).
 -export([grant/1, take_over/0, withdraw/0, obey/0, agreed/2, read/0, read_here/0, write_here/1]).
 
@@ -32,14 +32,17 @@ agreed(Kind, Journal) ->
     end.
 
 %% Returns the mandate, or `none`. It takes the newest copy among the members that answer, since a member may have
-%% missed a write. A withdrawal leaves no copy, so a member that missed it brings the mandate back.
-read() ->
-    Answers = erpc:multicall([node() | nodes()], rmqcluster_mandate, read_here, [], 5000),
-    element(2, lists:max([{0, none} | [Copy || {ok, {_, _} = Copy} <- Answers]])).
+%% missed a write. That is also why a withdrawal is stored, as a copy that says `none`.
+read() -> element(2, newest()).
 
-%% Writes the mandate with a timestamp, here and on every other member that answers. `none` deletes it.
+newest() ->
+    Answers = erpc:multicall([node() | nodes()], rmqcluster_mandate, read_here, [], 5000),
+    lists:max([{0, none} | [Copy || {ok, {_, _} = Copy} <- Answers]]).
+
+%% Writes the mandate here and on every other member that answers. Its timestamp is the newest, whatever the clocks say.
 write(Mandate) ->
-    Stamped = {os:system_time(microsecond), Mandate},
+    {Newest, _} = newest(),
+    Stamped = {max(os:system_time(microsecond), Newest + 1), Mandate},
     ok = write_here(Stamped),
     erpc:multicall(nodes(), rmqcluster_mandate, write_here, [Stamped], 5000).
 
@@ -49,8 +52,6 @@ read_here() ->
         {error, enoent} -> none
     end.
 
-write_here({_, none}) ->
-    case file:delete(path()) of {error, enoent} -> ok; Outcome -> Outcome end;
 write_here(Stamped) ->
     %% Not during a boot: RabbitMQ would take a blank data directory with this file in it for a used one.
     rabbit:is_running() andalso begin
