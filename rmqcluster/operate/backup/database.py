@@ -60,11 +60,12 @@ do $$ declare one text; begin
     raise 'the tables have been in use for a minute: is a backup running?';
 end $$;
 """
-# Fails if the database has got tasks or definitions of tasks since the plan found it empty.
+# Fails if the database has got tasks, definitions of tasks or dead letters since the plan found it empty.
 _STILL_EMPTY = """
 do $$ begin
     if to_regclass('task') is not null then
-        if exists (select from task) or exists (select from definition where name <> 'hello' or version > 1) then
+        if exists (select from task) or exists (select from definition where name <> 'hello' or version > 1)
+                or exists (select from dead_letter) then
             raise 'it was empty when the plan was made, and is in use now';
         end if;
     end if;
@@ -160,7 +161,7 @@ class TaskDatabase:
         """Load a dump into the database in one transaction, so that a failure changes nothing.
 
         `has_tasks` says whether the dump has the task tables. `taken` is the backup's time as text, for the audit log.
-        Without `overwrite`, the load fails if the database has any task, or a definition other than the sample.
+        Without `overwrite`, the load fails if the database has any task or dead letter, or a definition other than the sample.
         """
         prologue = _BEGIN + ("" if overwrite else _STILL_EMPTY) + _SAVE_GRANTS + (BEFORE_RESTORE if has_tasks else "")
         epilogue = (_RESUME % taken + GUARDS if has_tasks else "") + _GRANT_AGAIN + _COMMIT

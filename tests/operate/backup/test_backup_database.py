@@ -94,6 +94,20 @@ def test_tasks_are_overwritten_only_with_consent_and_the_leader_is_deposed(datab
         assert leader.lead()
 
 
+def test_a_dead_letter_that_arrives_after_the_plan_is_not_overwritten(database, run, monkeypatch):
+    def late(*arguments):
+        database.query("insert into dead_letter (exchange, routing_key, reason, body) values ('', '', '', 'late')")
+        return carry_out(*arguments)
+
+    run(*BACKUP)
+    database.query("delete from task")
+    carry_out = restoring.carry_out
+    monkeypatch.setattr(restoring, "carry_out", late)
+    code, said = run(*RESTORE)
+
+    assert (code, "is in use now" in said, database.query("select body from dead_letter")) == (1, True, [(b"late",)])
+
+
 def test_a_task_that_arrives_after_the_plan_is_not_overwritten(database, run, monkeypatch):
     def late(*arguments):
         submit(database, b"late")
