@@ -202,7 +202,7 @@ class Connection:
     # ---- Everything below runs on the connection's thread. ----
 
     def leave(self, why: str) -> None:
-        """Drop the connection, and connect anew. Another server is preferred, if one is available.
+        """Drop the connection, and connect again. Another server is preferred, if one is available.
 
         This does nothing while an alarm blocks publishers, because an alarm blocks them on every server.
         """

@@ -24,6 +24,7 @@ from rmqcluster.cli.runner import (
 from rmqcluster.cli.session import Session, command_options
 from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.status.format import names, shown
+from rmqcluster.cluster.store.founding import NOT_ON_RECORD
 from rmqcluster.errors import OperationRefused
 
 STATE = ("members", "master", "heartbeats")  # the parts that are always cleared, as the output names them
@@ -97,7 +98,7 @@ def _identity_refusal(view: StoreView, stored_id: str) -> OperationRefused | Non
 
 def _late_refusal(obstacles: tuple[str, ...], stored_id: str) -> OperationRefused:
     """Return the error for the `obstacles` that `clear_identity` has found after the state was cleared."""
-    if obstacles == ("record",):
+    if obstacles == NOT_ON_RECORD:
         reason = f"Redis no longer holds the record of cluster {shown(stored_id)}"
         advice = f"See: {STATUS}"
     else:

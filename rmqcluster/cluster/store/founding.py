@@ -13,6 +13,8 @@ from rmqcluster.cluster.core.model import Claim, Record
 from rmqcluster.cluster.store.actor import Actor, holds_claim, next_epoch
 from rmqcluster.cluster.store.contents import Contents
 
+NOT_ON_RECORD = ("record",)  # what `clear_identity` returns if Redis holds another cluster's record, or none
+
 
 def claim_founding(s: Contents, me: Actor, _: actions.ClaimFounding) -> bool:
     """Give the actor the claim to found a cluster, with a new cluster id and a new epoch.
@@ -92,11 +94,11 @@ def clear_identity(s: Contents, cluster_id: str) -> tuple[str, ...]:
 
     The claim, the time of the roll call and the workload report are deleted with it. Returns an empty tuple on success.
     Otherwise it changes nothing, and returns the nodes that are registered, are alive or may have data. If Redis holds
-    another cluster's record or none, it returns `("record",)`.
+    another cluster's record or none, it returns `NOT_ON_RECORD`.
     """
     record = s.record
     if record is None or record.cluster_id != cluster_id:
-        return ("record",)
+        return NOT_ON_RECORD
     alive = [name for name in s.known if s.has_heartbeat(name)]
     with_data = [name for name, announcement in s.announcements.items() if announcement.has_identity]
     obstacles = tuple(sorted({*s.members, *alive, *with_data, *unclear(s)}))

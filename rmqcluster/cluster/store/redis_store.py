@@ -201,7 +201,7 @@ class RedisStore:
         """Delete the record of the cluster with this id, so that a new cluster can be founded. The epoch stays.
 
         Returns an empty tuple on success. Otherwise it returns the nodes that are registered, are alive or may have
-        data, or `("record",)` if Redis holds another cluster's record or none.
+        data, or `founding.NOT_ON_RECORD` if Redis holds another cluster's record or none.
         """
         return self._act(lambda contents: clear_identity(contents, cluster_id))
 

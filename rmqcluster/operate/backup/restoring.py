@@ -1,7 +1,7 @@
 """Plans and carries out a restore: first the definitions, then the task database, then the queues' replicas.
 
 What is left to do in the brokers follows from comparing backup and cluster again, so a restore that was killed is
-simply run again. The task database is not compared: each run that includes it loads it anew. Throughout, `only` is the
+simply run again. The task database is not compared: each run that includes it loads it again. Throughout, `only` is the
 value of `--only`: DEFINITIONS, TASKS, or None for both.
 """
 
