@@ -28,7 +28,6 @@ def test_a_cluster_of_an_earlier_release_is_updated(lives):
         changes.update(life)
 
 
-@pytest.mark.release
 @pytest.mark.proves("S6", "S8")
 def test_it_is_upgraded_and_moves_to_khepri(lives):
     with lives.at(Stage("4.1")) as life:
