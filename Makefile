@@ -245,12 +245,13 @@ test-swarm: setup ## deploy the stack to real Swarms in network namespaces and b
 	@$(PYTHON) -m pytest tests/swarm $(if $(call is_on,$(SMOKE)),-m smoke,tests/robustness/test_faults.py) -k 'swarm$(if $(ROW), and _$(ROW)_)'
 
 RUN_SUITES = $(PYTHON) -m tests.suites $(foreach name,$(ONLY),'$(name)') $(if $(call is_on,$(LIST)),--list) \
-	$(if $(call is_on,$(SKIP_STALE)),--skip-stale) $(if $(call is_on,$(SKIP_CI)),--skip-ci) $(if $(MINUTES),--minutes '$(MINUTES)')
+	$(if $(call is_on,$(SKIP_STALE)),--skip-stale) $(if $(call is_on,$(SKIP_CI)),--skip-ci) $(if $(MINUTES),--minutes '$(MINUTES)') \
+	$(if $(call is_on,$(FIX)),--fix)
 
 test-release: setup ## what a release has to pass, as root; goes on where it stopped, also after a fix (FIX=1 ONLY=subject; SKIP_CI=1; JOBS=1; others as for test-all)
 	@$(if $(call is_on,$(LIST)),,scripts/setup.sh page swarm matrix)
 	@$(PYTHON) -m compileall -q rmqcluster
-	@$(RUN_SUITES) --release --jobs '$(or $(JOBS),2)' $(if $(call is_on,$(FIX)),--fix)
+	@$(RUN_SUITES) --release --jobs '$(or $(JOBS),2)'
 
 test-all: setup ## every suite, for hours, as root; goes on where it stopped (MINUTES=60, oldest result first; LIST=1 only reports; ONLY=swarm, a job or a path; SKIP_STALE=1; OPT_IN=1; JOBS=2)
 	@$(if $(call is_on,$(LIST)),,scripts/setup.sh page swarm matrix && RABBITMQ=3.10 scripts/setup.sh packages)

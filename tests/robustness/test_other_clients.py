@@ -26,7 +26,7 @@ from tests.support.proxy_rig import proxy_of
 pytestmark = [
     pytest.mark.broker,
     pytest.mark.timeout(1200),
-    pytest.mark.xdist_group("other clients"),
+    pytest.mark.xdist_group("other-clients"),
     pytest.mark.proves("C1", "C2", "C3"),
 ]
 

@@ -9,6 +9,7 @@ from tests.suites.catalog import FAST, PROGRAMS, PYTEST, Case
 
 SWARM_SUITES = ("swarm", "kinds")
 UNKNOWN_SECONDS = 60.0  # the guess for a test that has never run
+FEW_FILES = 5  # so many of the fast suite's files end sooner in one process than parallel workers collect all of it
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,11 +32,12 @@ class Job:
     @property
     def command(self) -> list[str]:
         """It finds at least this job's tests. The plugin leaves out the others."""
+        paths = dict.fromkeys(case.path for case in self.cases)
         if self.suite == FAST:
-            return ["make", "test", "FULL=1"]
+            return ["make", "test", "FULL=1" if len(paths) > FEW_FILES else f"TESTS={' '.join(paths)}"]
         if self.suite in PROGRAMS:
             return [sys.executable, "-m", f"tests.{self.suite}"]
-        return [*PYTEST, "--durations=15", *dict.fromkeys(case.path for case in self.cases)]
+        return [*PYTEST, "--durations=15", *paths]
 
 
 def jobs(cases: Sequence[Case]) -> list[Job]:

@@ -398,6 +398,13 @@ def test_every_directory_that_pytest_skips_is_a_suite(pytestconfig):
     assert all((TESTS.parent / path).is_file() for path in catalog.PROGRAMS.values())
 
 
+def test_a_few_files_of_the_fast_suite_run_without_collecting_the_others():
+    cases = [Case(f"tests/test_{number}.py::test") for number in range(schedule.FEW_FILES + 1)]
+
+    assert schedule.Job("fast", cases[:2]).command == ["make", "test", "TESTS=tests/test_0.py tests/test_1.py"]
+    assert schedule.Job("fast", cases).command == ["make", "test", "FULL=1"]
+
+
 def test_jobs_begin_with_the_fast_suite_and_only_some_run_side_by_side():
     seconds_of_cases = [
         (Case("tests/deploy/demo/test_it.py::short", ["release"]), 1),
