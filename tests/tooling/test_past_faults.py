@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from tests.past_faults.faults import Fault, Verdict, all_faults, judge, run
+from tests.past_faults.faults import ROOT, Fault, Verdict, all_faults, judge, run, why_not_applicable
 from tests.suites.catalog import Case
 from tests.suites.results import Checkout, Result, Results
 
@@ -101,3 +101,10 @@ def test_each_patch_names_a_commit_and_a_test():
     faults = all_faults()
     assert faults
     assert [fault.patch.name for fault in faults if "::test_" not in fault.test or not fault.fixed_by.isalnum()] == []
+
+
+@pytest.mark.release
+def test_each_patch_still_applies():
+    complaints = {fault.patch.stem: why_not_applicable(fault, ROOT) for fault in all_faults()}
+
+    assert {name: complaint for name, complaint in complaints.items() if complaint} == {}

@@ -161,7 +161,7 @@ class TaskDatabase:
         """Load a dump into the database in one transaction, so that a failure changes nothing.
 
         `has_tasks` says whether the dump has the task tables. `taken` is the backup's time as text, for the audit log.
-        Without `overwrite`, the load fails if the database has any task or dead letter, or a definition other than the sample.
+        Without `overwrite`, the load fails if the database has a task, a dead letter, or any definition but the sample.
         """
         prologue = _BEGIN + ("" if overwrite else _STILL_EMPTY) + _SAVE_GRANTS + (BEFORE_RESTORE if has_tasks else "")
         epilogue = (_RESUME % taken + GUARDS if has_tasks else "") + _GRANT_AGAIN + _COMMIT
