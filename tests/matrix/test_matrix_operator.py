@@ -100,6 +100,9 @@ def test_f6_the_node_that_queues_need_is_not_drained(formed: Cluster, load: Ledg
 @pytest.mark.release
 def test_f7_two_operators_at_once(formed: Cluster) -> None:
     """One of two operations is done; the other asker is told who is busy and since when, or comes after it."""
+    # After an earlier test's restart the monitor spreads the leaders, and both operators would find it busy.
+    formed.ask(1, "pause")
+    formed.ask(1, "revive", formed.name(2), "--yes")  # changes nothing, but waits for what the monitor has begun
     with ThreadPoolExecutor(2) as pool:
         both = [
             pool.submit(formed.cli, 1, "drain", formed.name(2), "--yes"),
@@ -115,6 +118,7 @@ def test_f7_two_operators_at_once(formed: Cluster) -> None:
     finally:
         for number in (2, 3):
             formed.asked(1, "revive", formed.name(number), "--yes")
+        formed.ask(1, "resume")
 
 
 def test_f10_without_redis_and_without_brokers(formed: Cluster) -> None:
