@@ -179,7 +179,8 @@ def measured() -> str:
         (*metrics.RECOVERIES, ""),
     ]
     found += [(name, text, "node") for name, text, _ in metrics.OF_MEMBERS]
-    with_labels = (metrics.EXPIRING, metrics.DISKS, *metrics.OF_WORKLOAD)
+    found += [(name, text, "peer") for name, text, _ in metrics.OF_LINKS]
+    with_labels = (metrics.EXPIRING, metrics.DISKS, metrics.LINK_FAULTS, *metrics.OF_WORKLOAD)
     found += [(name, text, ", ".join(labels)) for name, text, labels, *_ in with_labels]
     return _metrics(found)
 

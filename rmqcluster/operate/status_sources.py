@@ -23,6 +23,7 @@ from rmqcluster.broker.admin.management import ManagementApi
 from rmqcluster.cluster.core import older_releases
 from rmqcluster.cluster.core.certificates import TlsState
 from rmqcluster.cluster.core.disk import DiskHealth
+from rmqcluster.cluster.core.links import LinkFindings
 from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
 from rmqcluster.cluster.core.records import FROZEN, UNRESPONSIVE, Past
@@ -328,6 +329,8 @@ def _report(node: str, document: Mapping[str, Any]) -> Announcement | None:
         held=older_releases.hold(held, _field(row, "held_kind", str)) if held else None,
         tls=tls,
         logins=_logins(row),
+        links=_links(row),
+        drained=row.get("state") == "drained",
     )
 
 
@@ -336,6 +339,14 @@ def _logins(row: Mapping[str, Any]) -> tuple[LoginCheck, ...] | None:
         return fields.login_checks(row.get("logins"))
     except fields.Malformed:  # an earlier release has none
         return None
+
+
+def _links(row: Mapping[str, Any]) -> LinkFindings | None:
+    try:
+        findings: LinkFindings = fields.link_findings(row.get("links"))
+    except fields.Malformed:  # there are none
+        return None
+    return findings
 
 
 def _rows(document: object) -> list[dict[str, Any]]:

@@ -39,6 +39,7 @@ class Policy:
     frozen_seconds: float = 60.0  # 0 means that a frozen broker is never restarted
     backup_overdue_hours: int = 26  # lets a daily backup be two hours late; 0 turns the warning off
     grace_seconds: float = 15.0  # how long silence has to last before anything is done that cannot be undone
+    set_aside: bool = True
 
     @property
     def roll_call_seconds(self) -> float:

@@ -91,6 +91,8 @@ period"""
 FROZEN = _policy.shown("RMQCLUSTER_FROZEN_SECONDS", "60", parse.seconds(0, 86400), services=MEMBERS)
 """how long a broker may stay unresponsive after a serving majority has given it up, before it is restarted; at least
 the grace period, or 0 for never"""
+SET_ASIDE = _policy.shown("RMQCLUSTER_SET_ASIDE", "true", parse.boolean, services=MEMBERS)
+"""whether a member's broker is stopped while bad links, stalls or a failing disk make it hold up the others"""
 PEER_TIMEOUT = _general.shown(
     "RMQCLUSTER_PEER_TIMEOUT_SECONDS", "15", parse.seconds(0.5, 600, or_zero=True), services=MEMBERS
 )

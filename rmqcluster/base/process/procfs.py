@@ -1,6 +1,7 @@
 """Identifies processes through /proc. A pid alone may be reused, but a pid together with its start time is unique."""
 
 import os
+import time
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -36,6 +37,14 @@ def identify(pid: int) -> ProcessId | None:
     fields = text.rpartition(")")[2].split()
     ended = fields[_STATE] in "ZX" and int(fields[_THREADS]) <= 1
     return None if ended else ProcessId(pid, int(fields[_START_TICKS]))
+
+
+def cpu_seconds(pid: int) -> float:
+    """Return the processor time that all threads of a process have used, or 0 if that cannot be read."""
+    try:
+        return time.clock_gettime((~pid << 3) | 2)  # the clock's id, as clock_getcpuclockid(3) makes it
+    except OSError:
+        return 0.0
 
 
 def myself() -> ProcessId:

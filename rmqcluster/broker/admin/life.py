@@ -48,21 +48,28 @@ def _accepts(node: str, address: str) -> str:
 
 
 def _ask_epmd(node: str, port: int) -> str:
-    """Return a sentence if the epmd on the node's host lists the node, or accepts and then hangs or resets. Else "".
+    """Return a sentence if the epmd on the node's host lists the node, or accepts and then hangs or resets. Else ""."""
+    try:
+        is_listed = distribution_port(node, port) is not None
+    except OSError:
+        return f"{node}: the epmd of its host accepts connections but does not answer"
+    return f"{node}: its broker runs or boots (epmd at {node.partition('@')[2]}:{port})" if is_listed else ""
 
-    The request is epmd's PORT_PLEASE2_REQ. The reply begins with the byte 119, followed by 0 if the name is registered.
+
+def distribution_port(node: str, epmd_port: int) -> int | None:
+    """Return the port on which a node accepts other nodes, or None unless the epmd on its host lists it.
+
+    The request is epmd's PORT_PLEASE2_REQ. If the name is registered, the reply begins with 119, 0 and the port. Raises
+    OSError if epmd accepts the connection and then hangs or resets it.
     """
     name, _, host = node.partition("@")
-    connection = _open(host, port)
+    connection = _open(host, epmd_port)
     if connection is None:
-        return ""
+        return None
     with connection:
-        try:
-            connection.sendall((len(name) + 1).to_bytes(2, "big") + b"z" + name.encode())
-            answer = connection.recv(2, socket.MSG_WAITALL)
-        except OSError:
-            return f"{node}: the epmd of its host accepts connections but does not answer"
-    return f"{node}: its broker runs or boots (epmd at {host}:{port})" if answer == b"\x77\x00" else ""
+        connection.sendall((len(name) + 1).to_bytes(2, "big") + b"z" + name.encode())
+        answer = connection.recv(4, socket.MSG_WAITALL)
+    return int.from_bytes(answer[2:], "big") if answer.startswith(b"\x77\x00") else None
 
 
 def _open(host: str, port: int) -> socket.socket | None:

@@ -71,9 +71,12 @@ def grow(view: StoreView) -> str | None:
 
 
 def drain(view: StoreView, node: str) -> str | None:
-    """Refuse a drain unless `node` serves, no other member is drained or stopping, and a majority keeps serving."""
+    """Refuse a drain unless `node` serves, no other member is drained or stopping, and a majority keeps serving.
+
+    A member with a bad link need not serve, since that fault is the reason to drain it.
+    """
     trouble = members.not_serving(view, node)
-    if trouble:
+    if trouble and not members.links(view).has_fault(node):
         return f"{node} {trouble}: only a serving member goes into maintenance"
     others = members.known(view) - {node}
     drained = sorted(other for other in others if members.is_drained(view, other))
@@ -112,11 +115,11 @@ def is_too_small_to_drain(view: StoreView, size: int) -> bool:
 
 
 def revive(view: StoreView, node: str) -> str | None:
-    """Refuse to end a member's maintenance unless its broker is ready, and its supervisor is there to do it."""
+    """Refuse to end a member's maintenance unless it is ready or set aside, and its supervisor is there to do it."""
     announcement = view.announcements.get(node)
     if announcement is None:
         return f"the supervisor of {node} does not report to Redis, so it could not carry this out"
-    if announcement.broker is not BrokerPhase.READY:
+    if announcement.broker is not BrokerPhase.READY and members.links(view).aside != node:
         return f"the broker of {node} is {announcement.broker}: maintenance ends with the broker's run"
     return None
 
@@ -126,6 +129,8 @@ def forget(view: StoreView, node: str) -> str | None:
 
     A majority also has to serve without it.
     """
+    if members.links(view).aside == node:
+        return f"{node} is alive: it is only set aside. Stop it first"
     if node in view.heartbeats:
         return f"{node} is alive: it has a heartbeat. Stop it first"
     announcement = view.announcements.get(node)

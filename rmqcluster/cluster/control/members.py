@@ -3,6 +3,7 @@
 A broker *lists* the nodes that it regards as members, whether they run or not. What is unknown counts as no evidence.
 """
 
+from rmqcluster.cluster.core.links import LinkFindings, merged
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, StoreView, View
 from rmqcluster.cluster.core.operations import OperationKind
 
@@ -41,6 +42,11 @@ def seen_running_by(view: StoreView, node: str) -> list[str]:
     return sorted(
         other for other, broker_view in broker_views(view).items() if other != node and node in broker_view.running
     )
+
+
+def links(view: StoreView) -> LinkFindings:
+    """Return what the members have found wrong with their links."""
+    return merged(member.links for _, member in sorted(view.announcements.items()))
 
 
 def not_serving(view: StoreView, node: str) -> str:

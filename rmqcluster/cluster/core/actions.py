@@ -276,6 +276,19 @@ class AbortBroker:
 
 
 @dataclass(frozen=True, slots=True)
+class StepAside:
+    """Remember that this member is set aside, and hand over its queue leaders if there is time for that."""
+
+    count: int  # how often it has been set aside in quick succession, this time included
+    hand_over_seconds: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class ComeBack:
+    """Remember that this member is no longer set aside."""
+
+
+@dataclass(frozen=True, slots=True)
 class AcceptFiles:
     """Discard the evidence that the broker's files are damaged, so that it boots with them as they are."""
 

@@ -8,7 +8,7 @@ clients, it also asks another supervisor, the *witness*, whether the brokers hav
 from collections.abc import Collection
 from enum import StrEnum
 
-from rmqcluster.cluster.core import evidence
+from rmqcluster.cluster.core import evidence, limping
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, Observation
 
 AGENT_REQUEST = "haproxy-agent"  # the one line that HAProxy's agent check sends to a supervisor's HTTP port
@@ -36,7 +36,7 @@ def admission(o: Observation, *, is_ready: bool) -> ProxyAdmission:
     others_serve = any(map(_serves, evidence.others(o).values()))
     if others_serve and o.view is not None and not o.view.sees_majority():
         return ProxyAdmission.DISCONNECT
-    if o.drained or (others_serve and (o.is_full or not is_ready)):
+    if o.drained or limping.limping(o) == o.me or (others_serve and (o.is_full or not is_ready)):
         return ProxyAdmission.NO_NEW_CLIENTS
     return ProxyAdmission.OPEN
 

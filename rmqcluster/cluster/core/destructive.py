@@ -8,7 +8,7 @@ from rmqcluster.cluster.core.model import BrokerPhase, Observation, Stage
 from rmqcluster.cluster.core.operations import KINDS, OperationKind
 
 # The actions that are destructive in any situation.
-ALWAYS = (actions.ForgetName, actions.RemoveMember, actions.SetAside, actions.JoinByCommand)
+ALWAYS = (actions.ForgetName, actions.RemoveMember, actions.SetAside, actions.JoinByCommand, actions.StepAside)
 
 
 def is_destructive(action: object, o: Observation) -> bool:

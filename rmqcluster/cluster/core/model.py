@@ -28,6 +28,7 @@ from rmqcluster.cluster.core.disk import DiskReport as DiskReport
 from rmqcluster.cluster.core.disk import Marker as Marker
 from rmqcluster.cluster.core.disk import Stage as Stage
 from rmqcluster.cluster.core.founding_facts import Founding
+from rmqcluster.cluster.core.links import Aside, LinkFindings, LinkView
 from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.operations import Operation
 from rmqcluster.cluster.core.queues.facts import QueueReport
@@ -133,6 +134,7 @@ class Announcement:
     stuck_queues: tuple[str, ...] = ()  # lease holder only: the labels of the first few stuck queues
     last_backup: LastBackup | None = None  # lease holder only; also None if there was no backup
     logins: tuple[LoginCheck, ...] | None = None  # empty if the check is off; None from older releases
+    links: LinkFindings | None = None  # None while it knows of nothing wrong with any link
 
     @property
     def has_identity(self) -> bool:
@@ -359,6 +361,10 @@ class Observation(_Answered):
     drained: bool = False  # the broker is in maintenance mode
     is_full: bool = False  # the broker is known to have reached its `connection_max`
     stop_prepared: bool = False  # the step that moves queue leaders away before the stop is done
+    links: LinkView = field(default_factory=LinkView)
+    faulty_since: float | None = None  # this member stalls, or has a bad link to another
+    faulty_at: float = 0.0  # when that was last the case
+    aside: Aside | None = None
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "answers", {})

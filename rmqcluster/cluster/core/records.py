@@ -25,6 +25,7 @@ REPLACING = "replacing"  # it keeps its broker down until its old membership is 
 OLD_DISK = "old disk"  # it waits to be replaced, because its data is an old copy
 DAMAGED = "damaged"  # it waits to be replaced, because its files are damaged
 DISK_FAILED = "disk failed"  # its disk hangs, or answers with errors
+SET_ASIDE = "set aside"  # its broker is kept down, because it limps
 
 # The actions that the store writes together with an event in the history; `SetMaster` only if it ends an
 # operation.

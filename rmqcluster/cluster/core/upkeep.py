@@ -7,7 +7,7 @@ have disk space for it. A *long action* is one that runs beside the supervisor's
 
 from dataclasses import replace
 
-from rmqcluster.cluster.core import evidence, generations
+from rmqcluster.cluster.core import evidence, generations, limping
 from rmqcluster.cluster.core.hosts import host_name, is_same_host
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, Observation, StoreView
 from rmqcluster.cluster.core.operations import KINDS, Operation, OperationKind
@@ -59,10 +59,10 @@ def holds_lease(o: Observation) -> bool:
 
 
 def usable(o: Observation) -> frozenset[str]:
-    """Return the members that can take replicas and leaders: those that this broker sees running, unless drained."""
+    """Return the members that can take replicas and leaders: those seen running, unless drained or limping."""
     drained = {node for node, peer in evidence.others(o).items() if peer.drained} | ({o.me} if o.drained else set())
     drained |= o.queues.drained if o.queues is not None else frozenset()
-    return o.view.running - drained if o.view is not None else frozenset()
+    return o.view.running - drained - {limping.limping(o)} if o.view is not None else frozenset()
 
 
 def failed_lately(o: Observation, longest_seconds: float = FAILED_SECONDS_MAX) -> bool:

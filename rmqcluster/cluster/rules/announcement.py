@@ -7,7 +7,7 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
-from rmqcluster.cluster.core import evidence, upkeep
+from rmqcluster.cluster.core import evidence, limping, upkeep
 from rmqcluster.cluster.core.adoption import consent_heard
 from rmqcluster.cluster.core.generations import memory
 from rmqcluster.cluster.core.hosts import own_address
@@ -25,7 +25,16 @@ from rmqcluster.cluster.core.model import (
 )
 from rmqcluster.cluster.core.operations import JOINS, Operation, OperationKind
 from rmqcluster.cluster.core.queues.single_copies import OnlyCopies, only_on
-from rmqcluster.cluster.core.records import DAMAGED, DISK_FAILED, FROZEN, NO_MAJORITY, STOPPING, Heartbeat, Identity
+from rmqcluster.cluster.core.records import (
+    DAMAGED,
+    DISK_FAILED,
+    FROZEN,
+    NO_MAJORITY,
+    SET_ASIDE,
+    STOPPING,
+    Heartbeat,
+    Identity,
+)
 from rmqcluster.cluster.core.remarks import Blocker, BlockerKind, Code, QueueNote
 from rmqcluster.cluster.rules.frozen import seconds_until_restart
 from rmqcluster.cluster.rules.lost_disks import founded_under_known_name
@@ -44,7 +53,8 @@ AGE_STEP_SECONDS = 10  # announced durations are rounded up to a multiple of thi
 Pairs = tuple[tuple[str, str], ...]  # node names, each with an address or a host
 Held = tuple[Operation, float]  # an operation whose record this member keeps alive, and the time of its deadline
 STALLED_SECONDS = 60.0  # a member that has not registered after this long reports what it waits for
-EXPLAINED = (STOPPING, NO_MAJORITY, DAMAGED, DISK_FAILED, "twin")  # states for which the status has its own advice
+# The states for which the status has its own advice.
+EXPLAINED = (STOPPING, NO_MAJORITY, DAMAGED, DISK_FAILED, SET_ASIDE, "twin")
 _KNOWN_OPERATIONS = frozenset(kind.value for kind in OperationKind)
 
 
@@ -102,6 +112,7 @@ def announcement(
         adopting=o.disk.adopting,
         answers=_answers(o),
         seen_cluster_id=None if o.disk.kind is DiskKind.DATA else o.seen_cluster_id,
+        links=limping.findings(o),
     )
 
 

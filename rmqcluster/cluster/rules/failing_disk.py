@@ -1,6 +1,6 @@
 """Rules for a member whose disk hangs or fails.
 
-If that lasts and the others can serve without it, its broker is stopped, and boots again when the disk works.
+If that lasts and the others can serve without it, `set_aside.py` stops its broker until the disk works again.
 `why_not_stopped` has the exceptions. The reason to stop it is that, while it runs, its peers wait for it whenever a
 queue is declared.
 
@@ -15,7 +15,7 @@ from rmqcluster.cluster.core.hosts import host_name
 from rmqcluster.cluster.core.model import Announcement, Observation
 from rmqcluster.cluster.core.records import DISK_FAILED
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
-from rmqcluster.cluster.rules.shared import broker_down, broker_up, membership_confirmed, unregister
+from rmqcluster.cluster.rules.shared import broker_up, membership_confirmed, unregister
 
 # How long a disk must at least be the only one that fails. This allows for two probes, because disks that stall
 # or recover together are noticed up to one probe apart.
@@ -59,6 +59,8 @@ def stop_allowed(o: Observation) -> bool:
 
 def why_not_stopped(o: Observation) -> str:
     """Return why the broker may not be stopped because of its disk, or "" if it may."""
+    if not o.policy.set_aside:
+        return "RMQCLUSTER_SET_ASIDE is off"
     if not o.policy.frozen_seconds:
         return "RMQCLUSTER_FROZEN_SECONDS is 0"
     if o.store is None:
@@ -89,8 +91,5 @@ def report_disk(o: Observation) -> Outcome:
 
 # fmt: off
 RULES = section(disk_unusable,
-    Rule(221, (broker_down,), wait_for_disk, "no broker boots, and no data is judged, on a disk that does not work"),
-    Rule(503, (broker_up, alone_for_long, stop_allowed), stop_for_disk,
-         "it confirms nothing, and holds up declarations through all members"),
     Rule(638, (broker_up, membership_confirmed), report_disk, "a stall may pass, or have a common cause"),
 )

@@ -9,7 +9,7 @@ Each row of `RULES` has a number, conditions that must all hold, an outcome and 
 all files, and the matching row with the lowest number decides.
 """
 
-from rmqcluster.cluster.core import evidence, repairs, upkeep
+from rmqcluster.cluster.core import evidence, limping, repairs, upkeep
 from rmqcluster.cluster.core.actions import EndOperation, Perform, RaiseEpoch, ReleaseLease, SetMaster, TakeLease
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Observation
 from rmqcluster.cluster.core.operations import KINDS, LATE, By, OperationKind, in_words, is_repair
@@ -43,11 +43,11 @@ def cannot_act(o: Observation) -> bool:
     """Tell whether this member is unfit to act for the cluster.
 
     To be fit, it needs Redis, a working disk, and a broker that sees a majority. It has to be confirmed and registered,
-    and enough other members have to be registered too.
+    and enough other members have to be registered too. It must not limp.
     """
     if o.store is None or o.view is None or not o.view.sees_majority() or disk_unusable(o):
         return True
-    if len(upkeep.live_members(o)) < evidence.alive_needed(o):
+    if len(upkeep.live_members(o)) < evidence.alive_needed(o) or limping.limping(o) == o.me:
         return True
     return not evidence.registers(o) or o.me not in o.store.members or evidence.membership_confirmed(o) is not True
 
@@ -240,6 +240,8 @@ def release(o: Observation) -> Outcome:
     """Release the lease, and say why this member can no longer act for the cluster."""
     if disk_unusable(o):
         return Outcome((ReleaseLease(str(o.disk_health)),), str(o.disk_health))
+    if limping.limping(o) == o.me:
+        return Outcome((ReleaseLease("this member limps"),), "this member limps")
     is_stopping = o.stop_asked_at is not None
     reason = "this member stops" if is_stopping else "my broker does not see a majority, or I am not a proven member"
     return Outcome((ReleaseLease(reason, minority=not is_stopping),), reason)

@@ -21,6 +21,7 @@ from rmqcluster.cluster.rules import (
     partition,
     proven,
     recovery,
+    set_aside,
     upgrades,
 )
 from rmqcluster.cluster.rules.engine import Rule, render
@@ -39,6 +40,7 @@ MEMBER_RULES = _in_order(
     lost_disks.RULES,
     damage.RULES,
     failing_disk.RULES,
+    set_aside.MEMBER_RULES,
     boot_with_data.RULES,
     upgrades.RULES,
     blank_disk.RULES,
@@ -49,7 +51,9 @@ MEMBER_RULES = _in_order(
     frozen.RULES,
     adoption.MEMBER_RULES,
 )
-MONITOR_RULES = _in_order(monitor_operations.RULES, monitor_labels_and_queues.RULES, adoption.MONITOR_RULES)
+MONITOR_RULES = _in_order(
+    monitor_operations.RULES, monitor_labels_and_queues.RULES, adoption.MONITOR_RULES, set_aside.MONITOR_RULES
+)
 
 
 def render_tables() -> str:

@@ -225,8 +225,8 @@ def absent(picture: Picture) -> Iterator[Note]:
             continue
         if member.heartbeat_age_seconds is not None and member.state != STOPPING:
             continue
-        if picture.is_wiped(member.node) or picture.is_replaced(member.node):
-            continue  # `operations.blank` reports it
+        if picture.is_wiped(member.node) or picture.is_replaced(member.node) or picture.limps(member.node):
+            continue  # `operations.blank` or `links.notes` reports it
         announced = picture.said(member.node)
         if announced is not None and (announced.state in (FROZEN, DISK_FAILED) or announced.answers is False):
             continue

@@ -10,6 +10,7 @@ from rmqcluster.base.commands import UP, Advice, Command
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.differences import differences
 from rmqcluster.cluster.core.hosts import ClusterKind
+from rmqcluster.cluster.core.links import REDIS
 from rmqcluster.cluster.core.model import Announcement, DiskKind
 from rmqcluster.cluster.core.records import FROZEN, REPLACING
 from rmqcluster.cluster.status.causes import SEE_LOG, fix_of
@@ -24,6 +25,9 @@ SHOW_POSTGRES = Advice("Swarm restarts PostgreSQL if it exits; if this lasts, se
 def redis(picture: Picture) -> Iterator[Note]:
     """Report that Redis cannot be read, and what still works without it."""
     if picture.sources.store is not None:
+        return
+    if any(REDIS in fault.nodes for fault in picture.links.faults):
+        yield Note(store_trouble(picture))  # Redis runs, and `links.notes` has the advice.
         return
     address = shown(picture.sources.store_address, 120)
     fix = picture.sources.store_fix
@@ -235,12 +239,12 @@ def unseen(picture: Picture) -> Iterator[Note]:
     views = known_views(picture.sources)
     for node, view in sorted(views.items()):
         for other in sorted(view.members - view.running - {node}):
-            if picture.is_restarted(node) or picture.is_restarted(other):
+            if picture.is_restarted(node) or picture.is_restarted(other) or picture.limps(other):
                 continue
             if other in views and other in views[other].running:
                 yield Note(
                     f"{name(node)} does not see {name(other)}, which runs: a network partition or a recent crash",
-                    "the brokers reconnect when the network recovers; one that stays apart restarts by itself",
+                    "the brokers reconnect when the network recovers",
                     f"check the network between {name(node)} and {name(other)} (ports 4369 and 25672)",
                 )
 

@@ -4,8 +4,9 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from rmqcluster.cluster.core.hosts import host_name, own_address
+from rmqcluster.cluster.core.links import merged
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, Policy, View
-from rmqcluster.cluster.core.records import FROZEN, STOPPING, UNRESPONSIVE
+from rmqcluster.cluster.core.records import FROZEN, SET_ASIDE, STOPPING, UNRESPONSIVE
 from rmqcluster.cluster.core.remarks import Hold
 from rmqcluster.cluster.status.format import advice_for, in_full, name, shown
 from rmqcluster.cluster.status.model import MemberStatus, Sources
@@ -70,7 +71,10 @@ def membership_confirmed(node: str, policy: Policy, views: Mapping[str, View]) -
 def describe_members(sources: Sources) -> tuple[MemberStatus, ...]:
     """Return one row for each member, sorted by name."""
     views = known_views(sources)
-    return tuple(_describe_member(node, sources, views) for node in member_names(sources))
+    rows = [_describe_member(node, sources, views) for node in member_names(sources)]
+    # The others know of a member that is set aside even if it does not reach Redis.
+    aside = merged(row.links for row in rows).aside
+    return tuple(replace(row, state=SET_ASIDE, running=False) if row.node == aside else row for row in rows)
 
 
 def _describe_member(node: str, sources: Sources, views: Mapping[str, View]) -> MemberStatus:
@@ -108,6 +112,7 @@ def _describe_member(node: str, sources: Sources, views: Mapping[str, View]) -> 
         disk_path=_optional(disk.path if disk else None),
         host=_optional(host_name(announced.host) if announced and announced.host else None),
         logins=announced.logins if announced and not sources.ignores_logins else None,
+        links=announced.links if announced else None,
     )
 
 

@@ -12,6 +12,7 @@ from enum import StrEnum
 
 from rmqcluster.base.commands import PLAIN, Command, Here, Shell
 from rmqcluster.cluster.core.disk import TOLERATED_STATES
+from rmqcluster.cluster.core.links import LinkFindings
 from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.model import Announcement, Policy, StoreView, View
 from rmqcluster.cluster.core.operations import OperationKind
@@ -111,6 +112,7 @@ class MemberStatus:
     disk_path: str | None = None
     host: str | None = None
     logins: tuple[LoginCheck, ...] | None = None  # empty if the check is off
+    links: LinkFindings | None = None  # what it has found wrong with the links of all members
 
     @property
     def has_failed_disk(self) -> bool:
@@ -199,6 +201,7 @@ class Status:
     tasks: TaskHealth = field(default_factory=TaskHealth)
     affects_only_tasks: bool = False  # all that is wrong concerns tasks or their database
     missing_services: tuple[str, ...] = ()
+    links: LinkFindings = field(default_factory=LinkFindings)
 
     @property
     def exit_code(self) -> ExitCode:
@@ -244,4 +247,6 @@ class Status:
             "proxies": self.proxies and asdict(self.proxies),
             "tasks": self.tasks.report and self.tasks.report.state.value,
             "changed_by_hand": None,  # only a Swarm manager knows that, and fills it in
+            "link_faults": [asdict(fault) | {"text": str(fault)} for fault in self.links.faults],
+            "set_aside": self.links.aside,
         }

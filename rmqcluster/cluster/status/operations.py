@@ -172,6 +172,8 @@ def queues(picture: Picture) -> Iterator[Note]:
     is_converting = picture.operation is not None and picture.operation.kind is OperationKind.CONVERT
     is_stuck = any(note.kind.disruptive or note.kind is NoteKind.REPAIR_DUE for note in notes)
     for note in notes:
+        if picture.is_hampered and not note.kind.harmless and note.kind is not NoteKind.CONVERTING:
+            continue  # Across a bad link, a queue that serves can look broken.
         if is_converting and note.kind in PASSING_NOTES:
             continue
         if note.kind is NoteKind.SINGLE_REPLICA and picture.single_copies is not None:

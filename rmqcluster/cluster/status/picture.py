@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from rmqcluster.base.commands import from_member
 from rmqcluster.cluster.core.adoption import is_pending
 from rmqcluster.cluster.core.hosts import ClusterKind, cluster_kind_of, host_name
+from rmqcluster.cluster.core.links import REDIS, LinkFindings, merged
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, ChangeNote, DiskKind
 from rmqcluster.cluster.core.operations import Operation, OperationKind
 from rmqcluster.cluster.core.queues.facts import LASTING_SECONDS
@@ -141,6 +142,22 @@ class Picture:
         """The alarms that any broker reports, such as "disk rabbit@a"."""
         views = known_views(self.sources).values()
         return tuple(sorted({shown(alarm, 120) for view in views for alarm in view.alarms}))
+
+    @property
+    def links(self) -> LinkFindings:
+        """What the members have found wrong with their links."""
+        return merged(member.links for member in self.members)
+
+    @property
+    def is_hampered(self) -> bool:
+        """Whether a fault of a link or a host may be keeping clients waiting."""
+        findings = self.links
+        return any(REDIS not in fault.nodes and findings.aside not in fault.nodes for fault in findings.faults)
+
+    def limps(self, node: str) -> bool:
+        """Tell whether a fault that the status names explains why this member is silent or absent."""
+        findings = self.links
+        return node == findings.aside or any(node in fault.nodes for fault in findings.faults)
 
     @property
     def operation(self) -> Operation | None:

@@ -14,7 +14,7 @@ from rmqcluster.cluster.core.records import Moved
 from rmqcluster.cluster.core.remarks import NoteKind
 from rmqcluster.cluster.status import absence as absence
 from rmqcluster.cluster.status import checks as checks
-from rmqcluster.cluster.status import disks, logins, notices, operations, risks, single_copies, tasks, warnings
+from rmqcluster.cluster.status import disks, links, logins, notices, operations, risks, single_copies, tasks, warnings
 from rmqcluster.cluster.status.checks import store_trouble
 from rmqcluster.cluster.status.format import advice_for, duration, in_full, name, names, short_name, shown
 from rmqcluster.cluster.status.members import known_views
@@ -27,6 +27,7 @@ CHECKS: tuple[Callable[[Picture], Iterator[Note]], ...] = (
     notices.change,
     notices.pending,
     operations.paused,
+    links.notes,
     checks.redis,
     checks.founding_again,
     checks.postgres,
@@ -172,6 +173,7 @@ def summarise(sources: Sources) -> Status:
         unconverted=picture.unconverted,
         operator_shell=sources.operator_shell,
         workload=sources.workload,
+        links=picture.links,
         essential=frozenset(text for note in essential for text in (in_full(note.reason), _advice(note, sources))),
     )
 
@@ -225,12 +227,16 @@ def _headline(picture: Picture, verdict: Verdict) -> str:
     count = f"{len(open_to_clients)} of {picture.total}"
     if picture.serving >= picture.needed and (login_headline := logins.headline(picture)):
         return f"{verdict.name}  {login_headline}"
+    if cut_off := [member.node for member in picture.members if member.links and member.links.is_cut_off]:
+        return f"{verdict.name}  {names(cut_off)} is CUT OFF, and cannot tell whether the others serve."
     if verdict is Verdict.UNKNOWN:
         return f"UNKNOWN  {picture.serving} of {picture.total} brokers seen to run; the others could not be read."
     if verdict is Verdict.UNAVAILABLE:
         return f"UNAVAILABLE{_since(_unavailable_seconds(picture))}  {_unavailable(picture)}"
     if picture.alarms:
         return f"BLOCKED  publishers blocked on ALL nodes; consumers work. {count} members serve."
+    if picture.is_hampered:
+        return f"DEGRADED  {count} members run, but a bad link or host may keep clients waiting."
     if sources.store is None:
         clients = ", clients unaffected" if len(open_to_clients) == picture.total else ""
         return f"COORDINATION LOST{_since(sources.store_lost_seconds)}. Brokers {count} serve{clients}."

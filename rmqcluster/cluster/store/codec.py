@@ -32,7 +32,8 @@ VERSION = 2
 VALUE_LIMIT_BYTES = 64 * 1024
 MAC = ',"mac":"'
 
-Signed = Announcement | ChangeNote | Claim | Record | Lease | NameOwner | Operation | WorkloadReport | int | float | str
+Plain = int | float | str | list[Any]  # stored in the field `value`
+Signed = Announcement | ChangeNote | Claim | Record | Lease | NameOwner | Operation | WorkloadReport | Plain
 
 
 class Foreign(Malformed):
@@ -137,7 +138,7 @@ def _remark_fields(announcement: Announcement) -> dict[str, object]:
 
 def _dump(value: Signed, until: float | None) -> str:
     """Encode `value` as JSON with its format version and expiry, but without a signature."""
-    content = {"value": value} if isinstance(value, int | float | str) else _plain(value)
+    content = {"value": value} if isinstance(value, int | float | str | list) else _plain(value)
     content |= _remark_fields(value) if isinstance(value, Announcement) else {}
     content |= stored_gaps(value) if isinstance(value, WorkloadReport) else {}
     expiry = {} if until is None else {"until": round(until, 3)}

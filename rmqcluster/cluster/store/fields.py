@@ -16,6 +16,7 @@ from rmqcluster.cluster.core import older_releases
 from rmqcluster.cluster.core.certificates import TlsState
 from rmqcluster.cluster.core.disk import DiskHealth
 from rmqcluster.cluster.core.hosts import own_address
+from rmqcluster.cluster.core.links import LinkFault, LinkFindings
 from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.model import (
     Announcement,
@@ -206,6 +207,10 @@ _tls = record(
     {_short_texts: "expiring"},
 )
 login_checks = each(record(LoginCheck, {word: "outcome listener", number: "port", flag: "is_moved", text: "detail"}), 8)
+_link_fault = record(LinkFault, {_short_texts: "nodes hosts", word: "kind", number: "port percent"})
+link_findings = record(
+    LinkFindings, {each(_link_fault): "faults", maybe(node): "limping aside", text: "obstacle", flag: "is_cut_off"}
+)
 _ANNOUNCEMENT = record(
     _build_announcement,
     {
@@ -235,6 +240,7 @@ _ANNOUNCEMENT = record(
         each(_commands, REMARKS_LIMIT): "notes_commands later_notes_commands",
         _tls: "tls",
         login_checks: "logins",
+        link_findings: "links",
         record(LastBackup, {seconds: "at", number: "overdue_hours"}): "last_backup",
         _single_copies: "single_copies",
         each(record(OnlyCopies, {node: "node", number: "count", _short_texts: "labels"})): "only_copies",

@@ -8,6 +8,7 @@ The *log* is this supervisor's output, and the *history* is the stream of events
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Protocol, get_args
@@ -17,9 +18,10 @@ from rmqcluster.cluster.core.adoption import as_found
 from rmqcluster.cluster.core.destructive import is_destructive
 from rmqcluster.cluster.core.founding_facts import BrokerContents
 from rmqcluster.cluster.core.generations import at_boot
+from rmqcluster.cluster.core.links import Aside
 from rmqcluster.cluster.core.model import Decision, Marker, Observation, Purpose, Stage
 from rmqcluster.cluster.core.operations import KINDS, step
-from rmqcluster.cluster.core.records import Boot, Counted, Event, Identity, counted, event_for
+from rmqcluster.cluster.core.records import SET_ASIDE, Boot, Counted, Event, Identity, counted, event_for
 from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.core.upkeep import with_known_damage
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, DiskUnavailable, RmqclusterError
@@ -83,6 +85,8 @@ class Executor:
             actions.StopBroker: self._stop,
             actions.KillBroker: self._kill,
             actions.AbortBroker: self._abort,
+            actions.StepAside: self._step_aside,
+            actions.ComeBack: self._come_back,
             actions.AcceptFiles: self._accept_files,
             actions.JoinByCommand: self._join_by_command,
             actions.Provision: self._provision,
@@ -222,6 +226,20 @@ class Executor:
         self._worker.submit(
             Event(observation.me, "kill", act.reason, decision.rule, operation=repair_id, code=Code.REPAIR)
         )
+
+    def _step_aside(self, act: actions.StepAside, observation: Observation, decision: Decision) -> None:
+        def hand_over() -> None:
+            with suppress(CommandFailed):  # likely on a bad link; the queues then elect their leaders
+                self._commands.prepare_stop(act.hand_over_seconds)
+
+        self._memory.aside = Aside(observation.now, act.count)
+        if act.hand_over_seconds:
+            self._long(SET_ASIDE, hand_over, decision, quiet=True)
+
+    def _come_back(self, act: actions.ComeBack, observation: Observation, decision: Decision) -> None:
+        self._memory.aside = observation.aside and replace(observation.aside, ended_at=observation.now)
+        self._memory.faulty_since = None
+        self._record("return", decision.reason, decision.rule)
 
     def _accept_files(self, act: actions.AcceptFiles, observation: Observation, decision: Decision) -> None:
         """Drop the record that shows the broker's files to be damaged, as the operator has chosen to boot with them."""

@@ -40,6 +40,8 @@ from rmqcluster.supervisor.agent.act import Executor, Parts
 from rmqcluster.supervisor.agent.conversion_watch import ConversionWatch
 from rmqcluster.supervisor.agent.disk_news import DiskNews
 from rmqcluster.supervisor.agent.file_watch import FileWatch
+from rmqcluster.supervisor.agent.link_news import LinkNews
+from rmqcluster.supervisor.agent.link_watch import LinkWatch
 from rmqcluster.supervisor.agent.memory import Memory, observe
 
 
@@ -66,6 +68,7 @@ class Agent:
         self._stuck_queues: tuple[str, ...] = ()
         self._last_backup: LastBackup | None = None
         self._disk_news = DiskNews()
+        self._link_news = LinkNews()
         self._conversions = ConversionWatch()
         self._plugin_data: plugin_data.PluginData | None = None
         # The time of the inspection, and the broker's alarms, from which the notes were derived.
@@ -80,6 +83,7 @@ class Agent:
         self.login_checks: Callable[[], tuple[LoginCheck, ...] | None] = lambda: None
         self.disk_health: Callable[[bool], DiskHealth | None] = lambda _is_broker_down: None
         self.file_watch: FileWatch | None = None
+        self.link_watch: LinkWatch | None = None
         self.member_rules: tuple[Rule, ...] = MEMBER_RULES
         self.monitor_rules: tuple[Rule, ...] = MONITOR_RULES
 
@@ -143,12 +147,14 @@ class Agent:
         cluster. The others can only take a free lease, or do small chores such as ending an abandoned operation.
         """
         observation = self._remember_peers(self._observe())
+        if self.link_watch is not None:
+            self.link_watch.follow(observation)
         self._log_new_warnings(observation)
         decision = decide(self.member_rules, observation)
         may_monitor = observation.store is not None and evidence.stage(observation) is Stage.MEMBER
         monitor_decision = decide(self.monitor_rules, observation) if may_monitor else None
         self._say_change("member", decision)
-        for event in self._disk_news.events(observation, decision):
+        for event in (*self._disk_news.events(observation, decision), *self._link_news.events(observation)):
             self._parts.worker.submit(event)
         # If this member has ended an operation whose record Redis still has, send the action that ends it again.
         if undelivered_end := self.memory.end_again(observation.store):
@@ -173,6 +179,8 @@ class Agent:
         if parts.prober.active != (broker.phase is BrokerPhase.READY):
             parts.prober.active = broker.phase is BrokerPhase.READY
             parts.prober.wake()
+        if self.link_watch is not None:
+            self.memory.links = self.link_watch.view()
         return observe(
             self._identity,
             self._policy,

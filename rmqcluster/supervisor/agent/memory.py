@@ -11,12 +11,13 @@ import threading
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields, replace
 
-from rmqcluster.cluster.core import evidence, model, upkeep
+from rmqcluster.cluster.core import evidence, limping, model, upkeep
 from rmqcluster.cluster.core.actions import EndOperation
 from rmqcluster.cluster.core.differences import stamp_wanted
 from rmqcluster.cluster.core.disk import DiskHealth, FileCheck
 from rmqcluster.cluster.core.founding_facts import BrokerContents, Founding
 from rmqcluster.cluster.core.generations import went_back
+from rmqcluster.cluster.core.links import Aside, LinkView
 from rmqcluster.cluster.core.model import (
     BrokerPhase,
     BrokerState,
@@ -117,6 +118,11 @@ class Memory:
     counts: Counts = field(default_factory=dict)  # for the metrics
     lost_at: float | None = None  # when a member was lost; None once all queues are fully replicated again
     recovery_seconds: Histogram = field(default_factory=lambda: Histogram(RECOVERY_SECONDS))
+    links: LinkView = field(default_factory=LinkView)
+    faulty_since: float | None = None  # since when this member has stalled, or had a bad link to another
+    faulty_at: float = 0.0  # when that was last the case
+    aside: Aside | None = None
+    was_view_distorted: bool = False
     _lock: threading.Lock = field(default_factory=threading.Lock, repr=False, compare=False)
 
     def begun(self, step: str) -> None:
@@ -269,6 +275,17 @@ class Memory:
         if answers.facts is not None and answers.facts.is_drained is not None:
             self.drained = answers.facts.is_drained
 
+    def follow_links(self, o: Observation) -> None:
+        """Note how long this member has had a fault, and outdate an inspection that was made across a bad link."""
+        if limping.has_fault(o, o.me):
+            self.faulty_since = self.faulty_since or o.now
+            self.faulty_at = o.now
+        else:
+            self.faulty_since = None
+        if self.was_view_distorted and not limping.is_view_distorted(o):
+            self.members_changed_at = o.now
+        self.was_view_distorted = limping.is_view_distorted(o)
+
     def watch(self, now: float, view: View | None) -> None:
         """Note since when our broker has seen each absent member down. Without a `view`, nothing changes."""
         if view is not None:
@@ -394,6 +411,9 @@ def _conclude(memory: Memory, observation: Observation) -> Observation:
         or evidence.open_claim(observation) is not None
     ):
         memory.hopeless_since = observation.now
+    memory.follow_links(observation)
+    if memory.members_changed_at != observation.members_changed_at:
+        observation = replace(observation, members_changed_at=memory.members_changed_at)
     memory.founding = remembered(observation)
     memory.frozen_since = (memory.frozen_since or observation.now) if broker_frozen(observation) else None
     memory.smaller_side_since = (

@@ -83,6 +83,7 @@ class Reach:
     turn: Lock = field(default_factory=Lock)
     shared: Shared = field(default_factory=Shared)  # caches the status page
     witness: "Callable[[Context], Answer] | None" = None  # tells a proxy whether the brokers have dropped a member
+    links: Callable[[str], str] | None = None  # returns the link reports, signed for the given nonce
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,7 @@ They say whether this member's supervisor is alive (`/livez`), whether clients m
 HAProxy), and why the supervisor does what it does (`/explain`).
 """
 
-from rmqcluster.cluster.core import evidence
+from rmqcluster.cluster.core import evidence, limping
 from rmqcluster.cluster.core.admission import ProxyAdmission, admission
 from rmqcluster.cluster.core.hosts import host_name
 from rmqcluster.cluster.core.logins import NOT_CHECKED_YET, accepts_logins, keeps_clients_out
@@ -94,7 +94,7 @@ def _not_ready(context: Context) -> str:
     """Return why clients should not connect to this member, or "" if they may.
 
     A ready member has a usable disk, a running broker and a confirmed membership. It is registered, unless Redis is
-    unreachable, and it is not held, drained or stopping.
+    unreachable, and it is not held, limping, drained or stopping.
     """
     snapshot = context.snapshot
     if snapshot is None or context.tick_age_seconds > LIVE_SECONDS:
@@ -113,6 +113,8 @@ def _not_ready(context: Context) -> str:
         return f"membership {'unknown' if snapshot.said.mutual is None else 'not confirmed'}: {shown(decision.reason)}"
     if observation.store is not None and not snapshot.registered:
         return "not registered yet"
+    if limping.limping(observation) == observation.me:
+        return shown(str(limping.member_faults(observation)[0]))
     if observation.drained:
         return "in maintenance"
     return "stopping" if observation.stop_asked_at is not None else ""

@@ -11,9 +11,10 @@ from datetime import UTC, datetime
 from rmqcluster import __version__
 from rmqcluster.cluster.core.certificates import WARNING_DAYS
 from rmqcluster.cluster.core.disk import DiskState
+from rmqcluster.cluster.core.links import Link
 from rmqcluster.cluster.core.model import BrokerPhase, Observation
 from rmqcluster.cluster.core.queues.facts import leaderless, short, stalled
-from rmqcluster.cluster.core.records import Counted, Snapshot
+from rmqcluster.cluster.core.records import SET_ASIDE, Counted, Snapshot
 from rmqcluster.cluster.core.workload.report import WarningKind, WorkloadReport
 from rmqcluster.cluster.status.model import MemberStatus, Status, Verdict
 from rmqcluster.cluster.status.warnings import gaps
@@ -95,6 +96,10 @@ def _held(row: MemberStatus) -> bool | None:
     return None if row.drained is None else row.held is not None
 
 
+def _is_aside(row: MemberStatus) -> bool | None:
+    return None if row.state is None else row.state == SET_ASIDE
+
+
 def _disks(status: Status) -> Samples:
     """Return a sample for each member's disk and each possible state, which is true for the state that it is in."""
     return {
@@ -103,6 +108,21 @@ def _disks(status: Status) -> Samples:
         if row.disk_state is not None
         for state in DiskState
     }
+
+
+def _link_faults(status: Status) -> Samples:
+    """Return a sample for each bad link and each stalling host. The latter has no second host."""
+    return {(*(*fault.hosts, "", "")[:2], fault.kind): 1 for fault in status.links.faults}
+
+
+def _own_links(snapshot: Snapshot) -> tuple[Link, ...]:
+    report = snapshot.observation.links.reports.get(snapshot.observation.me)
+    return () if report is None else report.links
+
+
+def _stalled_ratio(_: Status, snapshot: Snapshot) -> Value:
+    report = snapshot.observation.links.reports.get(snapshot.observation.me)
+    return None if report is None else report.stalled_percent / 100
 
 
 def _warnings(report: WorkloadReport | None) -> Samples:
@@ -138,6 +158,11 @@ DISKS = (
     "rmqcluster_member_disk_state",
     "1 for how its data volume takes synced writes: ok, slow, hanging, failed or unknown.",
     ("node", "host", "path", "state"),
+)
+LINK_FAULTS = (
+    "rmqcluster_link_fault",
+    "1 for each lasting fault: no_name, no_answer, large_packets_lost, lossy or stalling.",
+    ("host", "other_host", "kind"),
 )
 BUILD = ("rmqcluster_build_info", "1 for the version of rmqcluster.")
 REFUSALS = ("rmqcluster_refusals_total", "Operations that this member refused, by the rule that decided.")
@@ -179,6 +204,7 @@ SINGLE: tuple[tuple[str, str, Read], ...] = (
     ("rmqcluster_registered", "Is this member registered?", lambda _, snapshot: snapshot.registered),
     ("rmqcluster_held", "Is this member held for the operator?",
      lambda _, snapshot: snapshot.decision.held is not None),
+    ("rmqcluster_stalled_ratio", "How much of the last 24 s this member could not run.", _stalled_ratio),
     ("rmqcluster_bugs", "Unexpected errors since the start.", lambda _, snapshot: snapshot.bugs),
     ("rmqcluster_decision_rule", "Number of the rule that decided last.", lambda _, snapshot: snapshot.decision.rule),
     ("rmqcluster_operation_age_seconds", "Since that operation was requested.", _operation_age),
@@ -202,10 +228,18 @@ OF_WORKLOAD: tuple[tuple[str, str, tuple[str, ...], Callable[[WorkloadReport | N
     ("rmqcluster_alarm_forecast_seconds", "Until its disk or memory alarm at the present rate, if one is in sight.",
      ("node", "resource"), _alarm_forecasts),
 )
+# Metrics with one sample for each of this member's links, which has the label `peer`.
+OF_LINKS: tuple[tuple[str, str, Callable[[Link], Value]], ...] = (
+    ("rmqcluster_link_loss_ratio", "Recent small probes that got no answer.", lambda link: link.loss_percent / 100),
+    ("rmqcluster_link_small_seconds", "Round trip of a small packet, if they pass.", lambda link: link.small_seconds),
+    ("rmqcluster_link_large_seconds", "Smoothed round trip after a large packet, if they pass.",
+     lambda link: link.large_seconds),
+)
 # fmt: on
 # Metrics with one sample for each member, which has the label `node`.
 OF_MEMBERS: tuple[tuple[str, str, Callable[[MemberStatus], Value]], ...] = (
     ("rmqcluster_member_drained", "Is it in maintenance?", lambda row: row.drained),
+    ("rmqcluster_member_set_aside", "Is it set aside because it limps?", _is_aside),
     ("rmqcluster_member_held", "Is it held for the operator?", _held),
     ("rmqcluster_member_running", "Does this member's broker run?", lambda row: row.running),
     ("rmqcluster_member_mutual", "Is this membership confirmed?", lambda row: row.mutual),
@@ -240,12 +274,15 @@ def metrics_text(status: Status | None, snapshot: Snapshot | None, tick_age_seco
         for name, help_text, read_member in OF_MEMBERS:
             scrape.labelled(name, help_text, "node", {row.node: read_member(row) for row in status.members})
         scrape.with_labels(*DISKS, _disks(status))
+        scrape.with_labels(*LINK_FAULTS, _link_faults(status))
         scrape.with_labels(*EXPIRING, _expiring(status))
         for name, help_text, labels, read_workload in OF_WORKLOAD:
             scrape.with_labels(name, help_text, labels, read_workload(status.workload))
     if status is not None and snapshot is not None:
         for name, help_text, read_own in SINGLE:
             scrape.single(name, help_text, read_own(status, snapshot))
+        for name, help_text, read_link in OF_LINKS:
+            scrape.labelled(name, help_text, "peer", {link.peer: read_link(link) for link in _own_links(snapshot)})
         refusals = {
             str(rule): count for (counter, rule), count in snapshot.counts.items() if counter is Counted.REFUSALS
         }

@@ -8,7 +8,17 @@ from dataclasses import asdict, replace
 from datetime import UTC, datetime
 
 from rmqcluster.cluster.core.records import Snapshot
-from rmqcluster.supervisor.api.answers import EVENTS, HTML, PROMETHEUS, Answer, Context, as_json, not_now, starting
+from rmqcluster.supervisor.api.answers import (
+    EVENTS,
+    HTML,
+    JSON,
+    PROMETHEUS,
+    Answer,
+    Context,
+    as_json,
+    not_now,
+    starting,
+)
 from rmqcluster.supervisor.api.document import status_of
 from rmqcluster.supervisor.api.metrics import metrics_text
 from rmqcluster.supervisor.api.operator_shell import where_to_type
@@ -31,6 +41,13 @@ def disk(context: Context) -> Answer:
     own_disk = context.snapshot.observation.disk
     generations = dict(own_disk.marker.generations) if own_disk.marker else {}
     return as_json({"cluster_id": own_disk.cluster_id, "generation": own_disk.generation, "generations": generations})
+
+
+def links(context: Context) -> Answer:
+    """Answer another supervisor with the link reports that this one has."""
+    if context.reach.links is None:
+        return starting()
+    return Answer(200, JSON, context.reach.links(context.given.get("nonce", "")))
 
 
 def metrics(context: Context) -> Answer:

@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from rmqcluster.cluster.control import pauses
 from rmqcluster.cluster.core.admission import DROPPED_STATUS, WITNESS_PATH
+from rmqcluster.cluster.core.links import LINKS_PATH
 from rmqcluster.supervisor.api import health, reports, shapes, verbs
 from rmqcluster.supervisor.api.answers import EVENTS, HTML, PROMETHEUS, TEXT, Answer, Context, Request, as_json
 from rmqcluster.supervisor.api.openapi import document
@@ -71,6 +72,14 @@ TABLE = (
     Route("/explain", health.explain, "the rules that it follows, and why not those above", TEXT, str, (503,)),
     Route("/config", reports.config, "the settings; secrets and names of accounts are masked", shape=shapes.CONFIG),
     Route("/disk", reports.disk, "how new its disk is, for its peers", shape=shapes.DISK, statuses=(503,)),
+    Route(
+        LINKS_PATH,
+        reports.links,
+        "what the members have measured of their links, signed, for its peers",
+        shape={},
+        statuses=(400, 503),
+        parameters=(Parameter("nonce", "any text, which the signature then covers"),),
+    ),
     Route("/metrics", reports.metrics, "for Prometheus", PROMETHEUS, str),
     Route("/openapi.json", _description, "this table for programs", shape={}),
     Route("/", reports.page, "the status for people, as it changes", HTML, str, (503,), names_clients=True),

@@ -75,6 +75,10 @@ class ApiServer:
         self._reach = replace(self._reach, store=store, lookups=lookups, witness=witness)
         self._snapshot = snapshot
 
+    def serve_links(self, signed_reports: Callable[[str], str]) -> None:
+        """Answer `/links` with what this function returns for the request's nonce."""
+        self._reach = replace(self._reach, links=signed_reports)
+
     def wake(self) -> None:
         """Tell the clients of `/events` that there may be news, without waiting for them."""
         self._feed.wake()

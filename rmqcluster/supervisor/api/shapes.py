@@ -7,6 +7,7 @@ and so is a dataclass. `[str]` and `tuple[str, ...]` are arrays, and `dict[str, 
 from dataclasses import dataclass
 
 from rmqcluster.cluster.core.bus_peers import BusPeer
+from rmqcluster.cluster.core.links import LinkFault
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.queues.single_copies import SingleCopies
 from rmqcluster.cluster.core.records import Event
@@ -71,6 +72,8 @@ STATUS = {
     "proxies": ProxyCount | None,
     "tasks": TaskState | None,
     "changed_by_hand": dict[str, tuple[str, ...]] | None,
+    "link_faults": [{**LinkFault.__annotations__, "text": str}],
+    "set_aside": str | None,
 }
 HISTORY = [Event]
 DISK = {"cluster_id": str | None, "generation": int | None, "generations": dict[str, int]}

@@ -156,7 +156,7 @@ def repair(end: Event, origin: Origin) -> Notification:
     """
     details = (f"The monitor tried a repair, which ended at {utc(end.at)}:", f"  {_prose(end.text)}")
     fields = {"event": "repair", "repair": {"id": end.operation, "outcome": end.kind}}
-    if end.kind == "kill":
+    if end.kind in ("kill", "aside"):
         details = (f"A supervisor stopped its broker at {utc(end.at)}:", details[1])
         return Notification("BROKER STOPPED", origin, details, fields)
     return Notification("repaired" if end.kind == "done" else "REPAIR FAILED", origin, details, fields)

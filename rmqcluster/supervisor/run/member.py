@@ -91,6 +91,7 @@ from rmqcluster.supervisor.api.server import ApiServer
 from rmqcluster.supervisor.api.task_health import TaskWatch, as_deployed, read_task_health
 from rmqcluster.supervisor.api.witness import Witness
 from rmqcluster.supervisor.notify.delivery import Courier
+from rmqcluster.supervisor.run.links import Links
 from rmqcluster.supervisor.run.notifier import Notifier
 from rmqcluster.supervisor.run.start import failure_recorded, settle_cookie
 
@@ -277,7 +278,7 @@ def _run(site: Site, python: Interpreter) -> int:
     provisioner.members = lambda: member_files(agent.snapshot.observation) if agent.snapshot else MemberFiles()
     watcher = Watcher(store, lambda: worker.wake())
     steppers = _steppers(site, store, worker, prober, watcher) + _disk_steppers(site, agent)
-    steppers += _name_and_certificate_steppers(site, agent)
+    steppers += [*_name_and_certificate_steppers(site, agent), _link_stepper(site, agent, ctl, broker)]
 
     workload = _workload_watch(site, agent, ctl, store)
     steppers.append(Stepper("workload", workload.step, site.journal))
@@ -342,6 +343,15 @@ def _name_and_certificate_steppers(site: Site, agent: Agent) -> list[Stepper]:
         agent.tls_state = lambda: certificates.state
         steppers.append(Stepper("certificates", certificates.step, site.journal))
     return steppers
+
+
+def _link_stepper(site: Site, agent: Agent, ctl: Ctl, broker: RabbitProcess) -> Stepper:
+    """Create the thread that measures this member's links and stalls, and let other supervisors ask for the result."""
+    links = Links(site.settings, ctl.read_json, lambda: broker.pid, site.journal)
+    links.watch.on_news = site.wakeup.wake
+    agent.link_watch = links.watch
+    site.http.serve_links(links.answer)
+    return Stepper("links", links.step, site.journal)
 
 
 def _disk_steppers(site: Site, agent: Agent) -> list[Stepper]:

@@ -1,0 +1,140 @@
+"""The records that describe the network between the members, and a member that limps.
+
+A member *limps* if a lasting fault of its links or its host keeps clients waiting, although nothing has died. Each
+supervisor measures its own links (`link_measures.py`), and the supervisors exchange a `LinkReport` without Redis.
+`limping.py` draws the conclusions, which are announced as `LinkFindings`.
+"""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum, auto
+
+REDIS = "Redis"  # stands for Redis where a peer's node name is expected
+LINKS_PATH = "/links"  # where a supervisor serves the reports that it has
+
+
+class FaultKind(StrEnum):
+    """What is wrong with a link or a host. The values are announced, and a later release may add some."""
+
+    NO_NAME = auto()
+    NO_ANSWER = auto()
+    LARGE_PACKETS_LOST = auto()
+    LOSSY = auto()
+    STALLING = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Link:
+    """What one member has measured on its way to a peer, or to Redis."""
+
+    peer: str
+    port: int
+    fault: str = ""  # a `FaultKind`, once it has lasted
+    is_sound: bool = True  # False already while a fault is only suspected
+    loss_percent: int = 0  # of the round trips of small packets
+    small_seconds: float | None = None  # the round trip of a small packet; None if none has come back lately
+    large_seconds: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Needs:
+    """Which members the queues need, as far as one broker knows without asking another."""
+
+    # Members without which a replicated queue has no majority, each with the label of one such queue.
+    voters: tuple[tuple[str, str], ...] = ()
+    only_copy: str = ""  # the label of a durable queue that is in use, and that only this broker has
+    clients: int = 0  # this broker's connections
+
+
+@dataclass(frozen=True, slots=True)
+class LinkReport:
+    """What one supervisor tells the others directly. It has all that is needed to set a member aside without Redis."""
+
+    node: str
+    instance: str
+    host: str
+    port: int = 0  # on which its broker accepts other brokers; 0 if unknown
+    links: tuple[Link, ...] = ()
+    stalled_percent: int = 0  # how much of the recent time it could not run
+    is_up: bool = False  # its broker has booted on a working disk, and is neither drained nor stopping
+    sees: frozenset[str] | None = None  # the members that its broker sees running
+    has_redis: bool = False
+    is_paused: bool | None = None  # according to its last reading of Redis
+    may_set_aside: bool = False  # its settings allow that
+    drain_of: str = ""  # the member whose drain is requested in Redis, for one that cannot read it there
+    is_draining: bool = False  # it has begun an ordinary drain
+    needs: Needs | None = None  # read only while there is a fault
+    yields: bool = False  # it is set aside, or is about to be
+    is_aside: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class LinkView:
+    """The latest reports that one supervisor has, by node name. Its own is among them."""
+
+    reports: Mapping[str, LinkReport] = field(default_factory=dict)
+    made_after: Mapping[str, float] = field(default_factory=dict)  # each report was made at this time or later
+    yields_since: float | None = None  # since when its own report has said `yields`
+    is_isolated: bool = False  # no other supervisor has answered, many times in a row
+
+
+@dataclass(frozen=True, slots=True)
+class Aside:
+    """The last time that this member was set aside."""
+
+    since: float
+    count: int = 1  # how often that has happened in quick succession
+    ended_at: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class LinkFault:
+    """A lasting fault of the link between two members, of one member's link to Redis, or of one member's host."""
+
+    nodes: tuple[str, ...]
+    hosts: tuple[str, ...]
+    kind: str  # a `FaultKind`
+    port: int = 0
+    percent: int = 0  # of the round trips that are lost, or of the time that is stalled
+
+    def __str__(self) -> str:
+        ends = " and ".join(self.hosts)
+        if self.kind == FaultKind.STALLING:
+            return f"STALLS on {ends}: the member stands still, or gets no processor, {self.percent} % of the time"
+        symptoms: dict[str, str] = {
+            FaultKind.NO_NAME: "a host name does not resolve",
+            FaultKind.NO_ANSWER: f"no answer on port {self.port}",
+            FaultKind.LARGE_PACKETS_LOST: "large packets are lost, and small ones pass",
+            FaultKind.LOSSY: f"lossy, {self.percent} % of the round trips fail",
+        }
+        return f"BAD LINK between {ends}: {symptoms.get(self.kind, self.kind)}"
+
+
+@dataclass(frozen=True, slots=True)
+class LinkFindings:
+    """What one supervisor concludes from all reports, for the status."""
+
+    faults: tuple[LinkFault, ...] = ()
+    limping: str | None = None  # the member without which the others would serve well
+    aside: str | None = None  # the member that is set aside
+    obstacle: str = ""  # why no member is set aside
+    is_cut_off: bool = False  # this member reaches neither Redis nor any other member
+
+    def has_fault(self, node: str) -> bool:
+        """Tell whether this member stalls, or is at one end of a bad link to another node."""
+        return any(node in fault.nodes and REDIS not in fault.nodes for fault in self.faults)
+
+
+def merged(announced: Iterable[LinkFindings | None]) -> LinkFindings:
+    """Combine the findings of several members. Where they differ, one that knows who limps is believed first."""
+    ranked = sorted(filter(None, announced), key=lambda findings: (findings.limping is None, not findings.obstacle))
+    if not ranked:
+        return LinkFindings()
+    by_nodes = {fault.nodes: fault for findings in reversed(ranked) for fault in findings.faults}
+    aside = next((findings.aside for findings in ranked if findings.aside), None)
+    return LinkFindings(in_order(by_nodes.values()), ranked[0].limping, aside, ranked[0].obstacle)
+
+
+def in_order(faults: Iterable[LinkFault]) -> tuple[LinkFault, ...]:
+    """Sort faults by their nodes, with those of the links to Redis last."""
+    return tuple(sorted(faults, key=lambda fault: (REDIS in fault.nodes, fault.nodes)))

@@ -1,0 +1,63 @@
+"""The status check for bad links, stalling hosts, and a member that is cut off or set aside.
+
+A *check* takes a `Picture` of the cluster and yields `Note`s (both in `picture.py`). A note has a fact, what happens
+next by itself, and what the operator should do. `summary.py` runs the checks.
+"""
+
+from collections.abc import Iterator
+
+from rmqcluster.base.commands import Advice, Command
+from rmqcluster.cluster.core.links import REDIS, FaultKind, LinkFault
+from rmqcluster.cluster.status.picture import Note, Picture
+
+_REMEDIES: dict[str, str] = {
+    FaultKind.NO_NAME: "check the DNS of {hosts}",
+    FaultKind.NO_ANSWER: "check the firewalls and the routes of {hosts}",
+    FaultKind.LARGE_PACKETS_LOST: "check the MTU of {hosts}, and of any overlay or tunnel between them",
+    FaultKind.LOSSY: "check the cables, network cards and switch ports of {hosts}",
+    FaultKind.STALLING: "check {hosts} for a CPU limit, stolen time, swapping or pauses of the VM",
+}
+
+
+def notes(picture: Picture) -> Iterator[Note]:
+    """Report what the members have found out about their links, and what follows from it."""
+    for member in picture.members:
+        if member.links is not None and member.links.is_cut_off:
+            location = f"{member.node}{picture.place(member.node)}"
+            yield Note(
+                f"{location} is CUT OFF: neither Redis nor any other member's host answers it",
+                do=f"check the network of {location}, and ask for the status on another host: the others may serve",
+                essential=True,
+            )
+    faults = picture.links.faults
+    for fault in faults:
+        yield Note(str(fault), do=_remedy(fault.kind, faults), essential=REDIS not in fault.nodes)
+    if node := picture.links.aside:
+        yield Note(
+            f"{node} SET ASIDE{picture.place(node)}: its broker is stopped so that no client waits for it",
+            f"{node} returns with its data once it has been sound for a while, or at once if another member is lost",
+            essential=True,
+        )
+    elif picture.is_hampered:
+        yield _outlook(picture)
+
+
+def _remedy(kind: str, faults: tuple[LinkFault, ...]) -> str:
+    """Return the advice for all faults of one kind. It names the hosts that they have in common, if there are any."""
+    ends = [set(fault.hosts) for fault in faults if fault.kind == kind]
+    hosts = set.intersection(*ends) or set.union(*ends)
+    return _REMEDIES.get(kind, "check the network of {hosts}").format(hosts=" and ".join(sorted(hosts)))
+
+
+def _outlook(picture: Picture) -> Note:
+    """Say whether a member will be set aside, and if not, how the operator can do that."""
+    findings = picture.links
+    if findings.limping and not findings.obstacle:
+        return Note("", f"{findings.limping} gets no new clients, and is set aside if this lasts")
+    ends = [node for fault in findings.faults if REDIS not in fault.nodes for node in fault.nodes]
+    node = findings.limping or max(ends, key=lambda end: (ends.count(end), end))
+    advice: str = Advice("if clients wait, set one member aside yourself: ", Command(f"drain {node}"))
+    if picture.sources.store is None:
+        advice = f"if clients wait, stop the service or the host of {node}"
+    reason = f"no member is set aside: {findings.obstacle}" if findings.obstacle else ""
+    return Note(reason, do=advice if picture.serving > picture.needed else "", essential=True)

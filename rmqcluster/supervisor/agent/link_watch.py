@@ -1,0 +1,245 @@
+"""Measures this member's links, and exchanges link reports with the other supervisors.
+
+Each supervisor passes on the reports that it has, so two members learn of each other through a third while their own
+link is down. Every probe and request runs on a thread of its own, so that a bad link delays no other.
+"""
+
+import math
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Protocol
+
+from rmqcluster.cluster.core import evidence, limping, link_measures
+from rmqcluster.cluster.core.link_measures import Round
+from rmqcluster.cluster.core.links import REDIS, Link, LinkReport, LinkView, Needs
+from rmqcluster.cluster.core.model import BrokerPhase, Observation
+from rmqcluster.cluster.rules.set_aside import own_report
+from rmqcluster.supervisor.agent.ports import Clock
+
+# The pause between rounds, and the small probes in each: at rest, and while anything looks wrong.
+CALM_SECONDS = 4.0
+CALM_PROBES = 4
+ALERT_SECONDS = 1.0
+ALERT_PROBES = 16
+NEEDS_SECONDS = 5.0  # between two readings of what the queues need
+NEEDS_KEPT_SECONDS = 45.0  # how long such a reading counts
+ISOLATED_FAILURES = 10  # so many failed requests to each peer, with no answer from any, mean that nobody is there
+
+AgedReports = Sequence[tuple[LinkReport, float]]  # each with its age in seconds
+
+
+class Network(Protocol):
+    """The slow calls of a `LinkWatch`. Each returns None if it has no result."""
+
+    def probe(self, host: str, port: int, count: int, *, large_port: int, must_listen: bool) -> Round | None:
+        """Send one round of probes. With `must_listen`, a refusal counts as no answer."""
+        ...
+
+    def fetch(self, host: str, port: int) -> AgedReports | None:
+        """Ask a supervisor for the reports that it has."""
+        ...
+
+    def own_port(self) -> int | None:
+        """Find the port on which this member's broker accepts other brokers."""
+        ...
+
+    def needs(self) -> Needs | None:
+        """Ask this member's broker which members the queues need."""
+        ...
+
+
+@dataclass(slots=True)
+class _Peer:
+    """What is known of another member, or of Redis. `port` is that of its supervisor, or of Redis."""
+
+    host: str
+    port: int
+    rounds: tuple[Round, ...] = ()
+    link: Link | None = None
+    report: LinkReport | None = None
+    made_after: float = -math.inf
+    failures: int = 0  # the requests to it that have failed since any peer last answered
+
+
+class LinkWatch:
+    """The loop calls `follow` and `view`, a thread of its own calls `step`, and the HTTP server calls `reports`."""
+
+    def __init__(
+        self,
+        network: Network,
+        clock: Clock,
+        spawn: Callable[[Callable[[], None]], None],
+        stalled_percent: Callable[[], int],
+        redis: tuple[str, int] | None,
+    ) -> None:
+        """`spawn` calls its argument on another thread. `redis` is None if Redis has no single address."""
+        self._network = network
+        self._clock = clock
+        self._spawn = spawn
+        self._stalled_percent = stalled_percent
+        self._redis = redis
+        self._lock = threading.Lock()
+        self._observation: Observation | None = None
+        self._own: LinkReport | None = None
+        self._yields_since: float | None = None
+        self._peers: Mapping[str, _Peer] = {}
+        self._under_way: set[tuple[str, str]] = set()
+        self._port = 0
+        self._port_of_boot: float | None = None
+        self._needs: tuple[Needs | None, float] = (None, -math.inf)  # with the time of that reading
+        self._round_at = -math.inf
+        self.on_news: Callable[[], None] = lambda: None
+
+    def follow(self, o: Observation) -> None:
+        """Update this member's report, and the list of its peers. This never blocks."""
+        own = own_report(o, self._own.is_paused if self._own is not None else None)
+        with self._lock:
+            self._observation = o
+            self._own = own
+            self._yields_since = (self._yields_since or self._clock.monotonic()) if own.yields else None
+            self._peers = {node: self._peer_at(node, *address) for node, address in self._addresses(o).items()}
+
+    def _addresses(self, o: Observation) -> dict[str, tuple[str, int]]:
+        """Return whom to probe. As long as Redis is readable, the heartbeats prove its link."""
+        recorded = dict(o.disk.marker.supervisors if o.disk.marker is not None else ())
+        announced = {node: peer.http for node, peer in evidence.others(o).items() if peer.http}
+        addresses = {
+            node: (node.partition("@")[2], int(address.rpartition(":")[2]))
+            for node, address in (recorded | announced).items()
+            if node != o.me
+        }
+        return addresses | ({REDIS: self._redis} if self._redis is not None and o.store is None else {})
+
+    def _peer_at(self, node: str, host: str, port: int) -> _Peer:
+        known = self._peers.get(node)
+        return known if known is not None and known.port == port else _Peer(host, port)
+
+    def view(self) -> LinkView:
+        """Return the latest reports."""
+        with self._lock:
+            if self._own is None or self._observation is None:
+                return LinkView()
+            now = self._clock.monotonic()
+            own = self._completed(self._own, self._observation, now)
+            reports = {node: peer.report for node, peer in self._peers.items() if peer.report is not None}
+            made_after = {node: self._peers[node].made_after for node in reports}
+            failures = [peer.failures for node, peer in self._peers.items() if node != REDIS]
+            is_isolated = min(failures, default=0) >= ISOLATED_FAILURES
+            return LinkView(reports | {own.node: own}, made_after | {own.node: now}, self._yields_since, is_isolated)
+
+    def _completed(self, own: LinkReport, o: Observation, now: float) -> LinkReport:
+        """Add the measurements to this member's report, and take out what a stuck loop no longer knows."""
+        needs, read_at = self._needs
+        if now - read_at > NEEDS_KEPT_SECONDS:
+            needs = None if o.broker.phase is BrokerPhase.READY else Needs()
+        if now - o.now > limping.HEARD_SECONDS:
+            own = replace(own, sees=None, has_redis=False, drain_of="")
+        links = tuple(peer.link for peer in self._peers.values() if peer.link is not None)
+        return replace(own, port=self._port, links=links, stalled_percent=self._stalled_percent(), needs=needs)
+
+    def reports(self) -> AgedReports:
+        """Return the latest reports with their ages, for another supervisor."""
+        view = self.view()
+        now = self._clock.monotonic()
+        return [(report, now - view.made_after[node]) for node, report in view.reports.items()]
+
+    def step(self) -> None:
+        """Begin a round of probes and requests, if one is due. Call this about every `ALERT_SECONDS`."""
+        o = self._observation
+        now = self._clock.monotonic()
+        if o is None:
+            return
+        is_alert = self._is_alert(o)
+        if not is_alert and now - self._round_at < CALM_SECONDS - ALERT_SECONDS / 2:
+            return
+        self._round_at = now
+        for node, peer in self._peers.items():
+            self._begin("probe", node, partial(self._probe, o, node, peer, ALERT_PROBES if is_alert else CALM_PROBES))
+            if node != REDIS:
+                self._begin("fetch", node, partial(self._fetch, peer))
+        if o.broker.phase is BrokerPhase.READY and self._port_of_boot != o.broker.since:
+            self._begin("port", o.me, partial(self._find_port, o.broker.since))
+        wants_needs = limping.member_faults(o) and limping.aside(o) is None and o.broker.phase is BrokerPhase.READY
+        if wants_needs and now - self._needs[1] >= NEEDS_SECONDS:
+            self._begin("needs", o.me, self._read_needs)
+
+    def _is_alert(self, o: Observation) -> bool:
+        """Tell whether a probe has failed lately, or any member reports trouble."""
+        recent = (probes for peer in self._peers.values() for probes in peer.rounds[-link_measures.RECENT_ROUNDS :])
+        return any(probes.symptom for probes in recent) or any(
+            report.yields
+            or report.stalled_percent >= link_measures.STEADY_PERCENT
+            or not all(link.is_sound for link in report.links)
+            for report in o.links.reports.values()
+        )
+
+    def _begin(self, kind: str, node: str, call: Callable[[], None]) -> None:
+        """Make a call on another thread, unless the last one of this kind for this node is still under way."""
+        key = (kind, node)
+
+        def run() -> None:
+            self._under_way.add(key)
+            try:
+                call()
+            finally:
+                self._under_way.discard(key)
+
+        if key not in self._under_way:
+            self._spawn(run)
+
+    def _probe(self, o: Observation, node: str, peer: _Peer, count: int) -> None:
+        """Probe the port of the peer's broker, since that is the link on which clients depend.
+
+        The supervisor's port stands in while that one is unknown, and for the large probe while the broker is not
+        accepting connections.
+        """
+        port = peer.report.port if peer.report is not None and peer.report.port else peer.port
+        report = limping.heard(o).get(node)
+        listens = report is not None and report.sees is not None
+        large_port = port if listens else peer.port
+        probes = self._network.probe(peer.host, port, count, large_port=large_port, must_listen=listens)
+        if probes is None:
+            return
+        with self._lock:
+            had_fault = peer.link is not None and bool(peer.link.fault)
+            brokers_talk = o.view is not None and node in o.view.running
+            peer.rounds = (*peer.rounds, probes)[-link_measures.ROUNDS_KEPT :]
+            peer.link = link_measures.judge(node, port, peer.rounds, had_fault=had_fault, brokers_talk=brokers_talk)
+
+    def _fetch(self, source: _Peer) -> None:
+        """Ask one supervisor for its reports, and keep those that are newer than ours."""
+        asked_at = self._clock.monotonic()
+        answer = self._network.fetch(source.host, source.port)
+        with self._lock:
+            if answer is None:
+                source.failures += 1
+                return
+            for peer in self._peers.values():
+                peer.failures = 0
+            for report, age_seconds in answer:
+                self._keep(report, asked_at - age_seconds)
+        if self._yields_since is not None or self._stalled_percent() >= link_measures.STALLING_PERCENT:
+            self.on_news()
+
+    def _keep(self, report: LinkReport, made_after: float) -> None:
+        peer = self._peers.get(report.node)
+        if peer is None or made_after <= peer.made_after:
+            return
+        if peer.report is None or peer.report.instance != report.instance:
+            # The probes that failed while it was away say nothing about the link.
+            peer.rounds = ()
+            peer.link = None
+        peer.report = report
+        peer.made_after = made_after
+
+    def _find_port(self, booted_at: float) -> None:
+        if port := self._network.own_port():
+            self._port = port
+            self._port_of_boot = booted_at
+
+    def _read_needs(self) -> None:
+        asked_at = self._clock.monotonic()
+        if (needs := self._network.needs()) is not None:
+            self._needs = (needs, asked_at)
