@@ -18,6 +18,7 @@ from bench import (
     hostloss,
     idle,
     life,
+    limping,
     migration,
     mover,
     outage,
@@ -51,6 +52,7 @@ class Group:
 GROUPS = {
     "life": Group("Start and crash", life.measure, 3, "rounds"),
     "restraint": Group("Hiccups and rushes", restraint.measure, 1, "rounds"),
+    "limping": Group("A member limps", limping.measure, limping.FAULT_SECONDS, "seconds of each fault"),
     "idle": Group("An idle cluster", idle.measure, 1, "minutes"),
     "rest": Group("At rest", life.measure_rest, 2, "minutes"),
     "queues": Group("Many queues", queues.measure, 1500, "queues"),

@@ -36,6 +36,7 @@ HARM_WORDS = {
     "unanswered": "still waiting",
     "wills": "wills",
     "restarts": "restarts",
+    "asides": "events of setting a member aside",
 }
 
 
@@ -213,12 +214,14 @@ def _counting_harm(side: Side, results: Results, spared: int | None = None) -> I
     cluster = side.cluster
     cluster.await_members()
     brokers = {number: cluster.broker_pid(number) for number in cluster.numbers if number != spared}
+    earlier_asides = side.aside_events()
     with side.everyday_clients({STRUCK: 1, BESIDE: 2}) as clients:
         yield clients
         harm = asdict(clients.harm(RECOVERY_SECONDS))
     harm["restarts"] = sum(
         not cluster.has_broker(number) or cluster.broker_pid(number) != pid for number, pid in brokers.items()
     )
+    harm["asides"] = side.aside_events() - earlier_asides
     for kind, count in harm.items():
         results.harm[kind] += count
 

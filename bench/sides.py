@@ -105,6 +105,10 @@ class Side:
             for queue in queues:
                 connection.channel().queue_delete(queue)
 
+    def aside_events(self) -> int:
+        """Count the events in the history that are about setting a member aside."""
+        return len(self.cluster.history("aside")) if self.proxy else 0
+
     def server_pids(self) -> list[int]:
         """List the brokers, and on our side the supervisors, Redis and the proxy."""
         pids = list(self.cluster.broker_pids().values())

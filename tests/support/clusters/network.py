@@ -15,17 +15,20 @@ import signal
 import socket
 import subprocess
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from pathlib import Path
 
 from rmqcluster.base.process.procfs import identify
 from rmqcluster.deploy.demo import proc
+from tests.support.clusters.netrelay import DETOUR, DIRECT, delaying_tap
 
 PREFIX = "rmqx"
 NAMESPACES = Path("/run/netns")
 MINE = Path("/proc/self/ns/net")
 CLONE_NEWNET = 0x40000000
 FIRST_HOST = 11
+OUTSIDE = "outside"  # as the end of a path: this process, with its clients and its proxy
+GSO_SEGMENTS = 65535  # the kernel's default
 NOBODY = "02:00:00:ff:ff:ff"  # a link address that no machine has
 COMMAND_SECONDS = 20
 _LEFTOVER = re.compile(rf"^{PREFIX}(\d+)[a-z]")
@@ -58,6 +61,8 @@ class Network:
             raise
 
     def address(self, machine: str) -> str:
+        if machine == OUTSIDE:
+            return f"{self._subnet}.1"
         return f"{self._subnet}.{FIRST_HOST + self.machines.index(machine)}"
 
     def close(self) -> None:
@@ -107,10 +112,50 @@ class Network:
         finally:
             change("delete")
 
+    @contextmanager
+    def dropping(self, paths: Iterable[tuple[str, str]], match: Sequence[str] = ()) -> Iterator[None]:
+        """Within the block, drop the packets on these paths, each a sender and a receiver, that fit an iptables match.
+
+        The receiver drops them, so that no sender is told. Segmentation offload is off, so that their sizes are real.
+        """
+        with ExitStack() as undo:
+            self._limit_segments(1)
+            undo.callback(self._limit_segments, GSO_SEGMENTS)
+            for sender, receiver in paths:
+                device = self._id if receiver == OUTSIDE else "eth0"
+                rule = ["INPUT", "-i", device, "-s", self.address(sender), *match, "-j", "DROP"]
+                self._iptables(receiver, "-I", *rule)
+                undo.callback(self._iptables, receiver, "-D", *rule)
+            yield
+
+    @contextmanager
+    def delayed(self, seconds: float) -> Iterator[None]:
+        """Within the block, each packet from one machine to another takes this much longer. It ends all cuts."""
+        tap = f"{self._id}{len(self.machines)}"
+        with delaying_tap(tap, seconds):
+            # A bridge takes the lowest address of its ports, and a new one would cut this process off for a while.
+            _ip([f"link set {tap} address fe:ff:ff:ff:ff:ff", f"link set {tap} master {self._id} up"])
+            try:
+                for machine in self.machines:
+                    self._neighbours(machine, set(self.machines) - {machine}, lambda other: self._link(other, DETOUR))
+                yield
+            finally:
+                self.heal()
+
     def heal(self) -> None:
         """Everything passes again."""
         for machine in self.machines:
             self._neighbours(machine, [other for other in self.machines if other != machine], self._link)
+
+    def _limit_segments(self, count: int) -> None:
+        """Limit how many TCP segments travel as one packet."""
+        _ip([f"link set {self._id} gso_max_segs {count}"])
+        for machine in self.machines:
+            _ip([f"link set eth0 gso_max_segs {count}"], self._namespace(machine))
+
+    def _iptables(self, machine: str, *arguments: str) -> None:
+        with nullcontext() if machine == OUTSIDE else self.inside(machine):
+            subprocess.run(["iptables", "--wait", *arguments], timeout=COMMAND_SECONDS, check=True)
 
     def _neighbours(self, machine: str, others: Iterable[str], link: "object") -> None:
         assert callable(link)
@@ -133,8 +178,8 @@ class Network:
     def _namespace(self, machine: str) -> str:
         return f"{self._id}-{machine}"
 
-    def _link(self, machine: str) -> str:
-        return f"02:00:00:00:00:{FIRST_HOST + self.machines.index(machine):02x}"
+    def _link(self, machine: str, prefix: bytes = DIRECT) -> str:
+        return bytes([*prefix, FIRST_HOST + self.machines.index(machine)]).hex(":")
 
 
 def remove_leftovers() -> None:
