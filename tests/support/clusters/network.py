@@ -15,7 +15,7 @@ import signal
 import socket
 import subprocess
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from rmqcluster.base.process.procfs import identify
@@ -72,7 +72,8 @@ class Network:
     @contextmanager
     def inside(self, machine: str) -> Iterator[None]:
         """This thread is on `machine`: what it starts and which sockets it opens belong there, for good."""
-        with MINE.open() as home, (NAMESPACES / self._namespace(machine)).open() as there:
+        namespace = MINE if machine == OUTSIDE else NAMESPACES / self._namespace(machine)
+        with MINE.open() as home, namespace.open() as there:
             _enter(there.fileno())
             try:
                 yield
@@ -154,7 +155,7 @@ class Network:
             _ip([f"link set eth0 gso_max_segs {count}"], self._namespace(machine))
 
     def _iptables(self, machine: str, *arguments: str) -> None:
-        with nullcontext() if machine == OUTSIDE else self.inside(machine):
+        with self.inside(machine):
             subprocess.run(["iptables", "--wait", *arguments], timeout=COMMAND_SECONDS, check=True)
 
     def _neighbours(self, machine: str, others: Iterable[str], link: "object") -> None:
