@@ -99,7 +99,7 @@ def _get(address: str, port: int, path: str) -> str:
             return answer.read(codec.VALUE_LIMIT_BYTES).partition(b"\r\n\r\n")[2].decode(errors="replace")
 
 
-class Links:
+class LinkService:
     """The watches of one member's links and stalls. A thread of its own calls `step`."""
 
     def __init__(

@@ -91,7 +91,7 @@ from rmqcluster.supervisor.api.server import ApiServer
 from rmqcluster.supervisor.api.task_health import TaskWatch, as_deployed, read_task_health
 from rmqcluster.supervisor.api.witness import Witness
 from rmqcluster.supervisor.notify.delivery import Courier
-from rmqcluster.supervisor.run.links import Links
+from rmqcluster.supervisor.run.links import LinkService
 from rmqcluster.supervisor.run.notifier import Notifier
 from rmqcluster.supervisor.run.start import failure_recorded, settle_cookie
 
@@ -347,7 +347,7 @@ def _name_and_certificate_steppers(site: Site, agent: Agent) -> list[Stepper]:
 
 def _link_stepper(site: Site, agent: Agent, ctl: Ctl, broker: RabbitProcess) -> Stepper:
     """Create the thread that measures this member's links and stalls, and let other supervisors ask for the result."""
-    links = Links(site.settings, ctl.read_json, lambda: broker.pid, site.journal)
+    links = LinkService(site.settings, ctl.read_json, lambda: broker.pid, site.journal)
     links.watch.on_news = site.wakeup.wake
     agent.link_watch = links.watch
     site.http.serve_links(links.answer)
