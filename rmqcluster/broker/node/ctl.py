@@ -52,7 +52,7 @@ APP_SECONDS = 60.0
 IMPORT_SECONDS = 90.0
 EVAL_SECONDS = 15.0
 CLOSE_SECONDS = 5.0
-LINKS_SECONDS = 4.0
+LINKS_SECONDS = 10.0
 _ANSWER = re.compile(r'^<<"([A-Za-z0-9+/=]*)">>\s*$', re.MULTILINE)
 
 _FACTS = json_call(function("node/facts"), f"<<{quoted(FOUNDING_VHOST)}>>")

@@ -49,6 +49,7 @@ class Answer:
     body: str
     headers: tuple[tuple[str, str], ...] = ()
     stream: Iterator[str] | None = None
+    on_received: Callable[[], None] | None = None  # called if the response reaches a client that still waits for it
 
 
 class Shared:

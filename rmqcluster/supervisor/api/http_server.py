@@ -21,6 +21,7 @@ from rmqcluster.base.config.parse import is_ip_address
 from rmqcluster.base.config.tls_context import ReloadingContext
 from rmqcluster.base.process.reserve import VITAL_PORTIONS, Reserve
 from rmqcluster.cluster.core.admission import AGENT_REQUEST
+from rmqcluster.supervisor.api import receipt
 from rmqcluster.supervisor.api.answers import TEXT, Answer, Request, not_now
 
 REQUEST_SECONDS = 5.0  # how long a connection may last, unless it is a listener's
@@ -210,7 +211,11 @@ class Handler(BaseHTTPRequestHandler):
             return
         path, _, query = self.path.partition("?")
         headers = {name.lower(): text for name, text in self.headers.items()}
-        self._send(self.server.respond(Request(self.command, path, query, headers, str(self.client_address[0]))))
+        answer = self.server.respond(Request(self.command, path, query, headers, str(self.client_address[0])))
+        if answer.on_received is None:
+            self._send(answer)
+        elif receipt.deliver(self.connection, lambda: self._send(answer)):
+            answer.on_received()
 
     def _malformed(self) -> Answer | None:
         """Return the error response for an invalid request. For a valid one, discard its body and return None."""

@@ -1,5 +1,6 @@
 """What a supervisor tells a proxy about another member, and what it records of that."""
 
+import threading
 from dataclasses import replace
 
 import pytest
@@ -8,8 +9,9 @@ from rmqcluster.cluster.core.model import BrokerPhase, View
 from rmqcluster.errors import CommandFailed
 from rmqcluster.supervisor.api.answers import Reach, Request
 from rmqcluster.supervisor.api.routes import answer
-from rmqcluster.supervisor.api.witness import KEPT_SECONDS, REPEAT_SECONDS, Witness
+from rmqcluster.supervisor.api.witness import KEPT_SECONDS, REPEAT_SECONDS, VALID_SECONDS, Witness
 from tests.support.builders.scenes import ALL, ME, context, snapshot
+from tests.support.common import PATIENCE_SECONDS
 
 LOST = "rabbit@c"
 MAJORITY = {ME, "rabbit@b"}
@@ -17,12 +19,12 @@ WITHOUT_IT = View(ALL, frozenset(MAJORITY))
 
 
 class Rig:
-    def __init__(self, unlinked):
+    def __init__(self, unlinked, wait_seconds=PATIENCE_SECONDS):
         self.unlinked = unlinked
         self.asked = []
         self.events = []
         self.now = 0.0
-        self._witness = Witness(self._read, self.events.append, monotonic=lambda: self.now)
+        self._witness = Witness(self._read, self.events.append, monotonic=lambda: self.now, wait_seconds=wait_seconds)
 
     def _read(self, node):
         self.asked.append(node)
@@ -34,7 +36,26 @@ class Rig:
         known = replace(
             context(snapshot(**{"view": WITHOUT_IT, **observed})), reach=Reach(witness=self._witness.answer)
         )
-        return answer(Request("GET", "/dropped", query, client=proxy), known).status
+        response = answer(Request("GET", "/dropped", query, client=proxy), known)
+        if response.on_received:
+            response.on_received()
+        return response.status
+
+
+class SlowRig(Rig):
+    """Its broker answers only when `finish_reading` is called."""
+
+    def __init__(self):
+        super().__init__(MAJORITY, wait_seconds=0.0)
+        self._answers = threading.Semaphore(0)
+
+    def _read(self, node):
+        self._answers.acquire(timeout=PATIENCE_SECONDS)
+        return super()._read(node)
+
+    def finish_reading(self):
+        self._answers.release()
+        self._witness._readers[LOST].join(PATIENCE_SECONDS)
 
 
 @pytest.mark.parametrize(
@@ -100,3 +121,31 @@ def test_no_broker_is_asked_for_a_member_that_is_seen_running():
     rig = Rig(MAJORITY)
     assert (rig.status(view=View(ALL, ALL)), rig.asked) == (200, [])
     assert rig.status(view=WITHOUT_IT) == 410
+
+
+def test_a_proxy_that_keeps_asking_is_recorded_once():
+    rig = Rig(MAJORITY)
+    for _ in range(7):
+        assert rig.status() == 410
+        rig.now += REPEAT_SECONDS / 2
+    assert len(rig.events) == 1
+
+
+def test_a_late_reading_serves_the_next_request_until_it_is_too_old():
+    rig = SlowRig()
+    assert [rig.status(), rig.status()] == [503, 503]
+    rig.finish_reading()
+    assert (rig.asked, rig.events) == ([LOST], [])
+    rig.now += VALID_SECONDS / 2
+    assert rig.status() == 410
+    rig.now += VALID_SECONDS / 2
+    assert rig.status() == 503
+    rig.finish_reading()
+
+
+def test_a_reading_is_forgotten_when_the_member_is_seen_running_again():
+    rig = SlowRig()
+    rig.status()
+    rig.finish_reading()
+    assert [rig.status(view=View(ALL, ALL)), rig.status()] == [200, 503]
+    rig.finish_reading()
