@@ -15,11 +15,14 @@ RUN set -eu; \
     chown -R rabbitmq:rabbitmq /etc/rabbitmq /var/lib/rabbitmq
 
 # Debian's wrappers go. Its Erlang has its own path compiled in, so a link stays there.
+# /opt/erlang/bin has links to only a few programs, as after Erlang's `make install`: erl_call is not on PATH.
 RUN set -eu; \
     mv /usr/lib/rabbitmq/lib/rabbitmq_server-* /opt/rabbitmq; \
-    mv /usr/lib/erlang /opt/erlang; \
-    ln -s /opt/erlang /usr/lib/erlang; \
-    rm -rf /usr/lib/rabbitmq /usr/sbin/rabbitmq* /etc/rabbitmq/rabbitmq-env.conf; \
+    mkdir -p /opt/erlang/bin /opt/erlang/lib; \
+    mv /usr/lib/erlang /opt/erlang/lib/; \
+    ln -s /opt/erlang/lib/erlang /usr/lib/erlang; \
+    for program in epmd erl erlc escript; do ln -s "../lib/erlang/bin/$program" /opt/erlang/bin/; done; \
+    rm -rf /usr/lib/rabbitmq /usr/sbin/rabbitmq* /usr/bin/erl_call /etc/rabbitmq/rabbitmq-env.conf; \
     printf '%s\n' 'loopback_users.guest = false' 'log.console = true' >/etc/rabbitmq/conf.d/10-defaults.conf; \
     install -d -o rabbitmq -g rabbitmq -m 1777 /var/lib/rabbitmq /var/log/rabbitmq /etc/rabbitmq /etc/rabbitmq/conf.d
 

@@ -47,10 +47,14 @@ class Scripts:
         """Return `environment` with these scripts, and the Erlang installed with them, at the front of PATH.
 
         The scripts run the first `erl` on PATH, and each series works with only a few Erlang releases. Debian, conda
-        and the official image all have `erlang` beside `rabbitmq`.
+        and the official image all have `erlang` beside `rabbitmq`. The image's `erlang/bin` has links to only some
+        of the programs in `erlang/lib/erlang/bin`, and none to `erl_call`.
         """
         candidates = [
-            ancestor.parent / "erlang/bin" for ancestor in self.directory.parents if ancestor.name == "rabbitmq"
+            ancestor.parent / programs
+            for ancestor in self.directory.parents
+            if ancestor.name == "rabbitmq"
+            for programs in ("erlang/lib/erlang/bin", "erlang/bin")
         ]
         erlang_dirs = [str(candidate) for candidate in candidates if os.access(candidate / "erl", os.X_OK)][:1]
         entries = [str(self.directory), *erlang_dirs, *environment.get("PATH", _SYSTEM_PATH).split(os.pathsep)]

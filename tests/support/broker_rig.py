@@ -20,7 +20,6 @@ from rmqcluster.broker.admin.management import ManagementApi
 from rmqcluster.broker.node.boot import RabbitProcess
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.broker.node.files import DataVolume, write_cookie
-from rmqcluster.broker.node.view_socket import ViewSocket
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.cluster.core.model import BrokerPhase, Policy, Purpose
 from rmqcluster.cluster.core.records import Boot
@@ -117,7 +116,7 @@ class Rig:
             notify_socket=str(base / "notify"),
         )
         self.ctl = Ctl(self.settings, self.spawner, scripts, self.inherited)
-        self.api = ManagementApi(self.settings, view_socket=ViewSocket(base / "view", self.ctl.read_json))
+        self.api = ManagementApi(self.settings, view_socket=self.ctl.use_socket(base / "view"))
         self.own()
 
     def own(self) -> None:

@@ -35,6 +35,7 @@ from rmqcluster.broker.definitions import leftovers
 from rmqcluster.broker.definitions.applied import stamp_in
 from rmqcluster.broker.definitions.leftovers import Thing
 from rmqcluster.broker.erlang import as_json, called, direct_call, evaluator, function, json_call, quoted
+from rmqcluster.broker.node.view_socket import NotOpen, ViewSocket
 from rmqcluster.broker.replicas.commands import Replicas
 from rmqcluster.broker.replicas.mnesia import Tables
 from rmqcluster.broker.replicas.part_repairs import PartRepairs
@@ -84,11 +85,17 @@ class Ctl:
         # False if the links between Erlang nodes use TLS, which `erl_call` cannot speak.
         self.speaks_plain_tcp = not any("-proto_dist" in flags for flags in self._environment.values())
         self._node = settings.node
+        self._socket: ViewSocket | None = None
         self.replicas = Replicas(self, settings.node, settings.policy.replicas)
         self.repairs = PartRepairs(self, settings.node, self.replicas.queues)
         self.relocation = Relocation(self, self.replicas, settings.node)
         self.recovery = Recovery(self, self.replicas, settings.node, scripts.version)
         self.tables = Tables(self, settings.node)
+
+    def use_socket(self, path: Path) -> ViewSocket:
+        """Read our own broker through a Unix socket at `path` whenever that is open, and return the socket."""
+        self._socket = ViewSocket(path, self.read_json)
+        return self._socket
 
     @contextmanager
     def within(self, seconds: float) -> Iterator[None]:
@@ -113,12 +120,7 @@ class Ctl:
     def _run(self, description: str, argv: list[str], deadline_seconds: float, input_bytes: bytes, node: str) -> str:
         """Run a program against `node` or our own broker, and return its output. `description` names it in errors."""
         node = node or self._node
-        seconds_left = _ENDS_AT.get() - time.monotonic()
-        if seconds_left < deadline_seconds:
-            raise CommandFailed(
-                f"{description} on {node} was not started: it may take {deadline_seconds:.0f} s, "
-                f"and its operation ends in {max(0.0, seconds_left):.0f} s"
-            )
+        _check_time_left(f"{description} on {node}", deadline_seconds)
         result = self._runner.run(
             argv,
             env=self._environment | {"RABBITMQ_NODENAME": node},
@@ -158,19 +160,36 @@ class Ctl:
             raise CommandFailed(str(error)) from error
 
     def _read(self, expression: str, deadline_seconds: float, node: str) -> Any:
-        """Evaluate with `erl_call`, which starts no Erlang VM. If that fails and time is left, use `eval_json`.
+        """Evaluate through the socket. Where none is open, try `erl_call`, and then `eval_json` if time is left.
 
-        `eval_json` depends less on how the machine is set up, and explains its failures. It is always used for another
-        member, because it gives up on a silent host long before the deadline.
+        Only `eval_json` starts an Erlang VM, but it depends less on how the machine is set up than `erl_call`, and
+        explains its failures. It is always used for another member, because it gives up on a silent host long before
+        the deadline.
         """
+        is_own_broker = node in ("", self._node)
+        if is_own_broker and self._socket is not None:
+            with suppress(NotOpen):
+                return self._read_socket(self._socket, expression, deadline_seconds)
         ends_at = time.monotonic() + deadline_seconds
-        if self.speaks_plain_tcp and node in ("", self._node):
+        if self.speaks_plain_tcp and is_own_broker:
             try:
                 return self._answer_of(*direct_call(self._node, _on_one_line(expression)), deadline_seconds, node)
             except CommandFailed as error:
                 if error.timed_out or (deadline_seconds := ends_at - time.monotonic()) <= 0:
                     raise
         return self.eval_json(expression, deadline_seconds=deadline_seconds, node=node)
+
+    def _read_socket(self, socket: ViewSocket, expression: str, deadline_seconds: float) -> Any:
+        description = f"an expression on {self._node}"
+        _check_time_left(description, deadline_seconds)
+        try:
+            value = socket.value_of(_on_one_line(expression), deadline_seconds)
+        except CommandFailed as error:
+            raise CommandFailed(f"{description} failed: {error}") from error
+        try:
+            return parse_json(base64.b64decode(value, validate=True))
+        except ValueError as error:
+            raise CommandFailed(f"{description} gave no usable answer: {error}") from error
 
     def facts(self, node: str = "") -> dict[str, Any]:
         """Return what a broker knows about its cluster.
@@ -282,6 +301,16 @@ class Ctl:
         """
         expression = json_call(leftovers.REMOVE, as_json(list(things)))
         return leftovers.read(self.eval_json(expression, deadline_seconds=leftovers.REMOVE_SECONDS))
+
+
+def _check_time_left(description: str, deadline_seconds: float) -> None:
+    """Raise CommandFailed if a command with this deadline could outlast the block of `Ctl.within` that it is in."""
+    seconds_left = _ENDS_AT.get() - time.monotonic()
+    if seconds_left < deadline_seconds:
+        raise CommandFailed(
+            f"{description} was not started: it may take {deadline_seconds:.0f} s, "
+            f"and its operation ends in {max(0.0, seconds_left):.0f} s"
+        )
 
 
 def _importing(definitions: bytes) -> str:

@@ -58,7 +58,6 @@ from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.broker.node.file_check import FileChecker
 from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.broker.node.shortage import find_shortage
-from rmqcluster.broker.node.view_socket import ViewSocket
 from rmqcluster.broker.version import Scripts, find_scripts
 from rmqcluster.broker.workload.sampler import Sampler
 from rmqcluster.cluster.core.differences import MemberFiles, member_files
@@ -253,7 +252,7 @@ def _run(site: Site, python: Interpreter) -> int:
     scripts = find_scripts(site.environment, settings.rabbitmq_dir)
     site = replace(site, environment=scripts.first_on_path(site.environment))
     ctl = Ctl(settings, site.children, scripts, site.environment)
-    view_socket = ViewSocket(site.notify.view_path, ctl.read_json)
+    view_socket = ctl.use_socket(site.notify.view_path)
     api = ManagementApi(settings, by_command=ctl.broker_facts, view_socket=view_socket)
     operator_files.check_terms(settings, site.children, tool_environment(settings, site.environment))
     definitions = operator_files.checked_file(settings, scripts)
@@ -398,8 +397,6 @@ def _workload_watch(site: Site, agent: Agent, ctl: Ctl, store: RedisStore) -> Wo
         store,
         site.journal,
         patience=site.settings.warning_patience,
-        # With TLS between the brokers, each sample has to start an Erlang VM, so samples are taken half as often.
-        is_costly=not ctl.speaks_plain_tcp,
         is_plain_container=site.settings.setup.is_plain,
     )
 

@@ -335,6 +335,7 @@ def test_an_incomplete_answer_on_the_socket_is_no_view(answer, tmp_path_factory)
         management = ManagementApi(Settings(ME, Secret("c")), view_socket=ViewSocket(path, pytest.fail))
         reading = pool.submit(management.facts)
         with server.accept()[0] as connection:
+            connection.recv(1024)
             connection.sendall(answer)
 
         with pytest.raises(BrokerUnavailable, match=r"no answer|list of nodes"):

@@ -95,6 +95,17 @@ def test_the_setting_wins_over_path_and_brings_its_erlang(root, place):
     assert shutil.which("erl", path=path) == f"{root}/channel/4.1/lib/erlang/bin/erl"
 
 
+def test_erl_call_is_found_in_the_layout_of_the_official_image(root):
+    for name in ("rabbitmq-server", "rabbitmq-env"):
+        program(root / "opt/rabbitmq/sbin" / name)
+    for name in ("erl", "erl_call"):
+        program(root / "opt/erlang/lib/erlang/bin" / name)
+    link(root / "opt/erlang/bin/erl", "../lib/erlang/bin/erl")
+    environment = {"PATH": f"{root}/opt/rabbitmq/sbin:{root}/opt/erlang/bin"}
+
+    assert shutil.which("erl_call", path=find_scripts(environment).first_on_path(environment)["PATH"])
+
+
 def test_a_wrong_setting_does_not_fall_back_to_another_version(root):
     with pytest.raises(ConfigurationError, match=f"{DIRECTORY_VARIABLE}: there is no readable RabbitMQ in {root}"):
         find_scripts(os.environ, root)

@@ -17,7 +17,10 @@ ARG PREFIX
 COPY lib ${PREFIX}/lib
 RUN sed -i 's/^SYS_PREFIX=.*/SYS_PREFIX=/' "$PREFIX/lib/rabbitmq/sbin/rabbitmq-defaults"
 RUN set -eu; \
-    ln -s "$PREFIX/lib/rabbitmq" "$PREFIX/lib/erlang" /opt/; \
+    mkdir -p /opt/erlang/bin /opt/erlang/lib; \
+    ln -s "$PREFIX/lib/rabbitmq" /opt/; \
+    ln -s "$PREFIX/lib/erlang" /opt/erlang/lib/; \
+    for program in epmd erl erlc escript; do ln -s "../lib/erlang/bin/$program" /opt/erlang/bin/; done; \
     printf '%s\n' 'loopback_users.guest = false' 'log.console = true' >/etc/rabbitmq/conf.d/10-defaults.conf; \
     install -d -o rabbitmq -g rabbitmq -m 1777 /var/lib/rabbitmq /var/log/rabbitmq /etc/rabbitmq /etc/rabbitmq/conf.d
 
