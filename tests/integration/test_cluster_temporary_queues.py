@@ -108,12 +108,17 @@ def test_without_the_setting_only_the_temporary_queues_of_an_exited_broker_are_r
 
 
 @pytest.mark.slow
-def test_the_queues_of_a_broker_without_a_janitor_are_left_alone(members):
+def test_a_broker_with_the_removal_off_keeps_its_queues_and_its_guards(members):
     """Its mark is of an earlier boot, as after going back to an earlier release."""
     await_janitors(members, "true")
     members.kill(1)
     members.start(1, extra={SETTING: "never"})
     members.await_members()
+    is_guarded = (
+        "lists:member({current_function, {rmqcluster_janitor_raft, watch, 0}}, "
+        "[process_info(Pid, current_function) || Pid <- processes()])"
+    )
+    wait_until(lambda: evaluate(members, 1, is_guarded) == "true", PATIENCE_SECONDS, "its Raft systems are watched")
     through_any(members.servers().but(members.servers().listed[:1]), declare, "not declared")
     members.kill(1)
 

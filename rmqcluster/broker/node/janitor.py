@@ -1,4 +1,4 @@
-"""Loads the *janitor* into this member's broker: our Erlang modules that remove a lost member's temporary queues."""
+"""Loads the *janitor* into this member's broker: our Erlang modules that guard its queues, links and clients."""
 
 from collections.abc import Callable
 from typing import Any
@@ -13,17 +13,24 @@ _ENSURE = function("janitor/ensure")
 
 
 def ensure(
-    read_json: Callable[..., Any], removes_unreachable: bool, peer_timeout_seconds: float = 0.0
+    read_json: Callable[..., Any],
+    removes_unreachable: bool,
+    peer_timeout_seconds: float = 0.0,
+    *,
+    removes_queues: bool = True,
+    drops_links: bool | None = None,
 ) -> list[JanitorNote]:
     """Start the janitor, or update the settings of a running one. Return its notes on what it has done.
 
-    With `removes_unreachable`, it also removes the queues of a member that is merely unreachable. It then drops the
-    link to a broker that stays silent beyond `peer_timeout_seconds`, unless that is 0.
+    With `removes_queues`, it removes the temporary queues of a member that has exited, and with `removes_unreachable`
+    also those of one that is merely unreachable. With `drops_links`, which defaults to `removes_unreachable`, it drops
+    the link to a broker that stays silent beyond `peer_timeout_seconds`, unless that is 0.
 
     `read_json` evaluates an expression in the broker. The call is safe to repeat, and raises CommandFailed.
     """
-    drops_links = removes_unreachable and peer_timeout_seconds > 0
-    silence_ms = round(1000 * (peer_timeout_seconds + STALL_SECONDS)) if drops_links else 0
+    if drops_links is None:
+        drops_links = removes_unreachable
+    silence_ms = round(1000 * (peer_timeout_seconds + STALL_SECONDS)) if drops_links and peer_timeout_seconds > 0 else 0
     sources = f"fun() -> {as_json(_SOURCES)} end"
-    expression = json_call(_ENSURE, COMPILE, sources, as_json(removes_unreachable), silence_ms)
+    expression = json_call(_ENSURE, COMPILE, sources, as_json(removes_queues), as_json(removes_unreachable), silence_ms)
     return [JanitorNote(*row) for row in read_json(expression, deadline_seconds=DEADLINE_SECONDS)]

@@ -1,8 +1,8 @@
 """Keeps the *janitor* running in this member's broker, and copies its notes into the history.
 
-The janitor is Erlang code that we load into the broker, where it removes the temporary queues of a lost member. Once
-started, it works without the supervisor. It is started only in a confirmed member that is on Khepri and has a suitable
-version of RabbitMQ, and neither during an adoption nor if the operator has turned the removal off.
+The janitor is Erlang code that we load into the broker, where it removes the temporary queues of a lost member, and
+guards the broker and its links. Once started, it works without the supervisor. It is started only in a confirmed member
+that is on Khepri and has a suitable version of RabbitMQ, and not during an adoption.
 """
 
 from collections.abc import Callable, Iterator
@@ -27,7 +27,7 @@ class JanitorWatch:
 
     def __init__(
         self,
-        ensure: Callable[[bool], list[JanitorNote]],
+        ensure: Callable[..., list[JanitorNote]],
         removal: Removal | None,
         journal: Journal,
         node: str,
@@ -35,8 +35,7 @@ class JanitorWatch:
     ) -> None:
         """`ensure` starts or reconfigures the janitor, and returns its notes.
 
-        Its argument says whether the queues of a member that is merely unreachable are removed too. `submit` queues an
-        event for the history.
+        It takes the three switches of `janitor.ensure`. `submit` queues an event for the history.
         """
         self._ensure = ensure
         self._removal = removal
@@ -47,7 +46,7 @@ class JanitorWatch:
         self._running: frozenset[str] | None = None  # the nodes that the broker last saw running
         self._pauses: Iterator[float] = iter(())
         self._recorded = (0.0, 0)  # the boot and the serial number of the last note in the history
-        # The broker's boot time and the argument for `ensure`, or None if no janitor should be started.
+        # The broker's boot time and whether there may be a pause, or None if no janitor should be started.
         self._wanted: tuple[float, bool] | None = None
         self._has_failed = False
         self.wake: Callable[[], None] = lambda: None
@@ -63,8 +62,8 @@ class JanitorWatch:
         is_member = is_same_boot or (o.broker.phase is BrokerPhase.READY and evidence.membership_confirmed(o))
         can_have_janitor = can_run_janitor(o.broker.version) and KHEPRI in (o.disk.flags or ()) and not o.disk.adopting
         wanted = None
-        if is_member and can_have_janitor and self._removal is not Removal.NEVER:
-            wanted = (o.broker.since, self._removal is Removal.UNREACHABLE and not self._may_be_paused)
+        if is_member and can_have_janitor:
+            wanted = (o.broker.since, self._may_be_paused)
         running = o.view.running if o.view is not None else self._running
         has_changed = self._running not in (None, running)
         self._running = running
@@ -79,12 +78,14 @@ class JanitorWatch:
         wanted = self._wanted
         if wanted is None:
             return RENEW_SECONDS
-        booted_at, removes_unreachable = wanted
+        booted_at, may_be_paused = wanted
+        removes_queues = self._removal is not Removal.NEVER
+        removes_unreachable = self._removal is Removal.UNREACHABLE and not may_be_paused
         try:
-            notes = self._ensure(removes_unreachable)
+            notes = self._ensure(removes_unreachable, removes_queues=removes_queues, drops_links=not may_be_paused)
         except CommandFailed as error:
             if not self._has_failed and wanted == self._wanted:
-                self._journal.say(f"the removal of temporary queues is not set up yet: {error}", kind="trouble")
+                self._journal.say(f"the broker's janitor is not set up yet: {error}", kind="trouble")
             self._has_failed = True
             return RETRY_SECONDS
         self._has_failed = False

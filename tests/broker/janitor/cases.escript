@@ -14,6 +14,7 @@ main([Sources, Plugins]) ->
         fun reads_for_a_consumer/0, fun reads_for_a_publisher/0, fun misses_kept/0,
         fun unexpected_traces/0, fun drain_revived_at_once/0, fun drain_after_the_miss/0,
         fun questions_for_cancelled_consumers/0, fun scans_in_100_rounds/0, fun queue_that_is_listed_late/0,
+        fun queue_while_removal_is_off/0,
         fun writes_for_queues_that_others_removed/0, fun questions_in_three_searches/0, fun search_after_a_loss/0]].
 
 %% The cases.
@@ -58,6 +59,13 @@ queue_that_is_listed_late() ->
     Absence = rounds(40, rmqcluster_janitor_peer:absence(lost@nowhere, shutdown)),
     ets:insert(rabbit_khepri_queue, queue(1, lost_pid(1))),
     rounds(32, Absence#{dead := [lost_pid(1)]}),
+    ets:info(rabbit_khepri_queue, size).
+
+queue_while_removal_is_off() ->
+    ets:insert(rabbit_khepri_queue, queue(1, lost_pid(1))),
+    application:set_env(rmqcluster, removes_queues, false),
+    rounds(4, rmqcluster_janitor_peer:absence(lost@nowhere, shutdown)),
+    application:unset_env(rmqcluster, removes_queues),
     ets:info(rabbit_khepri_queue, size).
 
 writes_for_queues_that_others_removed() ->

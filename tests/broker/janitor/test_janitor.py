@@ -56,6 +56,10 @@ def test_a_queue_that_is_listed_late_is_still_removed(results):
     assert results["queue_that_is_listed_late"] == "0"
 
 
+def test_no_queue_is_removed_while_the_removal_is_off(results):
+    assert results["queue_while_removal_is_off"] == "1"
+
+
 def test_a_queue_that_another_member_has_removed_costs_no_write(results):
     assert results["writes_for_queues_that_others_removed"] == "10"
 

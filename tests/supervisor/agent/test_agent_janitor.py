@@ -29,7 +29,7 @@ def told(removal, *observations):
 
 @pytest.mark.parametrize(
     ("removal", "calls"),
-    [(None, [False]), (Removal.EXITED, [False]), (Removal.UNREACHABLE, [True]), (Removal.NEVER, [])],
+    [(None, [False]), (Removal.EXITED, [False]), (Removal.UNREACHABLE, [True]), (Removal.NEVER, [False])],
 )
 def test_it_is_loaded_once_for_each_boot(removal, calls):
     o = serving()
@@ -62,6 +62,17 @@ def test_a_pause_spares_unreachable_members_even_while_redis_is_away():
     assert told(Removal.UNREACHABLE, without_redis, serving()) == [False, True]
 
 
+@pytest.mark.parametrize("removal", [None, *Removal])
+@pytest.mark.parametrize("paused", [None, "by the operator"])
+def test_the_setting_governs_only_the_removal(removal, paused):
+    ensure = Mock(return_value=[])
+    watch = JanitorWatch(ensure, removal, Mock(), "rabbit@a", Mock())
+    watch.follow(serving(paused=paused))
+    watch.step()
+
+    assert ensure.call_args.kwargs == {"removes_queues": removal is not Removal.NEVER, "drops_links": not paused}
+
+
 def test_a_failure_is_reported_once_and_retried():
     journal = Mock()
     watch = JanitorWatch(
@@ -76,7 +87,7 @@ def test_a_failure_is_reported_once_and_retried():
 def test_each_note_reaches_the_history_once_soon_after_a_loss():
     notes = []
     events = []
-    watch = JanitorWatch(lambda _: notes, None, Mock(), "rabbit@a", events.append)
+    watch = JanitorWatch(Mock(return_value=notes), None, Mock(), "rabbit@a", events.append)
     o = serving()
     watch.follow(o)
     watch.follow(replace(o, view=replace(o.view, running=o.view.running - {max(o.view.running)})))

@@ -14,24 +14,32 @@
 %%
 %% This module also has the functions that the jobs share.
 -module(rmqcluster_janitor).
--export([ensure/2, removes_unreachable/0, is_temporary/1, looked_after/1, recorded_pid/1, attempt/2]).
+-export([ensure/3, removes_queues/0, removes_unreachable/0, is_temporary/1, looked_after/1, recorded_pid/1, attempt/2]).
 -export([select_queues/2, silence_limit_ms/0, note/3, notes/0]).
 
 tick_ms() -> 5000.
 notes_max() -> 20.
 lasting_failures() -> 5.  % failures in a row that are reported; single ones are normal while members come and go
 
-%% Stores the settings, and starts the janitor unless it runs. Then it marks this boot in the metadata store, so that
-%% the other members know that it has a janitor.
-ensure(RemovesUnreachable, SilenceLimitMs) ->
+%% Stores the settings, and starts the janitor unless it runs.
+ensure(RemovesQueues, RemovesUnreachable, SilenceLimitMs) ->
+    application:set_env(rmqcluster, removes_queues, RemovesQueues),
     application:set_env(rmqcluster, silence_limit_ms, SilenceLimitMs),
     application:set_env(rmqcluster, removes_unreachable, RemovesUnreachable),
     whereis(rmqcluster_janitor) =:= undefined andalso register(rmqcluster_janitor, spawn(fun start/0)),
+    RemovesQueues andalso mark_boot(),
+    ok.
+
+%% Marks this boot in the metadata store, which allows the other members to remove its temporary queues.
+mark_boot() ->
     Boot = boot_of(self()),
     case rabbit_khepri:get(mark(node())) of
         {ok, Boot} -> ok;
         _ -> ok = rabbit_khepri:put(mark(node()), Boot)
     end.
+
+%% Tells whether any queues are removed. All else that the janitor does is independent of this.
+removes_queues() -> application:get_env(rmqcluster, removes_queues, true).
 
 %% Tells whether the queues of a member that is only unreachable are removed too, and not only those of one that exited.
 removes_unreachable() -> application:get_env(rmqcluster, removes_unreachable, false).
@@ -45,7 +53,7 @@ is_temporary(Queue) ->
     amqqueue:get_type(Queue) =:= rabbit_classic_queue andalso is_pid(amqqueue:get_pid(Queue))
         andalso (is_pid(amqqueue:get_exclusive_owner(Queue)) orelse amqqueue:is_durable(Queue) =:= false).
 
-%% Takes queues of one member, and returns those that were started in a boot with a janitor. A broker without one, as
+%% Takes queues of one member, and returns those that were started in a marked boot. A broker without a janitor, as
 %% under an earlier release, would leave its clients on a removed queue.
 looked_after([]) -> [];
 looked_after([First | _] = Queues) ->

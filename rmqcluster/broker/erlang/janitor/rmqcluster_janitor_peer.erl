@@ -64,7 +64,9 @@ clean_up(#{replaceable := Replaceable, frees_until := FreesUntil, round := Round
     Absence = Before#{round := Round + 1, remaining := Queues},
     case Queues of
         [] -> now_ms() < FreesUntil andalso free_clients(Replaceable, Absence), report(Absence);
-        _ -> remove(in_own_order(removable(Queues, Absence))), noting(Queues, Absence)
+        _ ->
+            rmqcluster_janitor:removes_queues() andalso remove(in_own_order(removable(Queues, Absence))),
+            noting(Queues, Absence)
     end.
 
 %% Returns the member's classic queues that still have a record. Rounds 1, 2, 4 and so on, and then every 32nd, scan all
