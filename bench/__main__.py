@@ -52,6 +52,7 @@ GROUPS = {
     "life": Group("Start and crash", life.measure, 3, "rounds"),
     "restraint": Group("Hiccups and rushes", restraint.measure, 1, "rounds"),
     "idle": Group("An idle cluster", idle.measure, 1, "minutes"),
+    "variants": Group("Variants of an idle cluster", idle.measure_variants, 2, "minutes"),
     "rest": Group("At rest", life.measure_rest, 2, "minutes"),
     "queues": Group("Many queues", queues.measure, 1500, "queues"),
     "watching": Group("The lease holder", watching.measure, 1500, "queues"),

@@ -18,7 +18,7 @@ from typing import Any
 import redis
 
 from rmqcluster.base.config.load import load
-from rmqcluster.base.config.settings import Secret, Settings
+from rmqcluster.base.config.settings import Secret, Settings, TlsMode
 from rmqcluster.base.process.procfs import ProcessId
 from rmqcluster.broker.account import MONITOR_USER, monitor_password
 from rmqcluster.broker.conf.env import broker_environment
@@ -26,7 +26,7 @@ from rmqcluster.broker.version import find_scripts
 from rmqcluster.client import Server, Servers
 from rmqcluster.client.ledger import Ledger
 from rmqcluster.cluster.store.redis_store import RedisStore
-from rmqcluster.deploy.demo import acts, layout, node, proc, services, watch
+from rmqcluster.deploy.demo import acts, layout, node, proc, services, setups, tls, watch
 from rmqcluster.deploy.demo.state import ADMIN_USER, HOST, DemoState, NodeState, common_environment
 from tests.support.common import broker_of
 
@@ -246,13 +246,18 @@ class Cluster:
 
 
 @contextmanager
-def laid_out(size: int = 3, **more: str) -> Iterator[Cluster]:
-    """A new directory with Redis and epmd running; everything is ended and removed afterwards."""
+def laid_out(size: int = 3, *, has_tls: bool = False, **more: str) -> Iterator[Cluster]:
+    """A new directory with Redis and epmd running; everything is ended and removed afterwards.
+
+    With `has_tls`, all connections use TLS, also those between the brokers.
+    """
     owner = layout.find_owner()
     with tempfile.TemporaryDirectory(prefix="rmqcluster-bench-") as directory:
         Path(directory).chmod(0o755)
         link = Path(directory) / "demo"
         demo = acts.create(link, size, owner, more)
+        if has_tls:
+            demo = tls.from_the_start(setups.pinned(demo, owner), TlsMode.ONLY, owner)
         cluster = Cluster(demo, owner)
         try:
             cluster.demo = services.start_redis(cluster.demo, owner)
