@@ -54,6 +54,7 @@ GROUPS = {
     "restraint": Group("Hiccups and rushes", restraint.measure, 1, "rounds"),
     "limping": Group("A member limps", limping.measure, limping.FAULT_SECONDS, "seconds of each fault"),
     "idle": Group("An idle cluster", idle.measure, 1, "minutes"),
+    "variants": Group("Variants of an idle cluster", idle.measure_variants, 2, "minutes"),
     "rest": Group("At rest", life.measure_rest, 2, "minutes"),
     "queues": Group("Many queues", queues.measure, 1500, "queues"),
     "watching": Group("The lease holder", watching.measure, 1500, "queues"),
