@@ -53,6 +53,7 @@ nav:
       - backup.md
       - restore-volumes.md
       - disks.md
+      - links.md
       - status-page.md
       - warnings.md
       - notifications.md

@@ -5,6 +5,7 @@ All supervisors draw the same conclusions from the same reports, so none of this
 lost, and its links are no faults.
 """
 
+import math
 from collections.abc import Iterator
 
 from rmqcluster.cluster.core import evidence
@@ -31,7 +32,8 @@ def heard(o: Observation) -> dict[str, LinkReport]:
     return {
         node: report
         for node, report in sorted(o.links.reports.items())
-        if o.now - o.links.made_after[node] <= (LIMPING_HEARD_SECONDS if _is_hard_to_hear(report) else HEARD_SECONDS)
+        if o.now - o.links.made_after.get(node, -math.inf)
+        <= (LIMPING_HEARD_SECONDS if _is_hard_to_hear(report) else HEARD_SECONDS)
     }
 
 

@@ -98,9 +98,10 @@ class LinkFault:
     percent: int = 0  # of the round trips that are lost, or of the time that is stalled
 
     def __str__(self) -> str:
-        ends = " and ".join(self.hosts)
+        places = zip(self.nodes, self.hosts, strict=False)
+        ends = " and ".join(host if node == REDIS else f"{host} ({node})" for node, host in places)
         if self.kind == FaultKind.STALLING:
-            return f"STALLS on {ends}: the member stands still, or gets no processor, {self.percent} % of the time"
+            return f"STALLS on {ends}: it stands still, or gets no processor, {self.percent} % of the time"
         symptoms: dict[str, str] = {
             FaultKind.NO_NAME: "a host name does not resolve",
             FaultKind.NO_ANSWER: f"no answer on port {self.port}",

@@ -11,20 +11,20 @@ from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.actions import ExitProcess, KillBroker, Leave, StopBroker
 from rmqcluster.cluster.core.model import BrokerPhase, Observation
 from rmqcluster.cluster.core.operations import STOPPING_TAKES_SECONDS, OperationKind, in_words
-from rmqcluster.cluster.core.records import EXITING
+from rmqcluster.cluster.core.records import EXITING, SET_ASIDE
 from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
 from rmqcluster.cluster.rules.failing_disk import (
     alone_for_long,
-    disk_unusable,
     stop_allowed,
     stop_for_disk,
-    wait_for_disk,
 )
+from rmqcluster.cluster.rules.set_aside import is_aside, out_of_service, stay_down
 from rmqcluster.cluster.rules.shared import AGAIN_SECONDS, ask, broker_down, broker_ready, no_operation, perform
 from rmqcluster.errors import ExitCode
 
 LAST_WORDS_SECONDS = 0.5  # the end of the stop budget, which the supervisor keeps for its own exit
+ASIDE_STOPPING_SECONDS = 4.0  # a stop may hang on the bad link, and clients wait until the broker has gone
 STOPPING_SECONDS = 60.0  # how long a broker may take to shut down if its supervisor was not asked to stop
 
 
@@ -70,9 +70,9 @@ def stops_too_long(o: Observation) -> bool:
 
     A broker that waits for its disk outlives SIGKILL, so it is killed only once.
     """
-    if disk_unusable(o) and o.broker.was_killed:
+    if out_of_service(o) and o.broker.was_killed:
         return False
-    return o.waited(o.broker.since, STOPPING_SECONDS) or _holds_up_others(o)
+    return o.waited(o.broker.since, ASIDE_STOPPING_SECONDS if is_aside(o) else STOPPING_SECONDS) or _holds_up_others(o)
 
 
 def _holds_up_others(o: Observation) -> bool:
@@ -124,8 +124,8 @@ def wait_for_stop(o: Observation) -> Outcome:
 
 def wait_for_exit(o: Observation) -> Outcome:
     """Wait for a broker that is shutting down although its supervisor was not asked to stop."""
-    if disk_unusable(o):
-        return wait_for_disk(o)
+    if out_of_service(o):
+        return stay_down(o)
     return Outcome(state="stopping" if o.broker.was_ready else EXITING)
 
 
@@ -133,6 +133,9 @@ def kill_stuck(o: Observation) -> Outcome:
     """Kill a broker that does not finish shutting down."""
     if _holds_up_others(o):
         return stop_for_disk(o)
+    if is_aside(o):
+        text = f"it is set aside, and its broker has not stopped within {ASIDE_STOPPING_SECONDS:g} s"
+        return Outcome((KillBroker(text),), text, SET_ASIDE)
     text = "the broker did not exit within a minute and is killed; if this repeats, its host hangs: restart the host"
     return Outcome((KillBroker(text),), text, "stopping")
 

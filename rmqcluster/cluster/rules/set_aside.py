@@ -14,7 +14,7 @@ from rmqcluster.cluster.core import evidence, limping
 from rmqcluster.cluster.core.actions import ComeBack, EndOperation, KillBroker, StepAside, StopBroker
 from rmqcluster.cluster.core.link_measures import STALLING_PERCENT
 from rmqcluster.cluster.core.links import LinkReport
-from rmqcluster.cluster.core.model import BrokerPhase, Observation
+from rmqcluster.cluster.core.model import Observation
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.records import SET_ASIDE
 from rmqcluster.cluster.rules import failing_disk
@@ -33,7 +33,6 @@ from rmqcluster.cluster.rules.shared import (
 
 NAMING_SECONDS = 10.0  # a fault is at least this old when it is named, which counts towards the grace period
 HAND_OVER_SECONDS = 3.0  # for moving the leaders away
-STOP_SECONDS = 4.0  # for an orderly stop, which may hang on the bad link
 SOUND_SECONDS = 20.0  # how long the fault must be over before the first return; this doubles with each further one
 SOUND_SECONDS_MAX = 1800.0
 FORGIVEN_SECONDS = 3600.0  # after this long in service, the returns are counted from one again
@@ -99,12 +98,6 @@ def must_end_broker(o: Observation) -> bool:
     return o.aside is not None and (o.busy != SET_ASIDE or o.waited(o.aside.since, HAND_OVER_SECONDS))
 
 
-def stop_hangs(o: Observation) -> bool:
-    """Tell whether the broker has had its time for an orderly stop."""
-    is_stopping = o.broker.phase is BrokerPhase.STOPPING and not o.broker.was_killed
-    return is_stopping and o.waited(o.broker.since, STOP_SECONDS)
-
-
 def may_return(o: Observation) -> bool:
     return bool(_reason_to_return(o))
 
@@ -157,11 +150,6 @@ def end_broker(o: Observation) -> Outcome:
         return failing_disk.stop_for_disk(o)
     text = "it is set aside: its broker stops, and keeps its data"
     return Outcome((*unregister(o), StopBroker(text)), text, SET_ASIDE)
-
-
-def kill_hanging(o: Observation) -> Outcome:
-    text = f"it is set aside, and its broker has not stopped within {STOP_SECONDS:g} s"
-    return Outcome((KillBroker(text),), text, SET_ASIDE)
 
 
 def stay_down(o: Observation) -> Outcome:
@@ -224,7 +212,6 @@ def view_distorted(o: Observation) -> bool:
 
 # fmt: off
 MEMBER_RULES = (
-    Rule(147, (is_aside, stop_hangs), kill_hanging, "its clients wait until it has gone"),
     Rule(205, (is_aside, broker_down, may_return), come_back, "a member is set aside only while that helps"),
     Rule(221, (out_of_service, broker_down), stay_down,
          "no broker boots, and no data is judged, on a failing disk or while its member is set aside"),

@@ -13,7 +13,7 @@ from rmqcluster.cluster.status.picture import Note, Picture
 _REMEDIES: dict[str, str] = {
     FaultKind.NO_NAME: "check the DNS of {hosts}",
     FaultKind.NO_ANSWER: "check the firewalls and the routes of {hosts}",
-    FaultKind.LARGE_PACKETS_LOST: "check the MTU of {hosts}, and of any overlay or tunnel between them",
+    FaultKind.LARGE_PACKETS_LOST: "check the MTU of {hosts}, and of any overlay or tunnel on the way",
     FaultKind.LOSSY: "check the cables, network cards and switch ports of {hosts}",
     FaultKind.STALLING: "check {hosts} for a CPU limit, stolen time, swapping or pauses of the VM",
 }
@@ -60,4 +60,9 @@ def _outlook(picture: Picture) -> Note:
     if picture.sources.store is None:
         advice = f"if clients wait, stop the service or the host of {node}"
     reason = f"no member is set aside: {findings.obstacle}" if findings.obstacle else ""
-    return Note(reason, do=advice if picture.serving > picture.needed else "", essential=True)
+    return Note(reason, do=advice if _others_are_majority(picture, node) else "", essential=True)
+
+
+def _others_are_majority(picture: Picture, node: str) -> bool:
+    others = (member for member in picture.members if member.node != node)
+    return sum(member.serves and member.takes_clients for member in others) >= picture.needed

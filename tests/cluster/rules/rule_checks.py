@@ -16,7 +16,7 @@ from tests.support.builders.remark_builder import garbled, without_words
 from tests.support.builders.unknowns import ignorance
 
 MAY_LAST = {  # rows that only wait, without a limit, and why
-    221: "no broker can run without its disk; the status says which one to repair",
+    221: "no broker can run without its disk, or should while it limps; the status says what to repair",
     239: "as 240",
     638: "stopping the broker could cost the majority; the status says which disk to repair",
     240: "the lease holder replaces it as soon as that loses nothing, and announces what it waits for",
@@ -33,6 +33,7 @@ MAY_LAST = {  # rows that only wait, without a limit, and why
     815: "the operator converts the members; all brokers serve meanwhile",
     820: "nothing is done to anybody, and all brokers serve; the next heartbeat ends it",
     855: "only the operator may agree; all brokers serve meanwhile",
+    873: "the status names the link to repair; nothing that is seen across it can be trusted",
     885: "the sentence says what the operator has to make alike; nothing that runs misses it",
     990: "as 720",
 }

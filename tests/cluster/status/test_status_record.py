@@ -22,7 +22,7 @@ WARNING_KEYS = ["warnings", "warnings_omitted", "unchecked"]
 MEMBER_KEYS = [
     *("node", "role", "registered", "heartbeat_age_seconds", "running", "mutual", "state", "version", "http"),
     *("management", "held", "held_kind", "tls", "certificate_days", "ca_days", "public_certificate_days"),
-    *("expiring", "disk_state", "disk_path", "host", "logins"),
+    *("expiring", "disk_state", "disk_path", "host", "logins", "links"),
 ]
 
 
@@ -41,6 +41,8 @@ def test_json_has_exactly_the_contract_keys(name: str) -> None:
         "proxies",
         "tasks",
         "changed_by_hand",
+        "link_faults",
+        "set_aside",
     ]
     assert list(document["redis"]) == ["reachable", "last_contact_seconds", "warnings", "trouble", "fix"]
     assert all(list(row) == MEMBER_KEYS for row in document["members"])
@@ -72,6 +74,8 @@ def test_healthy_document() -> None:
         "proxies": None,
         "tasks": None,
         "changed_by_hand": None,
+        "link_faults": [],
+        "set_aside": None,
     }
     assert isinstance(rows, list)
     assert rows[0] == {
@@ -96,6 +100,7 @@ def test_healthy_document() -> None:
         "disk_path": None,
         "host": None,
         "logins": None,
+        "links": None,
     }
 
 

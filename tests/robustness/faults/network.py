@@ -114,7 +114,7 @@ def d4_one_direction_between_two_members_drops(scene: Scene) -> None:
     sender, seen = scene.any_but(), scene.seen
 
     def is_reported() -> bool:
-        return any(seen.reasons(node, "does not see") or seen.reasons(node, "PAUSED") for node in scene.nodes)
+        return any(seen.reasons(node, "BAD LINK") or seen.reasons(node, "PAUSED") for node in scene.nodes)
 
     scene.may_restart(*scene.nodes)  # Mnesia pauses all that it cannot tell to be a majority
     scene.driver.drop(sender, [scene.any_but(sender)])
@@ -130,7 +130,8 @@ def d6_one_member_does_not_reach_redis(scene: Scene) -> None:
     wait_until(lambda: not seen.has_heartbeat(node), 2 * scene.ttl, "its heartbeat ends")
     never(lambda: node not in seen.registered(), SEEN_SECONDS, "it was taken out")
     [reason, *_] = wait_until(lambda: seen.reasons(other, node), 5, "the others report it")
-    assert "its broker runs" in reason
+    assert "BAD LINK" in reason
+    assert "and Redis: no answer" in reason
     scene.goes_on()
 
 

@@ -11,6 +11,7 @@ from typing import Any
 
 from rmqcluster.base.wrapping import wrapped
 from rmqcluster.cluster.core.founding_facts import Founding
+from rmqcluster.cluster.core.links import FaultKind, LinkFault, LinkFindings
 from rmqcluster.cluster.core.model import (
     Announcement,
     BrokerPhase,
@@ -214,6 +215,15 @@ def one_way_cut() -> Status:
     return status(reading(said(M1, frozenset({M1, M2})), said(M2), said(M3)))
 
 
+def set_aside() -> Status:
+    faults = tuple(
+        LinkFault((node, M3), (host, "manager3"), FaultKind.LARGE_PACKETS_LOST)
+        for node, host in ((M1, "manager1"), (M2, "manager2"))
+    )
+    pair = frozenset({M1, M2})
+    return status(reading(*(said(node, pair, links=LinkFindings(faults, M3, M3)) for node in sorted(pair))))
+
+
 def alarm(kind: str) -> Status:
     seen, gib = View(ALL, ALL, (f"{kind} {M3}",)), 2.0**30
     room = {f"disk {M3}": (1.8 * gib, 2.0 * gib), f"memory {M3}": (3.3 * gib, 3.2 * gib)}
@@ -383,6 +393,7 @@ CASES: dict[str, Callable[[], Status]] = {
     "minority": minority,
     "minority, paused": paused_by_rabbitmq,
     "one-way cut": one_way_cut,
+    "set aside": set_aside,
     "disk full": full_disk,
     "queue full": full_queue,
     "disk alarm": lambda: alarm("disk"),
