@@ -1,0 +1,114 @@
+"""A member with a bad link is set aside, on three hosts behind the proxy."""
+
+from contextlib import ExitStack
+
+import pika
+import pytest
+
+from bench import sides
+from bench.table import version
+from rmqcluster.broker.version import as_numbers
+from tests.support import limping_faults as faults
+from tests.support import paced_clients
+from tests.support.clusters.network import why_impossible
+from tests.support.common import PATIENCE_SECONDS, never, wait_until
+from tests.support.limping_faults import Roles
+
+ASIDE_SECONDS = 2 * PATIENCE_SECONDS
+UNTOUCHED_SECONDS = 20.0  # longer than a named fault has to last
+
+
+@pytest.fixture(scope="module")
+def side(needs_broker):
+    if reason := why_impossible():
+        pytest.skip(reason)
+    if as_numbers(version()) < (4, 2):
+        pytest.skip("only a cluster on Khepri sets a member aside by itself")
+    with sides.formed(is_ours=True) as formed_side:
+        yield formed_side
+
+
+def field(cluster, number, name):
+    return (cluster.status(number) or {}).get(name)
+
+
+def await_aside(cluster, number, seen_by):
+    def is_aside():
+        return field(cluster, seen_by, "set_aside") == cluster.name(number) and not cluster.has_broker(number)
+
+    wait_until(is_aside, ASIDE_SECONDS, f"member {number} is set aside")
+
+
+def await_reason(cluster, number, text):
+    wait_until(lambda: any(text in reason for reason in field(cluster, number, "reasons") or ()), ASIDE_SECONDS, text)
+
+
+def await_healthy(cluster):
+    wait_until(lambda: field(cluster, 1, "verdict") == "healthy", ASIDE_SECONDS, "the cluster is HEALTHY")
+
+
+@pytest.mark.ci
+@pytest.mark.timeout(600)
+@pytest.mark.proves("J1", "J2", "J3")
+def test_one_end_of_a_broken_link_yields_and_all_clients_are_served(side) -> None:
+    cluster = side.cluster
+    brokers = cluster.broker_pids()
+    with paced_clients.running(side) as clients:
+        with faults.cut_link(cluster, Roles(1, 2, 3)):
+            await_aside(cluster, 2, seen_by=3)
+            clients.await_served()
+            [fault] = field(cluster, 3, "link_faults")
+            assert (fault["nodes"], fault["kind"]) == ([cluster.name(1), cluster.name(2)], "no_answer")
+        await_healthy(cluster)
+        assert clients.lost() == 0
+
+    assert [cluster.broker_pid(1), cluster.broker_pid(3)] == [brokers[1], brokers[3]]
+    assert any(cluster.name(2) in text for text in cluster.history("aside"))
+
+
+@pytest.mark.release
+@pytest.mark.timeout(600)
+@pytest.mark.proves("J3")
+def test_the_only_copy_of_a_used_queue_leaves_it_to_the_operator(side) -> None:
+    """In this fault the member does not reach Redis, where the drain is requested."""
+    cluster = side.cluster
+    here = {"x-queue-type": "classic", "x-queue-leader-locator": "client-local"}
+    with ExitStack() as stack:
+        channel = side.connect(3).channel()
+        stack.callback(channel.connection._impl._transport._sock.close)
+        channel.confirm_delivery()
+        channel.queue_declare("mail", durable=True, arguments=here)
+        channel.basic_publish("", "mail", b"kept", pika.BasicProperties(delivery_mode=2))
+        broker = cluster.broker_pid(3)
+        with faults.drop_large_packets(cluster, Roles(3, 1, 2)):
+            await_reason(cluster, 1, "only copy of the queue app1 mail")
+            never(lambda: field(cluster, 1, "set_aside"), UNTOUCHED_SECONDS, "it was set aside")
+            assert cluster.broker_pid(3) == broker
+            drained = cluster.cli(1, "drain", cluster.name(3), "--yes")
+            assert drained.returncode == 0, drained.stderr
+            await_aside(cluster, 3, seen_by=1)
+    await_healthy(cluster)
+
+    with side.connect(3) as connection:
+        assert connection.channel().basic_get("mail")[2] == b"kept"
+
+
+@pytest.mark.release
+@pytest.mark.timeout(600)
+@pytest.mark.proves("J3")
+def test_it_returns_at_once_when_a_second_member_is_lost(side) -> None:
+    """A classic queue that nobody uses does not keep its member in service."""
+    cluster = side.cluster
+    with side.connect(3) as connection:
+        here = {"x-queue-type": "classic", "x-queue-leader-locator": "client-local"}
+        connection.channel().queue_declare("idle", durable=True, arguments=here)
+        connection.channel().basic_publish("", "idle", b"waits")
+    with paced_clients.running(side) as clients:
+        with faults.cut_link(cluster, Roles(2, 3, 1), only_brokers=True):
+            await_aside(cluster, 3, seen_by=1)
+            cluster.kill(2)
+            wait_until(lambda: cluster.has_broker(3), PATIENCE_SECONDS, "member 3 boots")
+            clients.await_served(ASIDE_SECONDS)
+        cluster.start(2)
+        await_healthy(cluster)
+        assert clients.lost() == 0
