@@ -94,9 +94,20 @@ def test_tasks_are_overwritten_only_with_consent_and_the_leader_is_deposed(datab
         assert leader.lead()
 
 
-def test_a_dead_letter_that_arrives_after_the_plan_is_not_overwritten(database, run, monkeypatch):
+def add_dead_letter(server, body):
+    server.query(
+        f"insert into dead_letter (exchange, routing_key, reason, body) values ('', '', '', '{body.decode()}')"
+    )
+
+
+@pytest.mark.parametrize(
+    ("add", "query"),
+    [(submit, "select payload from task"), (add_dead_letter, "select body from dead_letter")],
+    ids=["a task", "a dead letter"],
+)
+def test_what_arrives_after_the_plan_is_not_overwritten(database, run, monkeypatch, add, query):
     def late(*arguments):
-        database.query("insert into dead_letter (exchange, routing_key, reason, body) values ('', '', '', 'late')")
+        add(database, b"late")
         return carry_out(*arguments)
 
     run(*BACKUP)
@@ -105,21 +116,7 @@ def test_a_dead_letter_that_arrives_after_the_plan_is_not_overwritten(database, 
     monkeypatch.setattr(restoring, "carry_out", late)
     code, said = run(*RESTORE)
 
-    assert (code, "is in use now" in said, database.query("select body from dead_letter")) == (1, True, [(b"late",)])
-
-
-def test_a_task_that_arrives_after_the_plan_is_not_overwritten(database, run, monkeypatch):
-    def late(*arguments):
-        submit(database, b"late")
-        return carry_out(*arguments)
-
-    run(*BACKUP)
-    database.query("delete from task")
-    carry_out = restoring.carry_out
-    monkeypatch.setattr(restoring, "carry_out", late)
-    code, said = run(*RESTORE)
-
-    assert (code, "is in use now" in said, database.query("select payload from task")) == (1, True, [(b"late",)])
+    assert (code, "is in use now" in said, database.query(query)) == (1, True, [(b"late",)])
 
 
 def test_a_restore_gets_through_beside_busy_clients(database, run):
