@@ -101,3 +101,28 @@ def test_a_client_whose_channel_has_just_closed_is_still_a_receiver():
                    {inbox, routed, {shop, host, connection}} => 10},
         [{scheduler, host}] = rmqcluster_meter_clients:receivers([], Flows, #{})""",
     )
+
+
+def test_replies_are_miscounted_in_the_sample_during_which_the_cluster_is_finalized(tmp_path):
+    feature_flags = tmp_path / "rabbit_feature_flags.erl"
+    feature_flags.write_text(
+        """-module(rabbit_feature_flags).
+        -export([is_enabled/2]).
+        is_enabled('rabbitmq_4.2.0', non_blocking) -> get(flag_state).
+        """
+    )
+    assert_in_erlang(
+        "rmqcluster_meter_clients",
+        f"""{{ok, Flags, FlagsCode}} = compile:file("{feature_flags}", [binary]),
+        code:load_binary(Flags, "", FlagsCode),
+        [ets:new(Table, [named_table]) || Table <- [connection_created, channel_created,
+            channel_exchange_metrics, channel_queue_exchange_metrics, channel_queue_metrics]],
+        Read = fun(FlagState, State) ->
+            put(flag_state, FlagState),
+            {{#{{miscounts_replies := Miscounts}}, NextState}} = rmqcluster_meter_clients:read(State),
+            {{Miscounts, NextState}}
+        end,
+        put(flag_state, false),
+        {{[true, true, true, false], _}} =
+            lists:mapfoldl(Read, rmqcluster_meter_clients:new(), [false, state_changing, true, true])""",
+    )
