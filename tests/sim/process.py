@@ -97,6 +97,8 @@ class SimVolume:
     def check(self, *, is_suspect: bool, was_starved: bool = False) -> FileCheck:
         disk = self._disk
         is_seen = disk.db is not None and disk.db.shortened and self._process.world.plant.checks_files
+        if not is_seen and not is_suspect:
+            return FileCheck()
         return FileCheck("a log is too short" if is_seen else "", disk.has_room, disk.was_rebuilt)
 
     def _write(self, call: str) -> None:

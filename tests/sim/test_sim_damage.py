@@ -7,7 +7,7 @@ import pytest
 from rmqcluster.cluster.control import guards
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.operate.losses import losses
-from tests.sim.operations_rig import follower, held, holder, run, run_until, running_cluster
+from tests.sim.operations_rig import follower, held, holder, is_back, lose_disk, run, run_until, running_cluster
 from tests.sim.run import converge
 
 
@@ -104,6 +104,93 @@ def test_it_is_rebuilt_by_itself_once_and_then_held(kind):
 
     assert world.operator.ask(OperationKind.REPLACE, node)
     run_until(world, lambda: len(world.checker.acts.aside) == 2 and not world.checker.missing())
+
+
+def kill_during_rebuild(world, node, moment):
+    """Damage files so that only a boot notices, and kill the supervisor at this moment of the automatic rebuild."""
+    data = world.disks[node].db
+    restart_damaged(world, node, "kill_damaged")
+    run_until(world, lambda: world.state.operation is not None and world.state.operation.subject == node)
+    if moment == "forgotten":
+        run_until(world, lambda: not data.is_member)
+    world.processes[node].kill()
+    assert world.disks[node].db is data
+
+
+@pytest.mark.parametrize(
+    ("moment", "down_seconds", "meanwhile"),
+    [
+        ("requested", 1.0, "nothing"),
+        ("requested", 20.0, "nothing"),
+        ("forgotten", 20.0, "nothing"),
+        ("forgotten", 20.0, "the lease moves"),
+        ("forgotten", 20.0, "Redis is emptied"),
+    ],
+)
+def test_a_rebuild_continues_after_a_restart_of_its_supervisor(moment, down_seconds, meanwhile):
+    world = running_cluster()
+    node = follower(world)
+    kill_during_rebuild(world, node, moment)
+    if meanwhile == "the lease moves":
+        holder(world).stop_for(25.0, broker_too=False)
+    elif meanwhile == "Redis is emptied":
+        world.flush()
+    world.start_later(node, down_seconds)
+
+    run_until(world, lambda: world.checker.acts.aside and not world.checker.missing())
+
+    assert world.checker.acts.aside == [node]
+    assert world.disks[node].was_rebuilt
+    assert not world.disks[node].marker.damage
+
+
+def test_a_member_whose_good_disk_returns_too_late_can_rejoin_at_once():
+    world = running_cluster()
+    node = follower(world)
+    good_disk = replace(world.disks[node])
+    lose_disk(world, node)
+    run_until(world, lambda: not good_disk.db.is_member)
+    world.processes[node].kill()
+    world.disks[node] = good_disk
+    world.start_later(node, 20.0)
+    run(world, 60.0)
+    assert f"rejoin {node}" in held(world, node)
+    assert not world.checker.acts.aside
+
+    assert world.operator.ask(OperationKind.REJOIN, node)
+    run_until(world, lambda: world.checker.acts.aside and not world.checker.missing())
+
+
+def test_a_rebuild_that_runs_out_of_room_blocks_nothing_and_continues_later():
+    world = running_cluster()
+    node = follower(world)
+    kill_during_rebuild(world, node, "forgotten")
+    world.disks[node].has_room = False
+    world.start_later(node, 20.0)
+    run(world, 60.0)
+    assert world.state.operation is None
+    assert not world.checker.acts.aside
+
+    world.disks[node].has_room = True
+    world.processes[node].agent.file_watch.step()
+    run_until(world, lambda: world.checker.acts.aside and not world.checker.missing())
+
+
+def test_files_that_were_repaired_in_time_boot_and_no_longer_count_as_damaged():
+    world = running_cluster()
+    node = follower(world)
+    world.operator.pause(600)
+    restart_damaged(world, node, "kill_damaged")
+    run_until(world, lambda: world.disks[node].marker.damage)
+    world.processes[node].kill()
+    world.disks[node].db.damaged = False
+
+    world.start(node)
+    run_until(world, lambda: is_back(world, node))
+    converge(world)
+
+    assert not world.checker.acts.aside
+    assert not world.disks[node].marker.damage
 
 
 @pytest.mark.parametrize("obstacle", ["no room", "pause"])

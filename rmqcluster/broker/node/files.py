@@ -342,6 +342,7 @@ def _parse_marker(content: bytes, node: str) -> Marker:
         supervisors=_pairs(record.get("supervisors", [])),
         version=None if record.get("version") is None else str(record["version"]),
         adopting=record.get("adopting", False) is not False,
+        damage=str(record.get("damage") or ""),
     )
 
 

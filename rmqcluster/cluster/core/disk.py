@@ -120,6 +120,7 @@ class Marker:
     supervisors: tuple[tuple[str, str], ...] = ()  # each node's name and its supervisor's last known HTTP address
     version: str | None = None  # the RabbitMQ version that last finished a boot on this disk
     adopting: bool = False  # rmqcluster did not found the cluster, and the operator has not agreed to its adoption
+    damage: str = ""  # the damage on which boots have kept failing, until one succeeds
 
 
 @dataclass(frozen=True, slots=True)

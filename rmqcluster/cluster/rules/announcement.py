@@ -254,8 +254,8 @@ def marker_due(o: Observation) -> Marker | None:
     """Return the marker as it should be now, or None if the disk has none.
 
     It records the members that the broker lists, and their addresses, for use while Redis is unreachable or empty. Once
-    this node is a member, those are updated only while its membership is confirmed. The generations, RabbitMQ's version
-    and the consent to an adoption are updated regardless.
+    this node is a member, those are updated only while its membership is confirmed. The generations, RabbitMQ's
+    version, the evidence of damage and the consent to an adoption are updated regardless.
     """
     marker = o.disk.marker
     if marker is None:
@@ -263,7 +263,8 @@ def marker_due(o: Observation) -> Marker | None:
     # Record the version only after a boot: if that fails, the previous version must still be able to open the
     # disk.
     version = o.broker.version if o.broker.phase is BrokerPhase.READY else marker.version
-    updated = replace(marker, generations=memory(o), version=version, adopting=marker.adopting and not consent_heard(o))
+    adopting = marker.adopting and not consent_heard(o)
+    updated = replace(marker, generations=memory(o), version=version, adopting=adopting, damage=_damage(o, marker))
     if o.view is None or (marker.stage is Stage.MEMBER and evidence.membership_confirmed(o) is not True):
         return updated
     return replace(
@@ -276,6 +277,16 @@ def marker_due(o: Observation) -> Marker | None:
         hosts=_hosts(o, o.view, marker),
         missed=missed_now(o.view, marker.missed),
     )
+
+
+def _damage(o: Observation, marker: Marker) -> str:
+    """Return the damage on which boots have failed, which is kept until one succeeds.
+
+    A loss that the check of the files finds needs no record, because the next check finds it again.
+    """
+    if o.disk.damage is not None and o.files is not None and not o.files.loss:
+        return o.disk.damage.evidence
+    return "" if o.broker.phase is BrokerPhase.READY else marker.damage
 
 
 def _addresses(view: View, recorded: Pairs, announced: Mapping[str, str | None]) -> Pairs:

@@ -17,7 +17,7 @@ from rmqcluster.cluster.core.retirement import retired
 from rmqcluster.cluster.rules import damage_advice
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
 from rmqcluster.cluster.rules.lost_disks import data_lost, majority_boots
-from rmqcluster.cluster.rules.shared import broker_down, foreign, has_member_data, holding, unregister
+from rmqcluster.cluster.rules.shared import broker_down, foreign, forgotten, has_member_data, holding, unregister
 
 FAILED_BOOTS = 2  # One failed boot is no evidence, because RabbitMQ repairs some files during a boot that fails.
 CHECK_SECONDS = 600.0  # the member is held if the check of its files takes longer
@@ -32,7 +32,7 @@ def diagnose(o: Observation) -> Damage | None:
     """
     if o.files is None or not (broker_down(o) and has_member_data(o)):
         return None
-    finding = o.files.loss or _failed_boots(o)
+    finding = o.files.loss or _failed_boots(o) or _recorded_damage(o)
     if not finding or foreign(o) or retired(o) or generations.only_redis_objects(o) or generations.all_restored(o):
         return None
     return Damage(finding, *_obstacle(o, o.files))
@@ -55,6 +55,16 @@ def _failed_boots(o: Observation) -> str:
         broker_exit.damage for broker_exit in recent_exits[-FAILED_BOOTS:]
     )
     return recent_exits[-1].damage if all_blame_files else ""
+
+
+def _recorded_damage(o: Observation) -> str:
+    """Return the evidence in the marker if the cluster has forgotten this member, or else "".
+
+    A supervisor that restarts during a rebuild cannot repeat the failed boots, because a forgotten member must not
+    boot. A member that is still listed does boot again, as its files may have been repaired.
+    """
+    recorded = o.disk.marker.damage if o.disk.marker is not None else ""
+    return recorded if recorded and forgotten(o) else ""
 
 
 def _obstacle(o: Observation, files: FileCheck) -> tuple[str, str]:

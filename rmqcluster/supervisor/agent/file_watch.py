@@ -23,7 +23,7 @@ class _Request:
 
     down_since: float
     accepted_at: float | None  # when the operator last chose to boot with damaged files
-    is_suspect: bool  # the last boot failed because of one of the broker's files
+    is_suspect: bool  # the last boot failed because of one of the broker's files, or the marker records damage
 
 
 class FileWatch:
@@ -55,7 +55,8 @@ class FileWatch:
                 self._request = None
                 self.wake()
             return FileCheck()
-        is_suspect = bool(broker.exits and broker.exits[-1].damage)
+        was_damaged = disk is not None and disk.marker is not None and bool(disk.marker.damage)
+        is_suspect = was_damaged or bool(broker.exits and broker.exits[-1].damage)
         request = _Request(broker.since, accepted_at, is_suspect)
         if request != self._request:
             self._request = request
