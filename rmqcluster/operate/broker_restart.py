@@ -9,10 +9,11 @@ from typing import Any
 from rmqcluster.base.commands import STATUS
 from rmqcluster.base.config.keyring import keyring
 from rmqcluster.base.retry import Retry
+from rmqcluster.base.text import Say
 from rmqcluster.broker.erlang import json_answer
 from rmqcluster.broker.replicas import inspection
 from rmqcluster.cluster.control import guards, members
-from rmqcluster.cluster.control.request import check_free, refuse
+from rmqcluster.cluster.control.request import check_free_soon, refuse
 from rmqcluster.cluster.core.evidence import majority_of
 from rmqcluster.cluster.core.model import BrokerPhase, StoreView
 from rmqcluster.cluster.core.operations import OperationKind
@@ -37,7 +38,7 @@ def refusal(session: Session, view: StoreView, node: str, *, asks_queues: bool) 
     With `asks_queues`, it also inspects the queues, and raises CommandFailed if that fails.
     """
     try:
-        check_free(view)
+        check_free_soon(view)
         refuse(guards.restart_broker(view, node))
         if asks_queues:
             _check_queues(_evaluator(session), view, node)
@@ -87,14 +88,14 @@ def _check_queues(evaluate: Evaluate, view: StoreView, node: str) -> None:
         refuse(why_wait(inspection.parse(answer, inspector), node))
 
 
-def end_broker(session: Session, node: str) -> None:
+def end_broker(session: Session, node: str, say: Say = lambda _: None) -> None:
     """Check again, since the operator may have taken long to agree, and end the broker.
 
     The operation's record is held until the supervisor reports the exit, for up to ANSWER_SECONDS, so no second member
     is ended meanwhile. Raises CommandFailed, Busy or OperationRefused.
     """
     evaluate = _evaluator(session)
-    record = CommandRecord(session.store, OperationKind.RESTART_BROKER, operator(), node)
+    record = CommandRecord(session.store, OperationKind.RESTART_BROKER, operator(), node, say)
 
     def is_reported_down() -> bool:
         announcement = session.store.snapshot().announcements.get(node)

@@ -8,9 +8,10 @@ import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from rmqcluster.base.retry import Retry
+from rmqcluster.base.retry import Retry, changes
+from rmqcluster.base.text import Say
 from rmqcluster.cluster.control import guards
-from rmqcluster.cluster.control.request import ID_DIGITS, JUST_NOW
+from rmqcluster.cluster.control.request import ID_DIGITS, JUST_NOW, UPKEEP_SECONDS, waiting_line
 from rmqcluster.cluster.core.actions import EndOperation, RenewOperation, StartOperation
 from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.core.operations import KINDS, By, Operation, OperationKind
@@ -24,7 +25,7 @@ SECONDS = KINDS[OperationKind.CONVERT].seconds  # the record's time to live, whi
 RENEW_SECONDS = 1.0
 SILENT_SECONDS = 5.0  # after this long without a renewal, a record's command is taken for dead
 # How long to wait for another operation. The lease holder often begins one right after a conversion has ended.
-WAIT_SECONDS = 30.0
+WAIT_SECONDS = UPKEEP_SECONDS
 INSPECTION_SECONDS = 15.0
 
 
@@ -37,9 +38,13 @@ def is_taken_over(view: StoreView) -> bool:
 
 
 class CommandRecord:
-    """The record of one operation. `by` names who carries it out, and `why` is its description."""
+    """The record of one operation. `by` names who carries it out, and `why` is its description.
 
-    def __init__(self, store: RedisStore, kind: OperationKind, by: str, why: str) -> None:
+    `say` is told which operation `begin` waits for.
+    """
+
+    def __init__(self, store: RedisStore, kind: OperationKind, by: str, why: str, say: Say = lambda _: None) -> None:
+        self._report_wait = changes(say)
         self._store = store
         self.id = uuid.uuid4().hex[:ID_DIGITS]
         self._start = StartOperation(kind, "", SECONDS, by, why=why, id=self.id)
@@ -80,7 +85,10 @@ class CommandRecord:
                 # it was renewed or begun while we waited, so its command is alive
                 elif other != first_seen and not is_taken_over(view):
                     raise Busy(guards.busy(view))
-            return None if self._store.apply(self._start) else guards.busy(view) or JUST_NOW
+            if self._store.apply(self._start):
+                return None
+            self._report_wait(waiting_line(view.operation, WAIT_SECONDS))
+            return guards.busy(view) or JUST_NOW
 
         if reason := Retry(WAIT_SECONDS, 0.2).until_gone(obstacle):
             raise Busy(reason)

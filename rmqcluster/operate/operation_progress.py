@@ -16,7 +16,13 @@ from functools import partial
 from rmqcluster.base.commands import STATUS, from_member
 from rmqcluster.base.retry import Retry, changes
 from rmqcluster.base.text import Say
-from rmqcluster.cluster.control.request import SENTENCE_CHARACTERS, OperationRequest, executor_in_words, submit
+from rmqcluster.cluster.control.request import (
+    SENTENCE_CHARACTERS,
+    OperationRequest,
+    after_upkeep,
+    executor_in_words,
+    submit,
+)
 from rmqcluster.cluster.core.actions import StartOver
 from rmqcluster.cluster.core.operations import Operation, deadline_seconds, executor_of
 from rmqcluster.cluster.core.records import Event
@@ -89,6 +95,11 @@ def ask(session: Session, wanted: OperationRequest, *, follow: bool, say: Callab
     except KeyboardInterrupt:
         text = f"no longer waiting, but {wanted.words} continues. See: {STATUS}"
         return OperationOutcome(operation_id, wanted, by, "unknown", text, ExitCode.UNAVAILABLE, interrupted=True)
+
+
+def ask_after_upkeep(session: Session, wanted: OperationRequest, *, follow: bool, say: Say) -> OperationOutcome:
+    """Do what `ask` does, but wait for the monitor's upkeep if that is in the way."""
+    return after_upkeep(session.store, partial(ask, session, wanted, follow=follow, say=say), say)
 
 
 def _carried_out_by(store: RedisStore, wanted: OperationRequest) -> str:

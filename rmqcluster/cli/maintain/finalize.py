@@ -8,7 +8,8 @@ import click
 
 from rmqcluster.base.text import Say
 from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, carry_out, render, run_options
-from rmqcluster.cli.session import Session, command_options
+from rmqcluster.cli.session import Session, command_options, warn
+from rmqcluster.cluster.control.request import after_upkeep
 from rmqcluster.cluster.core.queues import plugin_data
 from rmqcluster.operate import khepri
 from rmqcluster.operate.feature_flags import FeatureFlags, FlagSurvey
@@ -30,7 +31,7 @@ def finalize(session: Session, keep_mnesia: bool, options: RunOptions) -> int:
     if options.only_plan:
         survey = flags.plan(keep_mnesia=keep_mnesia)
         return render(Printout(_in_words(survey), survey.as_json()), options)
-    survey = flags.checked(keep_mnesia=keep_mnesia)
+    survey = after_upkeep(session.store, lambda: flags.checked(keep_mnesia=keep_mnesia), warn)
     pending = survey.pending
     if not pending:
         text = "nothing to do: all stable feature flags are enabled" + (", Khepri aside" if keep_mnesia else "")

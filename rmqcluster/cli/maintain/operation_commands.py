@@ -35,13 +35,13 @@ from rmqcluster.cli.session import Session, command_options
 from rmqcluster.cluster.control import guards, members, plans
 from rmqcluster.cluster.control.names import resolve
 from rmqcluster.cluster.control.plans import Plan
-from rmqcluster.cluster.control.request import SENTENCE_CHARACTERS, OperationRequest, check_free, refuse
+from rmqcluster.cluster.control.request import SENTENCE_CHARACTERS, OperationRequest, check_free_soon, refuse
 from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.status.format import name, shown
 from rmqcluster.errors import Busy, ExitCode, OperationRefused, RmqclusterError
 from rmqcluster.operate.losses import losses
-from rmqcluster.operate.operation_progress import OperationOutcome, ask, escaping
+from rmqcluster.operate.operation_progress import OperationOutcome, ask_after_upkeep, escaping
 from rmqcluster.operate.waiting import TIMEOUT_SECONDS, drain_when_safe, spread_replicas
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -239,17 +239,17 @@ def request_operation(
     Without `confirmations`, the operator is asked only if there are consequences. `missing_consent` is raised after the
     consequences are shown. Raises OperationRefused if the plan has a refusal, and Busy if another operation is under
     way. Both are checked before the operator is asked. With `--plan`, these errors are printed instead of raised, and
-    nothing is requested.
+    nothing is requested. The monitor's upkeep is waited for instead, after the operator has agreed.
     """
     if plan.is_so:
         return nothing_to_do(mode, plan.is_so)
 
     def request(progress: Say) -> OperationOutcome:
-        return ask(session, plan.request, follow=mode.follow, say=progress)
+        return ask_after_upkeep(session, plan.request, follow=mode.follow, say=progress)
 
     try:
         refuse(plan.refusal)
-        check_free(view)
+        check_free_soon(view)
     except (OperationRefused, Busy) as refusal:
         return _run_plan(mode, Plan(plan.request, plan.refusal), request, refusal=refusal)
     return _run_plan(mode, plan, request, confirmations, missing_consent)

@@ -27,8 +27,8 @@ def restart_broker(session: Session, node: str, options: RunOptions) -> int:
     # With --yes nobody reads the plan first, and `end_broker` inspects the queues anyway.
     refusal = broker_restart.refusal(session, view, node, asks_queues=options.only_plan or not options.yes)
 
-    def apply(_progress: Say) -> Printout:
-        broker_restart.end_broker(session, node)
+    def apply(progress: Say) -> Printout:
+        broker_restart.end_broker(session, node, progress)
         text = f"the broker of {node} ends, and its supervisor starts it again"
         return Printout(f"done: {text}. See: {STATUS}", {"outcome": "done", "node": node, "text": text})
 

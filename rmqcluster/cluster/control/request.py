@@ -1,27 +1,37 @@
 """Requests an operation for an operator, by writing its record to Redis unless another operation is under way.
 
 Commands and the HTTP API both call `submit`. The executor then finds the record, and carries the operation out.
+A command first waits for the monitor's *upkeep*, such as its own rebalance, which the operator could not foresee.
 """
 
 import uuid
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 from rmqcluster.base.commands import STATUS
+from rmqcluster.base.retry import Retry, changes
+from rmqcluster.base.text import Say
 from rmqcluster.cluster.control import guards
 from rmqcluster.cluster.core.actions import StartOperation, StoreAction
 from rmqcluster.cluster.core.model import StoreView
-from rmqcluster.cluster.core.operations import OperationKind, executor_of
+from rmqcluster.cluster.core.operations import Operation, OperationKind, executor_of, in_words, is_upkeep
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.status.format import shown
 from rmqcluster.errors import Busy, OperationRefused, StoreUnavailable
 
+T = TypeVar("T")
+UPKEEP_SECONDS = 60.0  # how long a command waits for the monitor's upkeep
+UPKEEP_POLL_SECONDS = 0.1
 ID_DIGITS = 12  # the length of an operation's id, the same as of those that the store generates
 SENTENCE_CHARACTERS = 1000  # the longest refusal that is shown
 EVENTS_SEARCHED = 200  # far more events than are written while one reply is awaited
 JUST_NOW = "busy: an operation has just ended, or Redis has lost what it knew and all register. Try again"
+
+
+class BusyWithUpkeep(Busy):
+    """The operation in the way is the monitor's upkeep, which usually ends within seconds."""
 
 
 class OperatorStore(Protocol):
@@ -80,10 +90,33 @@ def refuse(words: str | None) -> None:
 
 
 def check_free(view: StoreView) -> None:
-    """Raise Busy if an operation is under way."""
-    reason = guards.busy(view)
-    if reason is not None:
-        raise Busy(reason)
+    """Raise Busy if an operation is under way, or its subclass BusyWithUpkeep if that is the monitor's upkeep."""
+    if view.operation is not None:
+        error_type = BusyWithUpkeep if is_upkeep(view.operation) else Busy
+        raise error_type(guards.busy(view))
+
+
+def check_free_soon(view: StoreView) -> None:
+    """Raise Busy if an operation is under way that a command does not wait for."""
+    with suppress(BusyWithUpkeep):
+        check_free(view)
+
+
+def after_upkeep(store: OperatorStore, attempt: Callable[[], T], say: Say) -> T:
+    """Return the result of `attempt`, repeating it for up to UPKEEP_SECONDS while it raises BusyWithUpkeep.
+
+    `say` gets one line for each operation that is waited for.
+    """
+    report = changes(say)
+    retry = Retry(UPKEEP_SECONDS, UPKEEP_POLL_SECONDS, (BusyWithUpkeep,))
+    return retry.call(attempt, lambda _: report(waiting_line(store.snapshot().operation, UPKEEP_SECONDS)))
+
+
+def waiting_line(operation: Operation | None, seconds: float) -> str:
+    """Say that a command waits up to `seconds` for this operation. Return "" if there is none."""
+    if operation is None:
+        return ""
+    return f"waiting up to {seconds:g} s for {shown(in_words(operation), SENTENCE_CHARACTERS)} to end"
 
 
 def submit(store: OperatorStore, wanted: OperationRequest, by: str, seconds: float) -> str:
@@ -105,9 +138,11 @@ def submit(store: OperatorStore, wanted: OperationRequest, by: str, seconds: flo
         id=uuid.uuid4().hex[:ID_DIGITS],
         lost=wanted.lost,
     )
-    if not _write(store, start, wanted):
-        raise Busy(guards.busy(store.snapshot()) or JUST_NOW)
-    return start.id
+    for _ in range(2):  # the operation in the way may end between the write and the reading
+        if _write(store, start, wanted):
+            return start.id
+        check_free(store.snapshot())
+    raise Busy(JUST_NOW)
 
 
 def _write(store: OperatorStore, start: StartOperation, wanted: OperationRequest) -> bool:

@@ -204,6 +204,15 @@ def is_automatic(operation: Operation) -> bool:
     return operation.kind in (OperationKind.JOIN, OperationKind.STOP) or bool(operation.why)
 
 
+def is_upkeep(operation: Operation) -> bool:
+    """Tell whether this is routine work that the lease holder began by itself: a rebalance, a grow or a repair.
+
+    A replacement is not, because it takes long and changes the members.
+    """
+    kind = KINDS[operation.kind]
+    return kind.by is By.MONITOR and not kind.joins and is_automatic(operation)
+
+
 def in_words(operation: Operation) -> str:
     """Describe an operation, as in "replace rabbit@b (by operator ann@host)"."""
     request = f"{operation.kind} {operation.subject}".strip()

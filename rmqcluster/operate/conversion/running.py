@@ -88,7 +88,7 @@ def carry_out(session: Session, plan: ConversionPlan, say: Callable[[str], None]
                 f"the lease holder is still finishing the conversion. Its log shows how far it is. See: {STATUS}"
             )
     labels = tuple(f"{queue.vhost} {queue.name}" for queue in plan.queues)
-    record = CommandRecord(session.store, OperationKind.CONVERT, operator(), listed(labels))
+    record = CommandRecord(session.store, OperationKind.CONVERT, operator(), listed(labels), say)
     steps = steps_on(session, view, record.id)
     results: list[ConversionResult] = []
     try:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from rmqcluster.base.text import Say
 from rmqcluster.broker.definitions import live
 from rmqcluster.broker.definitions.comparison import Action, Cause
-from rmqcluster.cluster.control.request import OperationRequest, check_free
+from rmqcluster.cluster.control.request import OperationRequest, after_upkeep, check_free
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.errors import Busy, ExitCode, OperationRefused
 from rmqcluster.operate.conversion.running import carry_out
@@ -40,7 +40,7 @@ def apply(session: Session, examined: Examined, agreed: Agreed, say: Say) -> Ope
     agreed_keys = [difference.key for difference in differences if agreed.corrects and difference.cause is Cause.DRIFT]
     leftovers = (difference for difference in differences if difference.cause is Cause.LEFTOVER)
     agreed_keys += [difference.key for difference in leftovers if agreed.removes and difference.action is Action.REMOVE]
-    outcome = _import(session, examined, agreed_keys, say)
+    outcome = after_upkeep(session.store, lambda: _import(session, examined, agreed_keys, say), say)
     agreed_plan = examined.of_all if agreed.corrects else examined.of_edits
     is_converting = examined.has_unfinished or not agreed_plan.is_empty
     if outcome.exit_code is not ExitCode.OK or not is_converting:

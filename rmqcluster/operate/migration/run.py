@@ -224,7 +224,7 @@ class MigrationRun:
         """
         store = self.session.store
         refuse(guards.by_command(store.snapshot(), OperationKind.MIGRATE))
-        record = CommandRecord(store, OperationKind.MIGRATE, operator(), self.address.endpoint)
+        record = CommandRecord(store, OperationKind.MIGRATE, operator(), self.address.endpoint, self.say)
         with record.held():
             if not self.is_stored(journal.read(self.admin, self.signer)[0]):
                 raise OperationRefused("another command has changed the migration just now: run this one again")

@@ -5,13 +5,15 @@ import io
 import json
 import threading
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
 from rmqcluster.base.timed_http import login
 from rmqcluster.broker.node import khepri_move
 from rmqcluster.broker.node.remote import Remote
-from rmqcluster.cluster.core.actions import StartOperation
+from rmqcluster.cluster.control import request
+from rmqcluster.cluster.core.actions import EndOperation, StartOperation
 from rmqcluster.cluster.core.model import BrokerPhase, View
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.queues.plugin_data import PluginData, PluginTable
@@ -275,3 +277,18 @@ def test_the_move_of_a_killed_run_may_end_while_the_tables_are_read(broker, run,
     monkeypatch.setattr(Remote, "evaluate", ends)
 
     assert run("finalize", "--yes")[:2] == (0, "nothing to do: all stable feature flags are enabled\n")
+
+
+def test_it_waits_for_the_monitors_upkeep(broker, bench, run, monkeypatch):
+    store = bench.store(A)
+
+    def end_rebalance(_seconds):
+        assert not broker.asked
+        store.apply(EndOperation(store.read_operation(), "done", "it has ended"))
+
+    store.apply(StartOperation(OperationKind.REBALANCE, "", 300.0, "monitor", why="it is due"))
+    monkeypatch.setattr(request, "Retry", partial(request.Retry, sleep=end_rebalance))
+    code, text, said = run("finalize", "--yes")
+
+    assert (code, text) == (0, f"done: enabled {', '.join(NEW)}\n")
+    assert "waiting up to 60 s for rebalance (by monitor) to end" in said

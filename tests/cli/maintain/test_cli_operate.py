@@ -3,10 +3,12 @@
 import io
 import json
 import sys
+from functools import partial
 
 import pytest
 
-from rmqcluster.cluster.core.actions import StartOperation
+from rmqcluster.cluster.control import request
+from rmqcluster.cluster.core.actions import EndOperation, StartOperation
 from rmqcluster.cluster.core.model import View
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.operate import operation_progress
@@ -257,14 +259,67 @@ def test_f7_the_second_operator_is_told_who_is_busy(
 ) -> None:
     """Exit 75 with who, what and since when; the record in the way stays as it is."""
     scene(bench)
-    bench.store(A).apply(StartOperation(OperationKind.GROW, "", 90.0, "monitor rabbit@a"))
+    bench.store(A).apply(StartOperation(OperationKind.GROW, "", 90.0, "operator ann"))
     before = bench.raw.get(OPERATION_KEY)
     code, _, said = run(*command, "--yes")
 
     assert code == 75
-    assert "busy: grow (by monitor rabbit@a) since 20" in said
+    assert "busy: grow (by operator ann) since 20" in said
     assert "its deadline is in 90 s" in said or "its deadline is in 89 s" in said
     assert bench.raw.get(OPERATION_KEY) == before
+
+
+def begin_as_monitor(bench: Bench, kind: OperationKind) -> None:
+    assert bench.store(A).apply(StartOperation(kind, "", 300.0, "monitor rabbit@a", why="it is due"))
+
+
+@pytest.mark.parametrize(("scene", "command", "kind"), [row[:3] for row in COMMANDS], ids=IDS)
+def test_a_command_waits_for_the_monitors_upkeep(
+    bench: Bench, run: Run, monkeypatch: pytest.MonkeyPatch, scene: Scene, command: tuple[str, ...], kind: OperationKind
+) -> None:
+    """A grow is followed by a rebalance, as it is after a member's return."""
+    store = bench.store(A)
+
+    def end_upkeep(_seconds: float) -> None:
+        upkeep = store.read_operation()
+        store.apply(EndOperation(upkeep, "done", "it has ended"))
+        if upkeep.kind is OperationKind.GROW:
+            begin_as_monitor(bench, OperationKind.REBALANCE)
+
+    scene(bench)
+    begin_as_monitor(bench, OperationKind.GROW)
+    monkeypatch.setattr(request, "Retry", partial(request.Retry, sleep=end_upkeep))
+    code, document, said = run(*command, "--yes", "--no-wait", "--json")
+
+    assert (code, json.loads(document)["operation"]) == (0, store.read_operation().id)
+    assert store.read_operation().kind is kind
+    assert [line for line in said.splitlines() if line.startswith("waiting")] == [
+        "waiting up to 60 s for grow (by monitor rabbit@a) to end",
+        "waiting up to 60 s for rebalance (by monitor rabbit@a) to end",
+    ]
+
+
+def test_the_wait_for_upkeep_has_a_deadline(bench: Bench, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    healthy(bench)
+    begin_as_monitor(bench, OperationKind.REBALANCE)
+    monkeypatch.setattr(request, "UPKEEP_SECONDS", 0.2)
+    code, _, said = run("drain", "b", "--yes")
+
+    assert (code, "busy: rebalance (by monitor rabbit@a)" in said) == (75, True)
+    assert bench.store(A).read_operation().kind is OperationKind.REBALANCE
+
+
+@pytest.mark.parametrize(
+    ("kind", "option", "exit_code"), [(OperationKind.REPLACE, "--yes", 75), (OperationKind.REBALANCE, "--plan", 0)]
+)
+def test_there_is_no_wait_for_a_replacement_or_in_a_plan(
+    bench: Bench, run: Run, kind: OperationKind, option: str, exit_code: int
+) -> None:
+    healthy(bench)
+    begin_as_monitor(bench, kind)
+    code, _, said = run("drain", "b", option)
+
+    assert (code, "waiting" in said) == (exit_code, False)
 
 
 def test_a_drained_member_is_not_drained_again(bench: Bench, run: Run) -> None:

@@ -3,7 +3,7 @@
 import pytest
 
 from rmqcluster.cli.watch.history import event_line
-from rmqcluster.cluster.core.actions import RenewOperation, StartOperation
+from rmqcluster.cluster.core.actions import EndOperation, RenewOperation, StartOperation
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.errors import Busy, CommandFailed
 from rmqcluster.operate.command_record import SECONDS, SILENT_SECONDS, CommandRecord
@@ -18,6 +18,22 @@ def test_the_record_of_a_dead_command_is_ended(a):
 
     assert a.store.read_operation().id == record.id
     assert any("has died" in event.text for event in a.store.recent_events(5))
+
+
+def test_a_command_says_which_operation_it_waits_for(a):
+    lines = []
+
+    def end_rebalance(line):
+        lines.append(line)
+        a.store.apply(EndOperation(a.store.read_operation(), "done", "it has ended"))
+
+    a.write_heartbeat(registered=True)
+    assert a.start(StartOperation(OperationKind.REBALANCE, "", 300.0, "monitor a", why="it is due"))
+    record = CommandRecord(a.store, OperationKind.RESTART_BROKER, "bob", "", end_rebalance)
+    record.begin()
+
+    assert lines == ["waiting up to 60 s for rebalance (by monitor a) to end"]
+    assert a.store.read_operation().id == record.id
 
 
 def last_end(a):
