@@ -61,7 +61,8 @@ CASES = {
         "a member loses 5 % of its packets", partial(faults.lose_packets, share=0.05), Scope.MEMBER, may_set_aside=False
     ),
     "one-way": Case("a link is cut in one direction", faults.cut_one_way, Scope.LINK),
-    "throttle": Case("a member gets 1 % of a core", faults.throttle_processor, Scope.MEMBER),
+    "throttle": Case("a member gets 5 % of a core", faults.throttle_processor, Scope.MEMBER),
+    "throttle-hard": Case("a member gets 1 % of a core", partial(faults.throttle_processor, share=0.01), Scope.MEMBER),
     "cut-port": Case("a link is cut on the brokers' port", partial(faults.cut_link, only_brokers=True), Scope.LINK),
     "mtu-port": Case(
         "a member's large packets vanish on the brokers' port",
@@ -177,8 +178,8 @@ class Run:
     def _names(self, case: Case, cluster: NetCluster, reading: Reading) -> bool:
         """Tell whether the reading has a fault with both ends of the bad link, or with the limping member."""
         numbers = {Scope.LINK: [self.roles.struck, self.roles.peer], Scope.MEMBER: [self.roles.struck]}
-        expected = {cluster.address(number) for number in numbers.get(case.scope, [])}
-        return any(expected <= hosts for hosts in reading.faulty_hosts)
+        expected = {cluster.name(number) for number in numbers.get(case.scope, [])}
+        return any(expected <= nodes for nodes in reading.faulty_nodes)
 
     def _report(self, case: Case, outcome: Outcome) -> None:
         self.trace(f"  shares: {_by_client(outcome.shares)}")
@@ -199,7 +200,7 @@ class Run:
 
 
 def measure(fault_seconds: int, say: Say) -> list[Row]:
-    cases = [case for name, case in CASES.items() if name != "throttle" or faults.CPU_CGROUPS.exists()]
+    cases = [case for name, case in CASES.items() if "throttle" not in name or faults.CPU_CGROUPS.exists()]
     ours = Run(is_ours=True, say=say, fault_seconds=fault_seconds).measure(cases)
     alone = Run(is_ours=False, say=say, fault_seconds=fault_seconds).measure(cases)
     return [_row(case, ours[case], alone.get(case)) for case in cases]

@@ -16,7 +16,7 @@ RATES_SECONDS = 5.0
 class Reading:
     second: float  # since the fault began
     is_healthy: bool  # for RabbitMQ alone: all brokers see each other
-    faulty_hosts: tuple[frozenset[str], ...] = ()  # of each fault that is named
+    faulty_nodes: tuple[frozenset[str], ...] = ()  # of each fault that is named
     set_aside: str | None = None
 
 
@@ -78,7 +78,7 @@ class Timeline:
         if _without_numbers(headline) != _without_numbers(self._headline):
             self.note(headline)
         self._headline = headline
-        hosts = tuple(frozenset(fault["hosts"]) for fault in status.get("link_faults") or ())
+        hosts = tuple(frozenset(fault["nodes"]) for fault in status.get("link_faults") or ())
         reading = Reading(self.now(), status.get("verdict", "").upper() == "HEALTHY", hosts, status.get("set_aside"))
         self.readings.append(reading)
         return reading

@@ -19,7 +19,7 @@ STALL_SECONDS = 10.0
 AWAKE_SECONDS = 3.0
 DELAY_SECONDS = 0.05
 CPU_CGROUPS = Path("/sys/fs/cgroup/cpu")
-QUOTA_MICROSECONDS = 1000  # in every 100 ms; the least that the kernel accepts
+PERIOD_MICROSECONDS = 100_000
 
 
 class Roles(NamedTuple):
@@ -97,8 +97,8 @@ def stall_repeatedly(cluster: NetCluster, roles: Roles) -> Iterator[None]:
 
 
 @contextmanager
-def throttle_processor(cluster: NetCluster, roles: Roles) -> Iterator[None]:
-    """Limit the struck member's broker and supervisor to 1 % of a core together. This needs cgroup v1."""
+def throttle_processor(cluster: NetCluster, roles: Roles, share: float = 0.05) -> Iterator[None]:
+    """Limit the struck member's broker and supervisor to this share of a core together. This needs cgroup v1."""
     parent = _own_cpu_cgroup()
     throttled = parent / f"{PREFIX}{os.getpid()}"
 
@@ -112,7 +112,7 @@ def throttle_processor(cluster: NetCluster, roles: Roles) -> Iterator[None]:
     try:
         for process in node.processes(cluster.demo, roles.struck):
             _move(process.pid, throttled)
-        (throttled / "cpu.cfs_quota_us").write_text(str(QUOTA_MICROSECONDS))
+        (throttled / "cpu.cfs_quota_us").write_text(str(round(share * PERIOD_MICROSECONDS)))
         yield
     finally:
         (throttled / "cpu.cfs_quota_us").write_text("-1")
