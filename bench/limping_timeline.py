@@ -78,8 +78,8 @@ class Timeline:
         if _without_numbers(headline) != _without_numbers(self._headline):
             self.note(headline)
         self._headline = headline
-        hosts = tuple(frozenset(fault["nodes"]) for fault in status.get("link_faults") or ())
-        reading = Reading(self.now(), status.get("verdict", "").upper() == "HEALTHY", hosts, status.get("set_aside"))
+        nodes = tuple(frozenset(fault["nodes"]) for fault in status.get("link_faults") or ())
+        reading = Reading(self.now(), status.get("verdict", "").upper() == "HEALTHY", nodes, status.get("set_aside"))
         self.readings.append(reading)
         return reading
 

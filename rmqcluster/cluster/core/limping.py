@@ -100,6 +100,11 @@ def reach_each_other_well(o: Observation, nodes: frozenset[str]) -> bool:
     return sum(link.is_sound for link in _links_among(o, nodes)) == len(nodes) * (len(nodes) - 1)
 
 
+def is_any_suspected(o: Observation) -> bool:
+    """Tell whether there is a fault, or a link between members that are up may be about to have one."""
+    return bool(member_faults(o)) or not all(link.is_sound for link in _links_among(o, up(o)))
+
+
 @once
 def is_view_distorted(o: Observation) -> bool:
     """Tell whether a fault, or the suspicion of one, makes the brokers an unreliable source about each other.

@@ -63,7 +63,7 @@ class LinkReport:
     may_set_aside: bool = False  # its settings allow that
     drain_of: str = ""  # the member whose drain is requested in Redis, for one that cannot read it there
     is_draining: bool = False  # it has begun an ordinary drain
-    needs: Needs | None = None  # read only while there is a fault
+    needs: Needs | None = None  # read only while a fault is suspected
     yields: bool = False  # it is set aside, or is about to be
     is_aside: bool = False
 

@@ -412,6 +412,7 @@ def stall(o: Observation, decision: Decision) -> str:
         return ""
     if o.broker.phase is BrokerPhase.DOWN and evidence.operation(o) is not None:
         return ""  # It is waiting for its turn, which will come, because every operation has a deadline.
-    is_long = o.waited(max(o.started_at, o.broker.since), STALLED_SECONDS)
+    returned_at = o.started_at if o.aside is None else o.aside.ended_at or o.now
+    is_long = o.waited(max(returned_at, o.broker.since), STALLED_SECONDS)
     symptom = "not registered" if o.broker.phase is BrokerPhase.READY else "not ready after more than a minute"
     return f"{symptom}: {decision.reason}" if is_long else ""

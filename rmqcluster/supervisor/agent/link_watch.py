@@ -161,7 +161,7 @@ class LinkWatch:
                 self._begin("fetch", node, partial(self._fetch, peer))
         if o.broker.phase is BrokerPhase.READY and self._port_of_boot != o.broker.since:
             self._begin("port", o.me, partial(self._find_port, o.broker.since))
-        wants_needs = limping.member_faults(o) and limping.aside(o) is None and o.broker.phase is BrokerPhase.READY
+        wants_needs = limping.is_any_suspected(o) and limping.aside(o) is None and o.broker.phase is BrokerPhase.READY
         if wants_needs and now - self._needs[1] >= NEEDS_SECONDS:
             self._begin("needs", o.me, self._read_needs)
 
