@@ -98,8 +98,11 @@ class LinkWatch:
         with self._lock:
             self._observation = o
             self._own = own
+            begins_to_yield = own.yields and self._yields_since is None
             self._yields_since = (self._yields_since or self._clock.monotonic()) if own.yields else None
             self._peers = {node: self._peer_at(node, *address) for node, address in self._addresses(o).items()}
+        if begins_to_yield:  # A member that stalls may not be awake at the next round.
+            self._fetch_all()
 
     def _addresses(self, o: Observation) -> dict[str, tuple[str, int]]:
         """Return whom to probe. As long as Redis is readable, the heartbeats prove its link."""
@@ -155,10 +158,11 @@ class LinkWatch:
         if not is_alert and now - self._round_at < CALM_SECONDS - ALERT_SECONDS / 2:
             return
         self._round_at = now
-        for node, peer in self._peers.items():
-            self._begin("probe", node, partial(self._probe, o, node, peer, ALERT_PROBES if is_alert else CALM_PROBES))
-            if node != REDIS:
-                self._begin("fetch", node, partial(self._fetch, peer))
+        self._fetch_all()
+        if self._stalled_percent() < link_measures.STALLING_PERCENT:  # A starved member has no time to spare.
+            count = ALERT_PROBES if is_alert else CALM_PROBES
+            for node, peer in self._peers.items():
+                self._begin("probe", node, partial(self._probe, o, node, peer, count))
         if o.broker.phase is BrokerPhase.READY and self._port_of_boot != o.broker.since:
             self._begin("port", o.me, partial(self._find_port, o.broker.since))
         wants_needs = limping.is_any_suspected(o) and limping.aside(o) is None and o.broker.phase is BrokerPhase.READY
@@ -207,6 +211,11 @@ class LinkWatch:
             brokers_talk = o.view is not None and node in o.view.running
             peer.rounds = (*peer.rounds, probes)[-link_measures.ROUNDS_KEPT :]
             peer.link = link_measures.judge(node, port, peer.rounds, had_fault=had_fault, brokers_talk=brokers_talk)
+
+    def _fetch_all(self) -> None:
+        for node, peer in self._peers.items():
+            if node != REDIS:
+                self._begin("fetch", node, partial(self._fetch, peer))
 
     def _fetch(self, source: _Peer) -> None:
         """Ask one supervisor for its reports, and keep those that are newer than ours."""
