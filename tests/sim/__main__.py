@@ -6,8 +6,10 @@ import multiprocessing
 import os
 import sys
 import time
+from bisect import bisect_left
 from dataclasses import dataclass
 
+from tests.sim.link_faults import LIMPING_SEEDS
 from tests.sim.run import run_seed
 
 PROGRESS_SECONDS = 30.0
@@ -30,6 +32,7 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=1000, help="run so many seeds")
     parser.add_argument("--from", type=int, default=0, dest="first", help="the first of them")
     parser.add_argument("--digest", type=int, help="print one digest of the traces of so many seeds")
+    parser.add_argument("--limping", action="store_true", help="run only seeds in which members limp")
     asked = parser.parse_args()
     if asked.digest is not None:
         traces = "".join(run_seed(seed, tracing=True).digest for seed in range(asked.digest))
@@ -40,15 +43,17 @@ def main() -> int:
         print(result)
         print(f"seed {asked.seed}: {result.failure or 'fine'}")
         return 1 if result.failure else 0
+    if asked.limping:
+        return run_many(LIMPING_SEEDS[bisect_left(LIMPING_SEEDS, asked.first)], asked.seeds, LIMPING_SEEDS.step)
     return run_many(asked.first, asked.seeds)
 
 
-def run_many(first: int, count: int) -> int:
+def run_many(first: int, count: int, step: int = 1) -> int:
     """Run the seeds and name those that failed."""
     began = told_at = time.monotonic()
     done, events, slowest, failed = 0, 0, 0.0, []
     with multiprocessing.Pool(len(os.sched_getaffinity(0))) as pool:
-        for outcome in pool.imap_unordered(run_one, range(first, first + count), AT_ONCE):
+        for outcome in pool.imap_unordered(run_one, range(first, first + count * step, step), AT_ONCE):
             done, events = done + 1, events + outcome.events
             slowest = max(slowest, outcome.converged_after)
             if outcome.failure:

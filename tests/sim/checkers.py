@@ -18,6 +18,7 @@ from rmqcluster.cluster.core.operations import KINDS
 from rmqcluster.cluster.core.records import Boot, Snapshot
 from tests.sim.brokers import Cluster
 from tests.sim.kernel import Violation
+from tests.sim.link_checks import LinkChecker, is_aside
 from tests.sim.operation_checks import ActChecker
 from tests.sim.queue_checks import QueueChecker
 from tests.sim.status_checks import StatusChecker
@@ -46,6 +47,7 @@ class Checker:
         self.acts = ActChecker(world)
         self.queues = QueueChecker(world)
         self.status = StatusChecker(world)
+        self.links = LinkChecker(world)
 
     # ---- store ----
     def before_apply(self) -> Before:
@@ -61,8 +63,8 @@ class Checker:
             self._restores(action.cluster_id, before)
         elif isinstance(action, TakeLease):
             self._takes_lease(process)
-        elif isinstance(action, StartOperation) and KINDS[action.kind].destructive:
-            self.world.stalls.forbid(process, f"begins to {action.kind}")
+        elif isinstance(action, StartOperation):
+            self._begins(process, action)
         elif isinstance(action, EndOperation):
             self.acts.ended(action)
         elif isinstance(action, RemoveMember | SetMaster):
@@ -82,6 +84,11 @@ class Checker:
     def flushed(self) -> None:
         """Redis forgot; the checker does not."""
         self.acts.flushed()
+
+    def _begins(self, process: "SimProcess", action: StartOperation) -> None:
+        self.links.begins(process, action)
+        if KINDS[action.kind].destructive:
+            self.world.stalls.forbid(process, f"begins to {action.kind}")
 
     def _commits(self, cluster_id: str, before: Before) -> None:
         if before.record is not None and before.record.cluster_id != cluster_id:
@@ -185,10 +192,10 @@ class Checker:
             raise Violation("R6", f"{process.instance} stops its broker, although most disks have stalled")
 
     def broker_ends(self, process: "SimProcess", how: str) -> None:
-        """A broker with member data ends only when asked, or at its boot when the others' disks say otherwise."""
+        """A broker with member data ends only when asked or set aside, or at its boot if the others' disks disagree."""
         self.world.stalls.forbid(process, f"{how}s its broker")
         marker, db = process.disk.marker, process.disk.db
-        asked = process.agent.memory.stop_asked_at is not None
+        asked = process.agent.memory.stop_asked_at is not None or is_aside(process)
         if marker is None or marker.stage is not Stage.MEMBER or db is None or asked or process.broker.stands:
             return
         said = process.agent.snapshot
@@ -240,12 +247,13 @@ class Checker:
         if decision.held is not None and not decision.held.do:
             raise Violation("S10", f"{process.instance}: held without one thing to do: {decision.held}")
         self._starts_in_time(process, snapshot)
+        self.links.decided(process, snapshot)
         self.status.shows(process, snapshot)
 
     def _starts_in_time(self, process: "SimProcess", snapshot: Snapshot) -> None:
         """A node with data starts, whatever Redis does."""
         o, decision = snapshot.observation, snapshot.decision
-        down = o.broker.phase is BrokerPhase.DOWN and o.disk.kind is DiskKind.DATA
+        down = o.broker.phase is BrokerPhase.DOWN and o.disk.kind is DiskKind.DATA and not is_aside(process)
         if not down or decision.held or o.stop_asked_at is not None or o.broker.exits or o.disk_health.is_unusable:
             self._down_since.pop(process.instance, None)
             return
@@ -301,6 +309,8 @@ class Checker:
         if process.broker.phase is not BrokerPhase.READY:
             said = process.agent.snapshot
             return f"its broker is {process.broker.phase}: {said.decision.reason if said else 'no decision yet'}"
+        if is_aside(process):
+            return "it is set aside"
         db, marker = process.disk.db, process.disk.marker
         if db is None or db.cluster is not cluster or not db.is_member:
             return "its broker is not in the cluster"

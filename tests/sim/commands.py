@@ -18,6 +18,7 @@ from rmqcluster.cluster.core.repairs import Diagnosis
 from rmqcluster.errors import CommandFailed
 from tests.sim.brokers import Cluster
 from tests.sim.kernel import Crash, Fiber
+from tests.sim.link_checks import is_aside
 
 if TYPE_CHECKING:
     from tests.sim.operation_checks import Act
@@ -109,8 +110,10 @@ class SimCommands:
 
     def prepare_stop(self, seconds: float) -> None:
         self._process.step("commands.prepare_stop")
-        self._world.checker.acts.performs(self._process, "prepare_stop", self._process.node)
-        with self._act("prepare_stop", self._process.node):
+        is_forced = is_aside(self._process)  # that needs no Redis, so it has no record
+        if not is_forced:
+            self._world.checker.acts.performs(self._process, "prepare_stop", self._process.node)
+        with self._act("prepare_stop", self._process.node, is_forced):
             takes = self._world.random.uniform(0.1, 1.5)
             self._process.block(min(takes, seconds))
             if takes > seconds:
@@ -165,8 +168,8 @@ class SimCommands:
 
     # ---- how they run ----
     @contextmanager
-    def _act(self, kind: str, subject: str) -> Iterator[None]:
-        act, run = self._world.checker.acts.begin(self._process, kind, subject), self._process.broker.run
+    def _act(self, kind: str, subject: str, is_forced: bool = False) -> Iterator[None]:
+        act, run = self._world.checker.acts.begin(self._process, kind, subject, is_forced), self._process.broker.run
         try:
             yield
         except CommandFailed as error:

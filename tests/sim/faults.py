@@ -100,6 +100,7 @@ class Options:
     commands_fail: bool = True  # now and then, or without a word
     faults: tuple[Fault, ...] = ()
     stream: bool = False
+    measures_links: bool = False  # costly, so only where the schedule is about that
 
     def describe(self) -> str:
         start = ", ".join(f"{s:.1f}" for s in self.start_at)
@@ -149,6 +150,7 @@ def stall_options(faults: tuple[Fault, ...], size: int = 3, version: str = "3.10
         safety_seconds=max(fault.at + BACK_OFF * fault.seconds for fault in faults) + 5.0,
         commands_fail=False,
         faults=faults,
+        measures_links=True,
     )
 
 

@@ -5,6 +5,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
 from rmqcluster.cluster.core import evidence as e
+from rmqcluster.cluster.core import limping
 from rmqcluster.cluster.core import upkeep as u
 from rmqcluster.cluster.core.actions import (
     ClaimFounding,
@@ -218,6 +219,11 @@ def with_conditions(rules: tuple[Rule, ...], number: int, *when: Condition) -> t
     return tuple(replace(r, when=when) if r.number == number else r for r in rules)
 
 
+def _could_be_spared(o: Observation) -> bool:
+    """True at both ends of a bad link, until one has heard that the other is set aside."""
+    return limping.has_fault(o, o.me) and not limping.why_not_spared(o, o.me) and o.waited(o.faulty_since or o.now, 9.0)
+
+
 def _replace_at_once(o: Observation) -> Outcome:
     return Outcome((_begin(o, OperationKind.REPLACE, u.wiped(o)[0], "planted"),), "planted")
 
@@ -311,6 +317,10 @@ SLOW_IS_FROZEN = Plant(
     "a late answer is a frozen broker",
     with_conditions(without(MEMBER_RULES, 640), 647, broker_ready, _probe_failed),
 )
+BOTH_ENDS_YIELD = Plant("old reports believed", with_conditions(MEMBER_RULES, 507, broker_ready, _could_be_spared))
+NEVER_ASIDE = Plant("nobody steps aside", without(MEMBER_RULES, 507))
+NEVER_BACK = Plant("nobody returns", without(MEMBER_RULES, 205))
+ANY_VIEW = Plant("view across a bad link believed", monitor_rules=without(MONITOR_RULES, 873))
 NO_SECOND_LOOK = Plant("lease not read again", runner=RashRunner)
 UNKNOWN_IS_GONE = Plant("unknown is gone", without(MEMBER_RULES, 141, 142), runner=CredulousRunner)
 MOVES_AGAIN = Plant(

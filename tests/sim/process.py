@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 
+from rmqcluster.cluster.core import versions
 from rmqcluster.cluster.core.actions import StoreAction
 from rmqcluster.cluster.core.disk import HANG_SECONDS, DiskHealth, DiskState, FileCheck
 from rmqcluster.cluster.core.model import BrokerPhase, Disk, DiskReport, Lease, Marker, Stage, StoreView, View
@@ -21,6 +22,8 @@ from rmqcluster.supervisor.agent.store_worker import StoreWorker
 from tests.sim.brokers import SimBroker, SimDisk
 from tests.sim.commands import WANTED_STAMP, SimCommands, SimLongActs
 from tests.sim.kernel import Crash, Thread
+from tests.sim.network import SimNetwork
+from tests.sim.tables import KHEPRI
 from tests.support.memory_store import MemoryStore
 
 if TYPE_CHECKING:
@@ -55,8 +58,16 @@ class SimVolume:
             high = max(disk.epoch, disk.marker.epoch if disk.marker else 0)
             beside = disk.beside if disk.db is None and disk.marker is None else None
             others = (beside.node,) if beside is not None and beside.is_of_value else ()
-            self._read = Disk(disk.db is not None, disk.marker, high, disk.generation, others=others)
+            self._read = Disk(
+                disk.db is not None, disk.marker, high, disk.generation, others=others, flags=self._flags()
+            )
         return self._read
+
+    def _flags(self) -> frozenset[str] | None:
+        options = self._process.world.options
+        if not options.measures_links or self._disk.db is None:
+            return None
+        return frozenset({versions.KHEPRI} if options.version == KHEPRI else ())
 
     def write_marker(self, marker: Marker) -> None:
         self._write("volume.write_marker")
@@ -130,7 +141,7 @@ class SimStore:
         redis = self._world.redis
         if redis.slow_seconds:
             self._process.block(self._world.random.uniform(0.0, redis.slow_seconds))
-        if self._process.cut_from_redis:
+        if self._process.cut_from_redis or self._world.links.fails_redis_call(self._process.node):
             raise StoreUnavailable("Redis did not answer (cut off)")
         if redis.loses_requests and self._world.random.random() < redis.loses_requests:
             raise StoreUnavailable("Redis did not answer (request lost)")
@@ -279,6 +290,7 @@ class SimProcess:
         self._probing = Thread(world.kernel, self._probe_step, self.may_run)
         disk.last_instance = instance
         self._connect()
+        self.network = SimNetwork(self) if world.options.measures_links else None
 
     def _assemble(self) -> Agent:
         world, policy = self.world, self.world.policy

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 from tests.sim.faults import Options, draw
 from tests.sim.kernel import Violation
+from tests.sim.link_faults import LIMPING_SEEDS, draw_limping
 from tests.sim.plants import NOTHING, Plant
 from tests.sim.world import World
 
@@ -77,4 +78,4 @@ def lose_majority(world: World) -> None:
 
 
 def run_seed(seed: int, plant: Plant = NOTHING, tracing: bool = False) -> Result:
-    return run_world(seed, draw(seed), plant, tracing)
+    return run_world(seed, draw_limping(seed) if seed in LIMPING_SEEDS else draw(seed), plant, tracing)

@@ -1,6 +1,7 @@
 """Short stalls, after which everything goes on: no link between brokers is dropped, and nothing has died."""
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from tests.sim.faults import BACK_OFF, Fault
@@ -34,9 +35,12 @@ class Stalls:
         elif fault.kind == "stall_disk":
             world.stall(node, fault.seconds)
         elif fault.kind == "stall_link":
+            world.links.strike(replace(fault, kind="short_cut"))
             self._delay_answers(frozenset({node}), BACK_OFF * fault.seconds)
         else:
             assert fault.kind == "stall_network", fault.kind
+            for place in range(len(world.names)):
+                world.links.strike(replace(fault, kind="short_cut", node=place))
             self._delay_answers(frozenset(world.names), BACK_OFF * fault.seconds)
             self._between(0.0, BACK_OFF * fault.seconds, self._cut_from_redis)
 

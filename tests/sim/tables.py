@@ -115,8 +115,10 @@ class Tables:
 
     def _is_half_parted(self, broker: "SimBroker") -> bool:
         """A third one sees both ends of a cut: with `pause_minority` they pause until the entire cluster is there."""
-        between = [b for b in self._world.brokers() if b.serves and b.name not in self._world.parted]
-        return broker.name in self._world.parted and bool(between)
+        world = self._world
+        between = [b for b in world.brokers() if b.serves and b.name not in world.parted]
+        cuts = (cut.owners for cut in world.links.active if cut.has_parted_brokers and len(cut.owners) == 2)
+        return (broker.name in world.parted and bool(between)) or any(broker.name in ends for ends in cuts)
 
     def would_wait_for(self, disks: Iterable["SimDisk"]) -> bool:
         """Is a disk lost? After a one-way cut two brokers wait for the entire cluster, and the one without its disk for

@@ -19,6 +19,7 @@ from tests.sim.brokers import Cluster, Db, SimBroker, SimDisk
 from tests.sim.checkers import Checker
 from tests.sim.faults import STALL_KINDS, Fault, Options
 from tests.sim.kernel import Kernel
+from tests.sim.links import EFFECTS, Links
 from tests.sim.operator import Operator
 from tests.sim.plants import NOTHING, Plant
 from tests.sim.process import SimProcess
@@ -76,6 +77,7 @@ class World:
         self.queues = Queues(self)
         self.tables = Tables(self)
         self.stalls = Stalls(self)
+        self.links = Links(self, seed)
         self.operator = Operator(self)
         self.kernel.after(CLIENT_SECONDS, self._publish)
 
@@ -96,6 +98,8 @@ class World:
         return [p.broker for p in self.running()]
 
     def reachable(self, one: str, other: str) -> bool:
+        if self.links.parted and {one, other} in self.links.parted:
+            return False
         return one == other or ((one in self.cut) == (other in self.cut) and {one, other} != self.parted)
 
     def broker_named(self, name: str, asked_by: str) -> SimBroker | None:
@@ -328,7 +332,7 @@ class World:
             self._at_command = fault
         elif fault.kind.startswith("op_"):
             self._operate(fault, node)
-        elif fault.kind in ("partition", "one_way_cut", "api_trouble"):
+        elif fault.kind in ("partition", "one_way_cut", "api_trouble", *EFFECTS):
             self._strike_network(fault, node)
         elif fault.kind == "rolling_restart":
             for place in range(len(self.names)):
@@ -340,6 +344,9 @@ class World:
             self._strike_member(fault, node)
 
     def _strike_network(self, fault: Fault, node: str) -> None:
+        if fault.kind in EFFECTS:
+            self.links.strike(fault)
+            return
         if fault.kind == "api_trouble":
             self.api_trouble = 0.5
             self.kernel.after(fault.seconds, lambda: setattr(self, "api_trouble", 0.0))
@@ -543,6 +550,7 @@ class World:
         self.redis.slow_seconds = self.redis.loses_requests = self.redis.loses_replies = self.api_trouble = 0.0
         self.state.available = True
         self._cut(frozenset())
+        self.links.heal()
         for disk in self.disks.values():
             disk.stalled_at = math.inf
         for twin in tuple(self.twins):
