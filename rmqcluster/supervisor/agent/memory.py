@@ -278,7 +278,8 @@ class Memory:
     def follow_links(self, o: Observation) -> None:
         """Note how long this member has had a fault, and outdate an inspection that was made across a bad link."""
         if limping.has_fault(o, o.me):
-            self.faulty_since = self.faulty_since or o.now
+            # After a full partition, reports arrive before the fault is seen to be over. So the wait begins only then.
+            self.faulty_since = None if o.links.is_isolated else self.faulty_since or o.now
             self.faulty_at = o.now
         else:
             self.faulty_since = None

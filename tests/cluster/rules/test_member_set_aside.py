@@ -14,6 +14,7 @@ from rmqcluster.cluster.core.records import SET_ASIDE
 from rmqcluster.cluster.rules.engine import decide
 from rmqcluster.cluster.rules.set_aside import yields
 from rmqcluster.cluster.rules.tables import MEMBER_RULES
+from rmqcluster.supervisor.agent.memory import Memory
 from tests.cluster.rules.rule_checks import fires
 from tests.support.builders.link_builder import BOTH_LINKS_OF_A, PORT, reports, with_links
 from tests.support.builders.rule_builder import (
@@ -128,6 +129,18 @@ def test_it_waits_for_the_grace_period_and_takes_no_new_clients_meanwhile() -> N
 @pytest.mark.parametrize("yields_since", [None, NOW - 0.2])
 def test_it_waits_for_reports_that_are_newer_than_its_own(yields_since) -> None:
     assert outcome(with_links(replace(limps().links, yields_since=yields_since))) == (640,)
+
+
+@pytest.mark.parametrize(("was_isolated", "expected"), [(True, False), (False, True)])
+def test_the_time_in_a_full_partition_does_not_count_towards_the_wait(was_isolated, expected) -> None:
+    o = limps(kind=FaultKind.NO_ANSWER)
+    earlier = o.but(now=NOW - 30.0, links=replace(o.links, is_isolated=was_isolated))
+    memory = Memory(started_at=0.0)
+
+    memory.follow_links(earlier)
+    memory.follow_links(o)
+
+    assert yields(o.but(faulty_since=memory.faulty_since)) is expected
 
 
 def test_the_links_to_a_dead_host_are_no_fault() -> None:
