@@ -113,11 +113,19 @@ def _reason_to_return(o: Observation) -> str:
         report = limping.heard(o)[node]
         if not report.is_up or (report.sees is not None and not others <= report.sees):
             return "another member is out of service"
+    if any(_limps_instead(o, node) for node in others):
+        return "another member limps"
     if o.waited(o.faulty_at, _sound_seconds(o)) and all(
         limping.reach_each_other_well(o, frozenset({o.me, node})) for node in others
     ):
         return f"it has been sound for {_sound_seconds(o):g} s"
     return ""
+
+
+def _limps_instead(o: Observation, node: str) -> bool:
+    """Tell whether a fault lasts without this member, and all would be sound without `node`."""
+    has_other_fault = any(node in fault.nodes and o.me not in fault.nodes for fault in limping.member_faults(o))
+    return has_other_fault and limping.reach_each_other_well(o, limping.members(o) - {node})
 
 
 def _sound_seconds(o: Observation) -> float:

@@ -184,6 +184,14 @@ def test_it_returns_at_once_if_a_second_member_is_lost(changes) -> None:
     assert outcome(set_aside(*BOTH_LINKS_OF_A, count=9, **changes)) == (205, ComeBack)
 
 
+def test_it_returns_once_another_member_limps_in_its_place() -> None:
+    stalls = {"stalled_percent": 77}
+
+    assert outcome(set_aside({A, B}, {B, C}, count=9)) == (205, ComeBack)
+    assert outcome(set_aside(b=stalls)) == (205, ComeBack)
+    assert outcome(set_aside(*BOTH_LINKS_OF_A, b=stalls)) == (221, Leave)
+
+
 def test_it_returns_if_nobody_answers_but_not_merely_after_a_stall() -> None:
     o = set_aside(b=None, c=None)
 
