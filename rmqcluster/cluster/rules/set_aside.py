@@ -109,9 +109,12 @@ def _reason_to_return(o: Observation) -> str:
     if o.links.is_isolated:
         return "no other member is heard"
     others = limping.members(o) - {o.me}
-    for node in sorted(others & limping.heard(o).keys()):
+    heard = others & limping.heard(o).keys()
+    for node in sorted(heard):
         report = limping.heard(o)[node]
-        if not report.is_up or (report.sees is not None and not others <= report.sees):
+        # A broker that has lost its majority may not say whom it sees. A member that is not heard then counts as lost.
+        present = heard if report.sees is None else report.sees
+        if not report.is_up or not others <= present:
             return "another member is out of service"
     if any(_limps_instead(o, node) for node in others):
         return "another member limps"

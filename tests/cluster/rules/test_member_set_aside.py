@@ -192,6 +192,11 @@ def test_it_returns_once_another_member_limps_in_its_place() -> None:
     assert outcome(set_aside(*BOTH_LINKS_OF_A, b=stalls)) == (221, Leave)
 
 
+def test_it_returns_if_a_member_is_neither_heard_nor_known_to_run() -> None:
+    assert outcome(set_aside(b=None, c={"sees": None})) == (205, ComeBack)
+    assert outcome(set_aside(c={"sees": None})) == (221, Leave)
+
+
 def test_it_returns_if_nobody_answers_but_not_merely_after_a_stall() -> None:
     o = set_aside(b=None, c=None)
 
