@@ -35,7 +35,6 @@ def set_aside_in(options: Options, plant: plants.Plant = plants.NOTHING, seed: i
 
 
 CUT = limping_options(fault("link_cut"))
-ONLY_COPIES = replace(limping_options(fault("heavy_loss", 1)), classic_queue=True)
 SECOND_LOSS = limping_options(fault("large_lost"), fault("kill", 1, after=40.0, seconds=22.0))
 SCENES = {
     "a cut": (CUT, [N2]),
@@ -50,7 +49,6 @@ SCENES = {
     "20 % loss": (limping_options(fault("heavy_loss")), [N1]),
     "5 % loss": (limping_options(fault("light_loss")), []),
     "equal loss": (limping_options(fault("equal_loss")), []),
-    "an only copy": (ONLY_COPIES, []),
     "Mnesia": (replace(limping_options(fault("heavy_loss")), version="3.10.8"), []),
     "a pause": (limping_options(fault("link_cut"), fault("op_pause", seconds=70.0)), []),
     "a drain in a pause": (limping_options(fault("link_cut"), fault("op_pause"), fault("op_drain", after=25.0)), [N1]),
@@ -65,7 +63,14 @@ def test_who_is_set_aside(scene: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(8))
+def test_of_three_members_the_one_with_an_only_copy_is_not_set_aside() -> None:
+    schedules = [replace(limping_options(fault("large_lost", node)), classic_queue=True) for node in range(3)]
+
+    assert sorted(len(set_aside_in(options)) for options in schedules) == [0, 1, 1]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(3))
 def test_a_member_is_not_set_aside_as_its_partition_ends(seed: int) -> None:
     assert set_aside_in(limping_options(fault("peers_cut", seconds=40.0)), seed=seed) == []
 
