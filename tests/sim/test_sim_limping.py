@@ -55,7 +55,7 @@ SCENES = {
 }
 
 
-@pytest.mark.parametrize("scene", slow_after(4, list(SCENES)))
+@pytest.mark.parametrize("scene", slow_after(2, list(SCENES)))
 def test_who_is_set_aside(scene: str) -> None:
     options, expected = SCENES[scene]
 
@@ -75,7 +75,7 @@ def test_a_member_is_not_set_aside_as_its_partition_ends(seed: int) -> None:
     assert set_aside_in(limping_options(fault("peers_cut", seconds=40.0)), seed=seed) == []
 
 
-@pytest.mark.parametrize("seed", slow_after(2, LIMPING_SEEDS[:20]))
+@pytest.mark.parametrize("seed", slow_after(1, LIMPING_SEEDS[:20]))
 def test_no_schedule_of_limping_members_breaks_a_promise(seed: int) -> None:
     result = run_seed(seed)
 
