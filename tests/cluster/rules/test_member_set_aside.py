@@ -14,6 +14,7 @@ from rmqcluster.cluster.core.records import SET_ASIDE
 from rmqcluster.cluster.rules.engine import decide
 from rmqcluster.cluster.rules.set_aside import yields
 from rmqcluster.cluster.rules.tables import MEMBER_RULES
+from rmqcluster.supervisor.agent.memory import Memory
 from tests.cluster.rules.rule_checks import fires
 from tests.support.builders.link_builder import BOTH_LINKS_OF_A, PORT, reports, with_links
 from tests.support.builders.rule_builder import (
@@ -130,6 +131,18 @@ def test_it_waits_for_reports_that_are_newer_than_its_own(yields_since) -> None:
     assert outcome(with_links(replace(limps().links, yields_since=yields_since))) == (640,)
 
 
+@pytest.mark.parametrize(("was_isolated", "expected"), [(True, False), (False, True)])
+def test_the_time_in_a_full_partition_does_not_count_towards_the_wait(was_isolated, expected) -> None:
+    o = limps(kind=FaultKind.NO_ANSWER)
+    earlier = o.but(now=NOW - 30.0, links=replace(o.links, is_isolated=was_isolated))
+    memory = Memory(started_at=0.0)
+
+    memory.follow_links(earlier)
+    memory.follow_links(o)
+
+    assert yields(o.but(faulty_since=memory.faulty_since)) is expected
+
+
 def test_the_links_to_a_dead_host_are_no_fault() -> None:
     links = reports({A, C}, {B, C}, kind=FaultKind.NO_ANSWER)
     links = replace(links, made_after={**links.made_after, C: NOW - 11.0})
@@ -169,6 +182,19 @@ def test_a_link_that_is_not_known_to_be_sound_keeps_it_aside() -> None:
 @pytest.mark.parametrize("changes", [{"b": {"is_up": False}}, {"b": None, "c": {"sees": frozenset({C})}}])
 def test_it_returns_at_once_if_a_second_member_is_lost(changes) -> None:
     assert outcome(set_aside(*BOTH_LINKS_OF_A, count=9, **changes)) == (205, ComeBack)
+
+
+def test_it_returns_once_another_member_limps_in_its_place() -> None:
+    stalls = {"stalled_percent": 77}
+
+    assert outcome(set_aside({A, B}, {B, C}, count=9)) == (205, ComeBack)
+    assert outcome(set_aside(b=stalls)) == (205, ComeBack)
+    assert outcome(set_aside(*BOTH_LINKS_OF_A, b=stalls)) == (221, Leave)
+
+
+def test_it_returns_if_a_member_is_neither_heard_nor_known_to_run() -> None:
+    assert outcome(set_aside(b=None, c={"sees": None})) == (205, ComeBack)
+    assert outcome(set_aside(c={"sees": None})) == (221, Leave)
 
 
 def test_it_returns_if_nobody_answers_but_not_merely_after_a_stall() -> None:
