@@ -34,7 +34,7 @@ class SimNetwork:
         self._links = process.world.links
         self._random = self._links.random
         self._stalls = StallWatch(process.clock, broker_cpu_seconds=lambda: 0.0, is_starved=lambda: False)
-        self._watch = LinkWatch(self, process.clock, self._spawn, lambda: self._stalls.percent, (REDIS, 6379))
+        self._watch = LinkWatch(self, process.clock, self._spawn, self._stalls, (REDIS, 6379))
         self._watch.on_news = process.loop.wake
         process.agent.link_watch = self._watch
         Thread(self._world.kernel, self._step, process.may_run).due_in(self._random.random())

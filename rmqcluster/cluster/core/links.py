@@ -76,6 +76,7 @@ class LinkView:
     made_after: Mapping[str, float] = field(default_factory=dict)  # each report was made at this time or later
     yields_since: float | None = None  # since when its own report has said `yields`
     is_isolated: bool = False  # no other supervisor has answered, many times in a row
+    stalled_at: float = 0.0  # when its own last stall ended
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,6 @@ all files, and the matching row with the lowest number decides.
 
 from rmqcluster.cluster.core import evidence, limping
 from rmqcluster.cluster.core.actions import ComeBack, EndOperation, KillBroker, StepAside, StopBroker
-from rmqcluster.cluster.core.link_measures import STALLING_PERCENT
 from rmqcluster.cluster.core.links import LinkReport
 from rmqcluster.cluster.core.model import Observation
 from rmqcluster.cluster.core.operations import OperationKind
@@ -32,6 +31,7 @@ from rmqcluster.cluster.rules.shared import (
 )
 
 NAMING_SECONDS = 10.0  # a fault is at least this old when it is named, which counts towards the grace period
+AWAKE_SECONDS = 4.0  # a member that stalls steps aside only within this time after a stall
 HAND_OVER_SECONDS = 3.0  # for moving the leaders away
 SOUND_SECONDS = 20.0  # how long the fault must be over before the first return; this doubles with each further one
 SOUND_SECONDS_MAX = 1800.0
@@ -60,9 +60,21 @@ def yields(o: Observation) -> bool:
         return False
     if drain_on_bad_link(o):
         return not limping.why_not_spared(o, o.me)
+    return limping.limping(o) == o.me and _has_lasted(o) and not limping.why_not_set_aside(o)
+
+
+def _has_lasted(o: Observation) -> bool:
+    """Tell whether this member's fault is old enough. Stalls stay named when they are over, so they must go on."""
+    if o.faulty_since is None:
+        return False
     seconds = max(failing_disk.ALONE_SECONDS, o.policy.grace_seconds - NAMING_SECONDS)
-    has_lasted = o.faulty_since is not None and o.waited(o.faulty_since, seconds)
-    return has_lasted and limping.limping(o) == o.me and not limping.why_not_set_aside(o)
+    if _stalls(o):
+        return o.links.stalled_at - o.faulty_since >= seconds and not o.waited(o.links.stalled_at, AWAKE_SECONDS)
+    return o.waited(o.faulty_since, seconds)
+
+
+def _stalls(o: Observation) -> bool:
+    return any(fault.nodes == (o.me,) for fault in limping.member_faults(o))
 
 
 def yields_alone(o: Observation) -> bool:
@@ -146,7 +158,7 @@ def step_aside(o: Observation) -> Outcome:
     count = 1 if last is None or o.waited(last.ended_at or o.now, FORGIVEN_SECONDS) else last.count + 1
     causes = "; ".join(str(fault) for fault in limping.member_faults(o) if o.me in fault.nodes)
     text = f"it is set aside: {causes}"
-    if limping.heard(o)[o.me].stalled_percent >= STALLING_PERCENT:
+    if _stalls(o):
         return Outcome((StepAside(count), KillBroker(text)), text, SET_ASIDE)
     return Outcome((StepAside(count, HAND_OVER_SECONDS if broker_ready(o) else 0.0),), text, SET_ASIDE)
 

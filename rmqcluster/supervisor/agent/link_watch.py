@@ -17,6 +17,7 @@ from rmqcluster.cluster.core.links import REDIS, Link, LinkReport, LinkView, Nee
 from rmqcluster.cluster.core.model import BrokerPhase, Observation
 from rmqcluster.cluster.rules.set_aside import own_report
 from rmqcluster.supervisor.agent.ports import Clock
+from rmqcluster.supervisor.agent.stall_watch import StallWatch
 
 # The pause between rounds, and the small probes in each: at rest, and while anything looks wrong.
 CALM_SECONDS = 4.0
@@ -71,14 +72,14 @@ class LinkWatch:
         network: Network,
         clock: Clock,
         spawn: Callable[[Callable[[], None]], None],
-        stalled_percent: Callable[[], int],
+        stalls: StallWatch,
         redis: tuple[str, int] | None,
     ) -> None:
         """`spawn` calls its argument on another thread. `redis` is None if Redis has no single address."""
         self._network = network
         self._clock = clock
         self._spawn = spawn
-        self._stalled_percent = stalled_percent
+        self._stalls = stalls
         self._redis = redis
         self._lock = threading.Lock()
         self._observation: Observation | None = None
@@ -130,7 +131,13 @@ class LinkWatch:
             made_after = {node: self._peers[node].made_after for node in reports}
             failures = [peer.failures for node, peer in self._peers.items() if node != REDIS]
             is_isolated = min(failures, default=0) >= ISOLATED_FAILURES
-            return LinkView(reports | {own.node: own}, made_after | {own.node: now}, self._yields_since, is_isolated)
+            return LinkView(
+                reports | {own.node: own},
+                made_after | {own.node: now},
+                self._yields_since,
+                is_isolated,
+                self._stalls.stalled_at,
+            )
 
     def _completed(self, own: LinkReport, o: Observation, now: float) -> LinkReport:
         """Add the measurements to this member's report, and take out what a stuck loop no longer knows."""
@@ -140,7 +147,7 @@ class LinkWatch:
         if now - o.now > limping.HEARD_SECONDS:
             own = replace(own, sees=None, has_redis=False, drain_of="")
         links = tuple(peer.link for peer in self._peers.values() if peer.link is not None)
-        return replace(own, port=self._port, links=links, stalled_percent=self._stalled_percent(), needs=needs)
+        return replace(own, port=self._port, links=links, stalled_percent=self._stalls.percent, needs=needs)
 
     def reports(self) -> AgedReports:
         """Return the latest reports with their ages, for another supervisor."""
@@ -159,7 +166,7 @@ class LinkWatch:
             return
         self._round_at = now
         self._fetch_all()
-        if self._stalled_percent() < link_measures.STALLING_PERCENT:  # A starved member has no time to spare.
+        if self._stalls.percent < link_measures.STALLING_PERCENT:  # A starved member has no time to spare.
             count = ALERT_PROBES if is_alert else CALM_PROBES
             for node, peer in self._peers.items():
                 self._begin("probe", node, partial(self._probe, o, node, peer, count))
@@ -229,7 +236,7 @@ class LinkWatch:
                 peer.failures = 0
             for report, age_seconds in answer:
                 self._keep(report, asked_at - age_seconds)
-        if self._yields_since is not None or self._stalled_percent() >= link_measures.STALLING_PERCENT:
+        if self._yields_since is not None or self._stalls.percent >= link_measures.STALLING_PERCENT:
             self.on_news()
 
     def _keep(self, report: LinkReport, made_after: float) -> None:

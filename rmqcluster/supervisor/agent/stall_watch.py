@@ -17,7 +17,7 @@ LATE_SECONDS = 0.02  # one that is this late calls for a test of the processor
 TEST_SECONDS = 0.03  # the processor time that this test takes
 STARVED_SHARE = 0.12  # of one core
 BUSY_SHARE = 0.15
-PERIODS_KEPT = 30
+PERIODS_KEPT = 50
 TESTED_PERIODS = 3  # a stall among so many periods calls for the test too, since an idle process wakes in time
 
 
@@ -43,13 +43,20 @@ class StallWatch:
         self._periods: deque[tuple[float, bool]] = deque(maxlen=PERIODS_KEPT)
         self._last: tuple[float, float] | None = None  # the end of the last step, and the broker's processor time then
         self.percent = 0
+        self.stalled_at = 0.0  # when the last stall ended
 
     def step(self) -> float:
         """Judge the period since the last step, and return the seconds until the next one."""
         cpu_seconds = self._broker_cpu_seconds()
         if self._last is not None:
             began_at, cpu_seconds_before = self._last
-            was_stalled = self._was_stalled(self._clock.monotonic() - began_at, cpu_seconds - cpu_seconds_before)
+            seconds = self._clock.monotonic() - began_at
+            was_stalled = self._was_stalled(seconds, cpu_seconds - cpu_seconds_before)
+            if was_stalled:
+                self.stalled_at = self._clock.monotonic()
+            if seconds >= STEP_SECONDS + PAUSED_SECONDS:  # On average, a pause begins in the middle of the sleep.
+                self._periods.append((STEP_SECONDS / 2, False))
+                began_at += STEP_SECONDS / 2
             self._periods.append((self._clock.monotonic() - began_at, was_stalled))
             self.percent = stalled_percent(self._periods)
         self._last = (self._clock.monotonic(), cpu_seconds)

@@ -115,7 +115,7 @@ class LinkService:
         redis = None
         with suppress(ValueError):  # a list of sentinels
             redis = parse.address(settings.redis.address)
-        self.watch = LinkWatch(RealNetwork(settings, read_json), time, self._spawn, lambda: self._stalls.percent, redis)
+        self.watch = LinkWatch(RealNetwork(settings, read_json), time, self._spawn, self._stalls, redis)
 
     def step(self) -> float:
         """Step both watches, and return the seconds until the next step."""

@@ -69,6 +69,13 @@ def test_one_that_stalls_is_killed_before_it_stalls_again() -> None:
     assert outcome(with_links(reports(a={"stalled_percent": 77}))) == (507, StepAside, KillBroker)
 
 
+@pytest.mark.parametrize(("named_seconds", "awake_seconds"), [(60.0, 5.0), (11.0, 3.0)])
+def test_stalls_that_have_ended_cost_no_restart(named_seconds, awake_seconds) -> None:
+    links = replace(reports(a={"stalled_percent": 70}), stalled_at=NOW - awake_seconds)
+
+    assert outcome(with_links(links, faulty_since=NOW - named_seconds)) == (640,)
+
+
 @pytest.mark.parametrize("ends", list(combinations(sorted(ALL), 2)))
 def test_exactly_one_end_of_a_bad_link_yields(ends) -> None:
     o = with_links(reports(set(ends)))

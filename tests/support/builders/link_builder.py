@@ -26,7 +26,7 @@ def reports(*bad_links, kind=FaultKind.LARGE_PACKETS_LOST, loss_percent=0, membe
         return replace(sound, **changes.get(node[-1], {}))
 
     heard = {node: report(node) for node in members if changes.get(node[-1], {}) is not None}
-    return LinkView(heard, dict.fromkeys(heard, NOW - 0.5), yields_since=NOW - 1.0)
+    return LinkView(heard, dict.fromkeys(heard, NOW - 0.5), yields_since=NOW - 1.0, stalled_at=NOW - 1.0)
 
 
 def with_links(links, **changes):
