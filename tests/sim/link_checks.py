@@ -27,6 +27,7 @@ NAMED_SECONDS = 30.0
 CURE_SECONDS = 60.0
 RETURN_SECONDS = 15.0
 UNHEARD_RETURN_SECONDS = 35.0  # for a member that stalls, or whose requests have to time out first
+FIRST_WAIT_SECONDS = 20.0
 RELIEF_SECONDS = 45.0  # until a sound member is back, so that one that limps can go
 OWN_OPERATIONS = (OperationKind.JOIN, OperationKind.STOP)  # all others that a supervisor begins are the monitor's
 
@@ -64,6 +65,10 @@ class LinkChecker:
         for fault in self._world.links.active:
             if fault.effect.limps and fault.began_at < named_before and any(link <= up for link in fault.links):
                 raise Violation("J2", f"{process.instance} begins to {action.kind} across {fault.kind}")
+
+    def back_off_seconds(self) -> float:
+        """Return how long a member may stay aside once it is sound. That doubles each time."""
+        return max((FIRST_WAIT_SECONDS * 2 ** (self.set_aside.count(node) - 1) for node in self.set_aside), default=0.0)
 
     def _objections(self, node: str) -> Iterator[str]:
         world = self._world

@@ -55,7 +55,7 @@ def converge(world: World) -> float:
     """
     world.heal()
     began = world.kernel.now
-    limit = began + CONVERGE_SECONDS
+    limit = began + CONVERGE_SECONDS + world.checker.links.back_off_seconds()
     while missing := world.checker.missing():
         limit = max(limit, world.open_until() + CONVERGE_SECONDS)
         if world.kernel.now > limit:
