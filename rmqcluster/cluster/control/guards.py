@@ -76,7 +76,10 @@ def drain(view: StoreView, node: str) -> str | None:
     A member with a bad link need not serve, since that fault is the reason to drain it.
     """
     trouble = members.not_serving(view, node)
-    if trouble and not members.links(view).has_fault(node):
+    links = members.links(view)
+    if links.limping not in (None, node, links.aside) and links.has_fault_without(node):
+        return f"the majority would then depend on {links.limping}, which has a bad link or host: drain that one"
+    if trouble and not links.has_fault(node):
         return f"{node} {trouble}: only a serving member goes into maintenance"
     others = members.known(view) - {node}
     drained = sorted(other for other in others if members.is_drained(view, other))

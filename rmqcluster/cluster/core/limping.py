@@ -83,6 +83,11 @@ def has_fault(o: Observation, node: str) -> bool:
     return any(node in fault.nodes for fault in member_faults(o))
 
 
+def stalls(o: Observation) -> bool:
+    """Tell whether this member's own stalls are a fault."""
+    return any(fault.nodes == (o.me,) for fault in member_faults(o))
+
+
 @once
 def up(o: Observation) -> frozenset[str]:
     """Return the members that are heard, and whose brokers take clients."""
@@ -98,6 +103,16 @@ def reach_each_other_well(o: Observation, nodes: frozenset[str]) -> bool:
     if not nodes <= heard(o).keys() or any(heard(o)[node].stalled_percent >= STEADY_PERCENT for node in nodes):
         return False
     return sum(link.is_sound for link in _links_among(o, nodes)) == len(nodes) * (len(nodes) - 1)
+
+
+def is_sound(o: Observation) -> bool:
+    """Tell whether this member hardly stalls, has measured sound links to all others, and none of them disagrees."""
+    own = heard(o).get(o.me)
+    if own is None or own.stalled_percent >= STEADY_PERCENT:
+        return False
+    inbound = (link for report in heard(o).values() for link in report.links if link.peer == o.me)
+    reached = {link.peer for link in own.links if link.is_sound}
+    return members(o) - {o.me} <= reached and all(link.is_sound for link in inbound)
 
 
 def is_any_suspected(o: Observation) -> bool:

@@ -126,6 +126,10 @@ class LinkFindings:
         """Tell whether this member stalls, or is at one end of a bad link to another node."""
         return any(node in fault.nodes and REDIS not in fault.nodes for fault in self.faults)
 
+    def has_fault_without(self, node: str | None) -> bool:
+        """Tell whether a fault of a host, or of a link between nodes, would be left without this member."""
+        return any(node not in fault.nodes and REDIS not in fault.nodes for fault in self.faults)
+
 
 def merged(announced: Iterable[LinkFindings | None]) -> LinkFindings:
     """Combine the findings of several members. Where they differ, one that knows who limps is believed first."""

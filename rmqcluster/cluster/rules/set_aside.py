@@ -68,13 +68,9 @@ def _has_lasted(o: Observation) -> bool:
     if o.faulty_since is None:
         return False
     seconds = max(failing_disk.ALONE_SECONDS, o.policy.grace_seconds - NAMING_SECONDS)
-    if _stalls(o):
+    if limping.stalls(o):
         return o.links.stalled_at - o.faulty_since >= seconds and not o.waited(o.links.stalled_at, AWAKE_SECONDS)
     return o.waited(o.faulty_since, seconds)
-
-
-def _stalls(o: Observation) -> bool:
-    return any(fault.nodes == (o.me,) for fault in limping.member_faults(o))
 
 
 def yields_alone(o: Observation) -> bool:
@@ -130,9 +126,7 @@ def _reason_to_return(o: Observation) -> str:
             return "another member is out of service"
     if any(_limps_instead(o, node) for node in others):
         return "another member limps"
-    if o.waited(o.faulty_at, _sound_seconds(o)) and all(
-        limping.reach_each_other_well(o, frozenset({o.me, node})) for node in others
-    ):
+    if o.waited(o.faulty_at, _sound_seconds(o)) and limping.is_sound(o):
         return f"it has been sound for {_sound_seconds(o):g} s"
     return ""
 
@@ -158,7 +152,7 @@ def step_aside(o: Observation) -> Outcome:
     count = 1 if last is None or o.waited(last.ended_at or o.now, FORGIVEN_SECONDS) else last.count + 1
     causes = "; ".join(str(fault) for fault in limping.member_faults(o) if o.me in fault.nodes)
     text = f"it is set aside: {causes}"
-    if _stalls(o):
+    if limping.stalls(o):
         return Outcome((StepAside(count), KillBroker(text)), text, SET_ASIDE)
     return Outcome((StepAside(count, HAND_OVER_SECONDS if broker_ready(o) else 0.0),), text, SET_ASIDE)
 

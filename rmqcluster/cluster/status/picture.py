@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from rmqcluster.base.commands import from_member
 from rmqcluster.cluster.core.adoption import is_pending
 from rmqcluster.cluster.core.hosts import ClusterKind, cluster_kind_of, host_name
-from rmqcluster.cluster.core.links import REDIS, LinkFindings, merged
+from rmqcluster.cluster.core.links import LinkFindings, merged
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, ChangeNote, DiskKind
 from rmqcluster.cluster.core.operations import Operation, OperationKind
 from rmqcluster.cluster.core.queues.facts import LASTING_SECONDS
@@ -152,7 +152,7 @@ class Picture:
     def is_hampered(self) -> bool:
         """Whether a fault of a link or a host may be keeping clients waiting."""
         findings = self.links
-        return any(REDIS not in fault.nodes and findings.aside not in fault.nodes for fault in findings.faults)
+        return findings.has_fault_without(findings.aside)
 
     def limps(self, node: str) -> bool:
         """Tell whether a fault that the status names explains why this member is silent or absent."""

@@ -279,7 +279,8 @@ class Memory:
         """Note how long this member has had a fault, and outdate an inspection that was made across a bad link."""
         if limping.has_fault(o, o.me):
             # After a full partition, reports arrive before the fault is seen to be over. So the wait begins only then.
-            self.faulty_since = None if o.links.is_isolated else self.faulty_since or o.now
+            is_partitioned = o.links.is_isolated or (len(limping.heard(o)) == 1 and not limping.stalls(o))
+            self.faulty_since = None if is_partitioned else self.faulty_since or o.now
             self.faulty_at = o.now
         else:
             self.faulty_since = None

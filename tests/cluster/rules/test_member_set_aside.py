@@ -182,7 +182,9 @@ def test_205_it_returns_once_it_has_been_sound_for_ever_longer(count, seconds) -
 
 
 def test_a_link_that_is_not_known_to_be_sound_keeps_it_aside() -> None:
-    assert outcome(set_aside(sound_seconds=100.0, b=None)) == (221, Leave)
+    doubts_of_b = {"links": (Link(A, PORT, is_sound=False),)}
+
+    assert outcome(set_aside(sound_seconds=100.0, b=doubts_of_b)) == (221, Leave)
     assert outcome(set_aside({A, B}, sound_seconds=100.0)) == (221, Leave)
 
 
@@ -209,6 +211,11 @@ def test_it_returns_if_nobody_answers_but_not_merely_after_a_stall() -> None:
 
     assert outcome(o) == (221, Leave)
     assert outcome(o.but(links=replace(o.links, is_isolated=True))) == (205, ComeBack)
+
+
+@pytest.mark.parametrize("of_b", [None, {"stalled_percent": 40}], ids=["its supervisor hangs", "it stalls a little"])
+def test_another_members_trouble_keeps_no_sound_member_aside(of_b) -> None:
+    assert outcome(set_aside(sound_seconds=100.0, b=of_b)) == (205, ComeBack)
 
 
 def test_revive_ends_the_wait() -> None:

@@ -47,7 +47,7 @@ def test_the_command_that_is_offered_during_a_pause_is_not_refused() -> None:
     assert "no member is set aside: automatic actions are paused" in seen.reasons
     assert seen.do[-1].endswith(f"drain {C}")
     assert plans.drain(reading, C).refusal is None
-    assert plans.drain(reading, B).refusal is not None
+    assert f"depend on {C}" in plans.drain(reading, B).refusal
 
 
 def test_a_member_that_is_set_aside_is_not_lost() -> None:
