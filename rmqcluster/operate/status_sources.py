@@ -301,6 +301,7 @@ def _report(node: str, document: Mapping[str, Any]) -> Announcement | None:
         return None
     tls_mode = _field(row, "tls", str)
     expiring = _field(row, "expiring", list)
+    expired = _field(row, "expired", list)
     own_days, ca_days, public_days = (
         _field(row, name, int) for name in ("certificate_days", "ca_days", "public_certificate_days")
     )
@@ -311,7 +312,8 @@ def _report(node: str, document: Mapping[str, Any]) -> Announcement | None:
     tls = None
     if tls_mode:
         expiring_names = None if expiring is None else tuple(map(str, expiring))
-        tls = TlsState(tls_mode, own_days, ca_days, public_days, expiring_names)
+        expired_names = None if expired is None else tuple(map(str, expired))
+        tls = TlsState(tls_mode, own_days, ca_days, public_days, expiring_names, expired_names)
     return Announcement(
         node=node,
         disk_health=DiskHealth(disk_state, _field(row, "disk_path", str) or "its volume") if disk_state else None,

@@ -31,6 +31,7 @@ from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cli.validate import CheckResult
 from rmqcluster.deploy.rollout.loop import request_restart
 from rmqcluster.deploy.rollout.model import RolloutPlan
+from rmqcluster.deploy.rollout.planner import expiry_refusals
 from rmqcluster.deploy.rollout.questions import Observer
 from rmqcluster.deploy.swarm import app_image
 from rmqcluster.deploy.swarm.deploy import (
@@ -53,7 +54,7 @@ from rmqcluster.deploy.swarm.project import app_settings, environment, tls_stage
 from rmqcluster.deploy.swarm.project import wanted as project
 from rmqcluster.deploy.swarm.project.ports import AMQP_PORTS
 from rmqcluster.deploy.swarm.project.proxy_wiring import OWN_HOST
-from rmqcluster.errors import ConfigurationError, ExitCode
+from rmqcluster.errors import ConfigurationError, ExitCode, OperationRefused
 from rmqcluster.operate.targets.stack import StackTarget
 
 RESTART = Command("restart")
@@ -302,6 +303,8 @@ def restart_members(target: StackTarget, options: PlanOptions) -> int:
         manner = ", one after the other" if len(members) > 1 else ": an outage"
         ask(f"This restarts {', '.join(members)}{manner}. Continue?", yes=options.yes)
         with stack_platform(inside, None, str(RESTART), say) as platform:
+            if refusal := next(expiry_refusals(platform.observe()), ""):
+                raise OperationRefused(refusal)
             request_restart(platform)
             rollout.follow(platform, Observer(platform).plan(), str(RESTART), "the brokers", yes=True)
         return _say_outcome(inside, SETTLE_SECONDS)

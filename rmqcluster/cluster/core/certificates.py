@@ -32,6 +32,7 @@ class TlsState:
     # The `RiskKind` of each certificate that is near its end. It is None from earlier releases, or if a file is
     # unreadable.
     expiring: tuple[str, ...] | None = None
+    expired: tuple[str, ...] | None = None  # like `expiring`, for those that are past their end
 
     def days_left(self, kind: RiskKind) -> int | None:
         return {

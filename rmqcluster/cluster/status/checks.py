@@ -12,6 +12,7 @@ from rmqcluster.cluster.core.differences import differences
 from rmqcluster.cluster.core.hosts import ClusterKind
 from rmqcluster.cluster.core.model import Announcement, DiskKind
 from rmqcluster.cluster.core.records import FROZEN, REPLACING
+from rmqcluster.cluster.status import expiry
 from rmqcluster.cluster.status.causes import SEE_LOG, fix_of
 from rmqcluster.cluster.status.format import name, shown
 from rmqcluster.cluster.status.members import known_views
@@ -24,6 +25,9 @@ SHOW_POSTGRES = Advice("Swarm restarts PostgreSQL if it exits; if this lasts, se
 def redis(picture: Picture) -> Iterator[Note]:
     """Report that Redis cannot be read, and what still works without it."""
     if picture.sources.store is not None:
+        return
+    if expiry.affected(picture):  # the renewal comes first, and usually brings Redis back too
+        yield Note(store_trouble(picture))
         return
     address = shown(picture.sources.store_address, 120)
     fix = picture.sources.store_fix

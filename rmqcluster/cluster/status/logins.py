@@ -15,6 +15,7 @@ from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.hosts import ClusterKind
 from rmqcluster.cluster.core.logins import SETTING, UNANSWERED, LoginCheck, LoginOutcome, keeps_clients_out
 from rmqcluster.cluster.core.remarks import NoteKind
+from rmqcluster.cluster.status import expiry
 from rmqcluster.cluster.status.format import names
 from rmqcluster.cluster.status.model import MemberStatus
 from rmqcluster.cluster.status.picture import Note, Picture
@@ -33,7 +34,7 @@ _UNREMARKABLE = (LoginOutcome.ACCEPTED, LoginOutcome.PENDING, LoginOutcome.DISAB
 
 def locked(picture: Picture) -> list[MemberStatus]:
     """List the members that would serve if clients could log in."""
-    return [member for member in _open(picture) if keeps_clients_out(member.logins)]
+    return [member for member in _open(picture) if keeps_clients_out(member.logins) or expiry.locks_out(member)]
 
 
 def is_outage(picture: Picture) -> bool:
@@ -47,7 +48,9 @@ def is_outage(picture: Picture) -> bool:
 
 
 def headline(picture: Picture) -> str:
-    """Return the text that follows the verdict while no member lets clients in, or else ""."""
+    """Return the text that follows the verdict while no member lets clients in or TLS fails, or else ""."""
+    if expiry_headline := expiry.headline(picture):
+        return expiry_headline
     members = locked(picture)
     if not members or members != _open(picture):
         return ""
@@ -61,7 +64,8 @@ def notes(picture: Picture) -> Iterator[Note]:
     nodes_by_result: defaultdict[LoginCheck, list[str]] = defaultdict(list)
     for member in _open(picture):
         for check in member.logins or ():
-            if check.outcome not in _UNREMARKABLE:
+            is_explained = check.outcome == LoginOutcome.TLS_FAILED and expiry.expired_kind(member) is not None
+            if check.outcome not in _UNREMARKABLE and not is_explained:
                 nodes_by_result[LoginCheck(check.outcome, check.listener, detail=check.detail)].append(member.node)
     for check, nodes in nodes_by_result.items():
         reason = f"{names(nodes)} {check.finding}"

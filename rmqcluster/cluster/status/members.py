@@ -104,6 +104,7 @@ def _describe_member(node: str, sources: Sources, views: Mapping[str, View]) -> 
         ca_days=tls.ca_days if tls else None,
         public_certificate_days=tls.public_certificate_days if tls else None,
         expiring=tls.expiring if tls else None,
+        expired=tls.expired if tls else None,
         disk_state=_optional(disk.state if disk else None),
         disk_path=_optional(disk.path if disk else None),
         host=_optional(host_name(announced.host) if announced and announced.host else None),

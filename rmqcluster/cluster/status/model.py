@@ -111,6 +111,7 @@ class MemberStatus:
     disk_path: str | None = None
     host: str | None = None
     logins: tuple[LoginCheck, ...] | None = None  # empty if the check is off
+    expired: tuple[str, ...] | None = None  # like `expiring`, for the certificates that have expired
 
     @property
     def has_failed_disk(self) -> bool:

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from rmqcluster.base.commands import Advice, Command
 from rmqcluster.cluster.core.certificates import WARNING_DAYS
 from rmqcluster.cluster.core.risks import DAY_SECONDS, Risk, RiskKind
+from rmqcluster.cluster.status.expiry import affected
 from rmqcluster.cluster.status.format import duration, short_name
 from rmqcluster.cluster.status.picture import Note, Picture
 
@@ -22,9 +23,11 @@ _WORDS = {
 
 
 def notes(picture: Picture) -> Iterator[Note]:
-    """Report each current risk as a warning."""
-    for risk in filter(None, judged(picture).values()):
-        yield Note(f"WARN {risk.text}", do=risk.do, harmless=True, essential=True, is_warning=True)
+    """Report each current risk as a warning, unless `expiry.py` reports it as a fault."""
+    reported_as_fault = (RiskKind.CERTIFICATE, RiskKind.CA) if affected(picture) else ()
+    for kind, risk in judged(picture).items():
+        if risk and kind not in reported_as_fault:
+            yield Note(f"WARN {risk.text}", do=risk.do, harmless=True, essential=True, is_warning=True)
 
 
 def judged(picture: Picture) -> dict[RiskKind, Risk | None]:

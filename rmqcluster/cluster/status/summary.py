@@ -14,7 +14,7 @@ from rmqcluster.cluster.core.records import Moved
 from rmqcluster.cluster.core.remarks import NoteKind
 from rmqcluster.cluster.status import absence as absence
 from rmqcluster.cluster.status import checks as checks
-from rmqcluster.cluster.status import disks, logins, notices, operations, risks, single_copies, tasks, warnings
+from rmqcluster.cluster.status import disks, expiry, logins, notices, operations, risks, single_copies, tasks, warnings
 from rmqcluster.cluster.status.checks import store_trouble
 from rmqcluster.cluster.status.format import advice_for, duration, in_full, name, names, short_name, shown
 from rmqcluster.cluster.status.members import known_views
@@ -27,6 +27,7 @@ CHECKS: tuple[Callable[[Picture], Iterator[Note]], ...] = (
     notices.change,
     notices.pending,
     operations.paused,
+    expiry.notes,
     checks.redis,
     checks.founding_again,
     checks.postgres,

@@ -203,7 +203,7 @@ _plugin_data = record(PluginData, {each(_plugin_table): "tables", each(_mnesia_p
 _tls = record(
     TlsState,
     {word: "mode", maybe(number): "certificate_days ca_days public_certificate_days"},
-    {_short_texts: "expiring"},
+    {_short_texts: "expiring expired"},
 )
 login_checks = each(record(LoginCheck, {word: "outcome listener", number: "port", flag: "is_moved", text: "detail"}), 8)
 _ANNOUNCEMENT = record(

@@ -50,6 +50,8 @@ _REPLIES = (
     (("BUSY ", "is busy running a script"), False,
      "is busy running a script", "wait, or end that script with SCRIPT KILL"),
     (("MASTERDOWN", "Link with MASTER is down"), False, "is a replica without its master", "wait for the failover"),
+    (("certificate has expired",), False, "has a certificate or CA that has expired",
+     "renew it; for the Redis of a stack or the demo, `rmqcluster up` does that"),
     (("WRONGTYPE", "wrong kind of value"), False, "holds a key of rmqcluster with a value of another type",
      "find it among the warnings of `rmqcluster status` and delete it"),
 )  # fmt: skip

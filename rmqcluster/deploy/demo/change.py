@@ -97,7 +97,8 @@ def planned(
     new_secrets = rotation.pending(demo) | dict(request.secrets)
     files = setups.wanted_files(demo)
     mode = tls.next_mode(demo, request.tls)
-    wanted = WantedDemo(request.size or demo.size, scripts, files, with_tasks, new_secrets, mode, request.renew)
+    renew = request.renew or (mode is not TlsMode.OFF and tls.needs_renewal(demo))
+    wanted = WantedDemo(request.size or demo.size, scripts, files, with_tasks, new_secrets, mode, renew)
     wanted = replace(
         wanted,
         quorum_vhosts=demo.quorum_vhosts if request.quorum_vhosts is None else request.quorum_vhosts,
@@ -109,7 +110,8 @@ def planned(
     demo_platform = platform_for(demo, wanted)
     plan = with_consent(Observer(demo_platform, remove_leftovers=request.remove_leftovers).plan(), demo, wanted)
     plan = replace(plan, refusals=checks.refusals + plan.refusals, warnings=checks.warnings + plan.warnings)
-    return demo_platform, replace(plan, afterwards=(*plan.afterwards, *tls.remaining(request.tls, mode)))
+    ca_notice = tls.new_authority_notice(demo) if renew else ()
+    return demo_platform, replace(plan, afterwards=(*plan.afterwards, *ca_notice, *tls.remaining(request.tls, mode)))
 
 
 def ordered_restart(target: DemoPlatform) -> RolloutPlan:
@@ -278,10 +280,10 @@ def _validated(demo: DemoState, wanted: WantedDemo) -> tuple[list[str], list[str
 def _with_tls(demo: DemoState, member: NodeState, mode: TlsMode, scratch: Path) -> dict[str, str]:
     """Return the TLS variables for validating this member in this mode.
 
-    If the demo has no certificates yet, temporary ones are issued into `scratch`, because nothing may be written to the
-    demo until the operator agrees.
+    If the demo has no certificates yet, or is due to get new ones, temporary ones are issued into `scratch`, because
+    nothing may be written to the demo until the operator agrees.
     """
-    if not demo.tls_file("member").exists():
+    if not demo.tls_file("member").exists() or tls.needs_renewal(demo):
         owner = layout.find_owner()
         demo = tls.issue(replace(demo, directory=layout.make_directory(scratch, owner, 0o700)), owner)
     return tls_environment(demo, tls.with_ports(demo, member), mode)

@@ -146,6 +146,9 @@ class DemoPlatform:
             )
             passed_on.write(demo.settings_directory(), wanted.settings, self._owner)
             if wanted.tls is not TlsMode.OFF:
+                if wanted.renew:
+                    demo = tls.with_expiry_recorded(demo)
+                    state.save(demo)
                 demo = tls.issue(demo, self._owner, renew=wanted.renew)
                 self._tls = tls.use(demo, wanted.tls)
         rotation.keep(demo, self._secrets, self._owner)
@@ -177,6 +180,10 @@ class DemoPlatform:
             permitted=permitted_features(conf, wanted.settings if wanted else None),
             can_define=wanted is not None,
             proxy={} if proxy_companions else proxy.addresses(self.demo),
+            has_expired_certificate=any(
+                tls.has_expired(self.demo, server)
+                for server in (self.demo.redis_tls, *(member.tls for member in self.demo.nodes))
+            ),
         )
 
     def invoke(self, arguments: Sequence[str], seconds: float) -> Completed:
@@ -220,11 +227,11 @@ class DemoPlatform:
 
     def deploy(self, names: Sequence[str]) -> None:
         """Start or restart these members and companions as they are wanted."""
-        if set(names) & set(SERVICES):
-            self.demo = acts.start_services(self.demo, self._owner, self.say)
-            self._installed.discard(REDIS_PASS)  # a restarted Redis knows only the password in its file
         if REDIS_TLS in names:
             self.demo = tls.applied_to_redis(self.demo, self._redis_tls(), self._owner)
+        if set(names) & set(SERVICES) or (REDIS_TLS in names and not self.demo.redis.is_up):
+            self.demo = acts.start_services(self.demo, self._owner, self.say)
+            self._installed.discard(REDIS_PASS)  # a restarted Redis knows only the password in its file
         self._stop_together(names)
         if SECRETS in names:
             rotation.publish(self.demo, self._owner, self.say)
@@ -274,8 +281,9 @@ class DemoPlatform:
             node.stop(self.demo, member.number)
 
     def _together(self, member: NodeState) -> str:
-        """Say why this member cannot talk to members in the wanted TLS mode, or return "" if it can."""
-        return together(member.tls.mode, self._tls.mode) if self._wanted else ""
+        """Say why this member cannot talk to members that have the wanted TLS, or return "" if it can."""
+        has_expired = tls.has_expired(self.demo, member.tls)
+        return together(member.tls.mode, self._tls.mode, has_expired=has_expired) if self._wanted else ""
 
     def _redis_tls(self) -> TlsUse:
         """Return the TLS mode and certificate that Redis needs at this point of the change."""

@@ -5,20 +5,23 @@ with `both` in between, so that clients can move to the other ports.
 """
 
 import hashlib
+import math
 import shutil
+import time
 from dataclasses import replace
 from pathlib import Path
 
 from rmqcluster.base.atomic import write_file
 from rmqcluster.base.commands import DemoCommand
+from rmqcluster.base.config.certificates import expiry
 from rmqcluster.base.config.load import load
-from rmqcluster.base.config.settings import TlsMode
+from rmqcluster.base.config.settings import TlsMode, TlsSettings
 from rmqcluster.cluster.store.reconfigure import configure
-from rmqcluster.deploy.demo import layout, services, state
+from rmqcluster.deploy.demo import layout, proc, services, state
 from rmqcluster.deploy.demo.layout import Owner
 from rmqcluster.deploy.demo.state import HOST, DemoState, NodeState, TlsUse
 from rmqcluster.deploy.demo.tcp_ports import free_ports
-from rmqcluster.deploy.pki.model import Leaf, PemFiles
+from rmqcluster.deploy.pki.model import RENEW_WITHIN, Leaf, PemFiles
 from rmqcluster.deploy.rollout.tls import TlsStage, next_stage, parse_stage
 from rmqcluster.errors import PlatformUnavailable, StoreUnavailable, WrongArgument
 
@@ -26,6 +29,8 @@ _NAMES = ("localhost", HOST)
 # The certificates that the demo's CA issues. All members share the first.
 LEAVES = (Leaf("member", _NAMES, is_client=True), Leaf("redis", _NAMES), Leaf("postgres", _NAMES))
 NEW = "new"  # stands in for the hash of a certificate that is not issued yet
+EXPIRED = "expired"  # stands in for the hash of a certificate that had expired when its file was replaced
+REDIS_STOP_SECONDS = 3.0
 
 
 def mode_of(text: str) -> TlsMode:
@@ -68,6 +73,40 @@ def use(demo: DemoState, mode: TlsMode, *, renew: bool = False) -> TlsUse:
         return TlsUse()
     file = demo.tls_file("member")
     return TlsUse(mode, NEW if renew or not file.exists() else hashlib.sha256(file.read_bytes()).hexdigest()[:12])
+
+
+def needs_renewal(demo: DemoState) -> bool:
+    """Tell whether the demo's certificates expire soon, or they or their CA have expired."""
+    certificate_seconds, ca_seconds = _seconds_left(demo)
+    return certificate_seconds < RENEW_WITHIN.total_seconds() or ca_seconds < 0
+
+
+def has_expired(demo: DemoState, server: TlsUse) -> bool:
+    """Tell whether the certificate that a server was last given has expired, or its CA has."""
+    return server.mode is not TlsMode.OFF and (server.certificate == EXPIRED or min(_seconds_left(demo)) < 0)
+
+
+def with_expiry_recorded(demo: DemoState) -> DemoState:
+    """Mark the members and Redis if their certificate has expired, which the files no longer show after a renewal."""
+
+    def marked(server: TlsUse) -> TlsUse:
+        return replace(server, certificate=EXPIRED) if has_expired(demo, server) else server
+
+    nodes = tuple(replace(node, setup=node.setup and replace(node.setup, tls=marked(node.tls))) for node in demo.nodes)
+    return replace(demo, nodes=nodes, redis_tls=marked(demo.redis_tls))
+
+
+def new_authority_notice(demo: DemoState) -> tuple[str, ...]:
+    """Return what the operator has to do after a renewal, if that also replaces the CA."""
+    _, ca_seconds = _seconds_left(demo)
+    notice = f"The CA has expired, and is replaced. Give the new {demo.tls_file('ca')} to your clients."
+    return (notice,) if ca_seconds < 0 else ()
+
+
+def _seconds_left(demo: DemoState) -> list[float]:
+    """Return how long the members' certificate and its CA stay valid. One that cannot be read has no end."""
+    ends = expiry(TlsSettings(ca=demo.tls_file("ca"), cert=demo.tls_file("member")))
+    return [math.inf if end is None else end - time.time() for end in ends]
 
 
 def differences(before: TlsUse, after: TlsUse) -> list[str]:
@@ -134,10 +173,13 @@ def redis_mode(demo: DemoState, wanted: TlsMode) -> TlsMode:
 def applied_to_redis(demo: DemoState, wanted: TlsUse, owner: Owner) -> DemoState:
     """Give Redis these TLS settings, in its file and without a restart, and save the record.
 
-    Raises PlatformUnavailable if the running Redis does not take them.
+    A Redis whose certificate has expired cannot be told anything, so it is stopped, and the caller has to start it.
+    Raises PlatformUnavailable if the running Redis does not take the settings.
     """
     changed = replace(demo, redis_tls=wanted)
-    if demo.redis.is_up:
+    if demo.redis.process and has_expired(demo, demo.redis_tls):
+        proc.end([demo.redis.process], term_seconds=REDIS_STOP_SECONDS)
+    elif demo.redis.is_up:
         try:
             settings = load(state.client_environment(demo.directory), None, role="client")
             configure(settings, services.redis_listeners(changed))

@@ -7,7 +7,7 @@ reader sees half a change. The functions that write raise ConfigurationError if 
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from pathlib import Path
 
 from cryptography import x509
@@ -17,14 +17,14 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from rmqcluster.base.atomic import locked, sync_directory, write_file
 from rmqcluster.deploy.pki import issuing, pem
 from rmqcluster.deploy.pki.issuing import KeyPair
-from rmqcluster.deploy.pki.model import AuthorityStage, Leaf, PemFiles
+from rmqcluster.deploy.pki.model import RENEW_WITHIN, AuthorityStage, Leaf, PemFiles
 from rmqcluster.errors import Busy, ConfigurationError
 
 BUNDLE = "ca.pem"  # the certificates of all CAs that clients have to trust; it holds no secret
 CURRENT = "ca.key"  # the CA that issues certificates now
 NEXT = "ca-next.key"  # during a replacement: the new CA, which is trusted but issues nothing yet
 PREVIOUS = "ca-previous.pem"  # during a replacement: the certificate of the old CA, which is still trusted
-RENEW_WITHIN = timedelta(days=30)
+EXPIRED = "ca-expired.key"  # the last CA that was replaced because it had expired; kept in case the clock was wrong
 
 
 def has_authority(directory: Path) -> bool:
@@ -37,13 +37,15 @@ def ensure(
 ) -> dict[str, PemFiles]:
     """Create or update the CA bundle and the certificate of each leaf, and return each leaf's files by its name.
 
-    A directory without a CA or a bundle gets a new CA. An existing certificate is kept, unless it is unreadable, does
-    not match its key, lacks a host, expires soon, was issued by another CA, or `renew` is set. `also_trusted` is a file
-    with further CAs for the bundle.
+    A directory without a CA or a bundle gets a new CA, and so does one whose CA has expired. An existing certificate is
+    kept, unless it is unreadable, does not match its key, lacks a host, expires soon, was issued by another CA, or
+    `renew` is set. `also_trusted` is a file with further CAs for the bundle.
     """
     other_authorities = pem.authorities(also_trusted) if also_trusted else []
     with _locked(directory):
         authority = _authority(directory)
+        if _has_expired(authority.certificate):
+            authority = _replace_expired(directory, authority)
         own_authority_files = [directory / name for name in (CURRENT, NEXT, PREVIOUS) if (directory / name).exists()]
         trusted = [*other_authorities, *(pem.certificates(path)[0] for path in own_authority_files)]
         bundle = b"".join(sorted({certificate.public_bytes(Encoding.PEM) for certificate in trusted}))
@@ -100,6 +102,25 @@ def _authority(directory: Path) -> KeyPair:
     if not isinstance(key, ec.EllipticCurvePrivateKey) or key.public_key() != certificate.public_key():
         raise ConfigurationError(f"{path} is not a CA that rmqcluster has made. Put the original back")
     return KeyPair(certificate, key)
+
+
+def _has_expired(certificate: x509.Certificate) -> bool:
+    return certificate.not_valid_after_utc < datetime.now(UTC)
+
+
+def _replace_expired(directory: Path, expired: KeyPair) -> KeyPair:
+    """Replace the current CA, and return the new one. That takes no stages, since nobody accepts the old one any more.
+
+    If a replacement has begun, its CA is used, because clients may trust that already.
+    """
+    write_file(directory / EXPIRED, expired.as_pem())
+    successor = directory / NEXT
+    if not successor.exists() or _has_expired(pem.certificates(successor)[0]):
+        write_file(successor, issuing.new_authority().as_pem())
+    (directory / PREVIOUS).unlink(missing_ok=True)
+    successor.replace(directory / CURRENT)
+    sync_directory(directory)
+    return _authority(directory)
 
 
 def _can_be_kept(path: Path, leaf: Leaf, authority: KeyPair) -> bool:

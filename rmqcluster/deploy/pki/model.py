@@ -1,9 +1,11 @@
 """Records that describe which certificates a cluster needs, and what is known about those that it has."""
 
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from enum import StrEnum
 from pathlib import Path
+
+RENEW_WITHIN = timedelta(days=30)  # a generated certificate is renewed once it has less than this left
 
 
 @dataclass(frozen=True, slots=True)

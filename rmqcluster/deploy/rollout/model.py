@@ -163,6 +163,7 @@ class Deployment:
     # The proxy's listeners, in the form of `Seat.addresses`. It is empty if there is no proxy, or while the proxy
     # is due to be replaced or removed.
     proxy: Mapping[str, str] = field(default_factory=dict)
+    has_expired_certificate: bool = False  # a member or Redis has a certificate that has expired, or whose CA has
 
     def seat(self, name: str) -> Seat:
         """Return the seat of this name, which has to exist."""

@@ -313,7 +313,8 @@ def _begin(o: Observed, seats: list[Seat]) -> Remember | None:
             keeps_version = seat.version is not None and seat.version == o.deployment.version
             # After a rollback, it must still be able to open its volume and to talk to its peers.
             is_compatible = keeps_version and COOKIE not in seat.secrets and not seat.together
-            reversible = is_changed and is_compatible and (member.ready or before.reversible)
+            could_start = (member.ready or before.reversible) and not o.deployment.has_expired_certificate
+            reversible = is_changed and is_compatible and could_start
             record = Underway(seat.revision, seat.instance, member.instance, reversible, before.joins)
             baseline = before.logins or logins.baseline(o, seat)  # a second attempt is held to the same standard
             underway[seat.name] = replace(record, logins=baseline, changes=logins.changes(seat))

@@ -13,12 +13,14 @@ if its restart, addition or retirement has begun.
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 
+from rmqcluster.base.commands import UP
 from rmqcluster.cluster.core.logins import keeps_clients_out
 from rmqcluster.deploy.rollout import definitions, rotation, upgrade
 from rmqcluster.deploy.rollout.model import (
     Companion,
     Consent,
     DefinitionsPlan,
+    Deployment,
     Observed,
     RolloutPlan,
     Seat,
@@ -41,7 +43,12 @@ def plan(o: Observed) -> RolloutPlan:
         steps=remaining_steps,
         effects=(*_effects(remaining_steps, o.survey.single_copies), *definitions_plan.conversion),
         afterwards=(*upgrade.afterwards(o), *definitions.advice(definitions_plan)),
-        refusals=(*upgrade.refusals(o), *rotation.refusals(o), *definitions_plan.refusals),
+        refusals=(
+            *upgrade.refusals(o),
+            *rotation.refusals(o),
+            *expiry_refusals(o.deployment),
+            *definitions_plan.refusals,
+        ),
         warnings=(*upgrade.warnings(o), *definitions_plan.warnings),
         definitions=o.definitions,
     )
@@ -127,6 +134,12 @@ def is_down(o: Observed, seat: Seat) -> bool:
     """
     serves = o.survey.member(seat.node).serves
     return serves is False or (serves is None and not seat.runs)
+
+
+def expiry_refusals(deployment: Deployment) -> Iterator[str]:
+    """Refuse a plain restart while a certificate has expired, because no member would come back."""
+    if deployment.has_expired_certificate and deployment.size is None:
+        yield f"the certificates have expired, and a restart does not renew them. Type: {UP}"
 
 
 def _members(o: Observed) -> int:

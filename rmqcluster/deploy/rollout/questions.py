@@ -66,7 +66,8 @@ class Observer:
         if not any(seat.deployed for seat in deployment.seats):
             return Observed(deployment, survey.unanswered("no member is deployed"))
         observed = definitions.settled(Observed(deployment, self.survey(*note)))
-        if self.definitions is None and deployment.can_define and observed.survey.takes_definitions:
+        can_compare = deployment.can_define and not deployment.has_expired_certificate
+        if self.definitions is None and can_compare and observed.survey.takes_definitions:
             self.definitions = self._compare_definitions(observed)
         if upgrade.is_hop(observed) and (self._features is None or self._features.pending is None):
             self._features = self._read_features()

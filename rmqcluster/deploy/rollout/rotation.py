@@ -11,7 +11,7 @@ import re
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
-from rmqcluster.base.commands import ADOPT
+from rmqcluster.base.commands import ADOPT, UP
 from rmqcluster.base.text import printable
 from rmqcluster.deploy.rollout.model import COOKIE, Credential, Deployment, Observed, Platform
 from rmqcluster.errors import OperationRefused, WrongArgument
@@ -65,6 +65,8 @@ def blocked(o: Observed) -> tuple[str, ...]:
 
     All members have to serve, because a member that misses a rotation could not come back by itself.
     """
+    if o.deployment.has_expired_certificate:
+        return (f"the certificates have expired. Before any other secret changes, renew them with `{UP}`",)
     names = down(o)
     fix = "Bring it back with the secrets that it has, or forget it if it is gone for good"
     return (f"secrets change only while all members serve, and {', '.join(names)} does not. {fix}",) if names else ()
@@ -123,7 +125,8 @@ def is_continued(variables: Collection[str], o: Observed, command: str, fingerpr
     rotating = o.deployment.intent.rotating
     if o.survey.adopting:
         raise OperationRefused(f"the brokers take no new password before `{ADOPT}`. Nothing was changed")
-    if not rotating and (blockers := blocked(o)):
+    cures_expiry = o.deployment.has_expired_certificate and set(variables) <= {CERTIFICATES, AUTHORITY}
+    if not rotating and not cures_expiry and (blockers := blocked(o)):
         raise OperationRefused(f"{blockers[0]}. Nothing was changed")
     if mismatched := sorted(name for name, recorded in rotating.items() if fingerprints.get(name, "") != recorded):
         raise OperationRefused(

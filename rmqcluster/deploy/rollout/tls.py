@@ -46,7 +46,11 @@ def next_stage(
     return wanted
 
 
-def together(before: str, after: str) -> str:
-    """Say why members have to restart all at once to get from one stage to the other, or return "" if they need not."""
-    is_split = (before == TlsStage.ONLY) != (after == TlsStage.ONLY)
-    return "members with and without TLS between them cannot talk to each other" if is_split else ""
+def together(before: str, after: str, *, has_expired: bool = False) -> str:
+    """Say why members have to restart all at once to get from one stage to the other, or return "" if they need not.
+
+    `has_expired` tells whether the certificate with which they run has expired.
+    """
+    if (before == TlsStage.ONLY) != (after == TlsStage.ONLY):
+        return "members with and without TLS between them cannot talk to each other"
+    return "their certificate has expired" if has_expired and before == TlsStage.ONLY else ""

@@ -1,10 +1,11 @@
 """Tracks when this member's TLS certificates expire.
 
-A thread reads the files once a minute, because they may be renewed while the member runs.
+A thread reads the files once a minute, because they may be renewed while the member runs, and when one expires.
 """
 
 import time
 from collections.abc import Callable
+from dataclasses import replace
 
 from rmqcluster.base.config.certificates import Validity, validities
 from rmqcluster.base.config.settings import TlsSettings
@@ -41,8 +42,11 @@ class CertificateWatch:
         # If a file could not be read, it is unknown what is about to expire, which None stands for.
         all_were_read = own_chain and (public_chain or self._tls.public_cert is None)
         own_days, ca_days, public_days = (_days_left(chain, now) for chain in chains.values())
-        self.state = TlsState(self._tls.mode.value, own_days, ca_days, public_days, expiring if all_were_read else None)
-        return CHECK_SECONDS
+        ends = {kind: min(validity.not_after for validity in chain) for kind, chain in chains.items() if chain}
+        expired = tuple(kind.value for kind, end in ends.items() if end <= now)
+        state = TlsState(self._tls.mode.value, own_days, ca_days, public_days)
+        self.state = replace(state, expiring=expiring, expired=expired) if all_were_read else state
+        return min([CHECK_SECONDS, *(end - now for end in ends.values() if end > now)])
 
 
 def _days_left(chain: list[Validity], now: float) -> int | None:

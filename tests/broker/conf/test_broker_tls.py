@@ -105,9 +105,9 @@ def test_days_left_follow_the_files_and_ignore_unrelated_cas(member, tmp_path, m
         watch.step()
         return watch.state
 
-    assert seen() == TlsState("only", 729, 3649, expiring=())
+    assert seen() == TlsState("only", 729, 3649, expiring=(), expired=())
     now[0] += 800 * DAY
-    assert seen() == TlsState("only", 0, 2849, expiring=("certificate",))
+    assert seen() == TlsState("only", 0, 2849, expiring=("certificate",), expired=("certificate",))
     monkeypatch.setattr(issuing, "LEAF_LIFE", timedelta(days=36500))  # its year takes four digits
     issued(tmp_path / "pki")
     assert seen().certificate_days in (35699, 35700)

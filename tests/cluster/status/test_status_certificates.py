@@ -6,12 +6,15 @@ from dataclasses import asdict, replace
 import pytest
 
 from rmqcluster.cluster.core.certificates import TlsState
+from rmqcluster.cluster.core.logins import AMQPS, LoginCheck, LoginOutcome
 from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.cluster.status.text import status_text
 from rmqcluster.cluster.store import fields
 from rmqcluster.operate import doctor_checks
 from rmqcluster.supervisor.api.metrics import metrics_text
 from tests.support.builders.status_builder import ALL, C, coordinator, status, store
+
+EXPIRED = TlsState("only", 0, 3000, None, ("certificate",), ("certificate",))
 
 
 def with_tls(of_c):
@@ -70,7 +73,38 @@ def test_without_tls_nothing_is_claimed():
     assert "_days{" not in metrics_text(found, None, 0.0)
 
 
-@pytest.mark.parametrize("tls", [None, TlsState("both"), TlsState("only", 0, 5, 60)])
+@pytest.mark.parametrize("tls", [None, TlsState("both"), TlsState("only", 0, 5, 60), EXPIRED])
 def test_it_is_read_as_it_was_announced(tls):
     said = replace(store().announcements[C], tls=tls)
     assert fields.announcement(json.loads(json.dumps(asdict(said), default=sorted))).tls == tls
+
+
+def without_redis(**announced):
+    announcements = store().announcements
+    return status(None, reports={node: replace(announcements[node], **announced) for node in ALL})
+
+
+@pytest.mark.parametrize(
+    ("announced", "verdict", "subject"),
+    [
+        ({"tls": EXPIRED, "logins": ()}, Verdict.UNAVAILABLE, "the certificate"),
+        ({"tls": replace(EXPIRED, mode="both")}, Verdict.DEGRADED, "the certificate"),
+        ({"tls": replace(EXPIRED, expired=("certificate", "ca"))}, Verdict.UNAVAILABLE, "the CA"),
+        (  # as an earlier release reports it
+            {"tls": TlsState("only", 0, 3000), "logins": (LoginCheck(LoginOutcome.TLS_FAILED, AMQPS),)},
+            Verdict.UNAVAILABLE,
+            "the certificate",
+        ),
+    ],
+)
+def test_an_expiry_is_named_with_the_one_command_that_cures_it(announced, verdict, subject):
+    report = without_redis(**announced)
+    assert report.headline == f"{verdict.name}  certificates have expired: new TLS connections to 3 of 3 members fail."
+    assert report.reasons[0].startswith(f"{subject} of ")
+    [advice] = report.do
+    assert advice.endswith("rmqcluster up")
+    assert "Clients can publish" not in status_text(report)
+
+
+def test_the_last_day_of_a_certificate_does_not_explain_a_lost_redis():
+    assert without_redis(tls=replace(EXPIRED, expired=())).headline.startswith("COORDINATION LOST")

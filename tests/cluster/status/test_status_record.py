@@ -22,7 +22,7 @@ WARNING_KEYS = ["warnings", "warnings_omitted", "unchecked"]
 MEMBER_KEYS = [
     *("node", "role", "registered", "heartbeat_age_seconds", "running", "mutual", "state", "version", "http"),
     *("management", "held", "held_kind", "tls", "certificate_days", "ca_days", "public_certificate_days"),
-    *("expiring", "disk_state", "disk_path", "host", "logins"),
+    *("expiring", "disk_state", "disk_path", "host", "logins", "expired"),
 ]
 
 
@@ -92,6 +92,7 @@ def test_healthy_document() -> None:
         "ca_days": None,
         "public_certificate_days": None,
         "expiring": None,
+        "expired": None,
         "disk_state": None,
         "disk_path": None,
         "host": None,

@@ -170,3 +170,21 @@ def test_what_only_a_strict_client_refuses(tmp_path):
 
     with pytest.raises(ConfigurationError, match=r"strict TLS client refuses .* key usage"):
         check(PemFiles(authority.certificate, *authority.sign("redis", "DNS:redis")), REDIS)
+
+
+@pytest.mark.parametrize("has_successor", [False, True])
+def test_an_expired_ca_is_replaced_at_once_and_its_key_is_kept(tmp_path, monkeypatch, has_successor):
+    leaf = Leaf("member", ("localhost",))
+    with monkeypatch.context() as patch:
+        patch.setattr(issuing, "AUTHORITY_LIFE", timedelta(hours=-1))
+        local.ensure(tmp_path, [leaf])
+    expired = (tmp_path / local.CURRENT).read_bytes()
+    successor = issuing.new_authority().as_pem()
+    if has_successor:
+        (tmp_path / local.NEXT).write_bytes(successor)
+
+    trust = check(local.ensure(tmp_path, [leaf])["member"], leaf)
+
+    assert trust.trusts == trust.needs
+    assert (tmp_path / local.EXPIRED).read_bytes() == expired
+    assert ((tmp_path / local.CURRENT).read_bytes() == successor) == has_successor

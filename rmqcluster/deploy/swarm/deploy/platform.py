@@ -57,6 +57,7 @@ from rmqcluster.deploy.swarm.facts import (
     MEMBERS,
     PROXY,
     PROXY_ROLE,
+    REDIS_ROLE,
     ROLE_LABEL,
     SCHEDULER_ROLE,
     STACK_LABEL,
@@ -143,6 +144,10 @@ class SwarmPlatform:
             fingerprints=self._fingerprints,
             can_define=prepared is not None and prepared.definitions is not None,
             proxy=_addresses(PROXY) if keeps_proxy else {},
+            has_expired_certificate=any(
+                tls_stages.has_expired(server, datetime.now(UTC))
+                for server in tls_stages.having_role(services, BROKER_ROLE, REDIS_ROLE)
+            ),
         )
 
     def invoke(self, arguments: Sequence[str], seconds: float) -> Completed:

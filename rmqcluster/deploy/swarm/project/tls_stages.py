@@ -89,9 +89,16 @@ def together(service: Service, setup: TlsSetup | None, now: datetime) -> str:
 
     They have to if this member could not talk to one that has already been restarted with `setup`.
     """
-    has_expired = stage_of(service) == TlsStage.ONLY and (expiry(service) or now) < now
-    reason = tls.together(stage_of(service), setup.stage if setup else TlsStage.OFF)
-    return reason or ("their certificate has expired" if has_expired else "")
+    is_expired = has_expired(service, now)
+    # Such a member could not reach the renewed Redis, without which no member is drained.
+    if is_expired and setup and not setup.trust[BROKER_ROLE].needs <= _authorities(service, TRUSTS):
+        return "their certificate has expired, and the new one is from another CA"
+    return tls.together(stage_of(service), setup.stage if setup else TlsStage.OFF, has_expired=is_expired)
+
+
+def has_expired(service: Service, now: datetime) -> bool:
+    """Tell whether the service's label shows that its certificate, or a CA above that, has expired."""
+    return (expiry(service) or now) < now
 
 
 def expiry(service: Service) -> datetime | None:
@@ -102,15 +109,34 @@ def expiry(service: Service) -> datetime | None:
 
 
 def distrust(setup: TlsSetup, services: Mapping[str, Service]) -> str:
-    """Explain why a deployed service and the new certificates would refuse each other, or return "" if none would."""
+    """Explain why a deployed service and the new certificates would refuse each other, or return "" if none would.
+
+    A service that is cut off already has nothing to lose, and is left out.
+    """
+    now = datetime.now(UTC)
     trusts = setup.trust[BROKER_ROLE].trusts
     needs = {authority for trust in setup.trust.values() for authority in trust.needs}
     for service in (candidate for candidate in having_role(services, *SERVERS, *CLIENTS) if TRUSTS in candidate.labels):
-        if not needs <= set(service.labels[TRUSTS].split()):
+        if _is_cut_off(service, services, now):
+            continue
+        if not needs <= _authorities(service, TRUSTS):
             return f"{service.name} does not trust the CA of the new certificate"
-        if not set(service.labels.get(NEEDS, "").split()) <= trusts:
+        if not _authorities(service, NEEDS) <= trusts:
             return f"the CA of the certificate that {service.name} has now is not in {setup.ca}"
     return ""
+
+
+def _is_cut_off(service: Service, services: Mapping[str, Service], now: datetime) -> bool:
+    """Tell whether this is a server whose certificate has expired, or a client that can verify none of the members."""
+    if service.labels[ROLE_LABEL] in SERVERS:
+        return has_expired(service, now)
+    valid_members = [member for member in having_role(services, BROKER_ROLE) if not has_expired(member, now)]
+    return not any(_authorities(member, NEEDS) <= _authorities(service, TRUSTS) for member in valid_members)
+
+
+def _authorities(service: Service, label: str) -> set[str]:
+    """Return the fingerprints of the CAs in the service's label TRUSTS or NEEDS."""
+    return set(service.labels.get(label, "").split())
 
 
 def is_trusted_as_deployed(setup: TlsSetup, services: Mapping[str, Service]) -> bool:

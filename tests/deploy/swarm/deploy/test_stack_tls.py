@@ -4,16 +4,19 @@
 import io
 import shutil
 import subprocess
+from contextlib import nullcontext
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
 
 import pytest
 
+from rmqcluster.base.process.programs import Completed
 from rmqcluster.deploy.pki import issuing, local
 from rmqcluster.deploy.pki.checks import check
 from rmqcluster.deploy.pki.model import AuthorityStage, Leaf, PemFiles
 from rmqcluster.deploy.swarm.deploy import report, tls
+from rmqcluster.deploy.swarm.deploy.platform import Probe
 from rmqcluster.deploy.swarm.project import tls_stages
 from rmqcluster.deploy.swarm.project.wanted import Project
 from tests.deploy.swarm.deploy.tls_rig import (
@@ -142,6 +145,65 @@ def test_members_whose_certificate_has_expired_restart_together(operator):
     tls.renew(here(), operator.swarm)
 
     assert "together: their certificate has expired" in operator.up()
+
+
+def let_years_pass(monkeypatch, swarm, *, ca_expires):
+    """Make the certificates expire. Members that have the old one cannot be asked, as on a real stack."""
+    long_ago = "2001-01-01T00:00:00+00:00"
+    with monkeypatch.context() as patch:
+        patch.setattr(issuing, "LEAF_LIFE", timedelta(hours=-1))
+        patch.setattr(issuing, "AUTHORITY_LIFE", timedelta(hours=-1))
+        tls.renew(here(), swarm)
+        if ca_expires:
+            (LOCAL / local.CURRENT).write_bytes(issuing.new_authority().as_pem())
+    for server in tls_stages.having_role(swarm.there, *tls_stages.SERVERS):
+        swarm.there[server.name] = replace(server, labels={**server.labels, tls_stages.EXPIRES: long_ago})
+
+    def invoke(_probe, *arguments):
+        if any(swarm.there[name].labels[tls_stages.EXPIRES] == long_ago for name in ("redis", *BROKERS)):
+            return Completed(69, b"", b"certificate has expired")
+        return swarm.invoke(*arguments)
+
+    monkeypatch.setattr(Probe, "invoke", invoke)
+
+
+@pytest.mark.parametrize(
+    ("command", "mode", "ca_expires"),
+    [
+        ("rotate certificates", "1", False),
+        pytest.param("up", "1", True, marks=pytest.mark.slow),
+        pytest.param("rotate ca", "both", True, marks=pytest.mark.slow),
+    ],
+)
+def test_one_command_cures_an_expiry(operator, monkeypatch, command, mode, ca_expires):
+    operator.up(TLS=mode)
+    monkeypatch.setattr("rmqcluster.cli.swarm.rotate.place", lambda _: nullcontext(operator.swarm))
+    old_bundle = (LOCAL / "ca.pem").read_text()
+    let_years_pass(monkeypatch, operator.swarm, ca_expires=ca_expires)
+    for refused in ("rotate cookie", "restart"):
+        assert "the certificates have expired" in operator.run(*refused.split(), "--yes")[2]
+
+    code, out, err = operator.run(*command.split(), "--yes")
+
+    assert code == 0, err
+    assert "together: their certificate has expired" in out
+    assert ("Clients outside the stack have to trust" in out) == ca_expires
+    assert (old_bundle not in (LOCAL / "ca.pem").read_text()) == ca_expires
+    operator.up()
+    assert operator.swarm.changes == []
+
+
+@pytest.mark.slow
+def test_the_replacement_of_an_expired_ca_goes_on_if_it_was_interrupted_before_the_clients(operator, monkeypatch):
+    operator.up(TLS="1", TASKS="1")
+    old_scheduler = operator.swarm.there["scheduler"]
+    let_years_pass(monkeypatch, operator.swarm, ca_expires=True)
+    operator.up()
+    operator.swarm.there["scheduler"] = old_scheduler
+
+    operator.up()
+
+    assert operator.swarm.changes == ["deploy scheduler"]
 
 
 @pytest.mark.slow
