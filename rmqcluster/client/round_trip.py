@@ -1,6 +1,7 @@
-"""The check with which `rmqcluster doctor` finds out whether a client can work.
+"""The check with which `rmqcluster doctor` and a rollout find out whether a client can work.
 
-It declares a temporary exchange and quorum queue, publishes one message with a confirm, and reads it back.
+It opens two channels, as our `Publisher` does, declares a temporary exchange and queue, publishes one message with a
+confirm, and reads it back.
 """
 
 import ssl
@@ -19,14 +20,19 @@ from rmqcluster.errors import BrokerUnavailable
 
 ANSWER_SECONDS = 5.0  # the timeout for each stage of connecting, and for being blocked by an alarm
 TOTAL_SECONDS = 20.0
+MESSAGE_BYTES = 4096
 EXPIRES_MILLISECONDS = 60_000  # The queue expires, so that a killed check leaves nothing behind.
 
 # The steps of the check. Each completes the sentence "could not …".
 CONNECT = "connect"
+OPEN = "open two channels"
 DECLARE = "declare a quorum queue"
+DECLARE_EXCLUSIVE = "declare an exclusive queue"
 PUBLISH = "publish with a confirm"
 READ = "read its message back"
 DONE = ""
+
+_REFUSALS = (pika.spec.ACCESS_REFUSED, pika.spec.PRECONDITION_FAILED, pika.spec.NOT_ALLOWED)
 
 # Each row has a kind of error, what it means, and what to do about it. The first row that matches is used.
 _CAUSES: tuple[tuple[type[Exception] | tuple[type[Exception], ...], str, str], ...] = (
@@ -50,12 +56,14 @@ _CAUSES: tuple[tuple[type[Exception] | tuple[type[Exception], ...], str, str], .
         "the TLS handshake failed",
         "use a TLS port and a name that the broker's certificate has, and give its CA in RMQCLUSTER_TLS_CA",
     ),
+    (amqp.NoFreeChannels, "the broker allows only one", "raise channel_max in rabbitmq.conf"),
     (amqp.NackError, "the broker refused the message", "see `rmqcluster status`: does the queue have its majority?"),
     (
         amqp.ChannelClosedByBroker,
         "the broker refused it",
-        "give the account these rights, or use another one: a worker's may not declare",
+        "give the account these rights, or use another one: a worker's may not declare. Raise a limit that it names",
     ),
+    (amqp.ConnectionClosedByBroker, "the broker closed the connection", "see its reason, and `rmqcluster status`"),
     (
         (amqp.AMQPConnectionError, AMQPConnectorException, OSError),
         "no broker answers there",
@@ -66,20 +74,36 @@ _CAUSES: tuple[tuple[type[Exception] | tuple[type[Exception], ...], str, str], .
 
 
 class ClientFailed(BrokerUnavailable):
-    """A step of the round trip has failed. `fix` tells the operator what to do."""
+    """A step of the round trip has failed. `fix` tells the operator what to do.
 
-    def __init__(self, step: str, cause: str, fix: str) -> None:
+    `is_refusal` means that a limit or a permission forbids the step, so that trying again will not help.
+    """
+
+    def __init__(self, step: str, cause: str, fix: str, *, is_refusal: bool = False) -> None:
         super().__init__(f"could not {step}: {cause}")
+        self.step = step
         self.fix = fix
+        self.is_refusal = is_refusal
 
 
 class RoundTrip:
     """One attempt at the round trip.
 
-    It runs on a thread of its own, because pika waits for a confirm without a timeout.
+    It runs on a thread of its own, because pika waits for a confirm without a timeout. With `is_exclusive`, it uses an
+    exclusive queue in place of a quorum queue, and so creates no replicas on other members.
     """
 
-    def __init__(self, host: str, port: int, vhost: str, account: Account, tls: ssl.SSLContext | None = None) -> None:
+    def __init__(
+        self,
+        host: str,
+        port: int,
+        vhost: str,
+        account: Account,
+        tls: ssl.SSLContext | None = None,
+        *,
+        is_exclusive: bool = False,
+    ) -> None:
+        self._is_exclusive = is_exclusive
         self._parameters = pika.ConnectionParameters(
             host,
             port,
@@ -103,7 +127,9 @@ class RoundTrip:
         thread.join(TOTAL_SECONDS)
         if self._error is not None:
             cause, fix = next((meaning, fix) for kind, meaning, fix in _CAUSES if isinstance(self._error, kind))
-            raise ClientFailed(self._step, f"{cause} ({self._error!r})", fix) from self._error
+            reply_code = getattr(self._error, "reply_code", None)
+            is_refusal = isinstance(self._error, amqp.NoFreeChannels) or reply_code in _REFUSALS
+            raise ClientFailed(self._step, f"{cause} ({self._error!r})", fix, is_refusal=is_refusal) from self._error
         if self._step != DONE:
             fix = "see `rmqcluster status`: a queue without its majority confirms nothing"
             raise ClientFailed(self._step, f"no answer within {TOTAL_SECONDS:g} s", fix)
@@ -111,6 +137,8 @@ class RoundTrip:
     def _run(self) -> None:
         try:
             with self._connect() as connection:
+                self._step = OPEN
+                connection.channel()
                 self._send_and_receive(connection.channel())
         except (amqp.AMQPError, AMQPConnectorException, OSError) as error:
             self._error = error
@@ -128,12 +156,17 @@ class RoundTrip:
     def _send_and_receive(self, channel: BlockingChannel) -> None:
         """Run the steps after connecting. `_step` always names the current one, for the error message."""
         name = self._queue
-        sent_body = self._queue.encode()
-        self._step = DECLARE
+        sent_body = self._queue.encode().ljust(MESSAGE_BYTES)
+        if self._is_exclusive:
+            self._step = DECLARE_EXCLUSIVE
+            channel.queue_declare(name, exclusive=True, arguments={"x-queue-type": "classic"})
+        else:
+            self._step = DECLARE
+            channel.queue_declare(
+                name, durable=True, arguments={"x-queue-type": "quorum", "x-expires": EXPIRES_MILLISECONDS}
+            )
+        # The exchange comes second, because one that never had a binding would stay if the queue were refused.
         channel.exchange_declare(name, auto_delete=True)
-        channel.queue_declare(
-            name, durable=True, arguments={"x-queue-type": "quorum", "x-expires": EXPIRES_MILLISECONDS}
-        )
         channel.queue_bind(name, name)
         self._step = PUBLISH
         channel.confirm_delivery()

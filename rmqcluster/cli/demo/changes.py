@@ -106,5 +106,7 @@ def _survey(arguments: Sequence[str]) -> Completed:
     params = survey.make_context("survey", list(arguments)).params
     session = Session(demo=True)
     with closing(session.store):
-        document = surveyed(session, params["note"], params["node"], params["end_note"], params["login"])
+        document = surveyed(
+            session, params["note"], params["node"], params["end_note"], params["login"], params["message"]
+        )
     return Completed(0, json.dumps(document).encode())

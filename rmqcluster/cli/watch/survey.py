@@ -4,7 +4,8 @@ A rollout runs it inside the cluster's network, and also uses its options for wh
 
 `--note` writes a *note* to Redis, which makes `status` show that a change is under way, and `--node` adds which member
 is being restarted. `--end-note` removes the note. `--schedulers` records how many task schedulers are deployed.
-`--login` tests a login at one address, and prints that result instead of the members' state.
+`--login` tests a login at one address, and prints that result instead of the members' state. `--message` does the same
+with a test message.
 """
 
 from contextlib import suppress
@@ -17,6 +18,7 @@ from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.deploy.rollout.survey import survey_of
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.operate.login_at import login_at
+from rmqcluster.operate.message_at import message_at
 from rmqcluster.operate.status_sources import read_sources
 
 NOTE_SECONDS = 60.0
@@ -32,6 +34,9 @@ NOTE_SECONDS = 60.0
 @click.option(
     "--login", type=(str, str), hidden=True, help="Only try to log in at this listener and address. `up` passes it."
 )
+@click.option(
+    "--message", type=(str, str), hidden=True, help="Only send a message at this listener and address. `up` passes it."
+)
 @command_options()
 def survey(
     session: Session,
@@ -40,23 +45,32 @@ def survey(
     end_note: bool,
     schedulers: int | None,
     login: tuple[str, str] | None,
+    message: tuple[str, str] | None,
     **_: object,
 ) -> None:
     """Print the members' state as JSON, for a rollout."""
     if schedulers is not None:
         session.store.note_schedulers(schedulers)
-    echo_json(surveyed(session, note, node, end_note, login), indent=None)
+    echo_json(surveyed(session, note, node, end_note, login, message), indent=None)
 
 
 def surveyed(
-    session: Session, note: str | None, node: str, end_note: bool, login: tuple[str, str] | None = None
+    session: Session,
+    note: str | None,
+    node: str,
+    end_note: bool,
+    login: tuple[str, str] | None = None,
+    message: tuple[str, str] | None = None,
 ) -> dict[str, Any]:
     """Write or remove the note about a change in Redis, if asked to, and return the members' state for JSON.
 
     With `login`, which is a listener and an address, only try to log in there, and return the result of that.
+    With `message`, send a test message there instead.
     """
     if login:
         return {"logins": [asdict(login_at(session.settings, *login))]}
+    if message:
+        return {"message": asdict(message_at(session.settings, *message))}
     with suppress(StoreUnavailable):  # the survey itself reports that Redis is unreachable
         if note:
             session.store.note_change(note, NOTE_SECONDS, node)

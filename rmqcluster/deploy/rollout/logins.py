@@ -77,11 +77,14 @@ def lockout(before: Sequence[LoginCheck], now: Sequence[LoginCheck] | None) -> s
 
 def explanation(begun: Underway, finding: str) -> str:
     """Describe the failure of a member that locks clients out, with the changes for which it was restarted."""
-    lines = [f"it locks out clients that could log in before its restart. {finding}"]
-    if begun.changes:
-        lines += ["What changed:", *(f"  {line}" for line in begun.changes)]
+    lines = [f"it locks out clients that could log in before its restart. {finding}", *what_changed(begun)]
     lines.append(f"If your clients can log in another way, such as by certificate, set {SETTING}=0 with the change.")
     return "\n".join(lines)
+
+
+def what_changed(begun: Underway) -> list[str]:
+    """Return the lines that list the changes for which a failed member was restarted, if there are any."""
+    return ["What changed:", *(f"  {line}" for line in begun.changes)] if begun.changes else []
 
 
 def _rank(check: LoginCheck) -> int:

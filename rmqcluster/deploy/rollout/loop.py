@@ -19,6 +19,7 @@ from rmqcluster.cluster.core.operations import TOO_FEW_REPLICAS
 from rmqcluster.deploy.rollout import logins, moves, planner, upgrade
 from rmqcluster.deploy.rollout.background import repeating
 from rmqcluster.deploy.rollout.login_probe import LoginProbe
+from rmqcluster.deploy.rollout.message_probe import with_messages
 from rmqcluster.deploy.rollout.model import DefinitionsPlan, Observed, Platform, RolloutPlan, Step, StepKind
 from rmqcluster.deploy.rollout.moves import (
     Await,
@@ -135,6 +136,7 @@ class Rollout:
             if steps:
                 self._begin(observed, steps)
                 observed = self._logins.completed(observed, steps[0])
+                observed = with_messages(self._platform, observed, steps[0])
                 next_move = moves.next_move(observed, steps[0], self._done)
                 ends_restart = isinstance(next_move, Remember) and next_move.ends_restart
                 if ends_restart and (proxy_trouble := self._logins.proxy_trouble(observed, steps[0])):
@@ -190,6 +192,7 @@ class Rollout:
             case Remember(intent, message):
                 self._platform.remember(intent)
                 self._tell(message)
+                self._tell(move.caveat)
             case Deploy(names):
                 self._deploy(names)
             case Undeploy(names):
@@ -266,7 +269,8 @@ class Rollout:
         """
         since = self._failing_since.setdefault(failing.name, self._timer.monotonic())
         if not failing.is_certain and self._timer.monotonic() - since < FAILING_SECONDS:
-            return f"{failing.name}: {failing.why}"
+            reason, _, _ = failing.why.partition("\n")
+            return f"{failing.name}: {reason}"
         lines = [f"{failing.name} failed: {failing.why}"]
         lines.append(self._roll_back(failing) if failing.reversible else f"{failing.name} is left as it is.")
         raise NotRunning("\n".join([*lines, f"No further member was changed. Fix it, then type: {self._command}"]))

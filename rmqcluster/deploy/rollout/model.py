@@ -98,15 +98,24 @@ class Underway:
     leaves: bool = False  # it is being retired
     logins: tuple[LoginCheck, ...] = ()  # the login checks with which those after the restart are compared
     changes: tuple[str, ...] = ()  # the differences for which it is restarted
+    alarms: tuple[str, ...] | None = None  # the kinds of its own alarms; None if they were unknown
+    delivered: bool = False  # a test message is known to have gone through it
 
     @classmethod
     def from_json(cls, record: Mapping[str, Any]) -> "Underway":
         """Build the record from its JSON object. Raises KeyError or TypeError if that is malformed.
 
-        `logins` and `changes` are optional, because earlier releases do not write them.
+        The fields from `logins` on are optional, because earlier releases do not write them.
         """
         required = (record[key] for key in ("revision", "instance", "supervisor", "reversible", "joins", "leaves"))
-        return replace(cls(*required), logins=logins_in(record) or (), changes=tuple(record.get("changes", ())))
+        alarms = record.get("alarms")
+        return replace(
+            cls(*required),
+            logins=logins_in(record) or (),
+            changes=tuple(record.get("changes", ())),
+            alarms=None if alarms is None else tuple(alarms),
+            delivered=bool(record.get("delivered")),
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,6 +204,23 @@ class DefinitionsPlan:
     warnings: tuple[str, ...] = ()
 
 
+class MessageOutcome(StrEnum):
+    """What became of a test message."""
+
+    DELIVERED = auto()
+    REFUSED = auto()  # by a limit or a permission
+    UNANSWERED = auto()  # it failed after the login, for a reason that may pass
+    UNTESTED = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class MessageCheck:
+    """The result of sending a test message through one member."""
+
+    outcome: MessageOutcome
+    detail: str = ""  # why it was not delivered
+
+
 @dataclass(frozen=True, slots=True)
 class Observed:
     """All that a rollout knows at one moment: what the platform reports, and what the cluster reports."""
@@ -203,6 +229,7 @@ class Observed:
     survey: Survey
     features: FeatureFacts = field(default_factory=FeatureFacts)  # read only for an upgrade
     definitions: DefinitionsPlan | None = None  # None until the cluster has compared them
+    messages: Mapping[str, MessageCheck] = field(default_factory=dict)  # by name, for the members that were just tested
 
 
 class StepKind(StrEnum):

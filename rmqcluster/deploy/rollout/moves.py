@@ -13,7 +13,7 @@ move that has to come first, or None if nothing stands in the way.
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 
-from rmqcluster.deploy.rollout import definitions, logins, rotation
+from rmqcluster.deploy.rollout import definitions, logins, publishing, rotation
 from rmqcluster.deploy.rollout.model import COOKIE, Consent, Intent, Observed, Seat, Step, StepKind, Underway
 
 
@@ -26,7 +26,7 @@ class Await:
 
 @dataclass(frozen=True, slots=True)
 class Failing:
-    """Report a member that will not come up, or that locks clients out after its restart. That ends the rollout.
+    """Report a member that will not come up, or that fails its clients after its restart. That ends the rollout.
 
     The cluster's report of a failure may be out of date. So unless the failure `is_certain`, it has to last for a while
     before it counts.
@@ -48,6 +48,7 @@ class Remember:
     intent: Intent
     words: str = ""  # a message for the operator
     ends_restart: bool = False  # it records that a restarted member is back
+    caveat: str = ""  # a second message, on what could not be confirmed about that member
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,31 +217,43 @@ def _catch_up(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
         if member.is_forgotten and before.joins and not seat.failure:
             blocker = o.survey.operation or ("" if has_new_process else f"{seat.name}: {seat.progress or 'starting'}")
             return Await(blocker) if blocker else Invoke(("rejoin", seat.node, "--yes"))
-        # The cluster may still report the supervisor from before the restart as ready.
-        has_new_supervisor = not member.instance or member.instance != before.supervisor
-        if has_new_process and member.ready and not member.drained and has_new_supervisor:
-            if obstacle := _login_obstacle(o, seat, before):
+        if is_back(o, seat):
+            if obstacle := _client_obstacle(o, seat, before):
                 return obstacle
             still_underway = {name: record for name, record in intent.underway.items() if name != seat.name}
             message = f"{seat.name}: {'joined' if before.joins else 'restarted'}"
             new_intent = replace(intent, underway=still_underway, spread=intent.spread or before.joins)
-            return Remember(new_intent, message, ends_restart=not before.joins)
+            return Remember(new_intent, message, ends_restart=not before.joins, caveat=publishing.caveat(o, seat))
     states = (f"{seat.name}: {o.survey.member(seat.node).state or 'starting'}" for seat in seats)
     return _failing(o, seats) or Await(_progress(seats) or ", ".join(states))
 
 
-def _login_obstacle(o: Observed, seat: Seat, before: Underway) -> Await | Failing | None:
-    """Compare a restarted member's login checks with those before. Return None if clients get in as before.
+def is_back(o: Observed, seat: Seat) -> bool:
+    """Tell whether a member that is underway serves again, with a new process."""
+    before = o.deployment.intent.underway[seat.name]
+    member = o.survey.member(seat.node)
+    has_new_process = seat.runs and seat.instance != before.instance
+    # The cluster may still report the supervisor from before the restart as ready.
+    has_new_supervisor = not member.instance or member.instance != before.supervisor
+    return has_new_process and member.ready and not member.drained and has_new_supervisor
 
-    A member that refuses logins still counts for the majority, so it is rolled back only while all others serve.
+
+def _client_obstacle(o: Observed, seat: Seat, before: Underway) -> Await | Failing | None:
+    """Compare a restarted member's logins, alarms and test message with those before. Return None if none is worse.
+
+    A member that fails its clients still counts for the majority, so it is rolled back only while all others serve.
     """
     member = o.survey.member(seat.node)
     if reason := logins.undecided(before.logins, member.logins):
         return Await(f"{seat.name}: {reason}")
+    reversible = before.reversible and all(o.survey.member(node).ready for node in o.survey.listed or ())
     if finding := logins.lockout(before.logins, member.logins):
-        others_serve = all(o.survey.member(node).ready for node in o.survey.listed or ())
-        reason = logins.explanation(before, finding)
-        return Failing(seat.name, reason, True, before.reversible and others_serve, member.instance)
+        return Failing(seat.name, logins.explanation(before, finding), True, reversible, member.instance)
+    # This failure has to last, because a broker may be short of memory for a moment after its boot.
+    if reason := publishing.failure(o, seat, before):
+        return Failing(seat.name, reason, False, reversible, member.instance)
+    if reason := publishing.undecided(o, seat, before):
+        return Await(f"{seat.name}: {reason}")
     return None
 
 
@@ -317,6 +330,7 @@ def _begin(o: Observed, seats: list[Seat]) -> Remember | None:
             reversible = is_changed and is_compatible and could_start
             record = Underway(seat.revision, seat.instance, member.instance, reversible, before.joins)
             baseline = before.logins or logins.baseline(o, seat)  # a second attempt is held to the same standard
+            record = publishing.with_baseline(o, seat, record, before)
             underway[seat.name] = replace(record, logins=baseline, changes=logins.changes(seat))
     return None if underway == intent.underway else Remember(replace(intent, underway=underway))
 

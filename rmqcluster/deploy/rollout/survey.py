@@ -55,6 +55,7 @@ class Survey:
     # can definitions be applied without a restart? None if that is not known yet
     takes_definitions: bool | None = False
     single_copies: str = ""  # names the durable queues that have one copy, and are unavailable without its member
+    alarms: tuple[str, ...] | None = None  # such as "disk rabbit@a"; None if they are unknown
 
     def member(self, node: str) -> SurveyedMember:
         """Return the report on this node.
@@ -91,6 +92,7 @@ def survey_of(sources: Sources) -> Survey:
         adopting=is_pending(sources.store.announcements.values() if sources.store else ()),
         takes_definitions=_takes_definitions(sources),
         single_copies=largest_in_words(status.single_copies) if status.single_copies else "",
+        alarms=picture.alarms if known_views(sources) else None,
     )
 
 
@@ -183,6 +185,8 @@ def from_json(document: Mapping[str, Any]) -> Survey:
     required_values = (document[name] for name in ("master", "operation", "lacking", "unsettled"))
     optional_names = ("provisioned", "adopting", "takes_definitions", "single_copies")
     optional_values = {name: document[name] for name in optional_names if name in document}
+    if document.get("alarms") is not None:
+        optional_values["alarms"] = tuple(document["alarms"])
     return replace(_of_older_image(Survey(members, listed, *required_values)), **optional_values)
 
 

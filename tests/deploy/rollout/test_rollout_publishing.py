@@ -1,0 +1,124 @@
+"""A rollout stops at the first member whose restart stops publishers, and says when it could not test that."""
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from rmqcluster.base.process.programs import Completed
+from rmqcluster.cluster.core.logins import LoginCheck, LoginOutcome
+from rmqcluster.deploy.rollout.loop import NotReplicated
+from rmqcluster.errors import ExitCode, NotRunning
+from tests.deploy.rollout.rollout_world import Killed, Spec, World, node
+
+ALARMS = ("memory", "disk")
+
+
+class PublishingWorld(World):
+    """A configuration is named after the alarm that it raises or the outcome of a message, up to any "-"."""
+
+    def __init__(self, before, after, size=3):
+        super().__init__(Spec(size=size, config=before))
+        self.running = dict.fromkeys(self.members, before)
+        self.booted_at = {}
+        self.edit(config=after)
+
+    def _boot(self, name, member):
+        super()._boot(name, member)
+        self.running[name] = member.spec.config
+        self.booted_at[name] = self.now
+
+    def _effect(self, name):
+        if self.running[name].endswith("-briefly") and self.now > self.booted_at[name] + 5:
+            return "delivered"
+        return self.running[name].partition("-")[0]
+
+    def _seat(self, name):
+        return replace(super()._seat(name), addresses={"amqp": name})
+
+    def _survey(self):
+        survey = super()._survey()
+        effects = {node(name): self._effect(name) for name in self.members if self._serves(name)}
+        login = (LoginCheck(LoginOutcome.ACCEPTED),)
+        members = {
+            name: replace(member, logins=() if effects.get(name) == "off" else login)
+            for name, member in survey.members.items()
+        }
+        alarms = tuple(f"{effect} {name}" for name, effect in effects.items() if effect in ALARMS)
+        return replace(survey, members=members, alarms=alarms)
+
+    def invoke(self, arguments, seconds):
+        if "--message" not in arguments:
+            return super().invoke(arguments, seconds)
+        effect = self._effect(arguments[-1])
+        assert effect != "off"
+        assert not self._survey().alarms, "a blocked connection would keep its queue"
+        if effect == "old":
+            return Completed(ExitCode.USAGE)
+        return Completed(0, json.dumps({"message": {"outcome": effect, "detail": "its reason"}}).encode())
+
+    def roll_back(self, name):
+        self.undrainable = True  # a rollback does not drain
+        super().roll_back(name)
+        self.undrainable = False
+
+    def count(self, text):
+        return sum(text in line for line in self.said)
+
+
+@pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.parametrize(
+    ("before", "after", "reason"),
+    [
+        ("delivered", "memory", "a memory alarm"),
+        ("off", "disk", "a disk alarm"),
+        ("memory", "disk", "a disk alarm"),
+        ("delivered", "refused", "refuses a test message.*its reason"),
+    ],
+)
+def test_it_stops_at_the_first_member_and_rolls_it_back(before, after, reason, size):
+    world = PublishingWorld(before, after, size)
+    with pytest.raises(NotRunning, match=f"(?s){reason}.*config differs.*rolled back"):
+        world.up()
+    assert len(set(world.restarted)) == 1
+    assert set(world.running.values()) == {before}
+
+
+@pytest.mark.parametrize("after", ["memory", "refused"])
+@pytest.mark.parametrize("kill_at", range(1, 8))
+def test_a_second_command_compares_with_what_the_first_has_seen(after, kill_at):
+    world = PublishingWorld("delivered", after)
+    world.kill_at = kill_at
+    with pytest.raises(Killed):
+        world.up()
+    with pytest.raises(NotRunning, match="rolled back"):
+        world.up()
+    assert set(world.running.values()) == {"delivered"}
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "caveat", "count"),
+    [
+        ("delivered", "delivered-too", "message", 0),
+        ("delivered", "memory-briefly", "not tested", 0),
+        ("delivered", "unanswered-briefly", "not tested", 0),
+        ("refused", "delivered", "message", 0),
+        ("memory", "delivered", "not tested with a message: an alarm", 2),
+        ("refused", "refused-too", "a test message failed", 3),
+        ("delivered", "untested", "not tested with a message: its reason", 3),
+        ("delivered", "off", "not tested with a message: RMQCLUSTER_LOGIN_CHECK_SECONDS is 0", 3),
+        ("old", "old-too", "not tested with a message: the image has an older", 3),
+    ],
+)
+def test_a_change_that_makes_nothing_worse_arrives_and_names_what_is_unconfirmed(before, after, caveat, count):
+    world = PublishingWorld(before, after)
+    world.up()
+    world.assert_arrived()
+    assert world.count(caveat) == count
+
+
+def test_a_member_that_never_answers_is_not_passed_or_rolled_back():
+    world = PublishingWorld("delivered", "unanswered")
+    with pytest.raises(NotReplicated, match="test message has not arrived"):
+        world.up()
+    assert len(world.restarted) == 1
