@@ -19,12 +19,14 @@ from rmqcluster.base.config.keyring import keyring
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.process.reserve import raise_limit
 from rmqcluster.base.timed_http import resolved
+from rmqcluster.broker.admin.amqp_login import LoginAddress, log_in
 from rmqcluster.broker.conf import distribution, operator_files, review
 from rmqcluster.broker.conf.decided_keys import sift
 from rmqcluster.broker.conf.endpoints import amqps_context, amqps_port, management_endpoint
 from rmqcluster.broker.definitions import reading as definitions
 from rmqcluster.broker.definitions.desired import admitted, vhosts
 from rmqcluster.broker.version import find_scripts
+from rmqcluster.cluster.core.logins import AMQP, AMQPS, UNTESTABLE, LoginCheck
 from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.core.queues import temporary
 from rmqcluster.cluster.core.versions import RECOMMENDED, can_run_janitor, may_confirm_early
@@ -313,7 +315,7 @@ def client(settings: Settings, name: str | None, at: str | None) -> Iterator[Fin
 
     `name` is the account, by default the first in the settings. `at` is "host:port", by default this machine's broker.
     """
-    from rmqcluster.client.round_trip import ClientFailed, RoundTrip  # no other command needs pika
+    from rmqcluster.client.round_trip import CONNECT, ClientFailed, RoundTrip  # few commands need pika
 
     account = next((candidate for candidate in settings.known_accounts if name in (None, candidate.name)), None)
     if account is None:
@@ -338,13 +340,24 @@ def client(settings: Settings, name: str | None, at: str | None) -> Iterator[Fin
     over_tls = tls_port is not None or (settings.tls.is_on and port == settings.tls.amqp_port)
     login = f"{account.name} at {host}:{port}{' over TLS' * over_tls}, virtual host {shown(vhost)}"
     try:
-        RoundTrip(host, port, vhost, account, amqps_context(settings) if over_tls else None).check()
+        tls = amqps_context(settings) if over_tls else None
+        RoundTrip(host, port, vhost, account, tls).check()
     except OSError as error:
         yield Finding("client", Level.WRONG, f"{login}: {error}", "correct RMQCLUSTER_TLS_CA, _CERT and _KEY")
     except ClientFailed as error:
-        yield Finding("client", Level.WRONG, f"{login}: {shown(str(error))}", error.fix)
+        if error.step == CONNECT and (reason := _why_no_password(LoginAddress(host, port, tls))):
+            fix = "send a message with one of your own clients, which can log in as the broker demands"
+            yield Finding("client", Level.UNKNOWN, f"{login}: the broker answers. {reason}", fix)
+        else:
+            yield Finding("client", Level.WRONG, f"{login}: {shown(str(error))}", error.fix)
     else:
         yield Finding("client", Level.OK, f"{login}: a confirmed message went through a quorum queue and came back")
+
+
+def _why_no_password(address: LoginAddress) -> str:
+    """Say why the listener at this address rules out a login by password alone, or return "" if nothing shows that."""
+    outcome = log_in(address, None).outcome
+    return LoginCheck(outcome, AMQPS if address.tls else AMQP).finding if outcome in UNTESTABLE else ""
 
 
 def versions(settings: Settings, *, local_broker: bool) -> Iterator[Finding]:

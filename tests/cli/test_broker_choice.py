@@ -7,9 +7,11 @@ import pytest
 from rmqcluster.base.config.load import load
 from rmqcluster.broker.account import MONITOR_USER
 from rmqcluster.broker.http import ManagementClient
+from rmqcluster.cli.watch.doctor import _asking_once
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed, ConfigurationError
 from rmqcluster.operate.broker_choice import administrator, first_evaluation, preferring
+from rmqcluster.operate.doctor_limits import connection_limits
 from rmqcluster.operate.losses import classic_queues
 from rmqcluster.operate.management import ask_a_broker
 from rmqcluster.operate.queue_listing import list_queues
@@ -113,3 +115,10 @@ def test_an_expression_goes_to_the_next_member_if_one_fails():
         first_evaluation([C], evaluate, "not read")
     with pytest.raises(BrokerUnavailable, match="not read: no member serves"):
         first_evaluation([], evaluate, "not read")
+
+
+def test_doctor_reads_the_limits_of_accounts_where_only_an_administrator_may(brokers):
+    brokers.refused.add(MONITOR_USER)
+    session = session_with(COOKIE | ADMIN)
+    [finding] = connection_limits(_asking_once(session, view_of(A)), session.settings)
+    assert (finding.level, brokers.asked) == ("ok", [(A, "admin")])

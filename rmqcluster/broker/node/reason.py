@@ -171,6 +171,13 @@ _CONFIGURATION_ERRORS = (
     (r"failed_to_(?:read|parse)_advanced_config", "syntax error in advanced.config"),
     (r"Invalid value for \$\w+: .+", r"\g<0>"),
     (r"failed_to_deny_deprecated_features[^\n]*", r"\g<0>"),
+    (
+        r'badmatch,\s*\{error,\s*"(?:provided password does not match the validator|minimum required password length)',
+        (
+            "credential_validator rejects rmqcluster's own password of 64 hexadecimal digits; "
+            "allow that, or add the validator after the first start"
+        ),
+    ),
 )
 # Each row has a pattern, whether the failure lasts until the operator changes a file, and the explanation.
 _RULES = (

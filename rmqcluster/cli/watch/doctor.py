@@ -12,6 +12,7 @@ import click
 
 from rmqcluster.base.commands import STATUS, Advice, Here, from_member
 from rmqcluster.base.steps import split_steps, step_lines
+from rmqcluster.broker.admin.logins import administrator_logins
 from rmqcluster.cli.forwarding import command_line, forward
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import fitted, say
@@ -20,7 +21,7 @@ from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError, ExitCode, StoreUnavailable
 from rmqcluster.operate import doctor_checks
 from rmqcluster.operate.doctor_checks import Finding, Level
-from rmqcluster.operate.doctor_limits import connection_limits
+from rmqcluster.operate.doctor_limits import USER_LIMITS, connection_limits
 from rmqcluster.operate.doctor_logins import logins
 from rmqcluster.operate.doctor_management import management_api
 from rmqcluster.operate.doctor_policies import queue_policies
@@ -146,8 +147,10 @@ def _asking_once(session: Session, view: StoreView | None) -> Callable[[str], ob
     @cache
     def ask(path: str) -> object:
         if not failures:
+            # Newer versions of RabbitMQ deny this list to the monitoring account.
+            prefer = administrator_logins(session.settings) if path == USER_LIMITS else ()
             try:
-                return ask_a_broker(session, view, path, READ_SECONDS)
+                return ask_a_broker(session, view, path, READ_SECONDS, prefer=prefer)
             except BrokerUnavailable as error:
                 failures.append(error)
         raise failures[0]

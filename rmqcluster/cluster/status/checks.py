@@ -174,9 +174,10 @@ def founding_again(picture: Picture) -> Iterator[Note]:
     past = picture.sources.past
     if store is not None and store.record is None and past.foundings > 1:
         cause = shown(past.founding_end, 200) or "its founder went silent, or lost contact with Redis"
+        remedy = fix_of(cause) or "check the load on its hosts and on Redis"
         yield Note(
             f"the founding has begun {past.foundings} times; an attempt ended because {cause}",
-            do=Advice("check the load on its hosts and on Redis, and see: ", Command("history")),
+            do=Advice(f"{remedy}, and see: ", Command("history")),
             essential=True,
         )
 

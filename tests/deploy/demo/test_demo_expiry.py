@@ -78,7 +78,7 @@ def status_after_expiry(demo, code):
     return demo.run("--demo", "status", code=code)
 
 
-def test_one_command_renews_expired_certificates_running_or_stopped():
+def test_one_command_renews_expired_certificates():
     with expired_demo(expire_certificates, TlsMode.ONLY) as demo:
         authority = demo.state.tls_file("ca").read_bytes()
         status = status_after_expiry(demo, ExitCode.UNAVAILABLE)
@@ -88,14 +88,17 @@ def test_one_command_renews_expired_certificates_running_or_stopped():
             "--demo", "restart", "--yes", code=OperationRefused.exit_code
         )
         assert "together: their certificate has expired" in demo.run("--demo", "rotate", "certificates", "--yes")
-        assert usable(demo) == [1, 2, 3]
+        assert demo.state.tls_file("ca").read_bytes() == authority
 
+
+def test_up_starts_a_demo_whose_certificates_expired_while_it_was_stopped():
+    with typed_demo(1, mode=TlsMode.ONLY) as demo:
         acts.stop_everything(demo.state, print)
         expire_certificates(demo)
         with (demo.directory / "rabbitmq.conf").open("a") as file:  # an edit makes `up` validate the files
             file.write("\nheartbeat = 31\n")
         demo.run("--demo", "up")
-        assert demo.state.tls_file("ca").read_bytes() == authority
+        assert usable(demo) == [1]
 
 
 def test_an_expired_ca_is_replaced_without_an_outage_of_the_plain_ports():

@@ -1,0 +1,63 @@
+"""Real brokers with a credential validator, limits for clients, or logins by certificate only."""
+
+from dataclasses import replace
+
+import pytest
+
+from rmqcluster.base.config.settings import Account, Rights, Secret
+from rmqcluster.broker.account import MONITOR_USER
+from rmqcluster.broker.admin.amqp_login import LoginAccount, LoginAddress, log_in
+from rmqcluster.broker.admin.provision import Provisioner
+from rmqcluster.broker.erlang import as_json, function, json_call
+from rmqcluster.cluster.core.model import BrokerPhase
+from rmqcluster.operate import doctor_checks
+from rmqcluster.operate.message_at import message_at
+from tests.support.broker_rig import rigs
+
+pytestmark = [pytest.mark.broker, pytest.mark.slow]
+HOST = "127.0.0.1"
+VALIDATOR = "rabbit_credential_validator_password_regexp"
+ADMIN = Account("admin", Secret("lower-case"), Rights.ADMINISTRATOR)
+APPLICATION = Account("app", Secret("lower-case"), Rights.APPLICATION)
+
+
+def configure(rig, key, term):
+    rig.ctl.eval_json(json_call(f"fun() -> application:set_env(rabbit, {key}, {term}), null end"))
+
+
+def test_a_validator_that_fails_the_first_boot_is_named_as_a_lasting_cause():
+    with rigs() as [rig]:
+        with (rig.base / "rabbitmq.conf").open("a") as file:
+            file.write(f"\ncredential_validator.validation_backend = {VALIDATOR}\n")
+            file.write("credential_validator.regexp = [A-Z]\n")
+        rig.start()
+        rig.until(BrokerPhase.DOWN)
+        [ending] = rig.process.state().exits
+        assert "credential_validator rejects" in ending.reason, rig.lines
+        assert ending.configuration
+
+
+def test_what_commands_make_of_a_broker_that_becomes_ever_stricter():
+    with rigs() as [rig]:
+        rig.start_ready()
+        settings = replace(rig.settings, accounts=(ADMIN, APPLICATION))
+        address = f"{HOST}:{settings.amqp_port}"
+
+        configure(rig, "credential_validator", f'[{{validation_backend, {VALIDATOR}}}, {{regexp, "[A-Z]"}}]')
+        Provisioner(settings, None, rig.ctl).provision("c1")
+        rig.ctl.eval_json(json_call(function("cookie/set_password"), as_json(MONITOR_USER), as_json("0a1b")))
+        monitor = LoginAccount(MONITOR_USER, Secret("0a1b"), settings.vhost)
+        assert log_in(LoginAddress(HOST, settings.amqp_port), monitor).outcome == "accepted"
+
+        rotated = replace(ADMIN, password=Secret("not in force yet"))
+        for accounts, outcome in {(rotated, APPLICATION): "delivered", (rotated,): "untested", (): "untested"}.items():
+            assert message_at(replace(settings, accounts=accounts), "amqp", address).outcome == outcome
+        assert [finding.level for finding in doctor_checks.client(settings, "app", address)] == ["ok"]
+
+        configure(rig, "channel_max", 1)
+        check = message_at(settings, "amqp", address)
+        assert (check.outcome, "could not open two channels" in check.detail) == ("refused", True)
+
+        configure(rig, "auth_mechanisms", "['AMQPLAIN']")  # like EXTERNAL, but it needs no TLS
+        [finding] = doctor_checks.client(settings, None, address)
+        assert (finding.level, "does not offer the mechanism PLAIN" in finding.found) == ("unknown", True)
