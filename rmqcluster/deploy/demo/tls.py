@@ -7,8 +7,8 @@ with `both` in between, so that clients can move to the other ports.
 import hashlib
 import math
 import shutil
-import time
 from dataclasses import replace
+from datetime import UTC, datetime
 from pathlib import Path
 
 from rmqcluster.base.atomic import write_file
@@ -106,7 +106,7 @@ def new_authority_notice(demo: DemoState) -> tuple[str, ...]:
 def _seconds_left(demo: DemoState) -> list[float]:
     """Return how long the members' certificate and its CA stay valid. One that cannot be read has no end."""
     ends = expiry(TlsSettings(ca=demo.tls_file("ca"), cert=demo.tls_file("member")))
-    return [math.inf if end is None else end - time.time() for end in ends]
+    return [math.inf if end is None else end - datetime.now(UTC).timestamp() for end in ends]
 
 
 def differences(before: TlsUse, after: TlsUse) -> list[str]:
