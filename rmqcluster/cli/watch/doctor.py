@@ -147,7 +147,7 @@ def _asking_once(session: Session, view: StoreView | None) -> Callable[[str], ob
     @cache
     def ask(path: str) -> object:
         if not failures:
-            # Newer versions of RabbitMQ deny this list to the monitoring account.
+            # RabbitMQ 4.3.6 gives this list only to an administrator.
             prefer = administrator_logins(session.settings) if path == USER_LIMITS else ()
             try:
                 return ask_a_broker(session, view, path, READ_SECONDS, prefer=prefer)

@@ -8,7 +8,7 @@ from rmqcluster.base.config.settings import Account, Rights, Secret
 from rmqcluster.broker.account import MONITOR_USER
 from rmqcluster.broker.admin.amqp_login import LoginAccount, LoginAddress, log_in
 from rmqcluster.broker.admin.provision import Provisioner
-from rmqcluster.broker.erlang import as_json, function, json_call
+from rmqcluster.broker.erlang import as_json, function, json_answer, json_call
 from rmqcluster.cluster.core.model import BrokerPhase
 from rmqcluster.operate import doctor_checks
 from rmqcluster.operate.message_at import message_at
@@ -22,7 +22,7 @@ APPLICATION = Account("app", Secret("lower-case"), Rights.APPLICATION)
 
 
 def configure(rig, key, term):
-    rig.ctl.eval_json(json_call(f"fun() -> application:set_env(rabbit, {key}, {term}), null end"))
+    rig.ctl.eval_json(json_answer(f"application:set_env(rabbit, {key}, {term})"))
 
 
 def test_a_validator_that_fails_the_first_boot_is_named_as_a_lasting_cause():
