@@ -106,4 +106,4 @@ def test_an_expired_ca_is_replaced_without_an_outage_of_the_plain_ports():
         assert "the CA of" in status_after_expiry(demo, ExitCode.DEGRADED)
         output = demo.run("--demo", "up")
         assert "The CA has expired, and is replaced" in output
-        assert all(f"step {number} of 4: drain" in output for number in (2, 3, 4))
+        assert all(f": drain, restart and catch up rmq{number}" in output for number in (1, 2, 3))
