@@ -15,7 +15,7 @@ from rmqcluster.cluster.core.links import REDIS, FaultKind, Link, LinkFault, Lin
 from rmqcluster.cluster.core.model import Observation, once
 from rmqcluster.cluster.core.versions import has_khepri
 
-HEARD_SECONDS = 10.0  # less than a fault takes to be named, so that a dead host is never named as one
+HEARD_SECONDS = 9.0  # less than a fault takes to be named, so that a dead host is never named as one
 # A member that is known to limp is heard only now and then, so its report counts for longer.
 LIMPING_HEARD_SECONDS = 25.0
 _SILENCES = (FaultKind.NO_NAME, FaultKind.NO_ANSWER)
@@ -69,7 +69,13 @@ def _leads_to_life(o: Observation, link: Link) -> bool:
     """Tell whether the other end of a bad link is known to be alive."""
     if link.peer == REDIS:
         return link.fault not in _SILENCES or any(report.has_redis for report in heard(o).values())
-    return link.peer in heard(o) or link.peer in evidence.others(o)
+    if link.peer in heard(o):
+        return True
+    if o.store is None or link.peer not in o.store.announcements:
+        return False
+    # With a long TTL, an announcement outlives its host for longer than a fault takes to be named.
+    newest_write = max(o.store.written.values(), default=0.0)
+    return newest_write - o.store.written.get(link.peer, newest_write) <= HEARD_SECONDS
 
 
 @once
@@ -120,14 +126,17 @@ def is_any_suspected(o: Observation) -> bool:
     return bool(member_faults(o)) or not all(link.is_sound for link in _links_among(o, up(o)))
 
 
-@once
+def is_fault_in_service(o: Observation) -> bool:
+    """Tell whether there is a fault whose members may all still be taking clients."""
+    return any(all(node in up(o) or node not in heard(o) for node in fault.nodes) for fault in member_faults(o))
+
+
 def is_view_distorted(o: Observation) -> bool:
     """Tell whether a fault, or the suspicion of one, makes the brokers an unreliable source about each other.
 
     A link on which no probe is answered counts only once it is a fault, because a firewall may stop just the probes.
     """
-    running = up(o) | (evidence.others(o).keys() - heard(o).keys())
-    if any(running.issuperset(fault.nodes) for fault in member_faults(o)):
+    if is_fault_in_service(o):
         return True
     return any(not link.is_sound and link.loss_percent < 100 for link in _links_among(o, up(o)))
 

@@ -13,6 +13,7 @@ from rmqcluster.cluster.core.hosts import ClusterKind
 from rmqcluster.cluster.core.links import REDIS
 from rmqcluster.cluster.core.model import Announcement, DiskKind
 from rmqcluster.cluster.core.records import FROZEN, REPLACING
+from rmqcluster.cluster.status import expiry
 from rmqcluster.cluster.status.causes import SEE_LOG, fix_of
 from rmqcluster.cluster.status.format import name, shown
 from rmqcluster.cluster.status.members import known_views
@@ -26,8 +27,8 @@ def redis(picture: Picture) -> Iterator[Note]:
     """Report that Redis cannot be read, and what still works without it."""
     if picture.sources.store is not None:
         return
-    if any(REDIS in fault.nodes for fault in picture.links.faults):
-        yield Note(store_trouble(picture))  # Redis runs, and `links.notes` has the advice.
+    if any(REDIS in fault.nodes for fault in picture.links.faults) or expiry.affected(picture):
+        yield Note(store_trouble(picture))  # The cause lies elsewhere, and its own check has the advice.
         return
     address = shown(picture.sources.store_address, 120)
     fix = picture.sources.store_fix
@@ -174,9 +175,10 @@ def founding_again(picture: Picture) -> Iterator[Note]:
     past = picture.sources.past
     if store is not None and store.record is None and past.foundings > 1:
         cause = shown(past.founding_end, 200) or "its founder went silent, or lost contact with Redis"
+        remedy = fix_of(cause) or "check the load on its hosts and on Redis"
         yield Note(
             f"the founding has begun {past.foundings} times; an attempt ended because {cause}",
-            do=Advice("check the load on its hosts and on Redis, and see: ", Command("history")),
+            do=Advice(f"{remedy}, and see: ", Command("history")),
             essential=True,
         )
 

@@ -113,6 +113,7 @@ class MemberStatus:
     host: str | None = None
     logins: tuple[LoginCheck, ...] | None = None  # empty if the check is off
     links: LinkFindings | None = None  # what it has found wrong with the links of all members
+    expired: tuple[str, ...] | None = None  # like `expiring`, for the certificates that have expired
 
     @property
     def has_failed_disk(self) -> bool:

@@ -14,7 +14,18 @@ from rmqcluster.cluster.core.records import Moved
 from rmqcluster.cluster.core.remarks import NoteKind
 from rmqcluster.cluster.status import absence as absence
 from rmqcluster.cluster.status import checks as checks
-from rmqcluster.cluster.status import disks, links, logins, notices, operations, risks, single_copies, tasks, warnings
+from rmqcluster.cluster.status import (
+    disks,
+    expiry,
+    links,
+    logins,
+    notices,
+    operations,
+    risks,
+    single_copies,
+    tasks,
+    warnings,
+)
 from rmqcluster.cluster.status.checks import store_trouble
 from rmqcluster.cluster.status.format import advice_for, duration, in_full, name, names, short_name, shown
 from rmqcluster.cluster.status.members import known_views
@@ -28,6 +39,7 @@ CHECKS: tuple[Callable[[Picture], Iterator[Note]], ...] = (
     notices.pending,
     operations.paused,
     links.notes,
+    expiry.notes,
     checks.redis,
     checks.founding_again,
     checks.postgres,

@@ -122,7 +122,7 @@ class Memory:
     faulty_since: float | None = None  # since when this member has stalled, or had a bad link to another
     faulty_at: float = 0.0  # when that was last the case
     aside: Aside | None = None
-    was_view_distorted: bool = False
+    had_fault_in_service: bool = False
     _lock: threading.Lock = field(default_factory=threading.Lock, repr=False, compare=False)
 
     def begun(self, step: str) -> None:
@@ -284,9 +284,9 @@ class Memory:
             self.faulty_at = o.now
         else:
             self.faulty_since = None
-        if self.was_view_distorted and not limping.is_view_distorted(o):
+        if self.had_fault_in_service and not limping.is_fault_in_service(o):
             self.members_changed_at = o.now
-        self.was_view_distorted = limping.is_view_distorted(o)
+        self.had_fault_in_service = limping.is_fault_in_service(o)
 
     def watch(self, now: float, view: View | None) -> None:
         """Note since when our broker has seen each absent member down. Without a `view`, nothing changes."""
