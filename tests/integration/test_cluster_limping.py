@@ -1,6 +1,6 @@
 """A member with a bad link is set aside, on three hosts behind the proxy."""
 
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 import pika
 import pytest
@@ -43,6 +43,11 @@ def await_reason(cluster, number, text):
     wait_until(lambda: any(text in reason for reason in field(cluster, number, "reasons") or ()), ASIDE_SECONDS, text)
 
 
+def close_broken(connection):
+    with suppress(pika.exceptions.AMQPError):
+        connection.close()
+
+
 def await_healthy(cluster):
     wait_until(lambda: field(cluster, 1, "verdict") == "healthy", ASIDE_SECONDS, "the cluster is HEALTHY")
 
@@ -75,7 +80,7 @@ def test_the_only_copy_of_a_used_queue_leaves_it_to_the_operator(side) -> None:
     here = {"x-queue-type": "classic", "x-queue-leader-locator": "client-local"}
     with ExitStack() as stack:
         channel = side.connect(3).channel()
-        stack.callback(channel.connection._impl._transport._sock.close)
+        stack.callback(close_broken, channel.connection)
         channel.confirm_delivery()
         channel.queue_declare("mail", durable=True, arguments=here)
         channel.basic_publish("", "mail", b"kept", pika.BasicProperties(delivery_mode=2))
