@@ -44,7 +44,7 @@ EFFECTS = {
 }
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)  # two equal faults may begin together, and end apart
 class Impairment:
     """One fault, from its beginning on. Without any one of its `owners`, it would affect nobody."""
 
