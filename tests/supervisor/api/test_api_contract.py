@@ -9,9 +9,11 @@ import schemathesis
 from hypothesis import Phase, assume, given, settings
 from schemathesis import BaseSchema, Case, GenerationMode
 
+from rmqcluster.base.config.settings import Secret
 from rmqcluster.cluster.core import bus_peers
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.status.queue_problems import PATH
+from rmqcluster.cluster.store import link_reports
 from rmqcluster.supervisor.api import feed
 from rmqcluster.supervisor.api.lookups import UPTIMES, lookups
 from rmqcluster.supervisor.api.routes import ROUTES
@@ -44,6 +46,7 @@ def described() -> Iterator[BaseSchema]:
     seen = replace(seen, workload=replace(troubled(), unchecked=(NO_LINKS,)))
     witness = Witness(lambda node: (), print)
     running.attach(lambda: replace(seen, tick_at=time.monotonic()), Redis(), lookups(ask, ask), witness.answer)
+    running.serve_links(lambda nonce: link_reports.encode((), nonce, Secret("cookie")))
     running.start()
     yield schemathesis.openapi.from_url(f"http://127.0.0.1:{running.port}/openapi.json")
     running.stop()
