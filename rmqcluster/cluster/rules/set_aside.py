@@ -51,7 +51,9 @@ def out_of_service(o: Observation) -> bool:
 
 def drain_on_bad_link(o: Observation) -> bool:
     """Tell whether the operator wants this member drained while it has a fault, across which no drain can be made."""
-    return limping.is_drain_requested(o, o.me) and limping.has_fault(o, o.me)
+    # Its own report is one tick behind, in which an ordinary drain would begin.
+    is_requested = _drain_subject(o) == o.me or limping.is_drain_requested(o, o.me)
+    return is_requested and limping.has_fault(o, o.me)
 
 
 def yields(o: Observation) -> bool:

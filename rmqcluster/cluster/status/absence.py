@@ -145,7 +145,7 @@ def majority(picture: Picture) -> Iterator[Note]:
 
     No recovery is suggested without Redis, since a node that hears neither Redis nor its peers may itself be cut off.
     """
-    if not picture.majority_lost:
+    if not picture.majority_lost or picture.cut_off:
         return
     shortfall = picture.needed - len(picture.up)
     absent = [node for node in sorted(picture.listed) if node not in picture.up]

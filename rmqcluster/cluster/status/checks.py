@@ -27,7 +27,7 @@ def redis(picture: Picture) -> Iterator[Note]:
     """Report that Redis cannot be read, and what still works without it."""
     if picture.sources.store is not None:
         return
-    if any(REDIS in fault.nodes for fault in picture.links.faults) or expiry.affected(picture):
+    if picture.cut_off or any(REDIS in fault.nodes for fault in picture.links.faults) or expiry.affected(picture):
         yield Note(store_trouble(picture))  # The cause lies elsewhere, and its own check has the advice.
         return
     address = shown(picture.sources.store_address, 120)

@@ -7,6 +7,7 @@ next by itself, and what the operator should do. `summary.py` runs the checks.
 from collections.abc import Iterator
 
 from rmqcluster.base.commands import Advice, Command
+from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.links import REDIS, FaultKind, LinkFault
 from rmqcluster.cluster.status.picture import Note, Picture
 
@@ -21,14 +22,17 @@ _REMEDIES: dict[str, str] = {
 
 def notes(picture: Picture) -> Iterator[Note]:
     """Report what the members have found out about their links, and what follows from it."""
-    for member in picture.members:
-        if member.links is not None and member.links.is_cut_off:
-            location = f"{member.node}{picture.place(member.node)}"
-            yield Note(
-                f"{location} is CUT OFF: neither Redis nor any other member's host answers it",
-                do=f"check the network of {location}, and ask for the status on another host: the others may serve",
-                essential=True,
-            )
+    for isolated in picture.cut_off:
+        location = f"{isolated}{picture.place(isolated)}"
+        yield Note(
+            f"{location} is CUT OFF: neither Redis nor any other member's host answers it",
+            f"{isolated} rejoins by itself when it reaches the others",
+            steps(
+                f"check the network of {location}",
+                "ask for the status on another host, since the others may serve. If they are down, power them on",
+            ),
+            essential=True,
+        )
     faults = picture.links.faults
     for fault in faults:
         yield Note(str(fault), do=_remedy(fault.kind, faults), essential=REDIS not in fault.nodes)
@@ -36,6 +40,7 @@ def notes(picture: Picture) -> Iterator[Note]:
         yield Note(
             f"{node} SET ASIDE{picture.place(node)}: its broker is stopped so that no client waits for it",
             f"{node} returns with its data once it has been sound for a while, or at once if another member is lost",
+            "" if faults else Advice("if the fault is repaired, you can end the wait: ", Command(f"revive {node}")),
             essential=True,
         )
     elif picture.is_hampered:
@@ -52,15 +57,16 @@ def _remedy(kind: str, faults: tuple[LinkFault, ...]) -> str:
 def _outlook(picture: Picture) -> Note:
     """Say whether a member will be set aside, and if not, how the operator can do that."""
     findings = picture.links
-    if findings.limping and not findings.obstacle:
-        return Note("", f"{findings.limping} gets no new clients, and is set aside if this lasts")
+    outlook = f"{findings.limping} gets no new clients" if findings.limping else ""
+    if outlook and not findings.obstacle:
+        return Note("", f"{outlook}, and is set aside if this lasts")
     ends = [node for fault in findings.faults if REDIS not in fault.nodes for node in fault.nodes]
     node = findings.limping or max(ends, key=lambda end: (ends.count(end), end))
     advice: str = Advice("if clients wait, set one member aside yourself: ", Command(f"drain {node}"))
     if picture.sources.store is None:
         advice = f"if clients wait, stop the service or the host of {node}"
     reason = f"no member is set aside: {findings.obstacle}" if findings.obstacle else ""
-    return Note(reason, do=advice if _others_are_majority(picture, node) else "", essential=True)
+    return Note(reason, outlook, advice if _others_are_majority(picture, node) else "", essential=True)
 
 
 def _others_are_majority(picture: Picture, node: str) -> bool:

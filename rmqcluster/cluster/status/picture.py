@@ -154,6 +154,11 @@ class Picture:
         findings = self.links
         return findings.has_fault_without(findings.aside)
 
+    @property
+    def cut_off(self) -> tuple[str, ...]:
+        """The members that reach nothing at all, and so cannot tell what has become of the others."""
+        return tuple(member.node for member in self.members if member.links is not None and member.links.is_cut_off)
+
     def limps(self, node: str) -> bool:
         """Tell whether a fault that the status names explains why this member is silent or absent."""
         findings = self.links

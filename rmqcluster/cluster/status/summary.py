@@ -239,8 +239,8 @@ def _headline(picture: Picture, verdict: Verdict) -> str:
     count = f"{len(open_to_clients)} of {picture.total}"
     if picture.serving >= picture.needed and (login_headline := logins.headline(picture)):
         return f"{verdict.name}  {login_headline}"
-    if cut_off := [member.node for member in picture.members if member.links and member.links.is_cut_off]:
-        return f"{verdict.name}  {names(cut_off)} is CUT OFF, and cannot tell whether the others serve."
+    if picture.cut_off:
+        return f"{verdict.name}  {names(picture.cut_off)} is CUT OFF, and cannot tell whether the others serve."
     if verdict is Verdict.UNKNOWN:
         return f"UNKNOWN  {picture.serving} of {picture.total} brokers seen to run; the others could not be read."
     if verdict is Verdict.UNAVAILABLE:

@@ -10,28 +10,37 @@ from rmqcluster.cluster.core.model import Observation
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.remarks import Code
 
-CALM_SECONDS = 600.0  # a fault is reported again only after it was gone for this long
+# When a lost host returns, its links look bad for a few rounds. So a fault is reported only once it has lasted.
+LASTING_SECONDS = 5.0
+CALM_SECONDS = 15.0  # how long all faults must be gone before that is reported
 
 
 class LinkNews:
     """Remembers what it has reported, so that each thing is reported once."""
 
     def __init__(self) -> None:
-        self._seen_at: dict[tuple[object, ...], float] = {}  # by the nodes and the kind of each reported fault
+        self._since: dict[tuple[str, ...], float] = {}  # by the nodes of each present fault
+        self._reported: set[tuple[str, ...]] = set()
+        self._faulty_at = 0.0
         self._aside: str | None = None
 
     def events(self, o: Observation) -> Iterator[Event]:
-        """Yield an event for each new fault, and one if a member has been set aside."""
+        """Yield an event for each new fault, one when all are over, and one if a member has been set aside."""
         node = limping.aside(o)
         if node is None:
             self._aside = None
+        self._since = {fault.nodes: self._since.get(fault.nodes, o.now) for fault in limping.faults(o)}
+        if self._since:
+            self._faulty_at = o.now
+        if self._reported and o.waited(self._faulty_at, CALM_SECONDS):
+            self._reported = set()
+            yield Event(o.me, "link", "no bad link or stalling host is seen any more")
         if not upkeep.holds_lease(o):
             return
-        self._seen_at = {key: at for key, at in self._seen_at.items() if o.now - at < CALM_SECONDS}
         for fault in limping.faults(o):
-            if (fault.nodes, fault.kind) not in self._seen_at:
+            if fault.nodes not in self._reported and o.waited(self._since[fault.nodes], LASTING_SECONDS):
+                self._reported.add(fault.nodes)
                 yield Event(o.me, "link", str(fault))
-            self._seen_at[fault.nodes, fault.kind] = o.now
         if node is not None and node != self._aside:
             self._aside = node
             needs = limping.heard(o)[node].needs

@@ -175,6 +175,12 @@ def test_508_a_drain_overrules_all_but_the_majority_of_a_queue() -> None:
     assert outcome(with_links(reports(c=asked))) == (640,)
 
 
+def test_no_ordinary_drain_begins_before_the_reports_have_the_request() -> None:
+    links = replace(limps(c={"is_paused": True}).links, yields_since=None)
+
+    assert outcome(with_links(links, store=committed(operation=operation(OperationKind.DRAIN)))) == (508,)
+
+
 @pytest.mark.parametrize(("count", "seconds"), [(1, 20.0), (2, 40.0), (4, 160.0), (5000, 1800.0)])
 def test_205_it_returns_once_it_has_been_sound_for_ever_longer(count, seconds) -> None:
     assert outcome(set_aside(count=count, sound_seconds=seconds - 1)) == (221, Leave)

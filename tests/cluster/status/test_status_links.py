@@ -68,4 +68,5 @@ def test_a_member_that_reaches_nothing_first_says_so() -> None:
 
     assert "CUT OFF" in seen.headline
     assert "CUT OFF" in seen.reasons[0]
-    assert seen.do[0].startswith("check the network of rabbit@a")
+    [advice] = seen.do
+    assert "check the network of rabbit@a" in advice

@@ -215,6 +215,10 @@ def one_way_cut() -> Status:
     return status(reading(said(M1, frozenset({M1, M2})), said(M2), said(M3)))
 
 
+def cut_off() -> Status:
+    return status(None, reports={M3: said(M3, frozenset({M3}), links=LinkFindings(is_cut_off=True))})
+
+
 def set_aside() -> Status:
     faults = tuple(
         LinkFault((node, M3), (host, "manager3"), FaultKind.LARGE_PACKETS_LOST)
@@ -393,6 +397,7 @@ CASES: dict[str, Callable[[], Status]] = {
     "minority": minority,
     "minority, paused": paused_by_rabbitmq,
     "one-way cut": one_way_cut,
+    "cut off": cut_off,
     "set aside": set_aside,
     "disk full": full_disk,
     "queue full": full_queue,
