@@ -117,3 +117,20 @@ def test_it_returns_at_once_when_a_second_member_is_lost(side) -> None:
         cluster.start(2)
         await_healthy(cluster)
         assert clients.lost() == 0
+
+
+@pytest.mark.release
+@pytest.mark.timeout(600)
+def test_during_a_pause_drain_and_revive_do_it_by_hand(side) -> None:
+    """Here the member reads the request from Redis itself."""
+    cluster = side.cluster
+    cluster.ask(1, "pause")
+    with faults.cut_link(cluster, Roles(1, 2, 3)):
+        await_reason(cluster, 2, "automatic actions are paused")
+        cluster.ask(1, "drain", cluster.name(2), "--yes")
+        await_aside(cluster, 2, seen_by=3)
+    cluster.ask(1, "revive", cluster.name(2))
+    cluster.ask(1, "resume")
+    await_healthy(cluster)
+
+    assert any("the operator revives it" in text for text in cluster.history("return"))
