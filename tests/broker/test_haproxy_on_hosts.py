@@ -13,8 +13,8 @@ import pytest
 from rmqcluster.broker.conf import haproxy, proxy_host
 from rmqcluster.deploy.demo import proxy as demo_proxy
 from rmqcluster.deploy.demo import services
-from tests.broker.mock_members import SILENT, Scene
 from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.mock_members import SILENT, Scene
 
 pytestmark = [pytest.mark.ci, pytest.mark.skipif(not demo_proxy.is_installed(), reason="HAProxy is not installed")]
 UNRESOLVABLE = 64 * "x" + ".invalid"  # the label is too long, so no name server is asked

@@ -6,8 +6,8 @@ import pytest
 
 from rmqcluster.cluster.core.admission import ProxyAdmission
 from rmqcluster.deploy.demo import proxy as demo_proxy
-from tests.broker.mock_members import SILENT, Scene
 from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.mock_members import SILENT, Scene
 
 pytestmark = [pytest.mark.ci, pytest.mark.skipif(not demo_proxy.is_installed(), reason="HAProxy is not installed")]
 

@@ -15,9 +15,9 @@ from rmqcluster.supervisor.api.answers import Reach
 from rmqcluster.supervisor.api.http_server import HttpServer
 from rmqcluster.supervisor.api.routes import answer
 from rmqcluster.supervisor.api.witness import Witness
-from tests.broker.mock_members import SILENT, Scene
 from tests.support.builders.scenes import ME, context, snapshot
 from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.mock_members import SILENT, Scene
 
 pytestmark = [pytest.mark.ci, pytest.mark.skipif(not demo_proxy.is_installed(), reason="HAProxy is not installed")]
 
