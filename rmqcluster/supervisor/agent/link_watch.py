@@ -74,8 +74,11 @@ class LinkWatch:
         spawn: Callable[[Callable[[], None]], None],
         stalls: StallWatch,
         redis: tuple[str, int] | None,
+        *,
+        brokers_use_tls: bool = False,
     ) -> None:
         """`spawn` calls its argument on another thread. `redis` is None if Redis has no single address."""
+        self._brokers_use_tls = brokers_use_tls
         self._network = network
         self._clock = clock
         self._spawn = spawn
@@ -204,12 +207,15 @@ class LinkWatch:
         """Probe the port of the peer's broker, since that is the link on which clients depend.
 
         The supervisor's port stands in while that one is unknown, and for the large probe while the broker is not
-        accepting connections.
+        accepting connections. With TLS it also does so until there is a doubt, because Erlang 29 logs each large probe
+        as a failed handshake.
         """
         port = peer.report.port if peer.report is not None and peer.report.port else peer.port
         report = limping.heard(o).get(node)
         listens = report is not None and report.sees is not None
-        large_port = port if listens else peer.port
+        is_missed = o.view is not None and node not in o.view.running
+        is_doubted = is_missed or any(earlier.lost_large for earlier in peer.rounds)
+        large_port = port if listens and (is_doubted or not self._brokers_use_tls) else peer.port
         probes = self._network.probe(peer.host, port, count, large_port=large_port, must_listen=listens)
         if probes is None:
             return

@@ -115,7 +115,14 @@ class LinkService:
         redis = None
         with suppress(ValueError):  # a list of sentinels
             redis = parse.address(settings.redis.address)
-        self.watch = LinkWatch(RealNetwork(settings, read_json), time, self._spawn, self._stalls, redis)
+        self.watch = LinkWatch(
+            RealNetwork(settings, read_json),
+            time,
+            self._spawn,
+            self._stalls,
+            redis,
+            brokers_use_tls=settings.tls.is_only,
+        )
 
     def step(self) -> float:
         """Step both watches, and return the seconds until the next step."""

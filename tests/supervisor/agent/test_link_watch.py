@@ -1,0 +1,35 @@
+"""Which port gets the large probe. The simulation tests the rest of the watch."""
+
+from unittest.mock import Mock
+
+import pytest
+
+from rmqcluster.cluster.core.link_measures import Round
+from rmqcluster.supervisor.agent.link_watch import LinkWatch
+from tests.support.builders.link_builder import PORT, reports, with_links
+from tests.support.builders.rule_builder import NOW, SEES_NOBODY, TOGETHER, B, committed, member
+
+SUPERVISOR_PORT = 15680
+
+
+@pytest.mark.parametrize(
+    ("has_tls", "view", "of_b", "large_port"),
+    [
+        (False, TOGETHER, {}, PORT),
+        (False, SEES_NOBODY, {"sees": None}, SUPERVISOR_PORT),
+        (True, TOGETHER, {}, SUPERVISOR_PORT),
+        (True, SEES_NOBODY, {}, PORT),
+    ],
+    ids=["plain", "a stopped broker", "TLS", "TLS with a doubt"],
+)
+def test_the_large_probe_goes_where_it_is_accepted_in_silence(has_tls, view, of_b, large_port) -> None:
+    links = reports(b=of_b)
+    network = Mock(fetch=lambda *_: [(links.reports[B], 0.0)], probe=Mock(return_value=Round(4, 4, 0.001)))
+    clock = Mock(monotonic=lambda: NOW)
+    watch = LinkWatch(network, clock, lambda call: call(), Mock(percent=0), None, brokers_use_tls=has_tls)
+
+    watch.follow(with_links(links, view=view, store=committed(member(B, http=f"b:{SUPERVISOR_PORT}"))))
+    watch.step()
+
+    assert network.probe.call_args.args[:2] == ("b", PORT)
+    assert network.probe.call_args.kwargs["large_port"] == large_port
