@@ -5,6 +5,8 @@ from contextlib import closing, suppress
 from dataclasses import replace
 
 import pytest
+from pika import spec
+from pika.exceptions import ChannelClosedByBroker
 
 from rmqcluster.broker.http import api_path
 from rmqcluster.client import Servers
@@ -37,6 +39,18 @@ def target(place, monkeypatch):
 def fill(place, deliveries):
     place.queue("work", {"x-queue-type": "quorum", "x-delivery-limit": deliveries}, numbered(TOTAL))
     return {"work": ForwardedQueue(deliveries=deliveries)}
+
+
+def next_forwarder(place, target, held):
+    """Return a forwarder once the last one's lock is gone. An exclusive queue outlives its connection for a moment."""
+
+    def is_unlocked():
+        with pytest.raises(ChannelClosedByBroker) as refusal:
+            place.connection.channel().queue_declare(forwarding.LOCK_QUEUE, passive=True)
+        return refusal.value.reply_code == spec.NOT_FOUND
+
+    wait_until(is_unlocked, PATIENCE_SECONDS, "the lock is gone")
+    return Forwarder(place.servers, target, Counter(), held)
 
 
 def taken(servers):
@@ -74,7 +88,7 @@ def test_restarts_stop_short_of_the_limit(place, target, deliveries):
     def has_stopped_after_restart():
         returns = dict(saved)
         held = HeldMessages("test", returns, lambda: saved.update(returns))
-        with closing(held), Forwarder(place.servers, target, Counter(), held) as forwarder:
+        with closing(held), next_forwarder(place, target, held) as forwarder:
             for _ in range(3):
                 forwarder.step(routes)
         place.await_count("work", TOTAL - ROOM)
@@ -91,16 +105,16 @@ def test_a_message_stays_in_hand_while_the_target_is_missing_and_across_connecti
 
     with closing(HeldMessages("test")) as held, closing(place.connect("new")) as connection:
         channel = connection.channel()
-        with Forwarder(place.servers, target, Counter(), held) as forwarder:
+        with next_forwarder(place, target, held) as forwarder:
             forwarder.step(routes)
         arrived = taken(target)
         channel.queue_delete("work")
         for _ in range(3):
-            with Forwarder(place.servers, target, Counter(), held) as forwarder:
+            with next_forwarder(place, target, held) as forwarder:
                 forwarder.step(routes)
                 assert "no queue" in forwarder.troubles["work"]
         channel.queue_declare("work", durable=True)
-        with Forwarder(place.servers, target, Counter(), held) as forwarder:
+        with next_forwarder(place, target, held) as forwarder:
             forwarder.step(routes)
 
     assert arrived + taken(target) == list(range(TOTAL))
