@@ -1,0 +1,1 @@
+"""Hosts with a real systemd and sshd. Begin with `testbed`."""
