@@ -18,6 +18,7 @@ from rmqcluster.cluster.core.model import (
     Claim,
     DiskKind,
     Observation,
+    Policy,
     Purpose,
     Stage,
     View,
@@ -27,6 +28,9 @@ from rmqcluster.cluster.core.operations import Operation, OperationKind
 from rmqcluster.cluster.core.remarks import Blocker, BlockerKind
 from rmqcluster.cluster.core.retirement import is_outside, retired
 from rmqcluster.cluster.core.versions import series
+
+ANSWER_SECONDS_MIN = 8.0  # the shortest time for which a broker's view counts
+WAITING_SECONDS_MAX = 25.0  # the most that a wait for a frozen peer can add to that time
 
 
 @once
@@ -448,7 +452,8 @@ def strayed(o: Observation) -> bool:
     That is so if it is alone, or if its join target does not list it. A broker that is still booting with its data
     counts too: it runs no peer discovery, and would wait for ever for the members of another founding.
 
-    The target's list counts only once it must be newer than this boot. An announcement is never older than one TTL.
+    The target's list counts only once it must be newer than this boot. An announcement is never older than one TTL,
+    but the list in it may have been old already, if the target's broker has not answered since.
     """
     if stage(o) is not Stage.JOINING:
         return False
@@ -459,8 +464,13 @@ def strayed(o: Observation) -> bool:
     target = join_target(o) if is_up or boots_with_data else None
     if target is None or target.view is None or o.busy is not None:
         return False
-    is_list_newer = o.waited(o.broker.since, o.policy.ttl_seconds + o.policy.heartbeat_seconds)
-    return is_list_newer and o.me not in target.view.members
+    oldest_list_seconds = o.policy.ttl_seconds + answer_seconds(o.policy) + WAITING_SECONDS_MAX
+    return o.waited(o.broker.since, oldest_list_seconds) and o.me not in target.view.members
+
+
+def answer_seconds(policy: Policy) -> float:
+    """Return how long a broker's view counts, unless the next request is waiting for a frozen peer."""
+    return max(2 * policy.heartbeat_seconds, ANSWER_SECONDS_MIN)
 
 
 def operation_read_late(o: Observation) -> bool:

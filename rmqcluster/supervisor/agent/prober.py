@@ -14,6 +14,7 @@ from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
+from rmqcluster.cluster.core.evidence import ANSWER_SECONDS_MIN, WAITING_SECONDS_MAX, answer_seconds
 from rmqcluster.cluster.core.model import DiskReport, Policy, Silence, View
 from rmqcluster.cluster.core.records import BrokerFacts
 from rmqcluster.errors import BrokerUnavailable
@@ -27,9 +28,7 @@ BY_COMMAND_SECONDS = 3.0  # between questions to a peer without an address, sinc
 READ_AGAIN_SECONDS = 5.0  # before the stamp is read again after a failure, since each try starts an Erlang VM
 LOST_SECONDS = 1.0  # between rounds of requests to the members that the operator has given up
 GAP_SECONDS = 10.0  # a longer gap between rounds means that this process was paused, so a silence is timed again
-ANSWER_SECONDS_MIN = 8.0  # the shortest time for which an answer counts
 SLOW_SECONDS = 2.0  # a request that takes longer has waited for a peer
-WAITING_SECONDS_MAX = 25.0  # the most that such requests can add to the time for which an answer counts
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,7 +156,7 @@ class Prober:
         # While a request waits for a frozen peer, the answers' clock stands still, for at most WAITING_SECONDS_MAX.
         is_waiting = now < waiting_until and not answers.trouble
         effective_now = max(waiting_since, now - WAITING_SECONDS_MAX) if is_waiting else now
-        oldest_valid_at = effective_now - max(2 * self._policy.heartbeat_seconds, ANSWER_SECONDS_MIN)
+        oldest_valid_at = effective_now - answer_seconds(self._policy)
         if answers.at < max(not_before, oldest_valid_at):
             answers = replace(answers, facts=None)
         current_peers = {

@@ -86,7 +86,8 @@ def test_530_believes_no_broker_that_was_followed_by_another() -> None:
     without_me = committed(member(B, {B, C}), member(C, {B, C}))
     o = joiner(READY, store=without_me, view=TOGETHER, peer_views={B: TOGETHER, C: TOGETHER})
 
-    fires(590, o, act.KillBroker)
+    fires(595, o)
+    fires(590, replace(o, broker=replace(o.broker, since=NOW - 50.0)), act.KillBroker)
     fires(530, replace(o, store=committed()), act.WriteMarker)
 
 

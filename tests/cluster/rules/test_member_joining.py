@@ -96,8 +96,11 @@ def test_590_kills_who_strayed() -> None:
 def test_590_kills_whom_its_target_never_listed() -> None:
     """590: the target's word is younger than the boot and does not name this joiner: it is emptied."""
     unaware = committed(member(B, {B, C}), member(C, {B, C}))
+    booted = broker(READY, Purpose.JOIN, since=NOW - 50.0)
 
-    fires(590, joiner(READY, view=TOGETHER, store=unaware), act.KillBroker)
+    fires(590, joiner(READY, broker=booted, view=TOGETHER, store=unaware), act.KillBroker)
+    # A recent announcement can hold a list from before the join, if the target's broker has not answered since.
+    fires(595, joiner(READY, broker=replace(booted, since=NOW - 49.0), view=TOGETHER, store=unaware))
 
 
 def test_590_not_while_a_join_by_command_is_under_way() -> None:
@@ -112,10 +115,10 @@ def test_590_not_while_a_join_by_command_is_under_way() -> None:
 def test_590_kills_who_boots_with_the_data_of_another_founding() -> None:
     """590: the members that this disk waits for have founded again without it, so its boot would never end."""
     unaware = committed(member(B, {B, C}), member(C, {B, C}))
-    booting = broker(STARTING, Purpose.DATA, since=NOW - 20.0)
+    booting = broker(STARTING, Purpose.DATA, since=NOW - 50.0)
 
     fires(590, joiner(STARTING, broker=booting, store=unaware), act.KillBroker)
-    fires(610, joiner(STARTING, broker=replace(booting, since=NOW - 19.0), store=unaware))
+    fires(610, joiner(STARTING, broker=replace(booting, since=NOW - 49.0), store=unaware))
     fires(610, joiner(STARTING, broker=booting, store=committed()))
     fires(610, joiner(STARTING, broker=booting, store=None))
     fires(610, joiner(STARTING, store=unaware))
