@@ -3,7 +3,7 @@
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from rmqcluster.cluster.control import guards
+from rmqcluster.cluster.control import guards, plans
 from rmqcluster.cluster.core.actions import StartOperation
 from rmqcluster.cluster.core.model import BrokerPhase, StoreView
 from rmqcluster.cluster.core.operations import KINDS, OperationKind, deadline_seconds, executor_of
@@ -33,6 +33,8 @@ class Operator:
                 return False
             seconds = deadline_seconds(kind, self._world.policy)
             consent = KINDS[kind].destructive
+            if kind is OperationKind.DRAIN:
+                consent = plans.drain(view, subject).request.consent
             lost = frozenset(self._world.names) - {subject} if kind is OperationKind.RECOVER else None
             executor = executor_of(kind, subject)
             act = StartOperation(

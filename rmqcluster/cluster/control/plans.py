@@ -48,15 +48,16 @@ def drain(view: StoreView, node: str) -> Plan:
         "Until then one more loss may stop queues.",
     )
     is_so = f"{name(node)} is already in maintenance" if members.is_drained(view, node) else ""
+    request = OperationRequest(OperationKind.DRAIN, node, consent=members.links(view).has_fault(node))
     if members.links(view).aside == node:
         is_so = f"{name(node)} is already set aside"
-    elif members.links(view).has_fault(node):
+    elif request.consent:
         is_so = ""
         follows = (
             f"{name(node)} has a bad link or host, so it is set aside: its broker stops until the fault is over.",
             "Its clients are disconnected. Its classic queues are away meanwhile, and lose their transient messages.",
         )
-    return Plan(OperationRequest(OperationKind.DRAIN, node), guards.drain(view, node), follows, is_so)
+    return Plan(request, guards.drain(view, node), follows, is_so)
 
 
 def revive(view: StoreView, node: str) -> Plan:

@@ -76,7 +76,7 @@ class Operation:
     epoch: int
     since: float  # Unix seconds, by Redis' clock
     seconds: float  # the time from `since` to the deadline
-    consent: bool = False  # the operator accepted the loss of data
+    consent: bool = False  # the operator accepted the loss of data, or that a drain stops the broker
     target: str | None = None  # the new master of a failover
     why: str = ""  # the lease holder's reason for beginning it, or what a command's operation works on
     ready: bool = False  # for a join: nothing lists an earlier member of that name any more, so the subject may boot

@@ -52,7 +52,7 @@ def out_of_service(o: Observation) -> bool:
 def drain_on_bad_link(o: Observation) -> bool:
     """Tell whether the operator wants this member drained while it has a fault, across which no drain can be made."""
     # Its own report is one tick behind, in which an ordinary drain would begin.
-    is_requested = _drain_subject(o) == o.me or limping.is_drain_requested(o, o.me)
+    is_requested = _requested_aside(o) == o.me or limping.is_drain_requested(o, o.me)
     return is_requested and limping.has_fault(o, o.me)
 
 
@@ -94,7 +94,7 @@ def own_report(o: Observation, was_paused: bool | None) -> LinkReport:
         has_redis=o.store is not None,
         is_paused=was_paused if o.store is None else o.store.paused is not None,
         may_set_aside=o.policy.set_aside,
-        drain_of=_drain_subject(o),
+        drain_of=_requested_aside(o),
         is_draining=o.busy == OperationKind.DRAIN,
         yields=is_aside(o) or yields(o),
         is_aside=is_aside(o),
@@ -103,9 +103,9 @@ def own_report(o: Observation, was_paused: bool | None) -> LinkReport:
 
 def must_end_broker(o: Observation) -> bool:
     """Tell whether the time has come to end the broker of a member that is out of service."""
-    if failing_disk.disk_unusable(o):
-        return failing_disk.alone_for_long(o) and failing_disk.stop_allowed(o)
-    return o.aside is not None and (o.busy != SET_ASIDE or o.waited(o.aside.since, HAND_OVER_SECONDS))
+    if o.aside is not None and is_aside(o):
+        return o.busy != SET_ASIDE or o.waited(o.aside.since, HAND_OVER_SECONDS)
+    return failing_disk.alone_for_long(o) and failing_disk.stop_allowed(o)
 
 
 def may_return(o: Observation) -> bool:
@@ -198,6 +198,13 @@ def _drain_subject(o: Observation) -> str:
     return operation.subject if operation is not None and operation.kind is OperationKind.DRAIN else ""
 
 
+def _requested_aside(o: Observation) -> str:
+    """Return the member whose drain may stop its broker, because the operator's plan has said so, or ""."""
+    operation = evidence.operation(o)
+    is_agreed = operation is not None and operation.consent and not evidence.operation_read_late(o)
+    return _drain_subject(o) if is_agreed else ""
+
+
 def drained_aside(o: Observation) -> bool:
     """Tell whether the member that the operator wants drained is set aside, and takes no clients any more."""
     node = _drain_subject(o)
@@ -220,7 +227,7 @@ def complete_drain(o: Observation) -> Outcome:
 
 def refuse_drain(o: Observation) -> Outcome:
     node = _drain_subject(o)
-    obstacle = limping.why_not_spared(o, node) or "its supervisor does not react"
+    obstacle = limping.why_not_spared(o, node) or "it has not taken up the request"
     text = f"{node} was not set aside: {obstacle}. To take it out regardless, stop its service or its host"
     return Outcome((EndOperation(under_way(o), "refused", text),), text)
 

@@ -8,11 +8,12 @@ import pytest
 from rmqcluster.cluster.core import limping
 from rmqcluster.cluster.core.actions import ComeBack, EndOperation, KillBroker, Leave, StepAside, StopBroker
 from rmqcluster.cluster.core.admission import ProxyAdmission, admission
+from rmqcluster.cluster.core.disk import DiskHealth, DiskState
 from rmqcluster.cluster.core.links import Aside, FaultKind, Link, Needs
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.records import SET_ASIDE
 from rmqcluster.cluster.rules.engine import decide
-from rmqcluster.cluster.rules.set_aside import yields
+from rmqcluster.cluster.rules.set_aside import own_report, yields
 from rmqcluster.cluster.rules.tables import MEMBER_RULES
 from rmqcluster.supervisor.agent.memory import Memory
 from tests.cluster.rules.rule_checks import fires
@@ -178,7 +179,22 @@ def test_508_a_drain_overrules_all_but_the_majority_of_a_queue() -> None:
 def test_no_ordinary_drain_begins_before_the_reports_have_the_request() -> None:
     links = replace(limps(c={"is_paused": True}).links, yields_since=None)
 
-    assert outcome(with_links(links, store=committed(operation=operation(OperationKind.DRAIN)))) == (508,)
+    assert outcome(with_links(links, store=committed(operation=operation(OperationKind.DRAIN, consent=True)))) == (508,)
+
+
+@pytest.mark.parametrize(("consent", "late_seconds", "rule"), [(True, 0.0, 507), (False, 0.0, 630), (True, 99.0, 628)])
+def test_a_drain_stops_the_broker_only_if_a_current_request_has_said_so(consent, late_seconds, rule) -> None:
+    requested = committed(operation=operation(OperationKind.DRAIN, consent=consent))
+    o = limps(c={"is_paused": True}).but(store=requested, operation_read_late_seconds=late_seconds)
+
+    assert outcome(o)[0] == rule
+    assert bool(own_report(o, None).drain_of) == (rule == 507)
+
+
+def test_a_disk_that_fails_meanwhile_does_not_keep_the_broker_up() -> None:
+    o = limps().but(aside=Aside(NOW - 5.0), store=None, disk_health=DiskHealth(DiskState.FAILED, "/data"))
+
+    assert outcome(o)[0] == 503
 
 
 @pytest.mark.parametrize(("count", "seconds"), [(1, 20.0), (2, 40.0), (4, 160.0), (5000, 1800.0)])
