@@ -130,7 +130,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "COORDINATION LOST: Redis does not answer. Clients unaffected"
+          summary: "COORDINATION LOST: Redis does not answer. Brokers do not need it to serve"
           description: "Bring Redis back; an empty one is fine. Until then no blank node joins, and no label moves. Its address: rmqcluster status"
           runbook: docs/failure-cases.md#redis-is-down
 

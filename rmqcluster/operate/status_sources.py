@@ -306,6 +306,7 @@ def _report(node: str, document: Mapping[str, Any]) -> Announcement | None:
     own_days, ca_days, public_days = (
         _field(row, name, int) for name in ("certificate_days", "ca_days", "public_certificate_days")
     )
+    reached = _field(row, "reaches", list)
     is_running = _field(row, "running", bool)
     is_silent = row.get("state") in (UNRESPONSIVE, FROZEN)
     held = _field(row, "held", str)
@@ -332,6 +333,7 @@ def _report(node: str, document: Mapping[str, Any]) -> Announcement | None:
         tls=tls,
         logins=_logins(row),
         links=_links(row),
+        reaches=None if reached is None else tuple(map(str, reached)),
         drained=row.get("state") == "drained",
     )
 

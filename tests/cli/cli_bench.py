@@ -11,6 +11,7 @@ from typing import Any
 from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.cluster.core.actions import EndOperation, TakeLease
+from rmqcluster.cluster.core.logins import LoginCheck, LoginOutcome
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, Record, View
 from rmqcluster.cluster.core.operations import Operation
 from rmqcluster.cluster.core.records import Event, Heartbeat
@@ -61,6 +62,8 @@ class Bench:
             listed=frozenset(NODES),
             state="running",
             inspected_seconds=10,
+            logins=(LoginCheck(LoginOutcome.ACCEPTED),),
+            reaches=tuple(sorted(set(NODES) - {node})),
         )
         self.store(node).write_heartbeat(Heartbeat(replace(said, **as_read(changes)), registered, False, False))
         self.raw.set("rabbitmq:cluster:roll_call", time.time() - 60)  # Redis was emptied long ago, if ever

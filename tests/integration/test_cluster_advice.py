@@ -101,7 +101,7 @@ def test_a_member_that_a_playbook_has_drained_is_named_and_left_so(formed):
 
     formed.heal()
     await_drained()
-    assert "2 of 3 members serve" in formed.cli(1, "status").stdout
+    wait_until(lambda: "2 of 3 members serve" in formed.cli(1, "status").stdout, PATIENCE_SECONDS, "two serve")
     assert f"revive {formed.name(2)}" in shown("do")
     never(lambda: formed.amqp_is_open(2), 15, "the drain was undone")
     formed.ask(1, "revive", formed.name(2), "--yes")

@@ -32,7 +32,7 @@ def test_the_monitor_follows_a_total_outage_and_the_recovery(formed: Cluster, tm
             wait_until(lambda: sample in fetch(f"{HOST}:{port}", "/metrics"), PATIENCE_SECONDS, sample)
 
         try:
-            reports("HEALTHY", "healthy")
+            reports("HEALTHY  3 of 3 members serve", "healthy")
             formed.redis_kill()
             reports("Brokers 3 of 3 serve", "degraded")
             formed.kill()

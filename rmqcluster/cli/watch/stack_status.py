@@ -117,6 +117,7 @@ def health_document(target: StackTarget) -> tuple[int, object]:
             "tasks": None,
             "proxies": None,
             "reasons": [str(error)],
+            "clients": None,
         }
         return int(Verdict.UNKNOWN.exit_code), document
 

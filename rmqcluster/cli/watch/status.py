@@ -172,7 +172,7 @@ def health(session: Session, watch: bool, manager: ManagerFacts, without_grace: 
             "redis": redis_word(reading),
             "postgres": postgres,
             "warnings": total(reading.workload),
-            **{key: reading.as_json()[key] for key in ("tasks", "proxies", "reasons")},
+            **{key: reading.as_json()[key] for key in ("tasks", "proxies", "reasons", "clients")},
         }
 
     def text() -> tuple[int, list["Part"]]:

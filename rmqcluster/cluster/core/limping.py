@@ -264,4 +264,5 @@ def findings(o: Observation) -> LinkFindings | None:
     if not (faults(o) or aside(o) or is_cut_off(o)):
         return None
     obstacle = why_not_set_aside(o) if member_faults(o) and aside(o) is None else ""
-    return LinkFindings(faults(o), limping(o), aside(o), obstacle, is_cut_off(o))
+    drainable = tuple(node for node in heard(o) if obstacle and has_fault(o, node) and not why_not_spared(o, node))
+    return LinkFindings(faults(o), limping(o), aside(o), obstacle, is_cut_off(o), drainable)

@@ -6,7 +6,7 @@ supervisor measures its own links (`link_measures.py`), and the supervisors exch
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum, auto
 
 REDIS = "Redis"  # stands for Redis where a peer's node name is expected
@@ -66,6 +66,13 @@ class LinkReport:
     needs: Needs | None = None  # read only while a fault is suspected
     yields: bool = False  # it is set aside, or is about to be
     is_aside: bool = False
+    accepts_logins: bool = False  # its last login check has succeeded on every listener that could be tested
+
+    @property
+    def reaches(self) -> tuple[str, ...]:
+        """The peers that have lately acknowledged a large packet, over a sound link."""
+        peers = (link.peer for link in self.links if link.is_sound and link.large_seconds is not None)
+        return tuple(sorted(peer for peer in peers if peer != REDIS))
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,6 +128,7 @@ class LinkFindings:
     aside: str | None = None  # the member that is set aside
     obstacle: str = ""  # why no member is set aside
     is_cut_off: bool = False  # this member reaches neither Redis nor any other member
+    drainable: tuple[str, ...] = ()  # the members that `drain` would set aside in spite of the obstacle
 
     def has_fault(self, node: str) -> bool:
         """Tell whether this member stalls, or is at one end of a bad link to another node."""
@@ -138,7 +146,7 @@ def merged(announced: Iterable[LinkFindings | None]) -> LinkFindings:
         return LinkFindings()
     by_nodes = {fault.nodes: fault for findings in reversed(ranked) for fault in findings.faults}
     aside = next((findings.aside for findings in ranked if findings.aside), None)
-    return LinkFindings(in_order(by_nodes.values()), ranked[0].limping, aside, ranked[0].obstacle)
+    return replace(ranked[0], faults=in_order(by_nodes.values()), aside=aside, is_cut_off=False)
 
 
 def in_order(faults: Iterable[LinkFault]) -> tuple[LinkFault, ...]:

@@ -3,7 +3,7 @@
 `broker/admin/login_check.py` makes the check. Its results are announced, and read by the status and by rollouts.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -109,3 +109,10 @@ def keeps_clients_out(checks: Iterable[LoginCheck] | None) -> bool:
 def accepts_logins(checks: Iterable[LoginCheck] | None) -> bool:
     """Tell whether a login succeeded on at least one of a member's listeners."""
     return any(check.outcome == LoginOutcome.ACCEPTED for check in checks or ())
+
+
+def admits_all_clients(checks: Collection[LoginCheck] | None) -> bool:
+    """Tell whether a login succeeded on a member, and on each of its listeners that can be tested."""
+    return accepts_logins(checks) and all(
+        check.outcome == LoginOutcome.ACCEPTED or check.outcome in UNTESTABLE for check in checks or ()
+    )

@@ -135,6 +135,7 @@ class Announcement:
     last_backup: LastBackup | None = None  # lease holder only; also None if there was no backup
     logins: tuple[LoginCheck, ...] | None = None  # empty if the check is off; None from older releases
     links: LinkFindings | None = None  # None while it knows of nothing wrong with any link
+    reaches: tuple[str, ...] | None = None  # as in its `LinkReport`; None if it measures no links
 
     @property
     def has_identity(self) -> bool:

@@ -113,6 +113,7 @@ def announcement(
         answers=_answers(o),
         seen_cluster_id=None if o.disk.kind is DiskKind.DATA else o.seen_cluster_id,
         links=limping.findings(o),
+        reaches=o.links.reports[o.me].reaches if o.me in o.links.reports else None,
     )
 
 

@@ -63,7 +63,9 @@ def _outlook(picture: Picture) -> Note:
     ends = [node for fault in findings.faults if REDIS not in fault.nodes for node in fault.nodes]
     node = findings.limping or max(ends, key=lambda end: (ends.count(end), end))
     advice: str = Advice("if clients wait, set one member aside yourself: ", Command(f"drain {node}"))
-    if picture.sources.store is None:
+    if node not in findings.drainable:
+        advice = f"if clients wait, you can stop the service or the host of {node}. A queue that needs it stops too"
+    elif picture.sources.store is None:
         advice = f"if clients wait, stop the service or the host of {node}"
     reason = f"no member is set aside: {findings.obstacle}" if findings.obstacle else ""
     return Note(reason, outlook, advice if _others_are_majority(picture, node) else "", essential=True)

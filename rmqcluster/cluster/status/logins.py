@@ -56,7 +56,7 @@ def headline(picture: Picture) -> str:
         return ""
     if is_outage(picture):
         return f"0 of {picture.total} members serve: {len(members)} run, and refuse new clients."
-    return f"new logins hang on {len(members)} of {picture.total} members; connected clients keep working."
+    return f"new logins hang on {len(members)} of {picture.total} members; connected clients stay connected."
 
 
 def notes(picture: Picture) -> Iterator[Note]:

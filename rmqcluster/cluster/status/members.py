@@ -114,6 +114,7 @@ def _describe_member(node: str, sources: Sources, views: Mapping[str, View]) -> 
         host=_optional(host_name(announced.host) if announced and announced.host else None),
         logins=announced.logins if announced and not sources.ignores_logins else None,
         links=announced.links if announced else None,
+        reaches=announced.reaches if announced else None,
     )
 
 

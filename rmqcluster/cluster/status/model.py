@@ -12,7 +12,7 @@ from enum import StrEnum
 
 from rmqcluster.base.commands import PLAIN, Command, Here, Shell
 from rmqcluster.cluster.core.disk import TOLERATED_STATES
-from rmqcluster.cluster.core.links import LinkFindings
+from rmqcluster.cluster.core.links import LinkFindings, LinkReport
 from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.model import Announcement, Policy, StoreView, View
 from rmqcluster.cluster.core.operations import OperationKind
@@ -84,6 +84,7 @@ class Sources:
     tasks: TaskHealth = field(default_factory=TaskHealth)
     is_plain_container: bool = False  # Compose or a plain stack file runs the members
     ignores_logins: bool = False  # set by a rollout, which must be able to restart members that refuse logins
+    link_reports: Mapping[str, LinkReport] = field(default_factory=dict)  # the recent ones that a supervisor has
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,6 +115,7 @@ class MemberStatus:
     logins: tuple[LoginCheck, ...] | None = None  # empty if the check is off
     links: LinkFindings | None = None  # what it has found wrong with the links of all members
     expired: tuple[str, ...] | None = None  # like `expiring`, for the certificates that have expired
+    reaches: tuple[str, ...] | None = None  # the peers that have lately acknowledged a large packet from it
 
     @property
     def has_failed_disk(self) -> bool:
@@ -128,6 +130,11 @@ class MemberStatus:
         return self.running is True and self.mutual is not False and not self.has_failed_disk
 
     @property
+    def limps(self) -> bool:
+        """Whether it reports a fault of its own that the absence of another member would not end."""
+        return self.links is not None and self.links.has_fault(self.node) and self.links.limping in (None, self.node)
+
+    @property
     def takes_clients(self) -> bool:
         """Whether it is neither drained nor stopping."""
         return not self.drained and self.state != STOPPING
@@ -139,6 +146,41 @@ class MemberStatus:
 
     def as_json(self) -> dict[str, object]:
         return {name: value for name, value in asdict(self).items() if name != "drained"}
+
+
+@dataclass(frozen=True, slots=True)
+class Claims:
+    """What the evidence allows to be said about clients. `claims.py` decides it. False means "not known"."""
+
+    serving: tuple[str, ...] = ()  # the members that are known to serve clients
+    # The other members that are open to clients, by the evidence that they lack.
+    unconfirmed_logins: tuple[str, ...] = ()
+    unconfirmed_links: tuple[str, ...] = ()
+    is_unaffected: bool = False  # all members serve, and no alarm blocks publishers
+    has_working_member: bool = False  # those in `serving` also have all their vhosts, and no alarm blocks publishers
+
+    @property
+    def open_members(self) -> frozenset[str]:
+        """The members that run, and are not known to turn clients away."""
+        return frozenset((*self.serving, *self.unconfirmed_logins, *self.unconfirmed_links))
+
+    @property
+    def doubt(self) -> str:
+        """A sentence that says what is not known, or "" if all open members are known to serve."""
+        questions = []
+        if self.unconfirmed_logins:
+            place = " everywhere" if len(self.unconfirmed_logins) < len(self.open_members) else ""
+            questions.append(f"logins work{place}")
+        if self.unconfirmed_links:
+            questions.append("messages cross the links")
+        return f"Not known: whether {' and '.join(questions)}." if questions else ""
+
+    def as_json(self) -> dict[str, object]:
+        return {
+            "served_by": list(self.serving),
+            "unconfirmed_logins": list(self.unconfirmed_logins),
+            "unconfirmed_links": list(self.unconfirmed_links),
+        }
 
 
 @dataclass(frozen=True, slots=True)
@@ -203,6 +245,7 @@ class Status:
     affects_only_tasks: bool = False  # all that is wrong concerns tasks or their database
     missing_services: tuple[str, ...] = ()
     links: LinkFindings = field(default_factory=LinkFindings)
+    claims: Claims = field(default_factory=Claims)
 
     @property
     def exit_code(self) -> ExitCode:
@@ -250,4 +293,5 @@ class Status:
             "changed_by_hand": None,  # only a Swarm manager knows that, and fills it in
             "link_faults": [asdict(fault) | {"text": str(fault)} for fault in self.links.faults],
             "set_aside": self.links.aside,
+            "clients": self.claims.as_json(),
         }

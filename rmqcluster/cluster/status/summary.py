@@ -9,9 +9,8 @@ from dataclasses import replace
 
 from rmqcluster.base.commands import Advice, Command
 from rmqcluster.cluster.core.model import BrokerPhase
-from rmqcluster.cluster.core.operations import OperationKind, in_words
+from rmqcluster.cluster.core.operations import in_words
 from rmqcluster.cluster.core.records import Moved
-from rmqcluster.cluster.core.remarks import NoteKind
 from rmqcluster.cluster.status import absence as absence
 from rmqcluster.cluster.status import checks as checks
 from rmqcluster.cluster.status import (
@@ -27,9 +26,10 @@ from rmqcluster.cluster.status import (
     warnings,
 )
 from rmqcluster.cluster.status.checks import store_trouble
+from rmqcluster.cluster.status.claims import claims_of
 from rmqcluster.cluster.status.format import advice_for, duration, in_full, name, names, short_name, shown
 from rmqcluster.cluster.status.members import known_views
-from rmqcluster.cluster.status.model import DONT, MemberStatus, OperationStatus, Sources, Status, Verdict
+from rmqcluster.cluster.status.model import DONT, Claims, MemberStatus, OperationStatus, Sources, Status, Verdict
 from rmqcluster.cluster.status.operations import uninspected
 from rmqcluster.cluster.status.picture import Note, Picture, picture_of
 
@@ -137,6 +137,7 @@ def summarise(sources: Sources) -> Status:
     problems = [note for note in notes if not note.harmless] or list(operations.uninspected(picture))
     verdict = _verdict(picture, bool(problems))
     notes += single_copies.notes(picture, verdict is Verdict.HEALTHY)
+    claims = claims_of(picture)
     record = store.record if store else None
     advising = sorted((*notes, *problems, *_unexplained(notes, problems)), key=lambda note: note.is_last_resort)
     advice = [_advice(note, sources) for note in advising]
@@ -147,7 +148,7 @@ def summarise(sources: Sources) -> Status:
         advice.insert(0, Advice("follow the remedy of each warning"))
     return Status(
         verdict=verdict,
-        headline=_headline(picture, verdict) + (f" {warning_text}." if warning_text else ""),
+        headline=_headline(picture, verdict, claims) + (f" {warning_text}." if warning_text else ""),
         reasons=_unique(note.reason for note in problems),
         next=_unique(note.next for note in (*notes, *problems)),
         do=tuple(dict.fromkeys(filter(None, advice))),
@@ -186,6 +187,7 @@ def summarise(sources: Sources) -> Status:
         operator_shell=sources.operator_shell,
         workload=sources.workload,
         links=picture.links,
+        claims=claims,
         essential=frozenset(text for note in essential for text in (in_full(note.reason), _advice(note, sources))),
     )
 
@@ -226,17 +228,16 @@ def _not_whole(picture: Picture, verdict: Verdict, problems: Iterable[Note]) -> 
     """Return what `wait --whole` still waits for, or "" if nothing. Problems that a restart may fix do not count."""
     reasons = [shown(note.reason) for note in problems if not note.restarts_fix]
     if reasons or verdict in (Verdict.UNKNOWN, Verdict.UNAVAILABLE):
-        return reasons[0] if reasons else _headline(picture, verdict)
+        return reasons[0] if reasons else _headline(picture, verdict, claims_of(picture))
     return "" if picture.is_fully_replicated else NOT_CAUGHT_UP
 
 
-def _headline(picture: Picture, verdict: Verdict) -> str:
-    """Return the first line of the status: a word for the overall state, and how many members serve."""
-    locked = logins.locked(picture)
+def _headline(picture: Picture, verdict: Verdict, claims: Claims) -> str:
+    """Return the first line of the status: a word for the overall state, and what is known about clients."""
     sources = picture.sources
-    open_members = [member for member in picture.members if member.serves and member.takes_clients]
-    open_to_clients = [short_name(member.node) for member in open_members if member not in locked]
-    count = f"{len(open_to_clients)} of {picture.total}"
+    count = f"{len(claims.open_members)} of {picture.total}"
+    verb = "run" if claims.doubt else "serve"
+    doubt = f" {claims.doubt}" if claims.doubt else ""
     if picture.serving >= picture.needed and (login_headline := logins.headline(picture)):
         return f"{verdict.name}  {login_headline}"
     if picture.cut_off:
@@ -246,28 +247,21 @@ def _headline(picture: Picture, verdict: Verdict) -> str:
     if verdict is Verdict.UNAVAILABLE:
         return f"UNAVAILABLE{_since(_unavailable_seconds(picture))}  {_unavailable(picture)}"
     if picture.alarms:
-        return f"BLOCKED  publishers blocked on ALL nodes; consumers work. {count} members serve."
+        consumers = "; consumers work" if claims.serving else ""
+        return f"BLOCKED  publishers blocked on ALL nodes{consumers}. {count} members {verb}.{doubt}"
     if picture.is_hampered:
         return f"DEGRADED  {count} members run, but a bad link or host may keep clients waiting."
     if sources.store is None:
-        clients = ", clients unaffected" if len(open_to_clients) == picture.total else ""
-        return f"COORDINATION LOST{_since(sources.store_lost_seconds)}. Brokers {count} serve{clients}."
+        clients = ", clients unaffected" if claims.is_unaffected else ""
+        return f"COORDINATION LOST{_since(sources.store_lost_seconds)}. Brokers {count} {verb}{clients}.{doubt}"
     if verdict is Verdict.HEALTHY:
-        return f"HEALTHY  {count} members serve."
-    via = f", clients OK via {' '.join(open_to_clients)}" if 0 < len(open_to_clients) < picture.total else ""
-    via = via if _were_vhosts_seen_to_serve(picture) else ""
+        reservation = "as far as tested: " if doubt else ""
+        return f"HEALTHY  {reservation}{count} members {verb}.{doubt}"
+    via = ""
+    if claims.has_working_member and len(claims.serving) < picture.total:
+        via = f", clients OK via {' '.join(map(short_name, claims.serving))}"
     last_loss_warning = " One more loss stops all quorum queues." if picture.serving == picture.needed > 1 else ""
-    return f"DEGRADED  {count} members serve{via}.{last_loss_warning}"
-
-
-def _were_vhosts_seen_to_serve(picture: Picture) -> bool:
-    """Tell whether a recent inspection has shown that no running member refuses clients, as for a stopped vhost."""
-    if picture.coordinator is None or any(uninspected(picture)):
-        return False
-    # A lease holder that does not know this repair is of an earlier release, which does not check the vhosts.
-    if OperationKind.RESTART_VHOSTS not in picture.coordinator.operations:
-        return False
-    return not any(note.kind is NoteKind.REFUSING for note in picture.coordinator.notes)
+    return f"DEGRADED  {count} members {verb}{via}.{last_loss_warning}{doubt}"
 
 
 def _since(seconds: float | None) -> str:
@@ -285,16 +279,17 @@ def _unavailable(picture: Picture) -> str:
             f"and {policy.majority} are needed."
         )
     up_count = len(picture.up)
+    serving = f"at most {picture.serving}" if picture.serving else "0"
     if failed_disks := [member.node for member in picture.members if member.has_failed_disk]:
-        return f"{picture.serving} of {picture.total} serve; the disk of {names(failed_disks)} takes no writes."
+        return f"{serving} of {picture.total} serve; the disk of {names(failed_disks)} takes no writes."
     if frozen := picture.unresponsive:
         return (
-            f"{picture.serving} of {picture.total} serve; no answer from the broker of {names(frozen)}. "
+            f"{serving} of {picture.total} serve; no answer from the broker of {names(frozen)}. "
             "Data on the disks is kept."
         )
     if up_count >= picture.needed:
         booting = "the others boot" if picture.serving else "they are booting"
-        return f"{up_count} of {picture.total} up, {picture.serving} serve: {booting}. Data on the disks is kept."
+        return f"{up_count} of {picture.total} up, {serving} serve: {booting}. Data on the disks is kept."
     return f"{up_count} of {picture.total} up; metadata and quorum queues have no majority. Data on the disks is kept."
 
 

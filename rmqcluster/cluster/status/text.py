@@ -53,6 +53,8 @@ def health_text(status: Status, postgres: str) -> str:
     lines.append(f"postgres: {postgres}")
     if tasks := tasks_word(status.tasks):
         lines.append(f"tasks: {tasks}")
+    if status.claims.doubt:
+        lines.append(status.claims.doubt)
     if status.missing_services:
         lines.append(f"not running: {shown(', '.join(status.missing_services))}")
     if warnings := summary_line(status.workload, status.operator_shell):
@@ -82,6 +84,8 @@ def member_word(member: MemberStatus) -> str:
         return "running, no heartbeat"
     if keeps_clients_out(member.logins):
         return "running, but new clients cannot log in"
+    if member.limps:
+        return "running, but with a bad link or host"
     return "healthy"
 
 

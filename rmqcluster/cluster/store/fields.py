@@ -209,7 +209,9 @@ _tls = record(
 login_checks = each(record(LoginCheck, {word: "outcome listener", number: "port", flag: "is_moved", text: "detail"}), 8)
 _link_fault = record(LinkFault, {_short_texts: "nodes hosts", word: "kind", number: "port percent"})
 link_findings = record(
-    LinkFindings, {each(_link_fault): "faults", maybe(node): "limping aside", text: "obstacle", flag: "is_cut_off"}
+    LinkFindings,
+    {each(_link_fault): "faults", maybe(node): "limping aside", text: "obstacle", flag: "is_cut_off"},
+    {each(node): "drainable"},
 )
 _ANNOUNCEMENT = record(
     _build_announcement,
@@ -241,6 +243,7 @@ _ANNOUNCEMENT = record(
         _tls: "tls",
         login_checks: "logins",
         link_findings: "links",
+        each(node): "reaches",
         record(LastBackup, {seconds: "at", number: "overdue_hours"}): "last_backup",
         _single_copies: "single_copies",
         each(record(OnlyCopies, {node: "node", number: "count", _short_texts: "labels"})): "only_copies",

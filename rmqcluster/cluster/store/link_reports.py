@@ -53,7 +53,7 @@ _report = record(
         text: "host",
         number: "port stalled_percent",
         each(_link): "links",
-        flag: "is_up has_redis may_set_aside is_draining yields is_aside",
+        flag: "is_up has_redis may_set_aside is_draining yields is_aside accepts_logins",
         node_or_nobody: "drain_of",
         maybe(nodes): "sees",
         maybe(flag): "is_paused",

@@ -149,6 +149,8 @@ class Rollout:
                 return ""
             last_move = moves.last_move(observed)
             self._is_finished = last_move is None
+            if self._is_finished and observed.survey.doubt:
+                self._tell(observed.survey.doubt)
             return self._make(last_move) if last_move else ""
         except PlatformUnavailable as error:  # Swarm's managers may be electing; the deadline still applies
             return str(error)

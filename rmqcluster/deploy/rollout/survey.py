@@ -15,6 +15,7 @@ from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.operations import in_words
 from rmqcluster.cluster.core.remarks import HoldKind
 from rmqcluster.cluster.status.checks import founding_again
+from rmqcluster.cluster.status.claims import claims_of
 from rmqcluster.cluster.status.format import in_full
 from rmqcluster.cluster.status.members import known_views
 from rmqcluster.cluster.status.model import MemberStatus, Sources, Status
@@ -56,6 +57,7 @@ class Survey:
     takes_definitions: bool | None = False
     single_copies: str = ""  # names the durable queues that have one copy, and are unavailable without its member
     alarms: tuple[str, ...] | None = None  # such as "disk rabbit@a"; None if they are unknown
+    doubt: str = ""  # says what is not known about clients
 
     def member(self, node: str) -> SurveyedMember:
         """Return the report on this node.
@@ -93,6 +95,7 @@ def survey_of(sources: Sources) -> Survey:
         takes_definitions=_takes_definitions(sources),
         single_copies=largest_in_words(status.single_copies) if status.single_copies else "",
         alarms=picture.alarms if known_views(sources) else None,
+        doubt=claims_of(picture).doubt,
     )
 
 
@@ -183,7 +186,7 @@ def from_json(document: Mapping[str, Any]) -> Survey:
     members = {node: SurveyedMember(*(row[name] for name in SurveyedMember.__slots__)) for node, row in rows.items()}
     listed = None if document["listed"] is None else tuple(document["listed"])
     required_values = (document[name] for name in ("master", "operation", "lacking", "unsettled"))
-    optional_names = ("provisioned", "adopting", "takes_definitions", "single_copies")
+    optional_names = ("provisioned", "adopting", "takes_definitions", "single_copies", "doubt")
     optional_values = {name: document[name] for name in optional_names if name in document}
     if document.get("alarms") is not None:
         optional_values["alarms"] = tuple(document["alarms"])

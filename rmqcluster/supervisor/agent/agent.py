@@ -12,7 +12,7 @@ from rmqcluster.cluster.core.actions import ExitProcess
 from rmqcluster.cluster.core.certificates import TlsState
 from rmqcluster.cluster.core.disk import DiskHealth
 from rmqcluster.cluster.core.generations import while_running
-from rmqcluster.cluster.core.logins import LoginCheck
+from rmqcluster.cluster.core.logins import LoginCheck, admits_all_clients
 from rmqcluster.cluster.core.model import (
     Announcement,
     BrokerPhase,
@@ -148,7 +148,7 @@ class Agent:
         """
         observation = self._remember_peers(self._observe())
         if self.link_watch is not None:
-            self.link_watch.follow(observation)
+            self.link_watch.follow(observation, accepts_logins=admits_all_clients(self.login_checks()))
         self._log_new_warnings(observation)
         decision = decide(self.member_rules, observation)
         may_monitor = observation.store is not None and evidence.stage(observation) is Stage.MEMBER

@@ -26,6 +26,7 @@ ALERT_SECONDS = 1.0
 ALERT_PROBES = 16
 NEEDS_SECONDS = 5.0  # between two readings of what the queues need
 NEEDS_KEPT_SECONDS = 45.0  # how long such a reading counts
+PROBED_SECONDS = 30.0  # how long a round trip is reported if no further probe can be sent
 ISOLATED_FAILURES = 10  # so many failed requests to each peer, with no answer from any, mean that nobody is there
 
 AgedReports = Sequence[tuple[LinkReport, float]]  # each with its age in seconds
@@ -59,9 +60,15 @@ class _Peer:
     port: int
     rounds: tuple[Round, ...] = ()
     link: Link | None = None
+    probed_at: float = -math.inf
     report: LinkReport | None = None
     made_after: float = -math.inf
     failures: int = 0  # the requests to it that have failed since any peer last answered
+
+
+def _aged(link: Link, age_seconds: float) -> Link:
+    """Return the link, without its round trips if they are too old to show that it works."""
+    return link if age_seconds <= PROBED_SECONDS else replace(link, small_seconds=None, large_seconds=None)
 
 
 class LinkWatch:
@@ -87,6 +94,7 @@ class LinkWatch:
         self._lock = threading.Lock()
         self._observation: Observation | None = None
         self._own: LinkReport | None = None
+        self._accepts_logins = False
         self._yields_since: float | None = None
         self._peers: Mapping[str, _Peer] = {}
         self._under_way: set[tuple[str, str]] = set()
@@ -96,12 +104,13 @@ class LinkWatch:
         self._round_at = -math.inf
         self.on_news: Callable[[], None] = lambda: None
 
-    def follow(self, o: Observation) -> None:
+    def follow(self, o: Observation, *, accepts_logins: bool = False) -> None:
         """Update this member's report, and the list of its peers. This never blocks."""
         own = own_report(o, self._own.is_paused if self._own is not None else None)
         with self._lock:
             self._observation = o
             self._own = own
+            self._accepts_logins = accepts_logins
             begins_to_yield = own.yields and self._yields_since is None
             self._yields_since = (self._yields_since or self._clock.monotonic()) if own.yields else None
             self._peers = {node: self._peer_at(node, *address) for node, address in self._addresses(o).items()}
@@ -149,8 +158,15 @@ class LinkWatch:
             needs = None if o.broker.phase is BrokerPhase.READY else Needs()
         if now - o.now > limping.HEARD_SECONDS:
             own = replace(own, sees=None, has_redis=False, drain_of="")
-        links = tuple(peer.link for peer in self._peers.values() if peer.link is not None)
-        return replace(own, port=self._port, links=links, stalled_percent=self._stalls.percent, needs=needs)
+        links = tuple(_aged(peer.link, now - peer.probed_at) for peer in self._peers.values() if peer.link is not None)
+        return replace(
+            own,
+            port=self._port,
+            links=links,
+            stalled_percent=self._stalls.percent,
+            needs=needs,
+            accepts_logins=self._accepts_logins,
+        )
 
     def reports(self) -> AgedReports:
         """Return the latest reports with their ages, for another supervisor."""
@@ -222,6 +238,7 @@ class LinkWatch:
         with self._lock:
             had_fault = peer.link is not None and bool(peer.link.fault)
             brokers_talk = o.view is not None and node in o.view.running
+            peer.probed_at = self._clock.monotonic()
             peer.rounds = (*peer.rounds, probes)[-link_measures.ROUNDS_KEPT :]
             peer.link = link_measures.judge(node, port, peer.rounds, had_fault=had_fault, brokers_talk=brokers_talk)
 

@@ -9,11 +9,19 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from rmqcluster.cluster.core import evidence
-from rmqcluster.cluster.core.logins import NOT_CHECKED_YET, UNTESTABLE, WORKING, LoginCheck, LoginOutcome
+from rmqcluster.cluster.core.logins import (
+    NOT_CHECKED_YET,
+    UNTESTABLE,
+    WORKING,
+    LoginCheck,
+    LoginOutcome,
+    admits_all_clients,
+)
 from rmqcluster.cluster.core.model import BrokerPhase, Observation
 from rmqcluster.cluster.core.records import Event
 
 IDLE_SECONDS = 300.0
+OVERDUE_SECONDS = 60.0  # a success no longer counts once the next one is this late
 RETRY_SECONDS = 1.0  # doubles with each failure, up to the interval
 # A failure is announced only after this many checks in a row, because the first may have met a drain, a stall or
 # an outdated password.
@@ -56,6 +64,8 @@ class LoginWatch:
         self._stamp = ""  # changes when the cluster is provisioned
         self._checked: tuple[_ServicePeriod | None, str] = (None, "")  # the period and the stamp of the last check
         self._result: tuple[_ServicePeriod | None, tuple[LoginCheck, ...]] = (None, NOT_CHECKED_YET)
+        self._now = 0.0  # the time of the last observation
+        self._result_at = 0.0
         self._failures = 0
         self._retry_seconds = 0.0  # the last pause before a retry; 0 once a check has needed none
         self._recorded_faults = ""  # the faults that were last written to the history
@@ -64,18 +74,22 @@ class LoginWatch:
     def checks(self) -> tuple[LoginCheck, ...]:
         """Return the results to announce, or an empty tuple if the check is off.
 
-        Those of an earlier period do not count.
+        Those of an earlier period do not count, nor does a success that has not been repeated in time.
         """
         if not self._interval_seconds:
             return ()
         service, checks = self._result
-        return checks if service is self._service else NOT_CHECKED_YET
+        is_outdated = (
+            admits_all_clients(checks) and self._now - self._result_at > self._interval_seconds + OVERDUE_SECONDS
+        )
+        return checks if service is self._service and not is_outdated else NOT_CHECKED_YET
 
     def follow(self, o: Observation) -> None:
         """Wake the thread when the broker opens or closes to clients, or its accounts were provisioned.
 
         The loop calls this with every observation `o`, and it never blocks.
         """
+        self._now = o.now
         before = (self._service, self._stamp)
         if o.broker.phase is not BrokerPhase.READY or o.drained or o.stop_asked_at is not None:
             self._service = None
@@ -107,6 +121,7 @@ class LoginWatch:
         self._failures = 0 if outcomes <= _SOUND else self._failures + 1
         tries = SILENT_TRIES if outcomes & {LoginOutcome.SILENT, LoginOutcome.UNKNOWN} else TRIES
         if service is self._service and (not self._failures or self._failures >= tries):
+            self._result_at = self._now
             self._result = (service, checks)
             self._record(checks)
         return self._next_pause(outcomes)

@@ -6,6 +6,7 @@ The `/status` document, the status page, the metrics and the notifications are a
 from dataclasses import replace
 
 from rmqcluster.base.config.settings import Settings
+from rmqcluster.cluster.core import limping
 from rmqcluster.cluster.core.model import Observation, Policy
 from rmqcluster.cluster.core.records import Past, Snapshot
 from rmqcluster.cluster.status.model import Sources, Status
@@ -26,12 +27,14 @@ def status_of(snapshot: Snapshot, now: float, settings: Settings, *, names_clien
     store = observation.store
     announcement = snapshot.said
     peer_views = observation.peer_views
+    link_reports = limping.heard(observation)
     # If this process or its loop has stalled, what it knew about the brokers may be outdated, so leave that out.
     if store is not None and now - store.at > believed_seconds(observation.policy):
         store = replace(store, announcements={})
     if now - snapshot.tick_at > believed_seconds(observation.policy):
-        announcement = replace(announcement, view=None, mutual=None, answers=None)
+        announcement = replace(announcement, view=None, mutual=None, answers=None, reaches=None)
         peer_views = {}
+        link_reports = {}
     peers = observation.disk.marker.peers if observation.disk.marker else ()
     lost_seconds = {node: max(0.0, now - since) for node, since in observation.missed_since.items()}
     workload = snapshot.workload and snapshot.workload.aged(now - snapshot.tick_at)
@@ -47,6 +50,7 @@ def status_of(snapshot: Snapshot, now: float, settings: Settings, *, names_clien
             last_contact_seconds=_last_contact(observation, now),
             views=peer_views,
             reports={observation.me: announcement},
+            link_reports=link_reports,
             management=dict(peers),
             past=snapshot.past if store else Past(lost_seconds=lost_seconds),
             cluster_id=observation.seen_cluster_id,

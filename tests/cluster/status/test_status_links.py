@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from rmqcluster.cluster.control import guards, plans
 from rmqcluster.cluster.core import limping
-from rmqcluster.cluster.core.links import REDIS, FaultKind, Link
+from rmqcluster.cluster.core.links import REDIS, FaultKind, Link, Needs
 from rmqcluster.cluster.core.remarks import NoteKind, QueueNote
 from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.supervisor.api.metrics import metrics_text
@@ -48,6 +48,17 @@ def test_the_command_that_is_offered_during_a_pause_is_not_refused() -> None:
     assert seen.do[-1].endswith(f"drain {C}")
     assert plans.drain(reading, C).refusal is None
     assert f"depend on {C}" in plans.drain(reading, B).refusal
+
+
+def test_only_a_plan_that_names_the_stop_consents_to_it() -> None:
+    assert plans.drain(c_without_redis(reports(*LINKS_OF_C)), C).request.consent
+    assert not plans.drain(store(), C).request.consent
+
+
+def test_no_drain_is_offered_that_a_queue_forbids() -> None:
+    seen = status(c_without_redis(reports(*LINKS_OF_C, b={"needs": Needs(voters=((C, "/ pair"),))})))
+
+    assert seen.do[-1].endswith(f"stop the service or the host of {C}. A queue that needs it stops too")
 
 
 def test_a_member_that_is_set_aside_is_not_lost() -> None:

@@ -34,7 +34,7 @@ def test_a_cluster_that_refuses_everybody_is_unavailable_and_doctor_fails(outcom
 
 def test_logins_that_hang_point_to_the_backend_and_to_no_restart():
     result = status(everywhere((LoginCheck(LoginOutcome.HANGS),)))
-    assert result.headline == "DEGRADED  new logins hang on 3 of 3 members; connected clients keep working."
+    assert result.headline == "DEGRADED  new logins hang on 3 of 3 members; connected clients stay connected."
     assert "authentication backend" in result.do[0]
     assert "restart" not in status_text(result)
 
@@ -46,11 +46,15 @@ def test_one_member_that_refuses_is_not_counted():
 
 
 @pytest.mark.parametrize(
-    "checks",
-    [(LoginCheck(LoginOutcome.APPLICATION_DENIED),), (*ACCEPTED, LoginCheck(LoginOutcome.TLS_FAILED, AMQPS))],
+    ("checks", "claim"),
+    [
+        ((LoginCheck(LoginOutcome.APPLICATION_DENIED),), "run. Not known: whether logins work"),
+        ((*ACCEPTED, LoginCheck(LoginOutcome.TLS_FAILED, AMQPS)), "serve"),
+    ],
 )
-def test_a_member_that_some_clients_can_use_serves_and_degrades(checks):
-    assert status(everywhere(checks)).headline == "DEGRADED  3 of 3 members serve."
+def test_a_member_that_some_clients_can_use_is_counted_and_degrades(checks, claim):
+    assert status(everywhere(checks)).headline == f"DEGRADED  3 of 3 members {claim}."
+    assert not status(everywhere(checks)).claims.is_unaffected
 
 
 @pytest.mark.parametrize("outcome", ["full", "no-account", "needs-certificate", "no-passwords", "unknown", "later"])
@@ -63,7 +67,7 @@ def test_what_could_not_be_tested_is_said_and_degrades_nothing(outcome):
 
 @pytest.mark.parametrize("checks", [None, NOT_CHECKED_YET, ACCEPTED])
 def test_an_earlier_release_and_a_first_check_add_no_line(checks):
-    assert status_text(status(everywhere(checks))) == status_text(status(store()))
+    assert status_text(status(everywhere(checks))).splitlines()[1:] == status_text(status(store())).splitlines()[1:]
 
 
 def test_a_drained_member_is_not_blamed_for_its_closed_listener():

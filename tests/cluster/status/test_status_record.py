@@ -22,7 +22,7 @@ WARNING_KEYS = ["warnings", "warnings_omitted", "unchecked"]
 MEMBER_KEYS = [
     *("node", "role", "registered", "heartbeat_age_seconds", "running", "mutual", "state", "version", "http"),
     *("management", "held", "held_kind", "tls", "certificate_days", "ca_days", "public_certificate_days"),
-    *("expiring", "disk_state", "disk_path", "host", "logins", "links", "expired"),
+    *("expiring", "disk_state", "disk_path", "host", "logins", "links", "expired", "reaches"),
 ]
 
 
@@ -43,6 +43,7 @@ def test_json_has_exactly_the_contract_keys(name: str) -> None:
         "changed_by_hand",
         "link_faults",
         "set_aside",
+        "clients",
     ]
     assert list(document["redis"]) == ["reachable", "last_contact_seconds", "warnings", "trouble", "fix"]
     assert all(list(row) == MEMBER_KEYS for row in document["members"])
@@ -76,6 +77,7 @@ def test_healthy_document() -> None:
         "changed_by_hand": None,
         "link_faults": [],
         "set_aside": None,
+        "clients": {"served_by": [A, B, C], "unconfirmed_logins": [], "unconfirmed_links": []},
     }
     assert isinstance(rows, list)
     assert rows[0] == {
@@ -100,7 +102,8 @@ def test_healthy_document() -> None:
         "disk_state": None,
         "disk_path": None,
         "host": None,
-        "logins": None,
+        "logins": ({"outcome": "accepted", "listener": "amqp", "port": 0, "is_moved": False, "detail": ""},),
+        "reaches": (B, C),
         "links": None,
     }
 

@@ -42,7 +42,9 @@ HEADLINES = {
     "all is well": "HEALTHY  3 of 3 members serve.",
     "host lost": "DEGRADED  2 of 3 members serve, clients OK via a b. One more loss stops all quorum queues.",
     "disk alarm": "BLOCKED  publishers blocked on ALL nodes; consumers work. 3 of 3 members serve.",
-    "Redis gone, brokers asked directly": "COORDINATION LOST. Brokers 3 of 3 serve, clients unaffected.",
+    "Redis gone, brokers asked directly": (
+        "COORDINATION LOST. Brokers 3 of 3 run. Not known: whether logins work and messages cross the links."
+    ),
     "majority lost": "UNAVAILABLE  1 of 3 up; metadata and quorum queues have no majority. Data on the disks is kept.",
     "empty Redis, nobody there": (
         "UNAVAILABLE  no cluster yet: 0 of 3 nodes have announced themselves, and 2 are needed."

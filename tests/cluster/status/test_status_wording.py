@@ -180,7 +180,7 @@ def test_an_event_keeps_its_code_and_an_older_one_gets_it():
 @pytest.mark.parametrize("hold", HOLDS)
 def test_the_survey_of_an_older_image_tells_who_is_forgotten(hold):
     survey = survey_of(Sources(Policy(), with_c(held=hold)))
-    document = asdict(survey)
+    document = json.loads(json.dumps(asdict(survey)))
     assert from_json(document) == survey
     for row in document["members"].values():
         del row["is_forgotten"]

@@ -71,7 +71,7 @@ def test_a_directory_that_hangs_is_named_and_no_restart_is_advised(monkeypatch):
 
                 wait_until(all_hang, 2 * PATIENCE_SECONDS, "the logins hang on all members")
                 status = demo.run("--demo", "status", code=1)
-                assert "DEGRADED  new logins hang on 3 of 3 members; connected clients keep working." in status
+                assert "DEGRADED  new logins hang on 3 of 3 members; connected clients stay connected." in status
                 assert "check the authentication backend" in status
                 assert "restart" not in status
                 assert sends_and_receives(connection)

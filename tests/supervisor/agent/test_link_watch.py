@@ -33,3 +33,18 @@ def test_the_large_probe_goes_where_it_is_accepted_in_silence(has_tls, view, of_
 
     assert network.probe.call_args.args[:2] == ("b", PORT)
     assert network.probe.call_args.kwargs["large_port"] == large_port
+
+
+def test_a_round_trip_that_cannot_be_repeated_stops_counting() -> None:
+    network = Mock(fetch=lambda *_: None, probe=Mock(side_effect=[Round(4, 4, 0.001, 0.001), None]))
+    clock = Mock(monotonic=Mock(return_value=NOW))
+    watch = LinkWatch(network, clock, lambda call: call(), Mock(percent=0), None)
+    o = with_links(reports(), store=committed(member(B, http=f"b:{SUPERVISOR_PORT}")))
+
+    watch.follow(o)
+    watch.step()
+    assert watch.view().reports[o.me].reaches == (B,)
+
+    clock.monotonic.return_value = NOW + 31
+    watch.step()
+    assert watch.view().reports[o.me].reaches == ()

@@ -91,3 +91,14 @@ def test_it_can_be_turned_off():
     rig = Rig(interval=0)
     rig.steps(2)
     assert (rig.watch.checks(), rig.thorough) == ((), [])
+
+
+def test_a_success_that_is_not_repeated_is_withdrawn():
+    rig = Rig()
+    rig.steps(1)
+    rig.watch.follow(SERVING.but(now=SERVING.now + 120))
+    assert rig.announced == "accepted"
+    rig.watch.follow(SERVING.but(now=SERVING.now + 121))
+    assert rig.announced == "pending"
+    rig.steps(1)
+    assert rig.announced == "accepted"

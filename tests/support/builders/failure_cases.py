@@ -12,6 +12,7 @@ from typing import Any
 from rmqcluster.base.wrapping import wrapped
 from rmqcluster.cluster.core.founding_facts import Founding
 from rmqcluster.cluster.core.links import FaultKind, LinkFault, LinkFindings
+from rmqcluster.cluster.core.logins import LoginCheck, LoginOutcome
 from rmqcluster.cluster.core.model import (
     Announcement,
     BrokerPhase,
@@ -78,6 +79,8 @@ def said(node: str, running: frozenset[str] = ALL, listed: frozenset[str] = ALL,
         listed=listed,
         state="member",
         inspected_seconds=10,
+        logins=(LoginCheck(LoginOutcome.ACCEPTED),),
+        reaches=tuple(sorted(running - {node})),
         operations=frozenset({"restart-vhosts"}),
     )
     return replace(known, **as_read(changes))
@@ -180,7 +183,7 @@ def redis_down() -> Status:
         store_trouble="connection refused",
         store_lost_seconds=252.0,
         last_contact_seconds=252.0,
-        views={node: View(ALL, ALL) for node in ALL},
+        reports={node: said(node) for node in ALL},
         cluster_id=ID,
     )
 
@@ -333,7 +336,7 @@ def redis_takes_no_writes() -> Status:
     fix = "wait for the failover, or point REDIS_HOST at the master"
     views = {node: View(ALL, ALL) for node in ALL}
     unheard = {"store_trouble": f"{trouble}; {fix}", "store_fix": fix, "store_lost_seconds": 31.0}
-    return status(None, **unheard, views=views, cluster_id=ID)
+    return status(None, **unheard, views=views, reports={node: said(node) for node in ALL}, cluster_id=ID)
 
 
 def paused_by_rabbitmq() -> Status:

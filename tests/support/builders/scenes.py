@@ -4,6 +4,7 @@ from dataclasses import replace
 from typing import Any
 
 from rmqcluster.base.config.settings import Secret, Settings
+from rmqcluster.cluster.core.logins import LoginCheck, LoginOutcome
 from rmqcluster.cluster.core.model import (
     Announcement,
     BrokerPhase,
@@ -55,6 +56,8 @@ def store() -> StoreView:
             view=seen,
             state="running",
             inspected_seconds=10,
+            logins=(LoginCheck(LoginOutcome.ACCEPTED),),
+            reaches=tuple(sorted(ALL - {node})),
         )
         for node in ALL
     }

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
+from rmqcluster.cluster.core.logins import LoginCheck, LoginOutcome
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, Lease, Policy, Record, StoreView, View
 from rmqcluster.cluster.core.operations import Operation, OperationKind
 from rmqcluster.cluster.status.model import Sources, Status
@@ -34,6 +35,8 @@ def said(node: str, seen: View | None = None, **changes: Any) -> Announcement:
         state="running",
         inspected_seconds=10,
         operations=frozenset({"restart-vhosts"}),
+        logins=(LoginCheck(LoginOutcome.ACCEPTED),),
+        reaches=tuple(sorted((seen.members if seen else ALL) - {node})),
     )
     return replace(known, **as_read(changes))
 

@@ -44,11 +44,13 @@ def _level(member: MemberStatus, status: Status) -> str:
         return "unavailable"
     if member.running is None:
         return "unknown"
-    if keeps_clients_out(member.logins):
+    if keeps_clients_out(member.logins) or member.limps:
         return "degraded"
     is_heartbeat_fine = member.heartbeat_age_seconds is not None or not status.redis_reachable
     is_member = member.mutual is not False and member.registered is not False
-    return "healthy" if is_heartbeat_fine and is_member and member.takes_clients else "degraded"
+    if not (is_heartbeat_fine and is_member and member.takes_clients):
+        return "degraded"
+    return "healthy" if member.node in status.claims.serving else "unknown"
 
 
 def _heartbeat(member: MemberStatus, status: Status, ttl_seconds: float) -> str:

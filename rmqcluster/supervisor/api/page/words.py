@@ -8,7 +8,7 @@ from rmqcluster.base.steps import LineKind, StepLine, split_steps
 
 # A symbol for each state, for readers who cannot tell the colours apart.
 SIGNS = {"healthy": "✓", "degraded": "!", "unavailable": "✕", "unknown": "?"}
-LOUD = re.compile(r"\b[A-Z]{4,}(?: [A-Z]{4,})*\b")
+LOUD = re.compile(r"\b(?:BAD LINK|SET ASIDE|CUT OFF|[A-Z]{4,}(?: [A-Z]{4,})*)\b")
 
 
 def loud(text: str) -> str:

@@ -1,0 +1,65 @@
+"""Decides what may be claimed about clients. The headlines, the page, `health` and a rollout all say only that. Pure.
+
+A claim needs positive evidence: a login has succeeded on the member, and the other running members have acknowledged a
+large packet from it. Each supervisor withdraws its evidence when that gets old. Missing evidence is no fault, so it
+changes no verdict.
+"""
+
+from rmqcluster.cluster.core.logins import accepts_logins, admits_all_clients
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.remarks import NoteKind
+from rmqcluster.cluster.status import logins
+from rmqcluster.cluster.status.members import known_views
+from rmqcluster.cluster.status.model import Claims, MemberStatus
+from rmqcluster.cluster.status.operations import uninspected
+from rmqcluster.cluster.status.picture import Picture
+
+
+def claims_of(picture: Picture) -> Claims:
+    """Return which members are known to serve clients, and which evidence the other open members lack."""
+    locked = logins.locked(picture)
+    members = [member for member in picture.members if member.serves and member.takes_clients and member not in locked]
+    without_login = tuple(member.node for member in members if not _accepts_logins(picture, member))
+    without_links = tuple(member.node for member in members if not _reaches_all_peers(picture, member))
+    serving = tuple(member.node for member in members if member.node not in (*without_login, *without_links))
+    # Only a broker's view shows that there is no alarm.
+    has_no_alarm = bool(known_views(picture.sources)) and not picture.alarms
+    has_bad_listener = any(
+        accepts_logins(member.logins) and not admits_all_clients(member.logins) for member in members
+    )
+    may_publish = bool(serving) and has_no_alarm and not has_bad_listener
+    return Claims(
+        serving=serving,
+        unconfirmed_logins=without_login,
+        unconfirmed_links=without_links,
+        is_unaffected=may_publish and len(serving) >= picture.total,
+        has_working_member=may_publish and _were_vhosts_seen_to_serve(picture),
+    )
+
+
+def _accepts_logins(picture: Picture, member: MemberStatus) -> bool:
+    """Tell whether the member's last login check has succeeded, and its broker has not fallen silent since."""
+    if picture.said(member.node) is not None:
+        return accepts_logins(member.logins) and member.node not in picture.unresponsive
+    report = picture.sources.link_reports.get(member.node)
+    return report is not None and report.accepts_logins and report.sees is not None
+
+
+def _reaches_all_peers(picture: Picture, member: MemberStatus) -> bool:
+    """Tell whether large packets get from this member to all others that may be running, and a majority runs."""
+    if picture.is_hampered or picture.serving < picture.needed:
+        return False
+    witness = picture.said(member.node) or picture.sources.link_reports.get(member.node)
+    reached = witness.reaches if witness is not None else None
+    peers = {peer.node for peer in picture.members if peer.serves or peer.running is None} - {member.node}
+    return peers.issubset(reached or ())
+
+
+def _were_vhosts_seen_to_serve(picture: Picture) -> bool:
+    """Tell whether a recent inspection has shown that no running member refuses clients, as for a stopped vhost."""
+    if picture.coordinator is None or any(uninspected(picture)):
+        return False
+    # A lease holder that does not know this repair is of an earlier release, which does not check the vhosts.
+    if OperationKind.RESTART_VHOSTS not in picture.coordinator.operations:
+        return False
+    return not any(note.kind is NoteKind.REFUSING for note in picture.coordinator.notes)
