@@ -52,7 +52,9 @@ def _reaches_all_peers(picture: Picture, member: MemberStatus) -> bool:
     witness = picture.said(member.node) or picture.sources.link_reports.get(member.node)
     reached = witness.reaches if witness is not None else None
     peers = {peer.node for peer in picture.members if peer.serves or peer.running is None} - {member.node}
-    return peers.issubset(reached or ())
+    view = known_views(picture.sources).get(member.node)
+    # The peer's kernel answers a probe, so that does not outweigh a broker which misses the peer.
+    return peers.issubset(reached or ()) and (view is None or peers <= view.running)
 
 
 def _were_vhosts_seen_to_serve(picture: Picture) -> bool:

@@ -64,6 +64,10 @@ def test_without_redis_a_supervisor_gets_it_from_the_link_reports(accepts_logins
     assert status(None, reports={A: said(A)}, link_reports=heard).claims.serving == serving
 
 
+def test_a_member_whose_broker_misses_a_running_peer_is_not_known_to_serve():
+    assert status(store({A: said(A, view(A, B)), B: said(B), C: said(C)})).claims.serving == (B, C)
+
+
 def draw_cluster(draw):
     """Return the complete announcements of three or five members, of which some may be dead or in trouble."""
     members = [f"rabbit@{letter}" for letter in draw.choice(("abc", "abcde"))]
@@ -113,6 +117,7 @@ def check_claims(seen, announcements, truth):
         assert not truth.alarms
 
 
+@pytest.mark.proves("J4")
 def test_taking_evidence_away_never_yields_a_claim_that_the_rest_does_not_support():
     headlines = set()
     for seed in range(100):
