@@ -1,4 +1,4 @@
-# `make docs` builds the site from docs/. It loads nothing from elsewhere but Mermaid, on the one page with diagrams.
+# `make docs` builds the site from docs/. It loads nothing from elsewhere but Mermaid, on the pages with diagrams.
 site_name: rmqcluster
 site_description: The missing operator for RabbitMQ on Docker Swarm, coordinated by Redis
 strict: true
@@ -11,7 +11,7 @@ validation:
 theme:
   name: material
   font: false
-  features: [content.code.copy, navigation.footer, navigation.tabs, navigation.top, search.highlight]
+  features: [content.code.copy, navigation.footer, navigation.sections, navigation.tabs, navigation.top, search.highlight]
   palette:
     - {media: "(prefers-color-scheme: light)", scheme: default, primary: teal, toggle: {icon: material/weather-night, name: Dark}}
     - {media: "(prefers-color-scheme: dark)", scheme: slate, primary: teal, toggle: {icon: material/weather-sunny, name: Light}}
@@ -29,65 +29,96 @@ markdown_extensions:
       custom_fences: [{name: mermaid, class: mermaid}]
 
 nav:
-  - Home: index.md
-  - Operate:
+  - Start:
+      - index.md
       - compose.md
+      - demo.md
+      - install.md
+      - concepts.md
+      - promises.md
+      - comparison.md
+  - Deploy:
       - swarm.md
       - own-stack.md
+      - plain-stack.md
       - hosts.md
+      - production.md
       - adopt.md
       - migrate.md
-      - production.md
-      - queues.md
-      - change.md
-      - configure.md
-      - logins.md
-      - versions.md
-      - scale.md
-      - tls.md
-      - rotate.md
-      - lost-env.md
-      - maintenance.md
-      - patch-hosts.md
-      - messages.md
-      - backup.md
-      - restore-volumes.md
+  - Operate:
+      - Change:
+          - change.md
+          - configure.md
+          - queues.md
+          - versions.md
+          - scale.md
+          - tls.md
+          - rotate.md
+      - Maintain:
+          - maintenance.md
+          - patch-hosts.md
+          - backup.md
+          - messages.md
+      - Watch:
+          - status-page.md
+          - notifications.md
+          - warnings.md
+          - monitoring.md
+  - Recover:
+      - troubleshooting.md
+      - dead-host.md
       - disks.md
       - links.md
-      - status-page.md
-      - warnings.md
-      - notifications.md
-      - monitoring.md
-      - troubleshooting.md
-      - security.md
-  - Use:
-      - connect.md
-      - proxy.md
-      - applications.md
-      - tasks.md
-      - functions.md
-      - submit.md
-      - deploy-app.md
-      - workers.md
-      - django.md
-      - fastapi.md
-  - Understand:
-      - concepts.md
-      - glossary.md
-      - promises.md
-      - testing.md
-      - comparison.md
-      - benchmarks.md
-      - architecture.md
-      - contributing.md
-      - adding-an-operation.md
-  - Reference:
-      - commands.md
-      - settings.md
-      - http.md
-      - metrics.md
-      - python.md
+      - repairs.md
+      - restore-volumes.md
+      - lost-env.md
       - failure-cases.md
+  - Write applications:
+      - Clients:
+          - connect.md
+          - proxy.md
+          - celery.md
+          - protocols.md
+          - applications.md
+          - own-workers.md
+      - Tasks:
+          - tasks.md
+          - functions.md
+          - submit.md
+          - deploy-app.md
+          - workers.md
+          - django.md
+          - fastapi.md
+  - Look up:
+      - Reference:
+          - commands.md
+          - settings.md
+          - http.md
+          - metrics.md
+          - python.md
+          - redis.md
+          - timing.md
+          - security.md
+          - benchmarks.md
+          - glossary.md
+      - Rare cases:
+          - logins.md
+          - change-checks.md
+          - conversion.md
+          - migration-rules.md
+          - backup-rules.md
+          - damage.md
+          - plugin-data.md
+      - Versions:
+          - rabbitmq-versions.md
+          - tested-versions.md
+          - earlier-releases.md
+          - changelog.md
+  - Contribute:
+      - contributing.md
+      - architecture.md
+      - design.md
       - rules.md
-      - redis.md
-      - changelog.md
+      - testing.md
+      - adding-an-operation.md
+      - source-glossary.md

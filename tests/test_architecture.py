@@ -259,7 +259,8 @@ def test_what_make_mutants_changes_is_there() -> None:
 
 
 def test_the_files_that_the_architecture_names_exist() -> None:
-    named = re.findall(r"`(\w+/[\w/]+\.(?:py|erl))`", (PACKAGE.parent / "docs/architecture.md").read_text())
+    pages = "".join((PACKAGE.parent / "docs" / page).read_text() for page in ("architecture.md", "design.md"))
+    named = re.findall(r"`(\w+/[\w/]+\.(?:py|erl))`", pages)
 
     assert len(named) > 30
     assert [name for name in named if not (PACKAGE / name).exists() and not (PACKAGE.parent / name).exists()] == []

@@ -88,7 +88,7 @@ def _pages(*left_out: str) -> dict[str, str]:
     return {path.name: generated.sub("", path.read_text()) for path in paths if path.name not in left_out}
 
 
-_CONTRIBUTORS_PAGES = ("CONTRIBUTING.md", "testing.md", "architecture.md", "adding-an-operation.md")
+_CONTRIBUTORS_PAGES = ("CONTRIBUTING.md", "testing.md", "architecture.md", "design.md", "adding-an-operation.md")
 _PATH_IN_REPOSITORY = re.compile(r"(?:tests|scripts|docs|bench)/[\w./*-]*|(?:[\w-]+/)+[\w*]+\.(?:py|erl)")
 _SHORT_PATH = re.compile(r"\w+\.(?:py|erl)|(?:[\w-]+/)+")  # elsewhere, these are the reader's own files
 _NOT_IN_A_CHECKOUT = {"dist/", "site/"}
@@ -181,7 +181,7 @@ def test_every_command_of_the_checklist_has_an_expected_output() -> None:
 def test_the_manual_uses_no_released_spelling() -> None:
     """Only their table and the changelog name them. `make demo` stays, because it also installs what a demo needs."""
     pages = _pages("CHANGELOG.md", "benchmarks.md", "failure-cases.md")  # code writes the last two
-    pages["commands.md"] = re.sub(r"(?ms)^## Released spellings$.*?^## ", "", pages["commands.md"])
+    pages["earlier-releases.md"] = pages["earlier-releases.md"].partition("\n## Released spellings\n")[0]
     makefile = (TOP / "Makefile").read_text()
     of_clusters = re.findall(r"^([a-z-]+):.*##", makefile[: makefile.index("##@ tests and tools")], re.MULTILINE)
     targets = "|".join(sorted(set(of_clusters) - {"help", "setup", "demo"}))

@@ -42,7 +42,7 @@ def test_members_keep_their_name_their_volume_and_the_liveness_check(file: str) 
         assert service.get("healthcheck") == ({"interval": "1m"} if file == DEV else None)
 
 
-@pytest.mark.parametrize("file", [DEV, STACK, "docs/compose.md"])
+@pytest.mark.parametrize("file", [DEV, STACK, "docs/plain-stack.md"])
 def test_the_default_images_are_those_of_a_new_stack(file: str) -> None:
     defaults = dict(re.findall(r"\$\{(?:DEV_)?(\w+_(?:IMAGE|BASE)):-(.*?)\}", (TOP / file).read_text()))
 

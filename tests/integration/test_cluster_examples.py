@@ -16,7 +16,7 @@ from tests.support.clusters.cluster import HOST, Cluster, await_ready, drain, ge
 from tests.support.common import ENDLESS_SECONDS, PATIENCE_SECONDS, child_process, wait_until
 
 ROOT = Path(__file__).parents[2]
-DOCUMENTS = ("README.md", "docs/connect.md", "docs/applications.md")
+DOCUMENTS = ("docs/demo.md", "docs/connect.md", "docs/celery.md", "docs/own-workers.md", "docs/applications.md")
 SENDER = "import shop, sys\nfor line in sys.stdin: eval(line, vars(shop))"
 RETRYING_TASK = """
 @app.task(bind=True, max_retries=None)
@@ -102,7 +102,7 @@ def test_an_application(formed: Cluster, monkeypatch: pytest.MonkeyPatch) -> Non
     assert run("# An application, with aio-pika", told) == "hello\n"
 
 
-def test_the_programs_of_the_readme_count_every_message(formed: Cluster) -> None:
+def test_the_programs_of_the_demo_count_every_message(formed: Cluster) -> None:
     """Without the pause that leaves the reader time to kill members; `test_cluster_client.py` kills them."""
     told = formed.told()
     with child_process([sys.executable, "-c", example("# Counts what")], env=told, stdout=subprocess.PIPE) as consumer:

@@ -1,4 +1,4 @@
-"""stack.yml, with the commands of docs/compose.md as they are written there."""
+"""stack.yml, with the commands of docs/plain-stack.md as they are written there."""
 
 from collections.abc import Iterator
 from pathlib import Path

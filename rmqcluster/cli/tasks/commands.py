@@ -34,7 +34,7 @@ PRIORITY = click.Choice(["high", "normal", "low"], case_sensitive=False)
 
 @click.group()
 def task() -> None:
-    """Tasks that workers run, once each, with their whole history."""
+    """Tasks that workers run at least once, each with its whole history."""
 
 
 def _submit_to_stack(target: "StackTarget", payload: str, **_: object) -> int:

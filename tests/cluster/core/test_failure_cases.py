@@ -13,7 +13,7 @@ TEXT = DOCUMENT.read_text()
 TROUBLESHOOTING, MAINTENANCE = (
     DOCUMENT.with_name(name).read_text() for name in ("troubleshooting.md", "maintenance.md")
 )
-SECTIONS = TROUBLESHOOTING.split("\n## ")[1:]
+SECTIONS = TROUBLESHOOTING.partition("\n## See also")[0].split("\n## ")[1:]
 
 
 def test_every_screen_is_quoted_once() -> None:

@@ -224,6 +224,6 @@ def test_a_streams_replica_that_never_finishes_its_start_is_stuck(is_moving, stu
 
 
 def test_the_manual_has_the_same_commands():
-    manual = (Path(__file__).parents[3] / "docs/troubleshooting.md").read_text()
+    manual = (Path(__file__).parents[3] / "docs/repairs.md").read_text()
     assert repairs.START_REPLICAS in manual
     assert repairs.SET_VHOSTS_ASIDE in manual
