@@ -43,40 +43,46 @@ REPORT = Path(__file__).parent.parent / "docs" / "benchmarks.md"
 class Group:
     """One table of the report; `measure` gets how often, where that may be chosen."""
 
+    subject: str
     title: str
     measure: Callable[[int, Say], list[Row]]
     times: int
     unit: str
 
 
+LOSS = "A member is lost"
+STRAIN = "Stalls, bad links and overload"
+CHANGES = "Planned changes"
+COST = "Processor time and memory"
+PYTHON = "The Python client and tasks"
 GROUPS = {
-    "life": Group("Start and crash", life.measure, 3, "rounds"),
-    "restraint": Group("Hiccups and rushes", restraint.measure, 1, "rounds"),
-    "limping": Group("A member limps", limping.measure, limping.FAULT_SECONDS, "seconds of each fault"),
-    "idle": Group("An idle cluster", idle.measure, 1, "minutes"),
-    "variants": Group("Variants of an idle cluster", idle.measure_variants, 2, "minutes"),
-    "rest": Group("At rest", life.measure_rest, 2, "minutes"),
-    "queues": Group("Many queues", queues.measure, 1500, "queues"),
-    "watching": Group("The lease holder", watching.measure, 1500, "queues"),
-    "failover": Group("Failover", failover.measure, 2, "rounds of each kind"),
-    "healing": Group("Healing", healing.measure, 3, "rounds"),
-    "pause": Group("What a publisher sees", pause.measure, 10, "kills of each"),
-    "rollout": Group("A rolling change", rollout.measure, 3, "rounds of each"),
-    "rotation": Group("A cookie rotation", rollout.measure_rotations, 5, "rotations"),
-    "conversion": Group("A conversion", conversion.measure, 5, "conversions"),
-    "definitions": Group("An edit of the definitions", definitions.measure, 3, "rounds"),
-    "outage": Group("One publisher, its member lost", outage.measure, 10, "kills"),
-    "hostloss": Group("A host loses its power", hostloss.measure, 5, "losses of each"),
-    "proxy": Group("Through the proxy", proxy.measure, 3, "rounds of each fault"),
-    "client": Group("Applications", client.measure, 5, "rounds"),
-    "bus": Group("Instances, slices, independent brokers", bus.measure, 3, "rounds"),
-    "mover": Group("Moving messages", mover.measure, 200_000, "messages of 1 KiB"),
-    "migration": Group("A migration", migration.measure, 100_000, "messages of 1 KiB"),
-    "tasks": Group("Tasks", tasks.measure, 3, "rounds"),
-    "coroutines": Group("Async tasks", coroutines.measure, 2, "rounds"),
-    "django": Group("Django jobs", django_jobs.measure, 3, "rounds"),
-    "browsers": Group("Open status pages", browsers.measure, 3, "rounds"),
-    "scan": Group("The monitor's scan", scan.measure, 100, "scans of each size"),
+    "life": Group(LOSS, "Start and crash", life.measure, 3, "rounds"),
+    "restraint": Group(STRAIN, "Hiccups and rushes", restraint.measure, 1, "rounds"),
+    "limping": Group(STRAIN, "A member limps", limping.measure, limping.FAULT_SECONDS, "seconds of each fault"),
+    "idle": Group(COST, "An idle cluster", idle.measure, 1, "minutes"),
+    "variants": Group(COST, "Variants of an idle cluster", idle.measure_variants, 2, "minutes"),
+    "rest": Group(COST, "At rest", life.measure_rest, 2, "minutes"),
+    "queues": Group(COST, "Many queues", queues.measure, 1500, "queues"),
+    "watching": Group(COST, "The lease holder", watching.measure, 1500, "queues"),
+    "failover": Group(LOSS, "Failover", failover.measure, 2, "rounds of each kind"),
+    "healing": Group(LOSS, "Healing", healing.measure, 3, "rounds"),
+    "pause": Group(LOSS, "What a publisher sees", pause.measure, 10, "kills of each"),
+    "rollout": Group(CHANGES, "A rolling change", rollout.measure, 3, "rounds of each"),
+    "rotation": Group(CHANGES, "A cookie rotation", rollout.measure_rotations, 5, "rotations"),
+    "conversion": Group(CHANGES, "A conversion", conversion.measure, 5, "conversions"),
+    "definitions": Group(CHANGES, "An edit of the definitions", definitions.measure, 3, "rounds"),
+    "outage": Group(LOSS, "One publisher, its member lost", outage.measure, 10, "kills"),
+    "hostloss": Group(LOSS, "A host loses its power", hostloss.measure, 5, "losses of each"),
+    "proxy": Group(LOSS, "Through the proxy", proxy.measure, 3, "rounds of each fault"),
+    "client": Group(PYTHON, "Applications", client.measure, 5, "rounds"),
+    "bus": Group(PYTHON, "Instances, slices, independent brokers", bus.measure, 3, "rounds"),
+    "mover": Group(CHANGES, "Moving messages", mover.measure, 200_000, "messages of 1 KiB"),
+    "migration": Group(CHANGES, "A migration", migration.measure, 100_000, "messages of 1 KiB"),
+    "tasks": Group(PYTHON, "Tasks", tasks.measure, 3, "rounds"),
+    "coroutines": Group(PYTHON, "Async tasks", coroutines.measure, 2, "rounds"),
+    "django": Group(PYTHON, "Django jobs", django_jobs.measure, 3, "rounds"),
+    "browsers": Group(COST, "Open status pages", browsers.measure, 3, "rounds"),
+    "scan": Group(COST, "The monitor's scan", scan.measure, 100, "scans of each size"),
 }
 
 
@@ -88,7 +94,6 @@ def main(arguments: Sequence[str] | None = None) -> None:
     parser.add_argument("--dry", action="store_true", help="show the rows and leave the report as it is")
     asked = parser.parse_args(arguments)
     rabbitmq.activate()
-    titles = [group.title for group in GROUPS.values()]
     for name in asked.only:
         group, times = GROUPS[name], max(1, getattr(asked, name))
         ticks = steal.cpu_ticks()
@@ -98,7 +103,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
         print(how, *(row.with_verdict() for row in rows), sep="\n", flush=True)
         if not asked.dry:  # after each group: one that fails takes nothing away from those before
             old = REPORT.read_text() if REPORT.exists() else ""
-            REPORT.write_text(report(old, titles, group.title, how, rows))
+            REPORT.write_text(report(old, group.subject, group.title, how, rows))
 
 
 if __name__ == "__main__":

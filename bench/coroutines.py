@@ -53,12 +53,12 @@ def measure(rounds: int, say: Say) -> list[Row]:
                 say(f"rmqcluster: {ours[-1]:.1f} s, Taskiq: {theirs[-1]:.1f} s")
         with _taskiq(demo, TASKIQ_DEFAULT_PREFETCH) as them:
             untuned = _seconds(them)
-    what, ratio = f"{TASKS:,} async tasks that sleep {SLEEP_SECONDS:g} s", middle(theirs) / middle(ours)
+    what, ratio = f"{TASKS:,} async tasks that sleep {SLEEP_SECONDS:g} s", middle(ours) / middle(theirs)
     return [
-        Row(f"{what}, in {SLOTS} processes (ratio of the rates: higher is better)", spread(ours),
-            f"Taskiq: {spread(theirs)}", f"{ratio:.2f}", "≥ 1.0", ratio >= 1),
+        Row(f"{what}, in {SLOTS} processes", spread(ours),
+            f"Taskiq: {spread(theirs)}", f"{ratio:.2f}", "≤ 1.0", ratio <= 1),
         Row("", "", f"Taskiq with its default prefetch of {TASKIQ_DEFAULT_PREFETCH}: {spread([untuned])}",
-            f"{untuned / middle(ours):.2f}", "-", None),
+            f"{middle(ours) / untuned:.2f}", "-", None),
     ]  # fmt: skip
 
 

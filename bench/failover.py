@@ -88,7 +88,7 @@ def _lose_host(cluster: Cluster, store: RedisStore, lease_too: bool, found: Foun
     cluster.kill_node(victim)
     loss = _await_labels(cluster, victim, began)
     found.losses[lease_too].append(loss)
-    say(f"host of the master lost, {KINDS[lease_too]}: elected {loss.elected:.2f} s, right {loss.right:.2f} s")
+    say(f"the master killed, {KINDS[lease_too]}: elected {loss.elected:.2f} s, right {loss.right:.2f} s")
     back = _come_back(cluster, store, victim, survivor, ledger)
     found.returns.append(back)
     say(
@@ -164,7 +164,7 @@ def _loss_rows(found: Found, ttl: float) -> list[Row]:
     for kind, words in KINDS.items():
         right, elected = ([getattr(loss, what) for loss in found.losses[kind]] for what in ("right", "elected"))
         reach = ttl + GRACE_SECONDS
-        rows.append(Row(f"master {words}: its host is lost, until Redis is correct", spread(right),
+        rows.append(Row(f"master {words}: it is killed, until Redis is correct", spread(right),
                         "-", "-", f"≤ TTL + {GRACE_SECONDS:g} = {reach:g} s", max(right) <= reach))  # fmt: skip
         rows.append(Row("the same, until there is a new master", spread(elected), "-", "-",
                         f"≤ {reach:g} s, sooner", max(elected) <= reach))  # fmt: skip
@@ -177,7 +177,7 @@ def _return_rows(found: Found, settle: float) -> list[Row]:
     pauses = [one.pause for one in back]
     confirmed, lost = sum(one.confirmed for one in back), sum(one.lost for one in back)
     return [
-        Row("the host starts again, until all its replicas are online", spread([one.whole for one in back])),
+        Row("the member starts again, until all its replicas are online", spread([one.whole for one in back])),
         Row("from then until queue leaders are spread", spread(late), "-", "-",
             f"≤ settle time + {SETTLE_GRACE_SECONDS:g} = {reach:g} s", max(late) <= reach),
         Row("pause of a publisher during this return", f"{middle(pauses):.2f} s (at most {max(pauses):.2f})"),

@@ -68,7 +68,7 @@ def measure(kills: int, say: Say) -> list[Row]:
             f"kombu: {spread(theirs)}", f"{ratio:.2f}",
             f"≤ {KILL_SLACK:g}, longest ≤ {KILL_SECONDS:g} s", ratio <= KILL_SLACK and max(ours) <= KILL_SECONDS),
         *(
-            Row(f"pause when its member hangs, and {'leads' if leads else 'does not lead'} the queue",
+            Row(f"pause when its member stalls, and {'leads' if leads else 'does not lead'} the queue",
                 spread(found["ours"]), f"kombu: {spread(found['kombu'])}; aio-pika: {spread(found['aio-pika'])}", "-",
                 f"longest ≤ {HANG_TARGET_SECONDS[leads]:g} s", max(found["ours"]) <= HANG_TARGET_SECONDS[leads])
             for leads, found in hung.items()

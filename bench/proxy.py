@@ -47,9 +47,9 @@ THROUGHPUT_RATIO_MIN = 0.85
 MEMORY_MIB_MAX = 100
 FAULTS: dict[str, Callable[[NetCluster, int], None]] = {
     KILL: NetCluster.kill,
-    "a frozen broker": lambda cluster, victim: cluster.pause_process(cluster.broker_pid(victim)),
-    "a frozen member": NetCluster.pause,
-    "a host without power": NetCluster.lose,
+    "a stall of the broker": lambda cluster, victim: cluster.pause_process(cluster.broker_pid(victim)),
+    "a stall of the member": NetCluster.pause,
+    "a power cut": NetCluster.lose,
 }
 Way = tuple[str, bool]  # the library, and whether it goes through the proxy
 WAYS = [way for way in product(LIBRARIES, (False, True)) if way != (OURS, True)]
@@ -174,8 +174,9 @@ def _pause_rows(title: str, pauses: Mapping[Way, list[float]]) -> Iterator[Row]:
         row = Row(library, _shown(pauses[library, True]), f"directly: {_shown(pauses[library, False])}")
         seconds = middle(pauses[library, True])
         if title == KILL:
-            ratio = (seconds - FIXED_DELAY_SECONDS.get(library, 0)) / middle(pauses[OURS, False])
-            yield replace(row, ratio=f"{ratio:.2f}", target=f"≤ {PAUSE_RATIO_MAX:g}", met=ratio <= PAUSE_RATIO_MAX)
+            ratio = seconds / middle(pauses[library, False])
+            limit = PAUSE_RATIO_MAX * middle(pauses[OURS, False]) + FIXED_DELAY_SECONDS.get(library, 0)
+            yield replace(row, ratio=f"{ratio:.2f}", target=f"≤ {limit:.2f} s", met=seconds <= limit)
         else:
             yield replace(row, target=f"≤ {SILENT_SECONDS_MAX:g} s", met=seconds <= SILENT_SECONDS_MAX)
 

@@ -1,4 +1,4 @@
-"""The report: a section for each RabbitMQ series, in it a table for each group of measurements.
+"""The report: a section for each subject, and in it the groups of measurements, with a table for each series.
 
 A run replaces the tables of the groups that it measured, and leaves the introduction, all others and all remarks.
 The report is for users, so targets and verdicts appear only in what a run prints.
@@ -6,9 +6,10 @@ The report is for users, so targets and verdicts appear only in what a run print
 
 import os
 import platform
+import re
 import statistics
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
@@ -17,6 +18,7 @@ from rmqcluster.broker.version import find_scripts
 HEAD = "# Benchmarks\n"
 COLUMNS = ("| what | rmqcluster | peer | ratio |", "|---|---|---|---|")
 REMARKS = "\nRemarks: "
+SERIES_LABEL = re.compile(r"\n\*\*RabbitMQ (\S+):\*\* ")
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,14 +39,6 @@ class Row:
     def with_verdict(self) -> str:
         verdict = "measured" if self.met is None else ("met" if self.met else "MISSED")
         return f"{self.for_report()} {self.target} | {verdict} |"
-
-
-@dataclass(slots=True)
-class Section:
-    """The part of the report for one series."""
-
-    preface: str
-    tables: dict[str, str]  # title of the group -> what stands below it
 
 
 def middle(values: Sequence[float]) -> float:
@@ -72,32 +66,37 @@ def machine() -> str:
     )
 
 
-def parse(text: str) -> dict[str, Section]:
-    """The sections of a report, by their headings."""
-    sections = {}
-    for part in ("\n" + text).split("\n## ")[1:]:
-        head, *groups = part.split("\n### ")
-        series, _, preface = head.partition("\n")
-        tables = {title.strip(): body.strip() for title, _, body in (group.partition("\n") for group in groups)}
-        sections[series.strip()] = Section(preface.strip(), tables)
-    return sections
+def _sections(text: str, marker: str) -> tuple[str, dict[str, str]]:
+    """Split at the headings with this marker. Return what precedes them, and the text below each by its title."""
+    preface, *parts = text.split(f"\n{marker} ")
+    return preface, {title: f"\n{body}" for title, _, body in (part.partition("\n") for part in parts)}
 
 
-def report(old: str, titles: Sequence[str], title: str, how: str, rows: Sequence[Row]) -> str:
-    """The document with these rows under `title`, in the section of this series.
+def _joined(preface: str, marker: str, sections: Mapping[str, str]) -> str:
+    return preface + "".join(f"\n{marker} {title}{body}" for title, body in sections.items())
 
-    `titles` is the order in which the groups stand; `how` is the command and how often it measured. The table names
-    its machine unless the section's preface does.
+
+def _with_table(group: str, series: str, table: str) -> str:
+    """Return a group's text with `table` as the one for this series. The newest series comes first."""
+    measured, separator, remarks = group.partition(REMARKS)
+    _, *parts = SERIES_LABEL.split(measured)
+    tables = dict(zip(parts[::2], parts[1::2], strict=True)) | {series: table}
+    ordered = sorted(tables, key=lambda name: [int(number) for number in re.findall(r"\d+", name)], reverse=True)
+    return "\n" + "".join(f"\n**RabbitMQ {name}:** {tables[name]}" for name in ordered) + separator + remarks
+
+
+def report(old: str, subject: str, title: str, how: str, rows: Sequence[Row]) -> str:
+    """Return the document with these rows as this series' table of the group `title`.
+
+    `how` is the command and how often it measured. The table names its machine unless the introduction does.
+    A new group goes to the end of its subject.
     """
-    sections, measured_on = parse(old), machine()
-    section = sections.setdefault(f"RabbitMQ {'.'.join(version().split('.')[:2])}", Section("", {}))
-    caption = f"{how}, {datetime.now(UTC):%Y-%m-%d}" + ("." if measured_on in section.preface else f": {measured_on}")
-    _, has_remarks, remarks = section.tables.get(title, "").partition(REMARKS)
-    lines = [caption, "", *COLUMNS, *(row.for_report() for row in rows if row.in_report)]
-    section.tables[title] = "\n".join([*lines, REMARKS + remarks] if has_remarks else lines)
-    text = old.partition("\n## ")[0] or HEAD
-    for series, section in sections.items():
-        text += f"\n## {series}\n" + (f"\n{section.preface}\n" if section.preface else "")
-        for group in sorted(section.tables, key=lambda t: titles.index(t) if t in titles else len(titles)):
-            text += f"\n### {group}\n\n{section.tables[group]}\n"
-    return text
+    introduction, subjects = _sections(old or HEAD, "##")
+    preface, groups = _sections(subjects.get(subject, "\n"), "###")
+    measured_on = machine()
+    caption = f"{how}, {datetime.now(UTC):%Y-%m-%d}" + ("." if measured_on in introduction else f": {measured_on}")
+    lines = [caption, "", *COLUMNS, *(row.for_report() for row in rows if row.in_report), ""]
+    series = ".".join(version().split(".")[:2])
+    groups[title] = _with_table(groups.get(title, ""), series, "\n".join(lines))
+    subjects[subject] = _joined(preface, "###", groups)
+    return _joined(introduction, "##", subjects)

@@ -27,30 +27,49 @@ def test_a_run_replaces_one_table_and_keeps_its_remarks(table):
     rows = [table.Row("rate", "2/s", "Celery: 4/s", "0.50", "≥ 1", False), table.Row("check", "ok", in_report=False)]
     head, rest = PAGE.split("### Tasks\n")
 
-    page = table.report(PAGE, TITLES, "Tasks", "`--only tasks`", rows)
+    page = table.report(PAGE, "The Python client and tasks", "Tasks", "`--only tasks`", rows)
 
     assert re.sub(r"(`--only tasks`), [\d-]+", r"\1", page) == (
-        f"{head}### Tasks\n\n`--only tasks`: Another machine.\n\n"
+        f"{head}### Tasks\n\n**RabbitMQ 4.2:** `--only tasks`: Another machine.\n\n"
         "| what | rmqcluster | peer | ratio |\n|---|---|---|---|\n| rate | 2/s | Celery: 4/s | 0.50 |\n"
         + rest[rest.index("\nRemarks: ") :]
     )
     assert rows[0].with_verdict().endswith("| ≥ 1 | MISSED |")
 
 
-def test_a_machine_that_the_section_names_is_not_repeated(table):
-    old = "# Benchmarks\n\n## RabbitMQ 4.2\n\nMeasured on: Another machine.\n"
+def test_a_machine_that_the_introduction_names_is_not_repeated(table):
+    old = "# Benchmarks\n\nMeasured on: Another machine.\n"
 
-    page = table.report(old, TITLES, "Tasks", "`--only tasks`", [table.Row("rate", "2/s")])
+    page = table.report(old, "Python", "Tasks", "`--only tasks`", [table.Row("rate", "2/s")])
 
     assert page.startswith(old)
     assert page.count("Another machine.") == 1
 
 
 def test_every_table_has_its_command_and_its_method(table):
-    bodies = [body for section in table.parse(PAGE).values() for body in section.tables.values()]
+    bodies = re.split(r"(?m)^### .*\n", PAGE)[1:]
 
-    assert len(bodies) == len(TITLES) > 10
-    assert [body for body in bodies if not body.startswith("`--only ") or table.REMARKS not in body] == []
+    assert len(bodies) == len(set(TITLES)) > 10
+    assert [body for body in bodies if body.count(table.REMARKS) != 1] == []
+    assert [body for body in bodies if not 0 < body.count(":** `--only ") == body.count(table.COLUMNS[0])] == []
+
+
+@pytest.mark.parametrize(
+    ("version", "subject", "title", "follower"),
+    [
+        ("4.10.0", "Stalls, bad links and overload", "Hiccups and rushes", "\n**RabbitMQ 4.3:** `--only restraint`"),
+        ("3.13.7", "Stalls, bad links and overload", "Hiccups and rushes", "\nRemarks: "),
+        ("4.2.5", "Planned changes", "A new group", "\n## Processor time and memory"),
+    ],
+)
+def test_a_new_table_goes_to_its_subject_and_changes_nothing_else(table, version, subject, title, follower):
+    table.version = lambda: version
+
+    page = table.report(PAGE, subject, title, "`--only new`", [table.Row("rate", "2/s")])
+
+    before, after = re.split(r"(?:\n### A new group\n)?\n.*`--only new`.*\n\n(?:\|.*\n){3}", page)
+    assert before + after == PAGE
+    assert after.startswith(follower)
 
 
 def test_a_caption_names_the_steal_time_of_its_own_run():
