@@ -94,7 +94,7 @@ def _stranded(report: QueueReport) -> Iterator[QueueNote]:
             clients += f", and publishers to {_listed(queues.exchanges)[:EXAMPLE_CHARACTERS]}"
         yield QueueNote(
             f"{count} of {queues.node} left behind; BLOCKED are {clients}",
-            f"if this lasts, bring that member back, and see {temporary.SETTING} in docs/connect.md",
+            f"if this lasts, bring that member back, and see {temporary.SETTING} in docs/timing.md",
             NoteKind.REFUSING,
         )
 
