@@ -82,22 +82,56 @@ class Chain:
         return " && ".join(map(str, self.commands))
 
 
+@dataclass(frozen=True, slots=True)
+class ToolCommand:
+    """A command of RabbitMQ's own tools. `line` begins with the tool, such as `rabbitmqctl`.
+
+    It may run beside any member, so one that concerns a particular member has to name that with `--node`.
+    """
+
+    line: str
+
+    def __str__(self) -> str:
+        return self.written_for(Here.shell)
+
+    def written_for(self, _shell: Shell) -> str:
+        return self.line
+
+
+@dataclass(frozen=True, slots=True)
+class LiteralCommand:
+    """Another program's command, such as `docker node ls`, which is typed the same way in every shell."""
+
+    line: str
+
+    def written_for(self, _shell: Shell) -> str:
+        return self.line
+
+
+@dataclass(frozen=True, slots=True)
+class StepStart:
+    """Marks where a step begins in advice that has several. `steps.py` sets it."""
+
+
+AnyCommand = Command | ToolCommand | LiteralCommand
+AdvicePart = str | AnyCommand | StepStart
+
+
 class Advice(str):
-    """A sentence that keeps its commands as objects, so that each reader can print them for its own shell.
+    """A sentence that keeps its steps and commands as objects, so that each reader can print them in its own way.
 
     It is an ordinary string to any code that prints, compares or stores it. In that string, the commands are written
     for the shell `written_for`, which by default is `PLAIN` and not `Here.shell`. Putting it into an f-string loses the
-    command objects, so join advice with `Advice(first, second)`.
+    objects, so join advice with `Advice(first, second)`.
     """
 
-    parts: tuple[str | Command, ...]
+    parts: tuple[AdvicePart, ...]
     shell: Shell
 
-    def __new__(cls, *parts: str | Command, written_for: Shell = PLAIN) -> "Advice":
+    def __new__(cls, *parts: AdvicePart, written_for: Shell = PLAIN) -> "Advice":
         groups = (part.parts if isinstance(part, Advice) else (part,) for part in parts)
         flat = tuple(inner for group in groups for inner in group if inner)
-        texts = (part if isinstance(part, str) else part.written_for(written_for) for part in flat)
-        advice = super().__new__(cls, "".join(texts))
+        advice = super().__new__(cls, _as_line(flat, written_for))
         advice.parts = flat
         advice.shell = written_for
         return advice
@@ -118,7 +152,21 @@ class Advice(str):
 
     @property
     def commands(self) -> list[Command]:
+        """The commands of rmqcluster itself."""
         return [part for part in self.parts if isinstance(part, Command)]
+
+
+def _as_line(parts: Iterable[AdvicePart], shell: Shell) -> str:
+    """Write advice as `(1) do this (2) if that fails: COMMAND`, which JSON and earlier releases show."""
+    line = ""
+    step_count = 0
+    for part in parts:
+        if isinstance(part, StepStart):
+            step_count += 1
+            line += "(1) " if step_count == 1 else f" ({step_count}) "
+        else:
+            line += part if isinstance(part, str) else part.written_for(shell)
+    return line
 
 
 BUILD = DeployCommand("build")
@@ -137,11 +185,20 @@ CONVERT_ALL = Command("convert --all")
 MIGRATE = Command("migrate")
 PROVISION = Command("provision")
 REMOVE_LEFTOVERS = Command("provision --remove-leftovers")
-# How to restart one broker: its supervisor boots it again after the stop. `rmqcluster restart` would not do,
-# because it waits until the cluster is fully replicated.
-HOW_TO_RESTART = "Run there: rabbitmqctl stop"
-TOOLS = "rabbitmqctl|rabbitmq-[a-z]+|docker"  # a pattern for the other programs whose commands advice may end with
-_SPACE_BEFORE_LOOKALIKE = re.compile(rf" (?=\(\d+\))|(?<=:) (?= *(?:{TOOLS}))")
+HOW_TO_RESTART = "(run there: rabbitmqctl stop)"  # kept for importers; advice uses `orderly_restart`
+
+
+def rabbitmqctl(node: str, arguments: str) -> ToolCommand:
+    """Return a command of `rabbitmqctl` for the broker of this member."""
+    return ToolCommand(f"rabbitmqctl -n {shell_word(node)} {arguments}")
+
+
+def orderly_restart(node: str) -> ToolCommand:
+    """Return the command that stops one broker, which its supervisor then boots again.
+
+    `restart` and `restart-broker` would not do for a stuck queue, because they need its replicas to have caught up.
+    """
+    return rabbitmqctl(node, "stop")
 
 
 def with_names(words: str, *names: str, **options: str) -> str:
@@ -159,14 +216,13 @@ def with_names(words: str, *names: str, **options: str) -> str:
 def shell_word(text: str) -> str:
     """Quote a text as one shell argument, on one line.
 
-    Control characters, on which a terminal would act, are escaped in the $'…' syntax of bash and zsh. What `steps.py`
-    would take for a step or a command is spelled differently, with the same meaning for the shell.
+    Control characters, on which a terminal would act, are escaped in the $'…' syntax of bash and zsh.
     """
     if re.fullmatch(r"[\w@%+=:,./-]+", text, re.ASCII):
         return text
     if text.isprintable():
-        return "'" + _SPACE_BEFORE_LOOKALIKE.sub(" ''", text.replace("'", "'\"'\"'")) + "'"
-    return "$'" + _SPACE_BEFORE_LOOKALIKE.sub(r"\\040", "".join(map(_escaped, text))) + "'"
+        return "'" + text.replace("'", "'\"'\"'") + "'"
+    return "$'" + "".join(map(_escaped, text)) + "'"
 
 
 def _escaped(character: str) -> str:

@@ -3,8 +3,7 @@
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 
-from rmqcluster.base.commands import shell_word
-from rmqcluster.base.steps import as_prose
+from rmqcluster.base.commands import Advice, ToolCommand, shell_word
 from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
 from rmqcluster.broker.version import as_numbers
 from rmqcluster.cluster.core.upkeep import listed
@@ -90,20 +89,21 @@ def _risk(queue: Row, exchanges: Collection[tuple[object, object]], has_default:
     elif operator_policy := queue.get("operator_policy"):
         limit = DEFAULT_LIMIT
         # Both fixes below lift RabbitMQ's default limit, since DELIVERY_LIMIT is so high that it means "unlimited".
-        fix = f'add "delivery-limit": {DELIVERY_LIMIT} to the operator policy {as_prose(shown(str(operator_policy)))}'
+        fix = f'add "delivery-limit": {DELIVERY_LIMIT} to the operator policy {shown(str(operator_policy))}'
     else:
         limit = DEFAULT_LIMIT
         vhost = str(queue["vhost"])
         option = "--vhost=" if vhost.startswith("-") else "-p "
-        fix = (
-            "finish updating rmqcluster on all members, or type:  rabbitmqctl set_operator_policy "
+        set_policy = ToolCommand(
+            "rabbitmqctl set_operator_policy "
             f"{option}{shell_word(vhost)} --apply-to queues --priority=-1 rmqcluster '.*' "
             f"""'{{"delivery-limit": {DELIVERY_LIMIT}}}'"""
         )
+        fix = Advice("finish updating rmqcluster on all members, or type:  ", set_policy)
     if limit >= UNREACHED_LIMIT:
         return None
     if exchange is not None:
-        fix = f"declare its dead-letter exchange {as_prose(shown(str(exchange)))}, and bind a queue to it"
+        fix = f"declare its dead-letter exchange {shown(str(exchange))}, and bind a queue to it"
     return Finding(ABOUT, Level.WARN, f"a message that is returned more than {limit} times is dropped", fix)
 
 

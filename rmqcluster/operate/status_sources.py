@@ -27,6 +27,7 @@ from rmqcluster.cluster.core.links import LinkFindings
 from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
 from rmqcluster.cluster.core.records import FROZEN, UNRESPONSIVE, Past
+from rmqcluster.cluster.core.remark_parts import RemarkPart
 from rmqcluster.cluster.core.task_health import TaskHealth
 from rmqcluster.cluster.core.workload.report import WorkloadReport
 from rmqcluster.cluster.status.history import EVENTS_READ, read_past
@@ -329,13 +330,20 @@ def _report(node: str, document: Mapping[str, Any]) -> Announcement | None:
         management=_field(row, "management", str),
         http=_field(row, "http", str),
         state=_field(row, "state", str) or "",
-        held=older_releases.hold(held, _field(row, "held_kind", str)) if held else None,
+        held=older_releases.hold(held, _field(row, "held_kind", str), parts=_held_parts(row)) if held else None,
         tls=tls,
         logins=_logins(row),
         links=_links(row),
         reaches=None if reached is None else tuple(map(str, reached)),
         drained=row.get("state") == "drained",
     )
+
+
+def _held_parts(row: Mapping[str, Any]) -> tuple[RemarkPart, ...] | None:
+    try:
+        return fields.remark_parts(row.get("held_parts"))
+    except fields.Malformed:  # an earlier release has none
+        return None
 
 
 def _logins(row: Mapping[str, Any]) -> tuple[LoginCheck, ...] | None:

@@ -2,10 +2,11 @@
 
 import pytest
 
-from rmqcluster.base.commands import Advice, Command, Shell
-from rmqcluster.base.steps import LineKind, list_lines, split_steps, step_lines, steps
+from rmqcluster.base.commands import Advice, Command, LiteralCommand, Shell
+from rmqcluster.base.steps import list_lines, split_steps, step_lines, steps
 from rmqcluster.base.wrapping import wrapped
 from rmqcluster.cluster.core import older_releases
+from rmqcluster.cluster.core.remark_parts import parts_of
 from rmqcluster.cluster.core.remarks import Hold
 
 TWO_WAYS = steps("mount its disk", "", Advice("if that is gone: ", Command("replace rabbit@b")))
@@ -23,7 +24,7 @@ def test_steps_travel_as_one_line_that_earlier_releases_can_print():
 
 def test_the_advice_for_several_members_is_one_list():
     hold = Hold("OLD DISK", TWO_WAYS)
-    received = older_releases.hold(str(hold), "old_copy", hold.commands).do
+    received = older_releases.hold(str(hold), "old_copy", hold.commands, parts_of(hold)).do
 
     assert shown(Advice("rabbit@b: ", received, written_for=Shell(option="--demo")), "start rabbit@c") == [
         "DO   1. rabbit@b: mount its disk",
@@ -49,23 +50,16 @@ def test_a_bare_command_is_not_on_the_line_of_its_label():
     assert shown(Advice(Command("resume"))) == ["DO   run:", "          rmqcluster resume"]
 
 
-@pytest.mark.parametrize(
-    ("advice", "tool"),
-    [
-        ("restart it. Run there: rabbitmqctl stop", "rabbitmqctl stop"),
-        ("run there: rabbitmqctl eval 'a:b(c), d.'", "rabbitmqctl eval 'a:b(c), d.'"),
-        ("restart it (run there: rabbitmqctl stop)", None),
-        ("run there: rabbitmqctl resume_listeners. If that fails, restart it", None),
-    ],
-)
-def test_another_programs_command_is_set_apart_only_if_it_ends_the_step(advice, tool):
-    [step] = split_steps([advice])
-
-    assert [line.text for line in step if line.kind is LineKind.TOOL] == ([tool] if tool else [])
-    assert " ".join(line.text for line in step) == advice
+def test_another_programs_command_is_set_apart_only_if_it_is_given_as_one():
+    assert shown(Advice("see: ", LiteralCommand("docker node ls"))) == ["DO   see:", "          docker node ls"]
+    assert shown("see: docker node ls") == ["DO   see: docker node ls"]
 
 
-@pytest.mark.parametrize("advice", ["start the consumers of / mail (1) , copy (2) ", "(1) alone", "a (2) b"])
+def test_steps_within_a_step_join_the_list():
+    assert steps(Advice("b: ", steps("stop", "start")), "wait") == "(1) b: stop (2) start (3) wait"
+
+
+@pytest.mark.parametrize("advice", ["start the consumers of / mail (1) , copy (2) ", "(1) alone", "a: (1) b (2) c"])
 def test_numbers_in_names_begin_no_step(advice):
     assert shown(advice) == [f"DO   {advice.strip()}"]
 

@@ -477,8 +477,8 @@ def test_a_blank_disk_before_the_adoption(heal, is_found):
         del cluster.members[N3]
         world.changed()
 
-    by_hand = {f"rabbitmqctl forget_cluster_node {N3}": forget_by_hand}
+    by_hand = {f"forget_cluster_node {N3}": forget_by_hand}
     if is_found:
         by_hand = {"mount its volume": lambda: mount(world, N3, good)}
 
-    assert verbs(heal(world, by_hand)) == (["mount"] if is_found else ["rabbitmqctl", "adopt"])
+    assert verbs(heal(world, by_hand)) == (["mount"] if is_found else ["forget_cluster_node", "adopt"])

@@ -89,9 +89,8 @@ def doctor(
 
 def _for_this_shell(finding: Finding) -> Finding:
     """Rewrite the commands in a finding, so that the operator can paste them into this shell."""
-    fix = from_member(finding.fix)
-    # An `Advice` that needs no rewriting is kept, because it knows where its commands are.
-    return replace(finding, fix=finding.fix if fix == finding.fix else fix, found=from_member(finding.found))
+    fix = Advice(finding.fix, written_for=Here.shell) if isinstance(finding.fix, Advice) else from_member(finding.fix)
+    return replace(finding, fix=fix, found=from_member(finding.found))
 
 
 def _check_usage(connect: bool, account: str | None, at: str | None) -> None:

@@ -6,7 +6,7 @@ wherever such records are read.
 """
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from enum import StrEnum
 from typing import TypeVar
@@ -14,6 +14,7 @@ from typing import TypeVar
 from rmqcluster.base.commands import Advice, commands_in
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase
 from rmqcluster.cluster.core.records import Event
+from rmqcluster.cluster.core.remark_parts import RemarkPart, fact_and_advice
 from rmqcluster.cluster.core.remarks import DO, Blocker, BlockerKind, Code, Hold, HoldKind, NoteKind, QueueNote
 
 K = TypeVar("K", bound=StrEnum)
@@ -49,28 +50,33 @@ EVENTS = {
 }
 
 
-def hold(text: str, code: str | None = None, commands: Iterable[str] | None = None) -> Hold:
-    """Decode a hold from its text, and from its code and its advice's commands if the sender included them."""
-    fact, _, advice = text.partition(DO)
-    return Hold(fact, _advice(advice, commands), _kind(text, code, HOLDS, HoldKind.OTHER))
+def hold(
+    text: str, code: str | None = None, commands: Iterable[str] | None = None, parts: Sequence[RemarkPart] | None = None
+) -> Hold:
+    """Decode a hold from its code and its parts. For an older sender, the text and the commands stand in for those."""
+    fact, advice = fact_and_advice(parts) if parts else _from_text(text, commands)
+    return Hold(fact, advice, _kind(text, code, HOLDS, HoldKind.OTHER))
 
 
-def note(text: str, code: str | None = None, commands: Iterable[str] | None = None) -> QueueNote:
-    """Decode a note about queues from its text, and from its code and commands if the sender included them."""
-    fact, _, advice = text.partition(DO)
-    return QueueNote(fact, _advice(advice, commands), _kind(text, code, NOTES, NoteKind.UNKNOWN))
+def note(
+    text: str, code: str | None = None, commands: Iterable[str] | None = None, parts: Sequence[RemarkPart] | None = None
+) -> QueueNote:
+    """Decode a note about queues, in the same way as a hold."""
+    fact, advice = fact_and_advice(parts) if parts else _from_text(text, commands)
+    return QueueNote(fact, advice, _kind(text, code, NOTES, NoteKind.UNKNOWN))
 
 
-def _advice(text: str, commands: Iterable[str] | None) -> Advice:
-    """Rebuild an `Advice` from its text and its commands.
+def _from_text(text: str, commands: Iterable[str] | None) -> tuple[str, Advice]:
+    """Return the fact and the advice in a remark of release 0.15 or earlier, whose advice is always one step.
 
     Releases up to commit c3048f25 send no commands, so those are found in the text. They also append a hint for Swarm
     in brackets, which is cut off because `status` works that out itself.
     """
+    fact, _, advice = text.partition(DO)
     if commands is None:
-        text = text.partition(" (on Swarm: up")[0]
-        commands = commands_in(text)
-    return Advice.restored(text, commands)
+        advice = advice.partition(" (on Swarm: up")[0]
+        commands = commands_in(advice)
+    return fact, Advice.restored(advice, commands)
 
 
 def blocker(text: str, code: str | None = None) -> Blocker:

@@ -120,11 +120,11 @@ class Remark:
 
     @property
     def commands(self) -> list[str]:
-        """The arguments of each rmqcluster command in `do`, which are stored beside the text."""
+        """The arguments of each rmqcluster command in `do`, which earlier releases read beside the text."""
         return [command.words for command in Advice(self.do).commands]
 
     def __str__(self) -> str:
-        # Readers split at the first `DO`, so a queue's name in the fact must not contain one.
+        # Earlier releases split at the first `DO`, so a queue's name in the fact must not contain one.
         fact = re.sub(r" DO:(?= |$)", r"\\x20DO:", self.what)
         return f"{fact}{DO}{self.do}" if self.do else fact
 

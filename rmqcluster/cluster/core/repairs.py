@@ -10,7 +10,14 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 
-from rmqcluster.base.commands import HOW_TO_RESTART, Advice, Command, with_names
+from rmqcluster.base.commands import (
+    Advice,
+    Command,
+    ToolCommand,
+    orderly_restart,
+    rabbitmqctl,
+    with_names,
+)
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence, upkeep
 from rmqcluster.cluster.core.model import Observation
@@ -55,10 +62,14 @@ class Repair:
     fault: str  # describes the fault to the operator
     # Returns the advice for a manual repair, given a node, a virtual host, and the name of a queue or port.
     by_hand: Callable[[str, str, str], str]
-    last_resort: QueueNote | None = None  # shown once the tries are used up
+    last_resort: Callable[[str], QueueNote] | None = None  # for a node; shown once the tries are used up
     at_once: int = 200  # how many things one operation repairs at most
     counted_seconds: float = 3600.0  # how long a try counts towards `TRIES_MAX`
     caution: str = ""  # a condition that is put before the advice of `by_hand`
+
+
+def _delete_replica(words: str, node: str, vhost: str, name: str) -> Advice:
+    return Advice("delete that replica with its files: ", ToolCommand(with_names(words, name, node, vhost=vhost)))
 
 
 # The first repair that is due is made, so the least invasive ones come first.
@@ -67,23 +78,29 @@ REPAIRS = (
         OperationKind.RESTART_LISTENERS,
         partial(part_faults.to_restart, PartKind.LISTENER),
         "a listener has died",
-        lambda node, _, port: f"make sure that no other process uses port {port}, and restart {node}. {HOW_TO_RESTART}",
+        lambda node, _, port: Advice(
+            f"make sure that no other process uses port {port}, and restart {node}: ", orderly_restart(node)
+        ),
     ),
     Repair(
         OperationKind.RESTART_REPLICAS,
         partial(part_faults.to_restart, PartKind.REPLICA),
         "a replica has stopped",
-        lambda *_: f"run on that member: rabbitmqctl eval '{START_REPLICAS}'",
+        lambda node, *_: Advice("run: ", rabbitmqctl(node, f"eval '{START_REPLICAS}'")),
     ),
     Repair(
         OperationKind.RESTART_VHOSTS,
         partial(part_faults.to_restart, PartKind.VHOST),
         "a vhost is down",
-        lambda node, vhost, _: with_names("run: rabbitmqctl restart_vhost", node=node, vhost=vhost),
-        QueueNote(
+        lambda node, vhost, _: Advice(
+            "run: ", ToolCommand(with_names("rabbitmqctl restart_vhost", node=node, vhost=vhost))
+        ),
+        lambda node: QueueNote(
             "its files may be damaged",
-            "last resort, which EMPTIES a member's classic queues in each vhost that cannot start: "
-            f"run there: rabbitmqctl eval '{SET_VHOSTS_ASIDE}'",
+            Advice(
+                "last resort, which EMPTIES a member's classic queues in each vhost that cannot start: ",
+                rabbitmqctl(node, f"eval '{SET_VHOSTS_ASIDE}'"),
+            ),
             NoteKind.STUCK,
         ),
     ),
@@ -91,29 +108,27 @@ REPAIRS = (
         OperationKind.RESTART_SHOVELS,
         partial(part_faults.to_restart, PartKind.SHOVELS),
         "the shovel plugin has stopped",
-        lambda *_: f"run on that member: rabbitmqctl eval '{START_SHOVELS}'",
+        lambda node, *_: Advice("run: ", rabbitmqctl(node, f"eval '{START_SHOVELS}'")),
         counted_seconds=PLUGIN_COUNTED_SECONDS,
     ),
     Repair(
         OperationKind.RESTART_FEDERATION,
         partial(part_faults.to_restart, PartKind.FEDERATION),
         "the federation plugin has stopped",
-        lambda node, *_: f"restart {node}. {HOW_TO_RESTART}",
+        lambda node, *_: Advice(f"restart {node}: ", orderly_restart(node)),
         counted_seconds=PLUGIN_COUNTED_SECONDS,
     ),
     Repair(
         OperationKind.REPAIR_STREAMS,
         queue_facts.untracked_streams,
         "the stream coordinator has lost track of a replica",
-        lambda *_: f"run on any member: rabbitmqctl eval '{MOVE_COORDINATOR}'",
+        lambda *_: Advice("run: ", ToolCommand(f"rabbitmqctl eval '{MOVE_COORDINATOR}'")),
     ),
     Repair(
         OperationKind.REBUILD_REPLICA,
         part_faults.to_rebuild,
         "a replica keeps crashing",
-        lambda node, vhost, name: with_names(
-            "delete that replica with its files: rabbitmq-queues delete_member", name, node, vhost=vhost
-        ),
+        partial(_delete_replica, "rabbitmq-queues delete_member"),
         at_once=1,
         counted_seconds=86400.0,
     ),
@@ -121,9 +136,7 @@ REPAIRS = (
         OperationKind.REBUILD_REPLICA,
         damaged_streams.to_rebuild,
         "a stream's replica is damaged",
-        lambda node, vhost, name: with_names(
-            "delete that replica with its files: rabbitmq-streams delete_replica", name, node, vhost=vhost
-        ),
+        partial(_delete_replica, "rabbitmq-streams delete_replica"),
         at_once=1,
         counted_seconds=86400.0,
         caution="only if another member delivers the whole stream, ",
@@ -214,13 +227,13 @@ def notes(o: Observation, diagnoses: tuple[Diagnosis, ...]) -> Iterator[QueueNot
         fault = f"STUCK, {diagnosis}"
         if diagnosis.tries >= TRIES_MAX:
             log_command = Command("logs" if diagnosis.parts else "history")
-            advice = steps(Advice("look for the cause: ", log_command), f"{repair.caution}{diagnosis.by_hand}")
+            advice = steps(Advice("look for the cause: ", log_command), Advice(repair.caution, diagnosis.by_hand))
             yield QueueNote(f"{fault}; the monitor gave up after {TRIES_MAX} repairs", advice, NoteKind.STUCK)
             if repair.last_resort is not None:
-                yield repair.last_resort
+                yield repair.last_resort(diagnosis.parts[0].node)
         elif obstacle := _obstacle(o, repair.kind):
             caution = "only if its log shows damaged files, " if KINDS[repair.kind].destructive else ""
-            manual_advice = (repair.caution or caution) + diagnosis.by_hand
+            manual_advice = Advice(repair.caution or caution, diagnosis.by_hand)
             yield QueueNote(f"{fault}; not repaired {obstacle}", manual_advice, NoteKind.STUCK)
         else:
             yield QueueNote(fault, kind=NoteKind.REPAIR_DUE)

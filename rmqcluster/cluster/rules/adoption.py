@@ -8,7 +8,7 @@ Each row of `MEMBER_RULES` and `MONITOR_RULES` has a number, conditions that mus
 `tables.py` merges the rows of all files, and the matching row with the lowest number decides.
 """
 
-from rmqcluster.base.commands import ADOPT, Advice
+from rmqcluster.base.commands import ADOPT, Advice, rabbitmqctl
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.actions import EndOperation, WriteMarker
@@ -68,11 +68,14 @@ def all_converted(o: Observation) -> bool:
 
 def hold_until_adopted(o: Observation) -> Outcome:
     """Hold a node without data, because it may not join before the cluster is adopted."""
+    peer = min((node for node, announced in evidence.others(o).items() if announced.mutual), default="NODE")
     return holding(
         f"NO DATA of {o.me} on this volume, and no node joins a cluster that is not adopted yet. Nothing was done.",
         steps(
             "mount its volume (RABBITMQ_MNESIA_BASE)",
-            f"if its disk is lost, run on another member: rabbitmqctl forget_cluster_node {o.me}",
+            Advice(
+                "if its disk is lost, have another member forget it: ", rabbitmqctl(peer, f"forget_cluster_node {o.me}")
+            ),
             Advice("after that, or if it is a new node, adopt the cluster: ", ADOPT),
         ),
         HoldKind.NOT_ADOPTED,

@@ -11,7 +11,7 @@ Each row of `RULES` has a number, conditions that must all hold, an outcome and 
 all files, and the matching row with the lowest number decides.
 """
 
-from rmqcluster.base.commands import HOW_TO_RESTART
+from rmqcluster.base.commands import Advice, orderly_restart
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.actions import ExitProcess, JoinByCommand, KillBroker
@@ -144,7 +144,7 @@ def hold_unproven(o: Observation) -> Outcome:
     return holding(
         f"JOINED WITHOUT PROOF: the broker of {o.me} has run for {o.policy.master_wait_seconds:g} s, and it and a "
         "majority of the members did not confirm that they list each other. It is left running, as it may be a member.",
-        steps("start the members that are missing", f"if all run, restart {o.me}. {HOW_TO_RESTART}"),
+        steps("start the members that are missing", Advice(f"if all run, restart {o.me}: ", orderly_restart(o.me))),
         HoldKind.UNPROVEN_JOIN,
     )
 

@@ -6,7 +6,7 @@ next by itself, and what the operator should do. `summary.py` runs the checks.
 
 from collections.abc import Iterator
 
-from rmqcluster.base.commands import UP, Advice, Command
+from rmqcluster.base.commands import UP, Advice, Command, LiteralCommand
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.differences import differences
 from rmqcluster.cluster.core.hosts import ClusterKind
@@ -19,7 +19,7 @@ from rmqcluster.cluster.status.format import name, shown
 from rmqcluster.cluster.status.members import known_views
 from rmqcluster.cluster.status.picture import Note, Picture
 
-CHECK_SWARM = "check this host's engine and the Swarm: docker node ls"
+CHECK_SWARM = Advice("check this host's engine and the Swarm: ", LiteralCommand("docker node ls"))
 SHOW_POSTGRES = Advice("Swarm restarts PostgreSQL if it exits; if this lasts, see: ", Command("show postgres"))
 
 

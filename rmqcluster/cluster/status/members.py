@@ -7,6 +7,7 @@ from rmqcluster.cluster.core.hosts import host_name, own_address
 from rmqcluster.cluster.core.links import merged
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, Policy, View
 from rmqcluster.cluster.core.records import FROZEN, SET_ASIDE, STOPPING, UNRESPONSIVE
+from rmqcluster.cluster.core.remark_parts import parts_of
 from rmqcluster.cluster.core.remarks import Hold
 from rmqcluster.cluster.status.format import advice_for, in_full, name, shown
 from rmqcluster.cluster.status.model import MemberStatus, Sources
@@ -102,6 +103,7 @@ def _describe_member(node: str, sources: Sources, views: Mapping[str, View]) -> 
         ),
         held=_held(announced.held, sources) if announced and announced.held else None,
         held_kind=announced.held.kind if announced and announced.held else None,
+        held_parts=parts_of(announced.held) if announced and announced.held else None,
         drained=announced.drained if announced else None,
         tls=_optional(tls.mode if tls else None),
         certificate_days=tls.certificate_days if tls else None,

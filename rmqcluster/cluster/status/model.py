@@ -18,6 +18,7 @@ from rmqcluster.cluster.core.model import Announcement, Policy, StoreView, View
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.queues.single_copies import SingleCopies
 from rmqcluster.cluster.core.records import STOPPING, Moved, Past
+from rmqcluster.cluster.core.remark_parts import RemarkPart
 from rmqcluster.cluster.core.remarks import QueueNote
 from rmqcluster.cluster.core.risks import Risk, RiskKind
 from rmqcluster.cluster.core.task_health import TaskHealth
@@ -116,6 +117,7 @@ class MemberStatus:
     links: LinkFindings | None = None  # what it has found wrong with the links of all members
     expired: tuple[str, ...] | None = None  # like `expiring`, for the certificates that have expired
     reaches: tuple[str, ...] | None = None  # the peers that have lately acknowledged a large packet from it
+    held_parts: tuple[RemarkPart, ...] | None = None  # `held` as data
 
     @property
     def has_failed_disk(self) -> bool:

@@ -6,7 +6,7 @@ next by itself, and what the operator should do. `summary.py` runs the checks.
 
 from collections.abc import Iterator
 
-from rmqcluster.base.commands import Advice, Command
+from rmqcluster.base.commands import Advice, Command, ToolCommand
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.queues import plugin_data
 from rmqcluster.cluster.core.queues.single_copies import SingleCopies
@@ -15,8 +15,14 @@ from rmqcluster.cluster.status.picture import Note, Picture
 
 CONVERT = Advice("make classic queues survive the loss of a disk: ", Command("convert --all --plan"))
 ADD_REPLICAS = steps(
-    "add replicas to a single-replica quorum queue: rabbitmq-queues add_member --vhost VHOST QUEUE NODE",
-    "add replicas to a single-replica stream: rabbitmq-streams add_replica --vhost VHOST STREAM NODE",
+    Advice(
+        "add replicas to a single-replica quorum queue: ",
+        ToolCommand("rabbitmq-queues add_member --vhost VHOST QUEUE NODE"),
+    ),
+    Advice(
+        "add replicas to a single-replica stream: ",
+        ToolCommand("rabbitmq-streams add_replica --vhost VHOST STREAM NODE"),
+    ),
 )
 
 

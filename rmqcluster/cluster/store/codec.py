@@ -23,6 +23,7 @@ from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.model import Announcement, ChangeNote, Claim, Lease, NameOwner, Record
 from rmqcluster.cluster.core.operations import Operation
+from rmqcluster.cluster.core.remark_parts import parts_of
 from rmqcluster.cluster.core.remarks import LATER_NOTES, Blocker, QueueNote
 from rmqcluster.cluster.core.workload.report import WorkloadReport
 from rmqcluster.cluster.store.fields import REMARK_LIMIT, REMARKS_LIMIT, Malformed, Part, maybe, number, seconds
@@ -116,13 +117,14 @@ def _mac(key: str, body: str, cookie: Secret) -> str:
 def _remark_fields(announcement: Announcement) -> dict[str, object]:
     """Return the JSON fields for an announcement's *remarks*: its hold, queue notes and blockers (`findings`).
 
-    Each remark is stored as plain text, which every release can read. Its kind and its commands go into parallel
+    Each remark is stored as plain text, which every release can read. Its kind, commands and parts go into parallel
     fields. Newer kinds of notes get a list of their own, because earlier releases take an unknown note for a fault.
     """
     hold = announcement.held
     fields: dict[str, object] = {"held": hold and str(hold), "held_kind": hold and hold.kind}
     if hold:
         fields["held_commands"] = hold.commands
+        fields["held_parts"] = parts_of(hold)
     notes = announcement.notes[:REMARKS_LIMIT]
     lists: dict[str, Sequence[QueueNote | Blocker]] = {"findings": announcement.findings[:REMARKS_LIMIT]}
     lists["notes"] = [note for note in notes if note.kind not in LATER_NOTES]
@@ -131,8 +133,9 @@ def _remark_fields(announcement: Announcement) -> dict[str, object]:
     for name, remarks in lists.items():
         fields[name] = [printable(str(remark), REMARK_LIMIT) for remark in remarks]
         fields[f"{name}_kinds"] = [remark.kind for remark in remarks]
-        if commands := [remark.commands for remark in remarks if isinstance(remark, QueueNote)]:
-            fields[f"{name}_commands"] = commands
+        if queue_notes := [remark for remark in remarks if isinstance(remark, QueueNote)]:
+            fields[f"{name}_commands"] = [note.commands for note in queue_notes]
+            fields[f"{name}_parts"] = [parts_of(note, REMARK_LIMIT) for note in queue_notes]
     return fields
 
 

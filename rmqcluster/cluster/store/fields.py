@@ -32,6 +32,7 @@ from rmqcluster.cluster.core.model import (
 from rmqcluster.cluster.core.operations import Operation, OperationKind
 from rmqcluster.cluster.core.queues.plugin_data import MnesiaPlugin, PluginData, PluginTable
 from rmqcluster.cluster.core.queues.single_copies import OnlyCopies, SingleCopies
+from rmqcluster.cluster.core.remark_parts import RemarkPart
 from rmqcluster.cluster.core.risks import LastBackup
 
 NAMES_LIMIT = 256  # the most node names that are read: a cluster's members, with room for other nodes
@@ -148,24 +149,27 @@ def _checked(value: Any, is_valid: bool, expected: str) -> Any:
 def _build_announcement(held: str | None, held_kind: str | None = None, **fields: Any) -> Announcement:
     """Build an Announcement from its validated fields.
 
-    Its *remarks* (the hold, the queue notes and the findings) are stored as texts, with their kinds and commands in
+    Its *remarks* (the hold, the queue notes and the findings) are stored as texts, with their kinds and parts in
     parallel fields. They are put together again here. An earlier release stores only the texts, from which
     `older_releases` infers the rest.
     """
     for name in ("notes", "later_notes"):
         kinds = _pop_parallel_list(fields, name, "kind")
         commands = _pop_parallel_list(fields, name, "command")
-        fields[name] = tuple(map(older_releases.note, fields.get(name, ()), kinds, commands))
+        parts = _pop_parallel_list(fields, name, "part")
+        fields[name] = tuple(map(older_releases.note, fields.get(name, ()), kinds, commands, parts))
     fields["notes"] += fields.pop("later_notes")
     kinds = _pop_parallel_list(fields, "findings", "kind")
     fields["findings"] = tuple(map(older_releases.blocker, fields.get("findings", ()), kinds))
     fields.setdefault("crash_loop", older_releases.is_crash_loop(fields.get("trouble", "")))
     held_commands = fields.pop("held_commands", None)
-    return Announcement(held=None if held is None else older_releases.hold(held, held_kind, held_commands), **fields)
+    held_parts = fields.pop("held_parts", None)
+    hold = None if held is None else older_releases.hold(held, held_kind, held_commands, held_parts)
+    return Announcement(held=hold, **fields)
 
 
 def _pop_parallel_list(fields: dict[str, Any], name: str, attribute: str) -> Any:
-    """Remove and return the list that holds one `attribute` (kind or command) for each remark in the field `name`.
+    """Remove and return the list that holds one `attribute` (such as the kind) for each remark in the field `name`.
 
     If an earlier release left that list out, each remark gets None.
     """
@@ -190,6 +194,7 @@ def _short_texts(value: Any) -> tuple[str, ...]:
 _each_short_text = each(partial(text, characters=_SHORT_CHARACTERS))
 _remarks = each(partial(text, characters=REMARK_LIMIT), REMARKS_LIMIT)
 _commands = each(text, REMARKS_LIMIT)
+remark_parts = each(record(RemarkPart, {word: "kind", text: "text"}))
 _single_copies = record(
     SingleCopies,
     {number: "queues classic messages uncounted on_purpose", _short_texts: "largest"},
@@ -240,6 +245,8 @@ _ANNOUNCEMENT = record(
         _short_texts: "hosts covers notes_kinds findings_kinds later_notes_kinds stuck_queues",
         _commands: "held_commands",
         each(_commands, REMARKS_LIMIT): "notes_commands later_notes_commands",
+        remark_parts: "held_parts",
+        each(remark_parts, REMARKS_LIMIT): "notes_parts later_notes_parts",
         _tls: "tls",
         login_checks: "logins",
         link_findings: "links",

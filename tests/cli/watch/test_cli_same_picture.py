@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 
 from rmqcluster.base.config.settings import Secret, Settings
-from rmqcluster.base.steps import split_steps
 from rmqcluster.cluster.core.model import (
     BrokerPhase,
     BrokerState,
@@ -94,7 +93,7 @@ def test_command_line_page_and_status_agree(bench: Bench, run: Run, state: str) 
     for part in ("verdict", "reasons", "next", "do", "cluster_id", "master", "paused"):
         assert without_ages(told[part]) == without_ages(typed[part]), part
     assert [row["state"] for row in told["members"]] == [row["state"] for row in typed["members"]]
-    to_do = [" ".join(line.text for line in step).removeprefix("run: ") for step in split_steps(told["do"])]
+    to_do = [step.removeprefix("run: ") for text in told["do"] for step in re.split(r" ?\(\d\) ", text)]
     for text in (*told["reasons"], *told["next"], *to_do):
         assert without_ages(text.removeprefix("DON'T ")) in without_ages(page)
     assert {without_ages(reason) for reason in told["reasons"]} <= {without_ages(one) for one in known}

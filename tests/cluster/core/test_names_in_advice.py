@@ -1,16 +1,19 @@
 """The name of a queue or vhost begins no step, and is never set apart as a command."""
 
+import json
 import shlex
 from dataclasses import replace
 
 import pytest
 
-from rmqcluster.base.commands import shell_word, with_names
+from rmqcluster.base.commands import Advice, ToolCommand, shell_word, with_names
 from rmqcluster.base.steps import LineKind, split_steps, step_lines, steps
 from rmqcluster.base.wrapping import wrapped
 from rmqcluster.cluster.core import older_releases
 from rmqcluster.cluster.core.queues.notes import in_words
 from rmqcluster.cluster.core.remarks import QueueNote
+from rmqcluster.cluster.store import codec, fields
+from tests.support.builders.failure_cases import M1, said
 from tests.support.builders.rule_builder import queue, report
 
 NAMES = [
@@ -28,7 +31,7 @@ NAMES = [
 
 
 def received(note):
-    return older_releases.note(str(note), note.kind, note.commands)
+    return fields.announcement(json.loads(codec._dump(said(M1, notes=(note,)), None))).notes[0]
 
 
 @pytest.mark.parametrize("name", NAMES)
@@ -38,23 +41,40 @@ def test_a_name_in_a_note_stays_prose(name):
 
     assert len(notes) == 2
     for note in notes:
-        assert received(note).do == note.do
+        assert received(note) == note
+        assert name in note.do
         assert [[line.kind for line in step] for step in split_steps([received(note).do])] == [[LineKind.PROSE]]
 
 
 @pytest.mark.parametrize("name", NAMES)
 def test_a_name_gives_no_advice_to_a_note_that_has_none(name):
-    assert received(QueueNote(f"DOWN: / {name} and 2 more")).do == ""
+    note = QueueNote(f"DOWN: / {name} and 2 more")
+
+    assert received(note) == note
+    assert older_releases.note(str(note)).do == ""
+
+
+def test_a_long_fact_does_not_cut_the_command_off():
+    advice = steps("wait", Advice("or: ", ToolCommand("rabbitmqctl stop_app")))
+
+    assert received(QueueNote("x" * 500, advice)).do.parts == advice.parts
+
+
+def test_a_part_of_a_later_release_is_shown_as_prose():
+    parts = fields.remark_parts([{"kind": "fact", "text": "FULL"}, {"kind": "link", "text": "see the manual"}])
+
+    assert older_releases.note("", "trouble", parts=parts) == QueueNote("FULL", "see the manual")
 
 
 @pytest.mark.parametrize("name", [*NAMES, *(f"\t{name}" for name in NAMES)])
 @pytest.mark.parametrize("earlier_steps", [(), ("read the log",)])
 def test_a_name_does_not_split_the_command_that_it_is_in(name, earlier_steps):
     command = with_names("rabbitmqctl restart_vhost", vhost=name)
-    *others, last_step = split_steps([steps(*earlier_steps, f"run: {command}")])
+    note = QueueNote("DOWN", steps(*earlier_steps, Advice("run: ", ToolCommand(command))))
+    *others, last_step = split_steps([received(note).do])
 
     assert len(others) == len(earlier_steps)
-    assert last_step[-1].text.endswith(command)
+    assert last_step[-1].text == command
 
 
 @pytest.mark.parametrize("name", NAMES)

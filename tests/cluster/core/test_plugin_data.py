@@ -99,7 +99,7 @@ def test_a_plugin_without_its_mnesia_and_blocked_writers_are_faults():
     blocked, down = plugin_data.notes(data)
 
     assert (blocked.what.endswith(C), down.what.endswith(": keeper")) == (True, True)
-    assert down.do.endswith(f"{A}. Run there: rabbitmqctl stop")
+    assert down.do.endswith(f"{A}: rabbitmqctl -n {A} stop")
     assert (blocked.kind.harmless, down.kind.harmless) == (False, False)
     assert list(plugin_data.notes(on_khepri().plugin_data)) == []
 

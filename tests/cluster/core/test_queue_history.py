@@ -69,9 +69,7 @@ def test_long_names_do_not_cut_off_the_command():
     """An announced note has a limited length."""
     queues = tuple(replace(WELL, name=str(n) * 150, stuck=frozenset({C})) for n in range(5))
     [note] = notes_as_sent(QueueReport(queues, ALL, ALL))
-    assert note[:REMARK_LIMIT].endswith(
-        f"and 4 more DO: rule out overload, then restart {C}. Run there: rabbitmqctl stop"
-    )
+    assert note[:REMARK_LIMIT].endswith(f"and 4 more DO: rule out overload, then restart {C}: rabbitmqctl -n {C} stop")
 
 
 def test_the_restart_of_another_member_hides_no_stuck_replica():

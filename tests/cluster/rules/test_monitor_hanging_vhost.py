@@ -73,8 +73,8 @@ def test_beside_an_older_member_the_advice_is_to_halt_the_broker_by_hand():
     [note] = [note for note in notes if note.kind is NoteKind.STUCK]
     [[prose, command]] = split_steps([note.do])
 
-    assert prose.text.endswith(f"Run on {C}:")
-    assert command == StepLine(f"rabbitmqctl eval '{part_faults.HALT_SOON}.'", LineKind.TOOL)
+    assert prose.text.endswith("have caught up:")
+    assert command == StepLine(f"rabbitmqctl -n {C} eval '{part_faults.HALT_SOON}.'", LineKind.COMMAND)
     assert len(str(note)) < 400  # where a note is cut off
 
 

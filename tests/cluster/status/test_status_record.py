@@ -22,7 +22,7 @@ WARNING_KEYS = ["warnings", "warnings_omitted", "unchecked"]
 MEMBER_KEYS = [
     *("node", "role", "registered", "heartbeat_age_seconds", "running", "mutual", "state", "version", "http"),
     *("management", "held", "held_kind", "tls", "certificate_days", "ca_days", "public_certificate_days"),
-    *("expiring", "disk_state", "disk_path", "host", "logins", "links", "expired", "reaches"),
+    *("expiring", "disk_state", "disk_path", "host", "logins", "links", "expired", "reaches", "held_parts"),
 ]
 
 
@@ -93,6 +93,7 @@ def test_healthy_document() -> None:
         "management": "a:15672",
         "held": None,
         "held_kind": None,
+        "held_parts": None,
         "tls": None,
         "certificate_days": None,
         "ca_days": None,

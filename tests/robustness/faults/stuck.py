@@ -58,7 +58,7 @@ def b30_the_files_of_a_vhost_are_damaged(scene: Scene) -> None:
 
         status = _await_status(scene, "last resort")
         assert _outcomes(scene) == ["failed"] * repairs.TRIES_MAX
-        scene.driver.rabbitmqctl(node, *shlex.split(re.search(r"rabbitmqctl (eval '.*?')", status)[1]))
+        scene.driver.rabbitmqctl(node, *shlex.split(re.search(rf"rabbitmqctl -n {node} (eval '.*?')", status)[1]))
         [kept] = directory.parent.glob(f"{directory.name}.kept-*")
         assert (kept / GARBLED_NAME).read_bytes() == b"damaged"
         _consume(member, "quorum")

@@ -55,7 +55,7 @@ def test_the_command_of_a_hold_chooses_the_members_cluster(host, home, prefix, i
     record = stored(host, held=HOLD)
     assert record["held"] == "OLD DISK DO: keep it: rmqcluster recover --from rabbit@b --accept-data-loss, or wait"
     if is_of_earlier_release:
-        del record["held_commands"]
+        del record["held_commands"], record["held_parts"]
     assert advised(record, home) == [f"{prefix} recover --from rabbit@b --accept-data-loss"]
 
 
@@ -64,7 +64,7 @@ def test_the_command_of_a_hold_chooses_the_members_cluster(host, home, prefix, i
 def test_a_stack_gets_its_definitions_from_up(host, verb, is_of_earlier_release):
     record = stored(host, notes=(LEFTOVERS,))
     if is_of_earlier_release:
-        del record["later_notes_commands"]
+        del record["later_notes_commands"], record["later_notes_parts"]
         record["later_notes"][0] += " (on Swarm: up --remove-leftovers)"
     assert advised(record) == [f"rmqcluster {verb} --remove-leftovers"]
 

@@ -7,8 +7,15 @@ NAME". Faults that the lease holder repairs by itself are reported by `cluster/c
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
-from rmqcluster.base.commands import CONVERT, HOW_TO_RESTART, PROVISION, REMOVE_LEFTOVERS, Advice, Command
-from rmqcluster.base.steps import as_prose, steps
+from rmqcluster.base.commands import (
+    CONVERT,
+    PROVISION,
+    REMOVE_LEFTOVERS,
+    Advice,
+    Command,
+    orderly_restart,
+)
+from rmqcluster.base.steps import steps
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.queues import facts as queue_facts
 from rmqcluster.cluster.core.queues import growth, migration, part_faults, plugin_data, temporary
@@ -119,7 +126,7 @@ def _stuck(report: QueueReport) -> Iterator[QueueNote]:
             fix = f"restart {', then '.join(nodes)}" + (", one at a time, until it clears" if len(nodes) > 1 else "")
             yield QueueNote(
                 f"{headline}: {_listed(queue.label for queue in queues)}",
-                f"{UNLESS_SLOW}{fix}. {HOW_TO_RESTART}",
+                Advice(f"{UNLESS_SLOW}{fix}: ", orderly_restart(nodes[0])),
                 NoteKind.STUCK,
             )
 
@@ -171,7 +178,9 @@ def _replicas(report: QueueReport, default: int) -> Iterator[QueueNote]:
         yield QueueNote(
             f"no leader for over a minute though a majority of their members runs: {_listed(lasting_labels)}",
             steps(
-                f"{UNLESS_SLOW}restart the members in turn. {HOW_TO_RESTART}",
+                Advice(
+                    f"{UNLESS_SLOW}restart the members in turn, the first with: ", orderly_restart(min(report.members))
+                ),
                 "last resort, which loses their messages: delete and declare these queues again",
             ),
             NoteKind.LEADERLESS,
@@ -219,7 +228,7 @@ def _messages(report: QueueReport, refusing: frozenset[str]) -> Iterator[QueueNo
         if queue.label in refusing
     ]
     if full_queues:
-        advice = f"start the consumers of {as_prose(_listed(sorted(refusing)))}"
+        advice = f"start the consumers of {_listed(sorted(refusing))}"
         yield QueueNote(f"FULL, publishers are refused: {_listed(full_queues)}", advice)
     if report.absent:
         count = _many(len(report.absent), "queue")
@@ -231,7 +240,7 @@ def _messages(report: QueueReport, refusing: frozenset[str]) -> Iterator[QueueNo
     if dead_letter_queues := [queue for queue in _sorted(report) if queue.dead_letters and queue.messages]:
         count = _many(sum(queue.messages for queue in dead_letter_queues), "dead letter")
         queue_names = _listed(queue.label for queue in dead_letter_queues)
-        advice = f"find out why the messages in {as_prose(queue_names)} were dead-lettered"
+        advice = f"find out why the messages in {queue_names} were dead-lettered"
         yield QueueNote(f"{count} in {queue_names}", advice, NoteKind.DEAD_LETTERS)
 
 

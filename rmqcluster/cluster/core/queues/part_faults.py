@@ -7,7 +7,7 @@ it again from the queue's other members.
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
-from rmqcluster.base.commands import Advice, Command
+from rmqcluster.base.commands import Advice, Command, orderly_restart, rabbitmqctl
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.queues import damaged_streams
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueReport, cache_last
@@ -85,7 +85,8 @@ def notes(report: QueueReport, *, has_older_member: bool = False) -> Iterator[Qu
     yield from _recoveries([part for part in parts_in(PartState.STARTING) if part.lasting], has_older_member)
     if closed := parts_in(PartState.CLOSED):
         advice = steps(
-            "unless that is intended, run there: rabbitmqctl resume_listeners", "if that fails, restart the member"
+            Advice("unless that is intended: ", rabbitmqctl(closed[0].node, "resume_listeners")),
+            Advice("if that fails, restart the member: ", orderly_restart(closed[0].node)),
         )
         yield QueueNote(f"a listener was suspended or CLOSED: {_first(closed)}", advice, NoteKind.REFUSING)
     if unread := [part for part in parts_in(PartState.UNKNOWN) if part.lasting]:
@@ -125,7 +126,8 @@ def _recoveries(starting: list[DownPart], has_older_member: bool) -> Iterator[Qu
         if has_older_member:
             advice = Advice(
                 "an older rmqcluster still runs, so end that broker by hand once the other members' replicas have "
-                f"caught up. Run on {node}: rabbitmqctl eval '{HALT_SOON}.'"
+                "caught up: ",
+                rabbitmqctl(node, f"eval '{HALT_SOON}.'"),
             )
         yield QueueNote(
             f"STUCK, the recovery on {node} has made no progress for {HUNG_SECONDS:.0f} s", advice, NoteKind.STUCK

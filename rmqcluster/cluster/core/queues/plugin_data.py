@@ -8,7 +8,7 @@ too, and are treated as one more table for each virtual host.
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
-from rmqcluster.base.commands import HOW_TO_RESTART
+from rmqcluster.base.commands import Advice, orderly_restart
 from rmqcluster.cluster.core.remarks import QueueNote
 
 NAMED_MAX = 4  # how many tables a message names
@@ -143,6 +143,8 @@ def notes(data: PluginData) -> Iterator[QueueNote]:
         nodes = sorted({plugin.node for plugin in stalled})
         yield QueueNote(
             f"plugin NOT WORKING, as the move to Khepri has stopped Mnesia: {', '.join(names)}",
-            f"when clients may be disconnected, and while all members serve, restart {', then '.join(nodes)}. "
-            f"{HOW_TO_RESTART}",
+            Advice(
+                f"when clients may be disconnected, and while all members serve, restart {', then '.join(nodes)}: ",
+                orderly_restart(nodes[0]),
+            ),
         )

@@ -19,7 +19,7 @@ def loud(text: str) -> str:
 def sentences(texts: Sequence[str], *, can_be_copied: bool = False) -> str:
     """Return the steps in these texts as HTML, one below the other, or the word "nothing" if there are none.
 
-    With `can_be_copied`, several steps are numbered, and each rmqcluster command gets a button that copies it.
+    With `can_be_copied`, several steps are numbered, and each command gets a button that copies it.
     """
     items = [" ".join(_line(line, can_be_copied) for line in step) for step in split_steps(texts)]
     if can_be_copied and len(items) > 1:
@@ -30,7 +30,7 @@ def sentences(texts: Sequence[str], *, can_be_copied: bool = False) -> str:
 def _line(line: StepLine, can_be_copied: bool) -> str:
     if line.kind is LineKind.PROSE:
         return escape(line.text)
-    return _command(line.text, can_be_copied and line.kind is LineKind.COMMAND)
+    return _command(line.text, can_be_copied)
 
 
 def _command(line: str, can_be_copied: bool) -> str:
