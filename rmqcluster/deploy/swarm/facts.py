@@ -103,6 +103,18 @@ class Service:
 
 
 @dataclass(frozen=True, slots=True)
+class NetworkGuest:
+    """A service or a container that is attached to one of the stack's networks, but is not part of the stack."""
+
+    name: str  # for a container on another host, its id
+    host: str = ""  # where a container runs; "" for a service
+    aliases: tuple[str, ...] = ()  # of a service; Swarm does not record those of a container
+
+    def __str__(self) -> str:
+        return f"{self.name} on {self.host}" if self.host else self.name
+
+
+@dataclass(frozen=True, slots=True)
 class SwarmTask:
     """One container that Swarm wants to run, or once wanted to."""
 

@@ -22,6 +22,7 @@ SOCKET = "/var/run/docker.sock"  # in the job's container
 NODE_VARIABLE = "SWARM_NODE_ID"  # Swarm fills it in with the id of the node that runs the job
 WRONG_ENGINE = 77  # exit code: the socket does not lead to this node's engine
 NO_VOLUME = 66  # exit code: the volume does not exist
+OTHER_VOLUME = 65  # exit code: the volume is not as it is declared
 ANSWER_SECONDS = 60.0
 
 
@@ -70,6 +71,20 @@ def find_volume(name: str) -> int:
     """Return 0 if the volume exists on this host, NO_VOLUME if it does not, and 1 for any other answer."""
     status, _ = _ask("GET", f"/volumes/{quote(name, safe='')}")
     return {200: 0, 404: NO_VOLUME}.get(status, 1)
+
+
+def compare_volume(name: str, wanted_json: str) -> int:
+    """Return 0 if the volume has the wanted Driver, Options and Labels, or else OTHER_VOLUME, NO_VOLUME or 1."""
+    status, volume = _ask("GET", f"/volumes/{quote(name, safe='')}")
+    if status != http.client.OK:
+        return NO_VOLUME if status == http.client.NOT_FOUND else 1
+    wanted = parse_json(wanted_json)
+    if volume["Driver"].removesuffix(":latest") != wanted["Driver"].removesuffix(":latest"):
+        return OTHER_VOLUME
+    if volume["Driver"] != "local":  # only the host that created a plugin's volume knows its options
+        return 0
+    has_labels = wanted["Labels"].items() <= (volume.get("Labels") or {}).items()
+    return 0 if has_labels and wanted["Options"] == (volume.get("Options") or {}) else OTHER_VOLUME
 
 
 def run_in_container(container: str, *argv: str) -> int:

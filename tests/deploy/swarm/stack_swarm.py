@@ -38,6 +38,8 @@ class FakeSwarm(FakeEngine):
     stored: dict = field(default_factory=dict)  # configs by name
     known_secrets: set = field(default_factory=set)
     volumes: dict = field(default_factory=dict)  # of this host: name -> directory
+    live_networks: dict = field(default_factory=dict)  # by name, as Docker lists them
+    attached: list = field(default_factory=list)  # the guests of every network
     previous: dict = field(default_factory=dict)
     rejects: str = ""  # a task whose description has these words
     takes_definitions: bool = False
@@ -53,6 +55,10 @@ class FakeSwarm(FakeEngine):
 
     def deploy(self, stack, text, directory):
         found = json.loads(text.replace("$$", "$"))
+        for key, declaration in stack_file.used_networks(found).items():
+            name = stack_file.docker_name(stack, key, declaration)
+            if not declaration.get("external"):
+                self.live_networks.setdefault(name, _network(stack, name, declaration))  # Docker never updates one
         for one in found["configs"].values():
             with open(f"{directory}/{one['file']}", "rb") as file:
                 self.api.create_config(one["name"], file.read(), {STACK_LABEL: stack})
@@ -62,6 +68,7 @@ class FakeSwarm(FakeEngine):
             container = {"Env": [f"{key}={value}" for key, value in one.get("environment", {}).items()], "Uses": names}
             template = json.dumps([{"ContainerSpec": container, "Image": one["image"]}, one.get("ports")])
             new = service(name, image=one["image"], labels=one["deploy"]["labels"], template=template)
+            new = replace(new, spec={"Mode": {one["deploy"].get("mode", "replicated").title().replace("-", ""): {}}})
             self.update(replace(new, constraints=tuple(one["deploy"].get("placement", {}).get("constraints", ()))))
 
     def update(self, new):
@@ -81,6 +88,17 @@ class FakeSwarm(FakeEngine):
 
     def remove_service(self, key):
         self.changes.append(f"remove {self.there.pop(key.removeprefix('id-')).name}")
+
+    def network_details(self, stack):
+        return list(self.live_networks.values())
+
+    def network_guests(self, network, stack):
+        return self.attached
+
+    def stored_specs(self, stack, kind):
+        if kind == "secrets":
+            return {name: {"Name": name} for name in self.known_secrets}
+        return {name: config["Spec"] for name, config in self.stored.items()}
 
     def secrets(self, stack):
         return {name: name for name in self.known_secrets}
@@ -142,6 +160,22 @@ class Api:
 
     def inspect_service(self, key):
         return {"ID": key.removeprefix("id-"), "Spec": {}}
+
+
+def _network(stack, name, declaration):
+    """Return a network as Docker 20.10 lists it, with what Swarm adds."""
+    options = {key: str(value) for key, value in declaration.get("driver_opts", {}).items()}
+    pools = declaration.get("ipam", {}).get("config", [{"subnet": "10.0.1.0/24"}])
+    return {
+        "Name": name,
+        "Id": f"id-{name}",
+        "Driver": declaration.get("driver", "overlay"),
+        "IPAM": {"Driver": "default", "Options": None, "Config": [{"Subnet": pool["subnet"]} for pool in pools]},
+        "Internal": declaration.get("internal", False),
+        "Attachable": declaration.get("attachable", False),
+        "Options": {**options, "com.docker.network.driver.overlay.vxlanid_list": "4097"},
+        "Labels": {**declaration.get("labels", {}), STACK_LABEL: stack},
+    }
 
 
 def _key(used):

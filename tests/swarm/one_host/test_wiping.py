@@ -44,7 +44,7 @@ def test_down_keeps_the_data_and_clean_takes_it(stack: Stack) -> None:
     visitor = ["--name", "visitor", "--network", "fog-network", "--entrypoint", "sleep"]
     image = host.docker("inspect", "--format", "{{.Image}}", stack.container(REDIS, host))
     host.docker("run", "--detach", *visitor, image, "600")
-    assert "the network stays: visitor still attached" in stack.make("down")
+    assert "the network stays: visitor on manager1 still attached" in stack.make("down")
     assert host.docker("ps", "--quiet", "--filter", "name=fog_") == ""
     host.docker("rm", "--force", "visitor")
     stack.make("up")

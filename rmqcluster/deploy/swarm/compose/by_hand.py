@@ -56,10 +56,8 @@ _AMOUNTS = (
 
 def volumes_label(stack: stack_file.Stack, stack_name: str, service: Mapping[str, Any]) -> dict[str, str]:
     """Return the label that records Docker's name for each of the service's volumes, or no label if it has none."""
-    names = {}
-    for key in stack_file.sources(service, "volumes"):
-        declared = stack["volumes"][key]
-        names[key] = declared.get("name") or (key if declared.get("external") else f"{stack_name}_{key}")
+    keys = stack_file.sources(service, "volumes")
+    names = {key: stack_file.docker_name(stack_name, key, stack["volumes"][key]) for key in keys}
     return {VOLUMES_LABEL: json.dumps(names, sort_keys=True)} if names else {}
 
 

@@ -123,6 +123,22 @@ def sources(service: Mapping[str, Any], kind: str) -> list[str]:
     return [reference["source"] if isinstance(reference, dict) else reference for reference in references]
 
 
+def used_networks(stack: Stack) -> dict[str, dict[str, Any]]:
+    """Return the declarations of the networks that services use, by key. A service that names none uses `default`."""
+    keys = {key for service in stack["services"].values() for key in sources(service, "networks") or ["default"]}
+    return {key: stack["networks"].get(key, {}) for key in sorted(keys)}
+
+
+def docker_name(stack_name: str, key: str, declaration: Mapping[str, Any]) -> str:
+    """Return the name that Docker gives to a declared network, volume, secret or config."""
+    return str(declaration.get("name") or (key if declaration.get("external") else f"{stack_name}_{key}"))
+
+
+def as_strings(options: Mapping[str, Any] | None) -> dict[str, str]:
+    """Return labels or a driver's options as Docker stores them."""
+    return {name: "" if value is None else str(value) for name, value in (options or {}).items()}
+
+
 def marked(stack: Stack) -> Stack:
     """Return the stack with each service's description added as a label, which the next deployment compares against."""
     services = {}

@@ -1,6 +1,6 @@
 """Removes a stack, or its volumes. The functions report each step; asking for confirmation is left to the caller."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 
 from rmqcluster.base.commands import DOWN
@@ -27,13 +27,14 @@ def down(engine: Engine, stack: str, say: Say) -> None:
     """Remove the stack's services, networks, configs and secrets, but keep its volumes.
 
     The workers stop first, and their running tasks get only a few seconds to finish. Then all other services, including
-    the brokers, stop together. If other containers are attached to one of the networks, all networks are kept. Raises
+    the brokers, stop together. A network to which other services or containers are attached is kept. Raises
     CommandFailed if containers or networks do not go away in time.
     """
     services = engine.services(stack)
-    guests = sorted({name for network in engine.networks(stack) for name in engine.guests(network, stack)})
+    kept_networks = {network: names for network in engine.networks(stack) if (names := engine.guests(network, stack))}
+    guests = sorted({name for names in kept_networks.values() for name in names})
     if guests:
-        say(f"the network stays: {', '.join(guests)} still attached. To remove it, stop them, then type {DOWN} again")
+        say(f"the network stays: {', '.join(guests)} still attached. To remove it, detach them, then type {DOWN} again")
     if services:
         say(f"stopping {', '.join(sorted(services))}")
     worker_ids = [service.id for service in services.values() if service.labels.get(ROLE_LABEL) == WORKER_ROLE]
@@ -43,8 +44,7 @@ def down(engine: Engine, stack: str, say: Say) -> None:
     _remove(engine, [*other_ids, *containers.one_shots(engine, stack)])
     _say_lost(engine, stack, say)
     _await_gone(lambda: _containers_left(engine, stack), "containers", stack, say)
-    if not guests:
-        _await_gone(lambda: _remove_networks(engine, stack), "networks", stack, say)
+    _await_gone(lambda: _remove_networks(engine, stack, kept_networks), "networks", stack, say)
     engine.remove_configs(list(engine.configs(stack).values()))
     engine.remove_secrets(list(engine.secrets(stack).values()))
 
@@ -73,12 +73,12 @@ def _say_lost(engine: Engine, stack: str, say: Say) -> None:
         say(f"{name} is down and not waited for: its containers are stopped when that host is back")
 
 
-def _remove_networks(engine: Engine, stack: str) -> int:
-    """Try to remove the stack's networks, and return how many there were before the attempt.
+def _remove_networks(engine: Engine, stack: str, kept: Collection[str]) -> int:
+    """Try to remove the stack's networks except those in `kept`, and return how many there were before the attempt.
 
     A network stays in use until shortly after its last container on any host is gone.
     """
-    networks = engine.networks(stack)
+    networks = [network for network in engine.networks(stack) if network not in kept]
     for network in networks:
         with suppress(InUse, Missing):
             engine.remove_network(network)

@@ -18,6 +18,7 @@ from rmqcluster.deploy.rollout.rotation import AUTHORITY, CERTIFICATES
 from rmqcluster.deploy.rollout.tls import TlsStage
 from rmqcluster.deploy.swarm.compose import by_hand, stack_file
 from rmqcluster.deploy.swarm.compose.stack_label import NOT_SET, ServiceChange, shown
+from rmqcluster.deploy.swarm.deploy import volume_edits
 from rmqcluster.deploy.swarm.deploy.up import Prepared
 from rmqcluster.deploy.swarm.facts import MEMBERS, Service
 from rmqcluster.deploy.swarm.project import volume_lock
@@ -64,6 +65,8 @@ def differences(
     directory = prepared.project.directory
     label = service.labels.get(stack_file.RENDERED_LABEL)
     raw_changes = stack_file.differences(stack_file.described(stack, service.name), label, prepared.secret_values)
+    if raw_changes is not None:
+        raw_changes += volume_edits.renamed(prepared, service)
     definitions = prepared.definitions if service.name in MEMBERS else None
     definition_keys = (
         {f"environment.{QUORUM_VHOSTS.name}", *(f"names.{key}" for key in definitions.configs)}

@@ -14,7 +14,7 @@ from rmqcluster.base.text import Say
 from rmqcluster.deploy.rollout.model import RolloutPlan, StepKind
 from rmqcluster.deploy.rollout.questions import Observer
 from rmqcluster.deploy.rollout.rotation import end_rotation
-from rmqcluster.deploy.swarm.deploy import drain, refusals, tls, validation
+from rmqcluster.deploy.swarm.deploy import drain, network_edits, refusals, tls, validation, volume_edits
 from rmqcluster.deploy.swarm.deploy.inside import POSTGRES, Inside, postgres_tool
 from rmqcluster.deploy.swarm.deploy.platform import EARLY, SwarmPlatform
 from rmqcluster.deploy.swarm.deploy.up import Prepared
@@ -59,6 +59,10 @@ def plan(prepared: Prepared, platform: SwarmPlatform, inside: Inside, *, remove_
     engine = inside.engine
     project = prepared.project
     services = engine.services(project.stack)
+    # The edit may be the cure for a broken network, so its refusal must not wait for an answer from the cluster.
+    if network_refusals := network_edits.refusals(engine, project.stack, prepared.stack):
+        return RolloutPlan(refusals=tuple(network_refusals))
+    volumes = volume_edits.check(engine, prepared, services)
     swarm_refusals = tuple(refusals.refusals(prepared, services, inside))
     basic_plan = Observer(platform, remove_leftovers=remove_leftovers).plan()
     validated = validation.Validated()
@@ -67,11 +71,12 @@ def plan(prepared: Prepared, platform: SwarmPlatform, inside: Inside, *, remove_
     image_warnings = image_changes.unbuilt(prepared.member_image, prepared.given.variables)
     return replace(
         basic_plan,
-        refusals=(*validated.problems, *swarm_refusals, *basic_plan.refusals),
+        refusals=(*validated.problems, *swarm_refusals, *volumes.problems, *basic_plan.refusals),
         afterwards=(*basic_plan.afterwards, *(tls_stages.notes(project.tls, services) if basic_plan.steps else ())),
         warnings=(
             *image_warnings,
             *validated.warnings,
+            *volumes.warnings,
             *basic_plan.warnings,
             *_strays(prepared, services),
             *tls.warnings(project, services),

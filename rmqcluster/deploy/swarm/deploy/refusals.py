@@ -56,6 +56,9 @@ def refusals(prepared: Prepared, services: Mapping[str, Service], inside: Inside
         reclaim.refusal(engine, prepared, services),
     )
     yield from filter(None, reasons)
+    yield from _stranded_guests(engine, project.stack, stack, services)
+    yield from _changed_modes(project.stack, stack, services)
+    yield from _changed_drivers(engine, project.stack, stack)
     yield from rotation.refusals(prepared, services)
     yield from image_facts.refusals(engine, prepared.given, stack, services)
     yield from _external_volumes(engine, project.stack, stack, services)
@@ -149,17 +152,60 @@ def _lost_env_file(project: Project, stack: stack_file.Stack, services: Mapping[
 
 
 def _cluster_split(stack: stack_file.Stack, services: Mapping[str, Service]) -> str | None:
-    """Refuse a change of the network, Redis or the key prefix: updated members would not find the others."""
-    networks = tuple(f"names.{key}." for key in stack.get("networks", ()))
+    """Refuse a move to another network, Redis or key prefix: updated members would not find the others."""
+    networks = {f"names.{key}.{field}" for key in stack.get("networks", ()) for field in ("name", "external")}
     for name in sorted(services):
         keys = _MEETING_PLACE if name in stack_file.brokers(stack) else ()
         for change in _differences(stack, services, name):
-            if (change.key in keys or change.key.startswith(networks)) and change not in _PORT_MOVES:
+            if (change.key in keys or change.key in networks) and change not in _PORT_MOVES:
                 return (
                     f"{change}: members that differ in this do not find each other. Put the old one back, or accept an "
                     f"outage:  {DOWN_UP}"
                 )
     return None
+
+
+def _stranded_guests(
+    engine: Engine, stack_name: str, stack: stack_file.Stack, services: Mapping[str, Service]
+) -> Iterator[str]:
+    """Add to the refusal of a move to another network what would stay behind on the old one."""
+    if not _cluster_split(stack, services):
+        return
+    wanted = {stack_file.docker_name(stack_name, *network) for network in stack_file.used_networks(stack).items()}
+    for network in engine.network_details(stack_name):
+        if network["Name"] not in wanted and (guests := engine.network_guests(network["Id"], stack_name)):
+            names = ", ".join(map(str, guests))
+            yield f"attached to {network['Name']}, and cut off until you attach them to the new network: {names}"
+
+
+def _changed_modes(stack_name: str, stack: stack_file.Stack, services: Mapping[str, Service]) -> Iterator[str]:
+    """Yield a refusal for each service that would change its mode, such as from replicated to global."""
+    for name in sorted(services.keys() & stack["services"].keys()):
+        wanted = stack["services"][name]["deploy"].get("mode", "replicated")
+        live_modes = [mode.lower() for mode in services[name].spec.get("Mode", ())]
+        if live_modes and wanted.replace("-", "") not in live_modes:
+            yield (
+                f"Docker cannot change the mode of {name} to {wanted} in place. Undo the edit, or accept that "
+                f"service's outage:  docker service rm {stack_name}_{name} && {UP}"
+            )
+
+
+def _changed_drivers(engine: Engine, stack_name: str, stack: stack_file.Stack) -> Iterator[str]:
+    """Yield a refusal for each secret or config that exists with other drivers than the wanted ones."""
+    for kind in ("secrets", "configs"):
+        specs = engine.stored_specs(stack_name, kind)
+        for key, declaration in stack[kind].items():
+            spec = specs.get(stack_file.docker_name(stack_name, key, declaration))
+            if spec is None or declaration.get("external"):
+                continue
+            driver = spec.get("Driver") or {}
+            live = (driver.get("Name", ""), driver.get("Options") or {}, (spec.get("Templating") or {}).get("Name", ""))
+            options = stack_file.as_strings(declaration.get("driver_opts")) if declaration.get("driver") else {}
+            if live != (declaration.get("driver", ""), options, declaration.get("template_driver", "")):
+                yield (
+                    f"{kind}.{key}: Docker cannot change driver, driver_opts or template_driver in place. "
+                    "Undo the edit, or declare a new name too"
+                )
 
 
 def _external_volumes(

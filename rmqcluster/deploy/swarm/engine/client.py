@@ -29,6 +29,7 @@ from rmqcluster.deploy.swarm.facts import (
     Image,
     InUse,
     Missing,
+    NetworkGuest,
     Node,
     Service,
     SwarmTask,
@@ -244,6 +245,13 @@ class Engine:
             configs = self.api.configs(filters={"label": f"{STACK_LABEL}={stack}"})
         return {str(config["Spec"]["Name"]): str(config["ID"]) for config in configs}
 
+    def stored_specs(self, stack: str, kind: str) -> dict[str, Mapping[str, Any]]:
+        """Return the specifications of the stack's "secrets" or "configs", by name."""
+        list_objects = self.api.secrets if kind == "secrets" else self.api.configs
+        with docker_errors():
+            objects = list_objects(filters={"label": f"{STACK_LABEL}={stack}"})
+        return {str(stored["Spec"]["Name"]): stored["Spec"] for stored in objects}
+
     def remove_secrets(self, ids: Sequence[str]) -> None:
         """Remove these secrets, except those that a service still uses."""
         _remove_unused(self.api.remove_secret, ids)
@@ -254,8 +262,12 @@ class Engine:
 
     def networks(self, stack: str) -> list[str]:
         """Return the ids of the stack's networks."""
+        return [str(network["Id"]) for network in self.network_details(stack)]
+
+    def network_details(self, stack: str) -> list[Mapping[str, Any]]:
+        """Return the stack's networks as Docker's API lists them."""
         with docker_errors():
-            return [str(network["Id"]) for network in self.api.networks(filters={"label": f"{STACK_LABEL}={stack}"})]
+            return list(self.api.networks(filters={"label": f"{STACK_LABEL}={stack}"}))
 
     def network_owners(self, name: str) -> list[str]:
         """Return, for each network with this name, the stack that it belongs to, or "" if it belongs to none."""
@@ -266,11 +278,32 @@ class Engine:
         ]
 
     def guests(self, network: str, stack: str) -> list[str]:
-        """Return the services and containers on the network that are not the stack's, as far as this host knows."""
+        """Describe the services and containers on the network that are not the stack's."""
+        return [str(guest) for guest in self.network_guests(network, stack)]
+
+    def network_guests(self, network: str, stack: str) -> list[NetworkGuest]:
+        """Return the services and containers that keep the network with this id from being removed with the stack.
+
+        This reads the managers' records. What the network itself knows is incomplete if the overlay is broken, or if
+        this host has no container on it.
+        """
         with docker_errors():
-            attached = self.api.inspect_network(network, verbose=True).get("Services") or {}
-        names = {service or task["Name"] for service, details in attached.items() for task in details["Tasks"]}
-        return [name for name in names if not name.startswith(f"{stack}_")]
+            specs = [service["Spec"] for service in self.api.services()]
+            container_tasks = self.api.tasks(filters={"runtime": "attachment"})
+            local_containers = self.api.inspect_network(network).get("Containers") or {}
+        guests = [
+            NetworkGuest(spec["Name"], aliases=aliases)
+            for spec in specs
+            for aliases in _attachments(spec, network)
+            if (spec.get("Labels") or {}).get(STACK_LABEL) != stack
+        ]
+        hosts = {node.id: node.name for node in self.nodes()}
+        for task in container_tasks:
+            if _attachments(task.get("Spec", {}), network) and not _task(task).is_over:
+                container = task["Spec"]["NetworkAttachmentSpec"]["ContainerID"]
+                name = local_containers.get(container, {}).get("Name", container[:12])
+                guests.append(NetworkGuest(name, hosts.get(task["NodeID"], task["NodeID"])))
+        return sorted(guests, key=str)
 
     def remove_network(self, network: str) -> None:
         with docker_errors():
@@ -409,6 +442,12 @@ def _remove_unused(remove: Any, ids: Sequence[str]) -> None:
                 remove(object_id)
         except (InUse, Missing):
             continue
+
+
+def _attachments(spec: Mapping[str, Any], network: str) -> list[tuple[str, ...]]:
+    """Return the aliases of each attachment that a service's or task's specification has to this network."""
+    attachments = spec.get("TaskTemplate", {}).get("Networks") or spec.get("Networks") or ()
+    return [tuple(attachment.get("Aliases") or ()) for attachment in attachments if attachment["Target"] == network]
 
 
 def _node(raw: Mapping[str, Any]) -> Node:

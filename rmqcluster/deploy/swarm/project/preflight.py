@@ -63,6 +63,11 @@ def _constraints(service: Mapping[str, Any]) -> list[str]:
     return [str(constraint) for constraint in service.get("deploy", {}).get("placement", {}).get("constraints", ())]
 
 
+def hosts_for(service: Mapping[str, Any], nodes: Sequence[Node]) -> list[Node]:
+    """Return the ready nodes on which Swarm may place the service."""
+    return [node for node in nodes if node.is_ready and fulfils(node, _constraints(service))]
+
+
 def _needs_a_host(service: Mapping[str, Any]) -> bool:
     """Tell whether it is an error if no host can run the service.
 

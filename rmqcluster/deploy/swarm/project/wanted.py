@@ -45,6 +45,7 @@ from rmqcluster.deploy.swarm.facts import (
 )
 from rmqcluster.deploy.swarm.project import (
     environment,
+    network_wiring,
     protocol_wiring,
     proxy_wiring,
     tls_wiring,
@@ -265,6 +266,7 @@ class Project:
         if self.tls:
             tls_wiring.wire(wired, self.tls)
         volume_lock.wire(wired)
+        network_wiring.wire(wired)
         if problems := list(stack_rules.problems(stack, self.stack)):
             raise ConfigurationError("\n".join(f"{self.directory / COMPOSE}: {problem}" for problem in problems))
         stack_contents.name_all(stack, self.directory, self.stack)

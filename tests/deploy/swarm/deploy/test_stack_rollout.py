@@ -303,7 +303,7 @@ def test_a_new_user_with_a_new_password_has_to_exist_in_postgres(operator: Opera
 def test_a_network_cannot_be_changed(operator: Operator) -> None:
     edit(operator.place / "compose.yml", "    attachable: true", "    attachable: true\n    internal: true")
 
-    with pytest.raises(OperationRefused, match=r"internal: not set -> true.*rmqcluster down && rmqcluster up"):
+    with pytest.raises(OperationRefused, match=r"(?s)internal: false -> true.*rmqcluster down && rmqcluster up"):
         operator.up()
 
 

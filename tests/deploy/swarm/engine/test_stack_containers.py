@@ -365,8 +365,10 @@ def test_down_takes_away_everything_but_volumes(
 ) -> None:
     """Services with those of other askers, network, configs and secrets go; nothing else is asked for."""
     monkeypatch.setattr(acts, "POLL_SECONDS", 0.01)
+    labels = {"com.docker.stack.namespace": "fog"}
+    one_shot = service_of("one-shot-1", Labels={**labels, "rmqcluster.one-shot": "x"})
     server.answers |= {
-        "GET /services": (200, [service_of("redis"), service_of("one-shot-1", Labels={"rmqcluster.one-shot": "x"})]),
+        "GET /services": (200, [service_of("redis", Labels=labels), one_shot]),
         "GET /configs": (200, [{"ID": "c1", "Spec": {"Name": "fog_c"}}]),
         "GET /secrets": (200, [{"ID": "s1", "Spec": {"Name": "fog_s"}}]),
         "GET /networks": lambda: (200, [] if "DELETE /networks/n1" in server.changes else [{"Id": "n1"}]),
@@ -382,15 +384,29 @@ def test_down_takes_away_everything_but_volumes(
 
 def test_down_names_who_else_is_on_the_network(server: EngineServer, engine: Engine) -> None:
     """Docker would refuse to remove it for as long as they are: it stays, and nothing waits for them."""
-    tasks = {"": ["visitor", "fog_one-shot-1.1"], "app": ["app.1", "app.2"], "fog_redis": ["fog_redis.1"], "gone": []}
-    services = {name: {"Tasks": [{"Name": one} for one in found]} for name, found in tasks.items()}
+    on_network = {"Networks": [{"Target": "n1"}]}
+    services = [
+        {"Spec": {"Name": name, "Labels": {"com.docker.stack.namespace": stack}, "TaskTemplate": template}}
+        for name, stack, template in (("fog_a_web", "fog_a", on_network), ("fog_x", "fog", on_network), ("b", "b", {}))
+    ]
+    attachments = [
+        task_of(letter, state, node=host)
+        | {"Spec": {**on_network, "NetworkAttachmentSpec": {"ContainerID": letter * 64}}}
+        for letter, state, host in (("a", "running", "n2"), ("b", "running", "n3"), ("c", "complete", "n3"))
+    ]
+    unused = [{"Id": "unused"}]
     server.answers |= {
-        "GET /networks": (200, [{"Id": "n1"}]),
-        "GET /networks/n1": (200, {"Services": services}),
+        "GET /nodes": (200, [node_of(key="n2"), node_of(key="n3")]),
+        "GET /services": lambda: (200, [] if "label" in server.asked[-1] else services),
+        "GET /tasks": lambda: (200, attachments if "attachment" in server.asked[-1] else []),
+        "GET /networks": lambda: (200, [{"Id": "n1"}, *([] if server.changes else unused)]),
+        "GET /networks/n1": (200, {"Containers": {"a" * 64: {"Name": "visitor"}}}),
+        "GET /networks/unused": (200, {"Containers": None}),
+        "DELETE /networks/unused": (200, {}),
     }
 
-    assert "the network stays: app, visitor still attached" in down(engine)
-    assert server.changes == []
+    assert "stays: bbbbbbbbbbbb on host of n3, fog_a_web, visitor on host of n2 still attached" in down(engine)
+    assert server.changes == ["DELETE /networks/unused"]
 
 
 def test_down_does_not_wait_for_a_lost_host(server: EngineServer, engine: Engine) -> None:
