@@ -43,7 +43,7 @@ def memory_limit(root: Path = Path("/")) -> int | None:
 
     Return None if no limit can be read, or if none is below the machine's memory.
     """
-    limits = [limit for file in _limit_files(root) if (limit := _number(file)) is not None]
+    limits = [limit for file in _limit_files(root) if (limit := _limit(file)) is not None]
     return min(limits) if limits and min(limits) < _machine_memory() else None
 
 
@@ -54,8 +54,8 @@ def memory_share(members: int, root: Path = Path("/")) -> int:
     The result never exceeds the limit of this member's own cgroup.
     """
     files = [file for file in _limit_files(root) if file.exists()]
-    shared_limits = [_machine_memory(), *map(_number, files[1:])]
-    own_limit = _number(files[0]) if files else None
+    shared_limits = [_machine_memory(), *map(_limit, files[1:])]
+    own_limit = _limit(files[0]) if files else None
     if files and (inherited_limit := _inherited_limit(files[0].parent)) != own_limit:
         shared_limits.append(inherited_limit)
     share = min(limit for limit in shared_limits if limit is not None) // members
@@ -91,6 +91,15 @@ def _limit_files(root: Path) -> Iterator[Path]:
         yield from (
             directory / name for directory in (own_directory, *own_directory.parents) if directory.is_relative_to(base)
         )
+
+
+def _limit(file: Path) -> int | None:
+    """Return the limit in a cgroup's file, or that cgroup's `memory.high` if it is lower.
+
+    systemd's MemoryHigh= sets the latter. Above it the kernel throttles a broker, until it looks frozen.
+    """
+    limits = map(_number, (file, file.with_name("memory.high")))
+    return min((limit for limit in limits if limit is not None), default=None)
 
 
 def _number(file: Path) -> int | None:

@@ -26,6 +26,8 @@ def machine(monkeypatch: pytest.MonkeyPatch) -> None:
         ("0::/a/b\n", {f"{V2}/a/b/memory.max": "max", f"{V2}/a/memory.max": GIB}, GIB),  # nested: the smallest counts
         ("0::/a/b\n", {f"{V2}/a/b/memory.max": GIB, f"{V2}/a/memory.max": 3 * GIB}, GIB),
         ("0::/\n", {f"{V2}/memory.max": "max"}, None),
+        ("0::/a\n", {f"{V2}/a/memory.max": "max", f"{V2}/a/memory.high": GIB}, GIB),  # systemd's MemoryHigh=
+        ("0::/a\n", {f"{V2}/a/memory.max": GIB, f"{V2}/a/memory.high": 2 * GIB}, GIB),
         ("0::/a\n", {}, None),  # nothing can be read
         ("", {f"{V2}/memory.max": GIB}, None),
         ("0::/\n", {f"{V2}/memory.max": 64 * GIB}, None),  # more than the machine has
