@@ -13,6 +13,7 @@ from collections import Counter
 from datetime import UTC, datetime
 
 from rmqcluster.base.text import printable
+from rmqcluster.supervisor.agent.priorities import logs_to_journald, priority_of
 
 QUEUE_LIMIT = 2000
 
@@ -21,8 +22,9 @@ class Journal:
     """A log that neither raises nor blocks. `actor` is the node's name, and `style` is "json" or else plain text."""
 
     def __init__(self, actor: str, style: str) -> None:
-        self._actor = actor
-        self._style = style
+        self.actor = actor
+        self.style = style
+        self._has_priorities = logs_to_journald()
         self._queue: queue.Queue[str | None] = queue.Queue(QUEUE_LIMIT)
         self._lost = 0  # lines that were dropped and not reported yet
         self.bugs: Counter[str] = Counter()  # how often each kind of unexpected error occurred
@@ -45,12 +47,13 @@ class Journal:
     def say(self, text: str, *, kind: str = "note", rule: int = 0, epoch: int = 0) -> None:
         """Log one line. `rule` is the number of the rule that led to it, if any."""
         now = datetime.now(UTC)
-        if self._style == "json":
-            record = {"time": now.isoformat(), "node": self._actor, "kind": kind, "text": printable(text)}
-            self._put(json.dumps(record | {"rule": rule, "epoch": epoch}))
-            return
-        rule_label = f" [{rule}]" if rule else ""
-        self._put(f"{now:%Y-%m-%dT%H:%M:%S.%f}"[:-3] + f"Z rmqcluster {kind}{rule_label} {printable(text)}")
+        if self.style == "json":
+            record = {"time": now.isoformat(), "node": self.actor, "kind": kind, "text": printable(text)}
+            line = json.dumps(record | {"rule": rule, "epoch": epoch})
+        else:
+            rule_label = f" [{rule}]" if rule else ""
+            line = f"{now:%Y-%m-%dT%H:%M:%S.%f}"[:-3] + f"Z rmqcluster {kind}{rule_label} {printable(text)}"
+        self._put(self._prefix(kind, text) + line)
 
     def bug(self, where: str, error: Exception) -> str:
         """Count an unexpected error, and log its traceback the first time that it occurs.
@@ -68,10 +71,14 @@ class Journal:
 
     def broker_line(self, line: str) -> None:
         """Pass on a line of the broker's output. In text style it gets no prefix, since it has its own."""
-        if self._style == "json":
+        if self.style == "json":
             self.say(line, kind="broker")
         else:
-            self._put(printable(line))
+            self._put(self._prefix("broker", line) + printable(line))
+
+    def _prefix(self, kind: str, text: str) -> str:
+        """Return the mark from which journald takes a line's priority, or "" if the log goes elsewhere."""
+        return f"<{priority_of(kind, text)}>" if self._has_priorities else ""
 
     def _put(self, line: str) -> None:
         try:
