@@ -33,7 +33,7 @@ class AdoptionPlan:
     versions: Mapping[str, str | None]  # of RabbitMQ on each member; None if it did not answer
     items: Sequence[PlanItem]
     stamp: str  # the hash of the accounts and definitions that the plan was made with
-    warnings: Sequence[str] = ()  # about the configuration files, such as a port that would move
+    warnings: Sequence[str] = ()  # about the settings and files, such as a port that would move
 
     def refusal(self, announced: Sequence[Announcement], asked: str) -> str | None:
         """Say why the adoption must not go ahead on this plan, or return None.
@@ -77,9 +77,8 @@ def plan_adoption(settings: Settings, nodes: Sequence[str]) -> AdoptionPlan:
     versions = dict.fromkeys(sorted(cluster.queues.members)) | {
         name: node.version for name, node in cluster.nodes.items()
     }
-    return AdoptionPlan(
-        versions, compare(cluster, intended), wanted_stamp(settings, definitions), review.warnings(settings, scripts)
-    )
+    warnings = [*settings.warnings, *review.warnings(settings, scripts)]
+    return AdoptionPlan(versions, compare(cluster, intended), wanted_stamp(settings, definitions), warnings)
 
 
 def _broker_conf(settings: Settings, version: str | None, boot: Boot) -> dict[str, str]:

@@ -76,12 +76,14 @@ def load(
     """
     reader = Reader(environ, dotenv_path, lenient=role == "client", strict=role == "member")
     _check_names(reader)
-    variables.check(reader)
+    hostname = hostname or socket.gethostname()
+    node = _node(reader, hostname)
+    variables.check(reader, node, hostname)
     accounts = _accounts(reader)
     tls = _tls(reader)
     settings = reader.filled(
         Settings,
-        node=_node(reader, hostname or socket.gethostname()),
+        node=node,
         cookie=_cookie(reader),
         redis=_redis(reader, tls.ca),
         other_cookies=_other_cookies(reader) if role == "client" else (),

@@ -2,17 +2,18 @@
 
 The lists apply to the environment and to `rabbitmq-env.conf`. That is a shell file, in which RabbitMQ also accepts its
 names without their prefix. Nothing can be dropped from it, so the names in `NOT_USED` are refused there, and so are
-rmqcluster's own settings.
+rmqcluster's own settings, unless they agree with the member's.
 
 `table.py` has the variables that rmqcluster reads itself. A name that begins with `RABBITMQ_` or `ERL_`, but is neither
 there nor here, is read by no broker. In the environment, it is dropped with a warning.
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
+from typing import Any
 
-from rmqcluster.base.config import default_account, files
+from rmqcluster.base.config import default_account, files, table
 from rmqcluster.base.config.sources import SHOWN_MAX, Reader
 from rmqcluster.base.config.table import KNOWN_NAMES
 from rmqcluster.base.text import printable
@@ -98,8 +99,11 @@ _ASSIGNMENT = re.compile(
 )
 
 
-def check(reader: Reader) -> None:
-    """Record problems and warnings about the broker's variables, in the environment and in `rabbitmq-env.conf`."""
+def check(reader: Reader, node: str = "", hostname: str = "") -> None:
+    """Record problems and warnings about the broker's variables, in the environment and in `rabbitmq-env.conf`.
+
+    `node` is the member's name, and `hostname` is this machine's.
+    """
     unknown = []
     for name, text in sorted(reader.values.items()):
         if objection := _objection(name, text):
@@ -112,7 +116,8 @@ def check(reader: Reader) -> None:
             unknown.append(printable(name, SHOWN_MAX))
     if unknown:
         reader.warnings.append(f"{', '.join(unknown)}: not passed on, RabbitMQ 3.10 to 4.3 does not read it")
-    for problem in _file_problems(Path(reader.values.get("RABBITMQ_CONF_ENV_FILE", ENV_FILE))):
+    path = Path(reader.values.get("RABBITMQ_CONF_ENV_FILE", ENV_FILE))
+    for problem in _file_problems(path, _agreeing_values(reader, node, hostname)):
         reader.refuse(problem)
 
 
@@ -130,7 +135,37 @@ def _objection(name: str, text: str) -> str:
     return REFUSED.get(name, "")
 
 
-def _file_problems(path: Path) -> Iterator[str]:
+def _agreeing_values(reader: Reader, node: str, hostname: str) -> dict[str, set[str]]:
+    """Return the values that `rabbitmq-env.conf` may give to our settings, by their names in that file.
+
+    Such lines are worth keeping, because `rabbitmqctl` and a broker without a supervisor need them.
+    """
+
+    def own(setting: table.Setting[Any]) -> set[str]:
+        return {reader.values.get(setting.name, str(setting.default))}
+
+    name, _, host = node.partition("@")
+    values = {setting.name: own(setting) for setting in (table.NODE_PORT, table.EPMD_PORT, table.MNESIA_BASE)}
+    values[table.NODENAME.name] = {node, name} if host == hostname.partition(".")[0] else {node}
+    values[table.USE_LONGNAME.name] = {"true", "yes", "1"} if "." in host else {"false", "no", "0"}
+    # The broker gets our copies of these files. With its prefix, a name would replace the variable that says so.
+    copied = (table.CONFIG_FILE, table.CONFIG_FILES, table.ADVANCED_CONFIG_FILE, table.ENABLED_PLUGINS)
+    unprefixed = values | {setting.name: own(setting) for setting in copied}
+    return values | {variable.removeprefix("RABBITMQ_"): texts for variable, texts in unprefixed.items()}
+
+
+def _disagreement(name: str, text: str, agreeing: set[str]) -> str:
+    """Return what to do about this value of the setting `name` in `rabbitmq-env.conf`, or "" if it is `agreeing`."""
+    if any(text in (value, f'"{value}"', f"'{value}'") for value in agreeing):
+        return ""
+    if "$" in text or "`" in text:
+        return f"a shell expansion cannot be compared with {name}; write out its value"
+    if name == table.USE_LONGNAME.name:
+        return f"does not fit the member's name; keep it as true or false, and set {table.NODENAME.name} to match"
+    return f"differs from the member's settings; keep it, and give {name} the same value there"
+
+
+def _file_problems(path: Path, agreeing: Mapping[str, set[str]]) -> Iterator[str]:
     """Yield a problem for each unwanted variable in `rabbitmq-env.conf`.
 
     The broker reads that file itself, so a variable in it cannot be dropped, only refused. Names that we do not know
@@ -150,6 +185,8 @@ def _file_problems(path: Path) -> Iterator[str]:
         objection = _objection(name, match["text"] or "") or NOT_USED.get(name)
         if written_name == "HOME":
             objection = "the Erlang cookie would be read from there; remove it"
+        elif written_name in agreeing:
+            objection = _disagreement(name, match["text"], agreeing[written_name])
         elif name in _READ_HERE:
             objection = f"give {name} in the environment instead"
         if objection:

@@ -119,7 +119,7 @@ def test_the_file_may_not_contradict_the_settings(tmp_path: Path) -> None:
 def test_the_failure_case_quotes_real_messages(tmp_path: Path) -> None:
     """docs/failure-cases.md shows what an operator really reads."""
     document = (Path(__file__).parents[3] / "docs" / "failure-cases.md").read_text()
-    file = in_file(tmp_path, "\n\nNODENAME=rabbit")
+    file = in_file(tmp_path, "\n\nNODENAME=hare")
     for line in refused({"RABBITMQ_MNESIA_DIR": "/data", **file}).splitlines():
         assert line.replace(f"{tmp_path}/env.conf", variables.ENV_FILE) in document
 
@@ -161,3 +161,26 @@ def test_long_names_are_those_with_a_dot() -> None:
 def test_the_demo_finds_its_brokers_again() -> None:
     """Their environment carries its mark, or `demo kill` and `demo down` would leave them running."""
     assert MARKER in variables.HARMLESS
+
+
+@pytest.mark.parametrize(
+    ("node", "line", "advice"),
+    [
+        ("rabbit@mq1.example.org", "USE_LONGNAME=true", ""),
+        ("rabbit@mq1.example.org", 'export RABBITMQ_NODENAME="rabbit@mq1.example.org" # ours', ""),
+        ("", "NODENAME=rabbit USE_LONGNAME='false' NODE_PORT=5672 MNESIA_BASE=/var/lib/rabbitmq/mnesia", ""),
+        ("", "CONFIG_FILE=/etc/rabbitmq/rabbitmq.conf", ""),
+        ("", "RABBITMQ_CONFIG_FILE=/etc/rabbitmq/rabbitmq.conf", "in the environment instead"),
+        ("", "USE_LONGNAME=true", "set RABBITMQ_NODENAME to match"),
+        ("rabbit@mq1.example.org", "USE_LONGNAME=false", "set RABBITMQ_NODENAME to match"),
+        ("rabbit@mq2", "NODENAME=rabbit", "keep it, and give RABBITMQ_NODENAME the same value"),
+        ("", "NODENAME=rabbit@$(hostname -s)", "write out its value"),
+    ],
+)
+def test_the_file_may_repeat_the_settings(node: str, line: str, advice: str, tmp_path: Path) -> None:
+    environ = {"RABBITMQ_NODENAME": node, **COOKIE, **in_file(tmp_path, line)}
+    if advice:
+        with pytest.raises(ConfigurationError, match=advice):
+            load(environ, None, hostname="mq1")
+    else:
+        assert load(environ, None, hostname="mq1").warnings == ()
