@@ -21,7 +21,7 @@ from tests.support.swarm.swarms import Swarm
 
 pytestmark = [pytest.mark.timeout(3000), pytest.mark.alone]
 DRAIN, AWAIT_CONTAINERS, BRING_BACK, CHECK = re.findall(
-    r"^```\n(.*?)^```$", (PROJECT / "docs/patch-hosts.md").read_text(), re.S | re.M
+    r"^```\n(.*?)^```$", (PROJECT / "docs/patch-hosts.md").read_text().partition("## On plain hosts")[0], re.S | re.M
 )
 HELD_SECONDS = 30.0  # after the drain of its node: twice a lease, and twice the grace period of the other services
 SLOTS = 6

@@ -63,7 +63,7 @@ class RabbitProcess:
         self._close_sockets = close_sockets
         self._settings = settings
         self._spawn = spawn
-        self._scripts = scripts
+        self.scripts = scripts  # may be replaced while the broker is down
         self._inherited = inherited
         self._monotonic = monotonic
         self._conf_directory = conf_directory
@@ -98,7 +98,7 @@ class RabbitProcess:
         """
         assert self._child is None, "the broker is already running"
         password = monitor_password(self._settings.cookie)
-        configuration = conf.render(boot, self._scripts.version, self._settings, password)
+        configuration = conf.render(boot, self.scripts.version, self._settings, password)
         self.output.tail.clear()
         if self._boot is not None and self._boot.purpose is Purpose.DATA and boot.purpose is Purpose.JOIN:
             self._exits = ()  # the member starts over without its old data, so the earlier exits no longer matter
@@ -109,14 +109,15 @@ class RabbitProcess:
         self._starved_at = None
         try:
             self._operator_settings = conf.write(self._conf_directory, self._settings, configuration)
-            environment = broker_environment(self._settings, self._inherited, self._conf_directory, self._notify_socket)
-            environment |= sni.write(self._conf_directory, self._settings, self._scripts)
+            inherited = self.scripts.first_on_path(self._inherited)
+            environment = broker_environment(self._settings, inherited, self._conf_directory, self._notify_socket)
+            environment |= sni.write(self._conf_directory, self._settings, self.scripts)
             self._start_epmd(environment)
             self._child = self._spawn(
                 # The flags for distribution go on the command line. In ERL_AFLAGS, the helper node that the
                 # broker starts for peer discovery would get them twice.
                 [
-                    self._scripts.path("rabbitmq-server"),
+                    self.scripts.path("rabbitmq-server"),
                     *distribution.for_broker(self._settings.tls, self._conf_directory),
                 ],
                 env=environment,
@@ -217,7 +218,7 @@ class RabbitProcess:
             target=boot.target if boot else None,
             cluster_id=boot.cluster_id if boot else None,
             exits=self._exits,
-            version=self._scripts.version,
+            version=self.scripts.version,
             was_ready=self._was_ready,
             waits_for=self.waits_for(),
             was_killed=self._was_killed,

@@ -92,6 +92,12 @@ class Ctl:
         self.recovery = Recovery(self, self.replicas, settings.node, scripts.version)
         self.tables = Tables(self, settings.node)
 
+    def use(self, scripts: Scripts) -> None:
+        """Run the tools of another installation of RabbitMQ from now on."""
+        self._scripts = scripts
+        self._environment = scripts.first_on_path(self._environment)
+        self.recovery.set_version(scripts.version)
+
     def use_socket(self, path: Path) -> ViewSocket:
         """Read our own broker through a Unix socket at `path` whenever that is open, and return the socket."""
         self._socket = ViewSocket(path, self.read_json)

@@ -37,6 +37,9 @@ class Recovery:
         self._tools = tools
         self._replicas = replicas
         self._node = node
+        self.set_version(version)
+
+    def set_version(self, version: str | None) -> None:
         self._version = as_numbers(version) or (3, 10)
 
     def prepare_boot(self) -> None:

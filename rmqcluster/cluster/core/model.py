@@ -136,6 +136,7 @@ class Announcement:
     logins: tuple[LoginCheck, ...] | None = None  # empty if the check is off; None from older releases
     links: LinkFindings | None = None  # None while it knows of nothing wrong with any link
     reaches: tuple[str, ...] | None = None  # as in its `LinkReport`; None if it measures no links
+    pending_version: str | None = None  # a newly installed RabbitMQ, for which the member has to be restarted
 
     @property
     def has_identity(self) -> bool:

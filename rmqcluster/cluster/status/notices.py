@@ -36,7 +36,7 @@ def change(picture: Picture) -> Iterator[Note]:
 
 
 def versions(picture: Picture) -> Iterator[Note]:
-    """Report mixed RabbitMQ versions, and feature flags that are still to be enabled.
+    """Report mixed RabbitMQ versions, restarts that an upgrade needs, and feature flags that are still to be enabled.
 
     Also warn if some of rmqcluster's features are off because a member's RabbitMQ is too new for them.
     """
@@ -46,6 +46,7 @@ def versions(picture: Picture) -> Iterator[Note]:
     if len(set(picture.versions.values())) > 1 and not any(difference.of_versions for difference in reported):
         advice = "" if picture.change else "finish the upgrade, so that all members run the same RabbitMQ"
         yield Note(shown(f"{VERSIONS_DIFFER} ({by_node(picture.versions)})"), do=advice, harmless=True)
+    yield from _pending_restarts(picture)
     for protections in sorted(set(map(turned_off, picture.versions.values())) - {""}):
         advice = "update rmqcluster: see docs/versions.md"
         yield Note(f"WARN {protections}", do=advice, harmless=True, essential=True, is_warning=True)
@@ -55,6 +56,17 @@ def versions(picture: Picture) -> Iterator[Note]:
         yield Note(f"feature flags not enabled yet: {', '.join(sorted(flags))}", do=advice, harmless=True)
         if KHEPRI in flags and picture.plugin_data and any(table.rows for table in picture.plugin_data.unmigrated):
             yield Note(in_full(why_not_migrate(picture.plugin_data)), harmless=True)
+
+
+def _pending_restarts(picture: Picture) -> Iterator[Note]:
+    """Warn of the members whose RabbitMQ was replaced while they ran."""
+    store = picture.sources.store
+    announcements = store.announcements.values() if store else ()
+    installed = {member.node: member.pending_version for member in announcements if member.pending_version}
+    if installed:
+        reason = shown(f"WARN RESTART PENDING: another RabbitMQ was installed ({by_node(installed)})")
+        advice = "" if picture.change else f"restart {names(sorted(installed), ', then ')}: see docs/patch-hosts.md"
+        yield Note(reason, do=advice, harmless=True, essential=True, is_warning=True)
 
 
 def _finalizing(flags: frozenset[str], data: PluginData | None) -> str:

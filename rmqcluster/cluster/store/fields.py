@@ -236,7 +236,7 @@ _ANNOUNCEMENT = record(
     },
     {
         flag: "drained adopting answers crash_loop cannot_boot accepted_damage",
-        text: "trouble held_kind origin damage",
+        text: "trouble held_kind origin damage pending_version",
         record(DiskHealth, {word: "state", text: "path error"}, {word: "shortage"}): "disk_health",
         word: "seen_cluster_id",
         number: "size inspected_seconds generation restart_seconds",

@@ -74,6 +74,7 @@ class Agent:
         # The time of the inspection, and the broker's alarms, from which the notes were derived.
         self._notes_basis: tuple[float, tuple[str, ...]] = (0.0, ())
         self._full_queues: frozenset[str] = frozenset()  # those at their length limit
+        self._pending_version: str | None = None
         self.snapshot: Snapshot | None = None
         # `run/member.py` connects these hooks to the HTTP server and to the threads that make the checks.
         self.on_snapshot: Callable[[Snapshot], None] = lambda _snapshot: None
@@ -82,6 +83,7 @@ class Agent:
         self.tls_state: Callable[[], TlsState | None] = lambda: None
         self.login_checks: Callable[[], tuple[LoginCheck, ...] | None] = lambda: None
         self.disk_health: Callable[[bool], DiskHealth | None] = lambda _is_broker_down: None
+        self.follow_installation: Callable[[], str | None] = lambda: None
         self.file_watch: FileWatch | None = None
         self.link_watch: LinkWatch | None = None
         self.member_rules: tuple[Rule, ...] = MEMBER_RULES
@@ -146,6 +148,7 @@ class Agent:
         cluster. Every member that can read Redis evaluates the monitor's rules, but only the lease holder acts for the
         cluster. The others can only take a free lease, or do small chores such as ending an abandoned operation.
         """
+        self._pending_version = self.follow_installation()
         observation = self._remember_peers(self._observe())
         if self.link_watch is not None:
             self.link_watch.follow(observation, accepts_logins=admits_all_clients(self.login_checks()))
@@ -243,7 +246,7 @@ class Agent:
             announcing.announcement(observation, decision, self._identity, self._notes(observation), troubles),
             tls=self.tls_state(),
         )
-        announcement = replace(announcement, logins=self.login_checks())
+        announcement = replace(announcement, logins=self.login_checks(), pending_version=self._pending_version)
         if announcement.inspected_seconds is not None:  # only a lease holder that has inspected the queues
             announcement = replace(
                 announcement,

@@ -90,6 +90,7 @@ from rmqcluster.supervisor.api.server import ApiServer
 from rmqcluster.supervisor.api.task_health import TaskWatch, as_deployed, read_task_health
 from rmqcluster.supervisor.api.witness import Witness
 from rmqcluster.supervisor.notify.delivery import Courier
+from rmqcluster.supervisor.run.installation import InstallationWatch
 from rmqcluster.supervisor.run.links import LinkService
 from rmqcluster.supervisor.run.notifier import Notifier
 from rmqcluster.supervisor.run.start import failure_recorded, settle_cookie
@@ -250,18 +251,13 @@ def _run(site: Site, python: Interpreter) -> int:
     """Create and connect the supervisor's parts, run its loop, and return the exit code."""
     settings = site.settings
     policy = site.settings.policy
-    scripts = find_scripts(site.environment, settings.rabbitmq_dir)
+    find_installed = partial(find_scripts, site.environment, settings.rabbitmq_dir)
+    scripts = find_installed()
     site = replace(site, environment=scripts.first_on_path(site.environment))
     ctl = Ctl(settings, site.children, scripts, site.environment)
     view_socket = ctl.use_socket(site.notify.view_path)
     api = ManagementApi(settings, by_command=ctl.broker_facts, view_socket=view_socket)
-    operator_files.check_terms(settings, site.children, tool_environment(settings, site.environment))
-    definitions = operator_files.checked_file(settings, scripts)
-    for warning in review.warnings(settings, scripts):
-        site.journal.say(warning, kind="warning")
-    provisioner = Provisioner(
-        settings, definitions, ctl, partial(operator_files.provisioned, settings, scripts.version)
-    )
+    provisioner = _provisioner(site, scripts, ctl)
     connect = partial(store_client.connect, retries_soon=True)
     store = RedisStore(
         settings, node=settings.node, instance=site.instance, connect=connect, follow_seconds=LISTEN_SECONDS
@@ -274,6 +270,7 @@ def _run(site: Site, python: Interpreter) -> int:
     # The provisioner is the agent's `Commands` port, through which it runs all its commands on the broker.
     parts = Parts(store, worker, prober, volume, broker, provisioner, long_acts, site.journal, time)
     agent = Agent(_identity(site, provisioner), policy, parts)
+    agent.follow_installation = InstallationWatch(find_installed, scripts, broker, ctl, site.journal).follow
     provisioner.members = lambda: member_files(agent.snapshot.observation) if agent.snapshot else MemberFiles()
     watcher = Watcher(store, lambda: worker.wake())
     steppers = _steppers(site, store, worker, prober, watcher) + _disk_steppers(site, agent)
@@ -315,6 +312,16 @@ def _run(site: Site, python: Interpreter) -> int:
         agent, broker, site.children, site.wakeup, site.notify, worker, steppers, site.journal, budget
     )
     return supervisor.run()
+
+
+def _provisioner(site: Site, scripts: Scripts, ctl: Ctl) -> Provisioner:
+    """Check the operator's files, and create the provisioner of their definitions."""
+    settings = site.settings
+    operator_files.check_terms(settings, site.children, tool_environment(settings, site.environment))
+    definitions = operator_files.checked_file(settings, scripts)
+    for warning in review.warnings(settings, scripts):
+        site.journal.say(warning, kind="warning")
+    return Provisioner(settings, definitions, ctl, partial(operator_files.provisioned, settings, scripts.version))
 
 
 def _broker_process(site: Site, scripts: Scripts, ctl: Ctl, prober: Prober) -> RabbitProcess:

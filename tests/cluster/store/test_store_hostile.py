@@ -33,6 +33,7 @@ LATER_FIELDS = (
     "adopting",
     "crash_loop",
     "accepted_damage",
+    "pending_version",
     *("cannot_boot", "damage", "only_copies", "stuck_queues"),
     "operations",
     "drained",
