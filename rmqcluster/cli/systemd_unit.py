@@ -8,19 +8,37 @@ import click
 
 from rmqcluster import assets
 from rmqcluster.base.config.files import read_text
+from rmqcluster.base.config.host_settings import CREDENTIAL
 from rmqcluster.base.process.privileges import BROKER_USER
-
-UNIT = "rmqcluster.service"
-HIDDEN = ("/home", "/root", "/run/user")  # the directories that the unit's ProtectHome hides from the service
+from rmqcluster.errors import ConfigurationError
+from rmqcluster.operate.host_service import HIDDEN, UNIT, loaded_service, misread_lines
 
 
 @click.command("systemd-unit")
 def systemd_unit() -> None:
     """Print the systemd unit of a member. Save it as /etc/systemd/system/rmqcluster.service."""
     python = Path(sys.executable)  # not resolved, because the symbolic link is what selects a virtual environment
-    click.echo(unit_text(python), nl=False)
+    text = unit_text(python)
+    # A refusal would come too late: the shell has already emptied the file that the output goes to.
+    if obstacles := _obstacles_to_own_parser():
+        text = text.replace(f"LoadCredential={CREDENTIAL}:", "EnvironmentFile=")
+        consequence = (
+            "systemd still parses the settings, so that no value changes. Correct this, and repeat the command"
+        )
+        for warning in (*obstacles, consequence):
+            click.echo(f"warning: {warning}", err=True)
+    click.echo(text, nl=False)
     if problem := out_of_reach(python):
         click.echo(f"warning: {problem}", err=True)
+
+
+def _obstacles_to_own_parser() -> list[str]:
+    """Return the reasons why this host's member might get other values if systemd no longer parsed its settings."""
+    try:
+        service = loaded_service()
+        return misread_lines(service) if service else []
+    except ConfigurationError as error:
+        return [str(error)]
 
 
 def unit_text(python: Path) -> str:

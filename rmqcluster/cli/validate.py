@@ -12,16 +12,20 @@ import os
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from pathlib import Path
 
 import click
 
+from rmqcluster.base.config import host_settings
 from rmqcluster.base.config.load import load
+from rmqcluster.base.config.sources import Reader
 from rmqcluster.base.process.privileges import step_down
 from rmqcluster.base.text import printable
 from rmqcluster.broker.conf import review, validation
 from rmqcluster.broker.conf.findings import Findings
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.errors import ConfigurationError, ExitCode
+from rmqcluster.operate import host_service
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,17 +79,22 @@ def _examine(environment: Mapping[str, str]) -> tuple[str | None, Findings]:
     setup_findings = Findings()
     settings = None
     scripts = None
+    dotenv = host_settings.settings_file(environment)
+    service = _examine_service(dotenv, setup_findings)
+    file_variables = Reader({}, dotenv, lenient=True).values
     with setup_findings.collecting():
-        settings = load(environment)
+        settings = load(environment, dotenv)
         setup_findings.warnings += settings.warnings
     if settings is None:
         # The error is recorded. The role "client" tolerates missing and invalid settings of a member, so loading again
         # usually still gives the paths of the files, which can then be checked in the same run.
         with suppress(ConfigurationError):
-            settings = load(environment, role="client")
+            settings = load(environment, dotenv, role="client")
     # Give up root as a member does, so that files that only root can read are reported.
     with suppress(ConfigurationError):
         step_down()
+    if service is not None:
+        setup_findings.refused += host_service.files_out_of_reach(service, file_variables)
     with setup_findings.collecting():
         scripts = find_scripts(environment, settings.rabbitmq_dir if settings else None)
     file_findings = Findings()
@@ -98,3 +107,14 @@ def _examine(environment: Mapping[str, str]) -> tuple[str | None, Findings]:
         warnings=setup_findings.warnings + file_findings.warnings,
     )
     return scripts.version if scripts else None, merged
+
+
+def _examine_service(dotenv: Path, findings: Findings) -> host_service.HostService | None:
+    """Check and return the systemd service that gets its settings from `dotenv`. Return None if there is none."""
+    service = None
+    if os.path.realpath(dotenv) == os.path.realpath(host_settings.HOST_FILE):
+        with findings.collecting():
+            if service := host_service.loaded_service():
+                findings.warnings += host_service.restart_warnings()
+                findings.refused += host_service.misread_lines(service)
+    return service

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from rmqcluster.base.commands import STATUS
 from rmqcluster.base.config import parse
 from rmqcluster.base.config.accounts import accounts_in
+from rmqcluster.base.config.host_settings import LOCAL_FILE, settings_file
 from rmqcluster.base.config.keyring import keyring
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.config.sources import Reader
@@ -198,12 +199,11 @@ def application_login(session: Session) -> tuple[str, str] | None:
     is read again when that file changes.
     """
     from rmqcluster.client.password_file import FilePassword
-    from rmqcluster.client.servers import DOTENV
 
     account = next(iter(session.settings.known_accounts), None)
     if account is None:
         return None
-    reader = Reader(os.environ, DOTENV, lenient=True)
+    reader = Reader(os.environ, LOCAL_FILE if session.demo else settings_file(os.environ), lenient=True)
     password = account.password.value
     rows = (row for row in accounts_in(reader.values) if reader.optional(row.user) == account.name)
     file = next((reader.file_of(row.password) for row in rows), None)

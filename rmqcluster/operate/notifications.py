@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from contextlib import closing
 from pathlib import Path
 
+from rmqcluster.base.config.host_settings import settings_file
 from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.config.sources import Reader
@@ -28,7 +29,7 @@ def member_settings(session: Session) -> Settings:
     Except for the demo, they come from this process's environment and `.env`, which are taken to be a member's.
     """
     if not session.demo:
-        return _with_usable_urls(os.environ, Path(".env"))
+        return _with_usable_urls(os.environ, settings_file(os.environ))
     # Use a demo member's settings. Those of its commands do not show that it is a demo, so the test message would
     # name the `status` command of another cluster.
     demo = state.load(layout.default_directory())

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from rmqcluster.base.commands import DEMO, Command, DemoCommand
+from rmqcluster.base.config.host_settings import settings_file
 from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.broker.conf.endpoints import management_endpoint
@@ -28,7 +29,7 @@ class Session:
         """A client's settings, in which those that only members need may be missing. The demo has wholly its own."""
         if self.demo:
             return load(state.client_environment(default_directory()), None, role="client")
-        return load(os.environ, role="client")
+        return load(os.environ, settings_file(os.environ), role="client")
 
     @cached_property
     def store(self) -> RedisStore:

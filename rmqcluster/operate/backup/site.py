@@ -4,11 +4,11 @@ import os
 import shutil
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from rmqcluster.base.commands import DemoCommand
 from rmqcluster.base.config import table
+from rmqcluster.base.config.host_settings import settings_file
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.deploy.demo import state, tasks
 from rmqcluster.deploy.demo.layout import default_directory
@@ -85,12 +85,13 @@ def local_database(session: Session) -> TaskDatabase | str:
     if session.demo and "postgres" not in state.load(default_directory()).tasks:
         return f"this demo has no tasks; they come with:  {DemoCommand('up --tasks')}"
     if not session.demo:
-        reader = Reader(os.environ, Path(".env"), lenient=False)
+        reader = Reader(os.environ, settings_file(os.environ), lenient=False)
         if not (reader.secret(table.DATABASE_URL) or reader.secret(table.POSTGRES_PASSWORD) or reader.problems):
             return "neither RMQCLUSTER_DATABASE_URL nor POSTGRES_PASSWORD is set"
     from rmqcluster.tasks.storage.database import configured_database, for_programs
 
-    address, password = for_programs(tasks.database() if session.demo else configured_database())
+    database = tasks.database() if session.demo else configured_database(os.environ, settings_file(os.environ))
+    address, password = for_programs(database)
     environment = {name: value for name, value in os.environ.items() if name in _KEPT or name.startswith("PG")}
     environment |= {"PGPASSWORD": password} if password else {}
 

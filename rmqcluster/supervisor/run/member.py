@@ -33,6 +33,7 @@ from signal import SIGINT, SIGTERM
 from typing import Any
 
 from rmqcluster.base.commands import PLAIN, Here
+from rmqcluster.base.config.host_settings import handed_over
 from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.process.children import Child, Children
@@ -134,12 +135,16 @@ def run_entrypoint(environ: Mapping[str, str] | None = None) -> int:
     # advice is read elsewhere, so it uses the plain spelling, which the program that shows it then adapts.
     Here.shell = PLAIN
     environment = dict(os.environ if environ is None else environ)
-    journal = Journal(environment.get("RABBITMQ_NODENAME", socket.gethostname()), environment.get("RMQCLUSTER_LOG", ""))
+    journal = Journal(*_log_settings(environment))
     # Install the signal handlers first, because the kernel drops a SIGTERM to a PID 1 that has no handler for it.
     with Wakeup() as wakeup, closing(Interpreter()) as python:
         share_heap()  # All threads share one malloc arena, to save memory. It has to precede the first thread.
         journal.start()
         try:
+            host_variables = handed_over(environment)
+            environment |= host_variables
+            os.environ.update(host_variables)  # for those that libraries read, such as SSL_CERT_FILE
+            journal.actor, journal.style = _log_settings(environment)
             settings = load(environment)
             step_down(BROKER_USER, [settings.paths.home, settings.paths.mnesia_base])
             confine()  # No core dumps, which would hold secrets, and no privileges through setuid programs.
@@ -152,6 +157,11 @@ def run_entrypoint(environ: Mapping[str, str] | None = None) -> int:
             return int(error.exit_code)
         finally:
             journal.stop(JOURNAL_SECONDS)
+
+
+def _log_settings(environment: Mapping[str, str]) -> tuple[str, str]:
+    """Return the node's name and the style for the log, which has to work even if the settings are invalid."""
+    return environment.get("RABBITMQ_NODENAME", socket.gethostname()), environment.get("RMQCLUSTER_LOG", "")
 
 
 def raise_if_stopped(wakeup: Wakeup, when: str) -> None:

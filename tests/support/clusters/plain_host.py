@@ -119,11 +119,13 @@ class PlainHost:
     def _start(self):
         unit = self._unit()
         assert (unit["Type"], unit["KillMode"], unit["ProtectSystem"]) == (["notify"], ["mixed"], ["full"])
-        [user], [file], [runtime] = unit["User"], unit["EnvironmentFile"], unit["RuntimeDirectory"]
-        lines = [*unit["Environment"], *(self.directory / file[1:]).read_text().splitlines()]
+        [user], [runtime] = unit["User"], unit["RuntimeDirectory"]
+        credential, file = unit["LoadCredential"][0].split(":")
+        lines = [*unit["Environment"], "CREDENTIALS_DIRECTORY=/run/credentials"]
         environment = {"PATH": PATH, "LANG": "C.UTF-8", "NOTIFY_SOCKET": str(self._notify.path)}
         script = [
             f"rm -rf /run/{runtime}; install -d -o {user} -m {unit['RuntimeDirectoryMode'][0]} /run/{runtime}",
+            f"install -D -o {user} -m 400 {file} /run/credentials/{credential}",
             "mount -o bind,ro /etc /etc; mount -o rbind,ro /usr /usr",
             f"ulimit -n {unit['LimitNOFILE'][0]} 2>/dev/null || true; umask {unit['UMask'][0]}; cd /",
             f'exec setpriv --reuid {user} --regid {user} --init-groups --no-new-privs "$@"',
@@ -134,7 +136,7 @@ class PlainHost:
         with self.log.open("ab") as log:
             self.service = subprocess.Popen(
                 [*self._enter, *argv],
-                env=environment | dict(line.split("=", 1) for line in lines if not line.startswith("#")),
+                env=environment | dict(line.split("=", 1) for line in lines),
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
