@@ -4,9 +4,12 @@
 # Its variables begin with DEV_, because Compose also reads the .env of a stack in this directory.
 name: rmqcluster-dev
 
+x-logging: &logging {driver: json-file, options: {max-size: 10m, max-file: "3"}}
+
 x-image: &image
   image: rmqcluster-dev:${COMPOSE_PROJECT_NAME} # another project may have other plugins, or another RabbitMQ
   pull_policy: never # the service `secrets` builds it
+  logging: *logging
 
 x-member: &member
   <<: *image
@@ -36,6 +39,7 @@ x-haproxy: &haproxy
   user: root # the checkout may be closed to other users
   restart: unless-stopped
   stop_signal: SIGTERM
+  logging: *logging
 
 services:
   secrets: # generates those that are missing, and exits
@@ -64,6 +68,7 @@ services:
     volumes: ["redis:/data", &secrets "secrets:/run/secrets:ro"]
     depends_on: {secrets: {condition: service_completed_successfully}}
     restart: unless-stopped
+    logging: *logging
 
   rabbitmq1:
     <<: *member

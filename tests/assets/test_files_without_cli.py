@@ -25,6 +25,12 @@ def services(file: str) -> Any:
 
 
 @both
+def test_every_container_rotates_its_log(file: str) -> None:
+    for service in services(file).values():
+        assert service["logging"] == {"driver": "json-file", "options": {"max-size": "10m", "max-file": "3"}}
+
+
+@both
 def test_members_have_the_settings_of_a_new_stack_and_no_fixed_secret(file: str) -> None:
     wanted = {name: value for name, value in OF_NEW_STACK.items() if name.startswith(("RMQCLUSTER_", "MQ_APP"))}
     for member in MEMBERS:
