@@ -5,6 +5,7 @@ They are `init`, `build`, `check`, `render`, `haproxy` and `env`. For a command 
 """
 
 import os
+import re
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
@@ -38,6 +39,8 @@ from rmqcluster.operate.targets.local import DemoTarget, HostsTarget, LocalTarge
 if TYPE_CHECKING:
     from rmqcluster.operate.targets.stack import StackTarget
 
+_REGISTRY = re.compile(r"(\w[\w.-]*|\[[0-9a-fA-F:]+\])(:[0-9]{1,5})?(/[a-z0-9][a-z0-9._-]*)*/?", re.ASCII)
+
 
 def _checked_vhosts(_context: click.Context, _option: click.Parameter, text: str | None) -> str | None:
     """Validate `--quorum-vhosts`, and return it in normal form: names with commas, or "none" for an empty list."""
@@ -47,9 +50,23 @@ def _checked_vhosts(_context: click.Context, _option: click.Parameter, text: str
         raise click.BadParameter(f"give {allowed}") from None
 
 
+def _checked_registry(_context: click.Context, _option: click.Parameter, text: str | None) -> str | None:
+    """Validate `--registry`, so that a mistake does not show only at the end of a build."""
+    if text is not None and not _REGISTRY.fullmatch(text):
+        raise click.BadParameter("give HOST[:PORT][/PATH], without https:// and with the path in lower case")
+    return text
+
+
 @click.command()
 @click.argument("directory", metavar="[DIR]", required=False, type=click.Path(path_type=Path, file_okay=False))
 @click.option("--overwrite", is_flag=True, help="Also replace files that you have changed. .env is never replaced.")
+@click.option("--production", is_flag=True, help="Begin with TLS, and with quorum queues in all virtual hosts.")
+@click.option(
+    "--registry",
+    metavar="HOST/PATH",
+    callback=_checked_registry,
+    help="Have `build` push the images there, so that every host can pull them.",
+)
 @click.option("--single-host", is_flag=True, help="Run everything on one host, so that no host needs a label.")
 @click.option(
     "--quorum-vhosts",
@@ -66,6 +83,8 @@ def init(
     single_host: bool = False,
     quorum_vhosts: str | None = None,
     no_tasks: bool = False,
+    production: bool = False,
+    registry: str | None = None,
 ) -> None:
     """Write a stack's files, .env and .gitignore into DIR, by default here. Edits are kept.
 
@@ -80,7 +99,13 @@ def init(
 
     if named(click.get_current_context()).stack is not None:
         directory = _directory_of_named_stack(cast("StackTarget", target), directory)
-    choices = init_choices.as_settings(single_host=single_host, quorum_vhosts=quorum_vhosts, no_tasks=no_tasks)
+    choices = init_choices.as_settings(
+        single_host=single_host,
+        quorum_vhosts=quorum_vhosts,
+        no_tasks=no_tasks,
+        production=production,
+        registry=registry,
+    )
     write_files(directory or Path(), overwrite=overwrite, choices=choices)
 
 

@@ -24,7 +24,7 @@ from rmqcluster.cli.forwarding import forward
 from rmqcluster.cli.named_cluster import DEMO_OPTION, STACK_OPTION, resolved
 from rmqcluster.cli.rollout import PlanOptions, plan_options
 from rmqcluster.cli.runner import Question, RunOptions, confirm
-from rmqcluster.cli.swarm import group
+from rmqcluster.cli.swarm import group, host_labels
 from rmqcluster.cli.swarm.group import ask, credentials, pages, place, say_health, stack_target, swarm
 from rmqcluster.cli.swarm.passing import PassingCommand
 from rmqcluster.cli.terminal import say, waiting_for
@@ -189,7 +189,9 @@ def roll_out(
     dotenv = target.dotenv
     with place(target) as inside:
         try:
-            prepared = up.prepare(group.project_to_deploy(target.directory).having(edits), inside.engine)
+            stack_project = group.project_to_deploy(target.directory).having(edits)
+            host_labels.offer(inside.engine, stack_project, options)
+            prepared = up.prepare(stack_project, inside.engine)
             reclaimed, notes = (
                 reclaim.edits(inside.engine, prepared, os.environ) if options.reclaim_volumes else ({}, [])
             )

@@ -58,6 +58,8 @@ class Node:
     takes_tasks: bool  # neither drained nor paused
     address: str
     labels: Mapping[str, str] = field(default_factory=dict)
+    memory_bytes: int | None = None
+    system: str | None = None  # linux or windows
 
     @property
     def reached_at(self) -> str:

@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass, field, replace
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.deploy.rollout.survey import Survey, SurveyedMember
 from rmqcluster.deploy.swarm.compose import compose_yaml, stack_contents, stack_file, stack_label
-from rmqcluster.deploy.swarm.engine import volume_files
+from rmqcluster.deploy.swarm.engine import containers, volume_files
 from rmqcluster.deploy.swarm.facts import MEMBERS, STACK_LABEL, Missing
 from rmqcluster.deploy.swarm.project import wanted
 from rmqcluster.deploy.swarm.project.preflight import fulfils
@@ -26,6 +26,7 @@ def deploy_quickly(monkeypatch):
 
     monkeypatch.setattr(stack_file, "text", as_json)
     monkeypatch.setattr(volume_files, "read", lambda *_: b"")  # it runs no jobs
+    monkeypatch.setattr(containers, "try_images", FakeSwarm.try_images)
     for module in (stack_contents, stack_label, wanted):
         monkeypatch.setattr(module, "slow_hash", quick_hash)
 
@@ -40,6 +41,7 @@ class FakeSwarm(FakeEngine):
     volumes: dict = field(default_factory=dict)  # of this host: name -> directory
     live_networks: dict = field(default_factory=dict)  # by name, as Docker lists them
     attached: list = field(default_factory=list)  # the guests of every network
+    image_trials: dict = field(default_factory=dict)  # by node id: how a job ends there, or None if it does not
     previous: dict = field(default_factory=dict)
     rejects: str = ""  # a task whose description has these words
     takes_definitions: bool = False
@@ -88,6 +90,21 @@ class FakeSwarm(FakeEngine):
 
     def remove_service(self, key):
         self.changes.append(f"remove {self.there.pop(key.removeprefix('id-')).name}")
+
+    def try_images(self, stack, hosts):
+        states = {node.id: self.image_trials.get(node.id, "complete") for node in self.hosts if node.is_ready}
+        return {
+            image: {node: task("trial", state=states[node]) for node in nodes if states.get(node)}
+            for image, nodes in hosts.items()
+        }
+
+    def label_node(self, node_id, labels):
+        self.hosts = tuple(
+            replace(node, labels=node.labels | labels) if node.id == node_id else node for node in self.hosts
+        )
+
+    def has_volumes(self, stack):
+        return bool(self.volumes)
 
     def network_details(self, stack):
         return list(self.live_networks.values())

@@ -14,7 +14,7 @@ from rmqcluster.base.text import Say
 from rmqcluster.deploy.rollout.model import RolloutPlan, StepKind
 from rmqcluster.deploy.rollout.questions import Observer
 from rmqcluster.deploy.rollout.rotation import end_rotation
-from rmqcluster.deploy.swarm.deploy import drain, network_edits, refusals, tls, validation, volume_edits
+from rmqcluster.deploy.swarm.deploy import drain, image_presence, network_edits, refusals, tls, validation, volume_edits
 from rmqcluster.deploy.swarm.deploy.inside import POSTGRES, Inside, postgres_tool
 from rmqcluster.deploy.swarm.deploy.platform import EARLY, SwarmPlatform
 from rmqcluster.deploy.swarm.deploy.up import Prepared
@@ -22,7 +22,7 @@ from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.engine.stack_lock import alone
 from rmqcluster.deploy.swarm.facts import MEMBERS, ROLE_LABEL, Service
 from rmqcluster.deploy.swarm.images import image_changes
-from rmqcluster.deploy.swarm.project import preflight, proxy_wiring, tls_stages
+from rmqcluster.deploy.swarm.project import new_hosts, tls_stages
 from rmqcluster.errors import CommandFailed, OperationRefused
 
 
@@ -63,6 +63,7 @@ def plan(prepared: Prepared, platform: SwarmPlatform, inside: Inside, *, remove_
     if network_refusals := network_edits.refusals(engine, project.stack, prepared.stack):
         return RolloutPlan(refusals=tuple(network_refusals))
     volumes = volume_edits.check(engine, prepared, services)
+    images = image_presence.check(engine, prepared, services)
     swarm_refusals = tuple(refusals.refusals(prepared, services, inside))
     basic_plan = Observer(platform, remove_leftovers=remove_leftovers).plan()
     validated = validation.Validated()
@@ -71,12 +72,14 @@ def plan(prepared: Prepared, platform: SwarmPlatform, inside: Inside, *, remove_
     image_warnings = image_changes.unbuilt(prepared.member_image, prepared.given.variables)
     return replace(
         basic_plan,
-        refusals=(*validated.problems, *swarm_refusals, *volumes.problems, *basic_plan.refusals),
+        refusals=(*validated.problems, *swarm_refusals, *volumes.problems, *images.problems, *basic_plan.refusals),
         afterwards=(*basic_plan.afterwards, *(tls_stages.notes(project.tls, services) if basic_plan.steps else ())),
         warnings=(
             *image_warnings,
             *validated.warnings,
             *volumes.warnings,
+            *images.warnings,
+            *(() if services else new_hosts.memory_warnings(prepared.stack, engine.nodes())),
             *basic_plan.warnings,
             *_strays(prepared, services),
             *tls.warnings(project, services),
@@ -93,10 +96,7 @@ def _strays(prepared: Prepared, services: Mapping[str, Service]) -> Iterator[str
 
 
 def about_images(prepared: Prepared, engine: Engine) -> list[str]:
-    """Return notes on the images that are about to be deployed.
-
-    They name the stand-ins, and say how to copy the images that are in no registry to the other hosts.
-    """
+    """Return a note for each stand-in among the images that are about to be deployed."""
     deployed = {name: service.image for name, service in engine.services(prepared.project.stack).items()}
     new_references = {
         service["image"]
@@ -104,15 +104,11 @@ def about_images(prepared: Prepared, engine: Engine) -> list[str]:
         if service["image"] != deployed.get(name)
     }
     new_images = [image for image in prepared.chosen if image.reference in new_references]
-    lines = [
+    return [
         f"{image.variable}: {image.name}, a stand-in from Debian packages for the official image"
         for image in new_images
         if image.is_standin
     ]
-    local_names = [image.name for image in new_images if image.is_local]
-    everywhere = any(image.is_local and image.variable == proxy_wiring.IMAGE for image in new_images)
-    load_commands = preflight.to_load(local_names, engine.nodes(), engine.my_node(), everywhere=everywhere)
-    return [*lines, load_commands] if load_commands else lines
 
 
 def finish(prepared: Prepared, platform: SwarmPlatform, inside: Inside, previous: Path | None = None) -> None:

@@ -90,7 +90,7 @@ def _customised(
             continue
         users = [service for service in stack["services"].values() if key in stack_file.sources(service, "volumes")]
         for node in engine.nodes():
-            if any(preflight.hosts_for(service, [node]) for service in users):
+            if any(preflight.may_run(service, node) for service in users):
                 yield name, declaration, node
 
 

@@ -130,6 +130,22 @@ class Engine:
         with docker_errors():
             return tuple(sorted((_node(raw_node) for raw_node in self.api.nodes()), key=lambda node: node.name))
 
+    def label_node(self, node_id: str, labels: Mapping[str, str]) -> None:
+        """Add these labels to those that the node has."""
+        with docker_errors():
+            node = self.api.inspect_node(node_id)
+            spec = {**node["Spec"], "Labels": {**(node["Spec"].get("Labels") or {}), **labels}}
+            self.api.update_node(node_id, node["Version"]["Index"], spec)
+
+    def has_volumes(self, stack: str) -> bool:
+        """Tell whether this host has a volume with the stack's label or its prefix, such as a restored one."""
+        with docker_errors():
+            volumes = self.api.volumes().get("Volumes") or ()
+        return any(
+            volume["Name"].startswith(f"{stack}_") or (volume.get("Labels") or {}).get(STACK_LABEL) == stack
+            for volume in volumes
+        )
+
     def services(self, stack: str) -> dict[str, Service]:
         """Return the stack's services by their short names, leaving out the temporary one-shot services."""
         with docker_errors():
@@ -462,6 +478,8 @@ def _node(raw: Mapping[str, Any]) -> Node:
         takes_tasks=spec.get("Availability") == "active",
         address=str(raw.get("Status", {}).get("Addr", "")),
         labels=dict(spec.get("Labels") or {}),
+        memory_bytes=description.get("Resources", {}).get("MemoryBytes") or None,
+        system=description.get("Platform", {}).get("OS"),
     )
 
 

@@ -11,7 +11,7 @@ import struct
 import time
 import uuid
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, closing, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from select import select
 from typing import Any
@@ -271,6 +271,22 @@ def on_hosts(
     if pending_nodes:
         tasks |= run_with_socket(SOCKET, pending_nodes, placement)
     return {node: _outcome(task) for node, task in tasks.items()}
+
+
+def try_images(engine: Engine, stack: str, hosts: Mapping[str, set[str]]) -> dict[str, dict[str, SwarmTask]]:
+    """Run an empty job in each image on its `hosts`, and return the tasks that ended in time, by image and node id.
+
+    The job needs nothing but its image, and Swarm rejects it on a host that cannot get that.
+    """
+    ready_nodes = {node.id for node in engine.nodes() if node.is_ready}
+    with ExitStack() as cleanup:
+        jobs = {}
+        for image, nodes in hosts.items():
+            placement = [f"node.id != {node}" for node in sorted(ready_nodes - nodes)]
+            jobs[image] = cleanup.enter_context(_job(engine, stack, image, ["true"], placement, {}))
+        return {
+            image: _await_ended(engine, job, hosts[image] & ready_nodes, START_SECONDS) for image, job in jobs.items()
+        }
 
 
 def _outcome(task: SwarmTask) -> Completed:

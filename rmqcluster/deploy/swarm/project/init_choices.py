@@ -4,20 +4,34 @@ from collections.abc import Mapping
 from typing import Any
 
 from rmqcluster.base.config import parse, table
+from rmqcluster.deploy.rollout.tls import TlsStage, parse_stage
 from rmqcluster.deploy.swarm.project.wiring import given
 
 # For each setting: its parser, and the value that applies if .env does not have it.
 _MEANINGS: dict[str, tuple[parse.Parser[Any], object]] = {
     "SINGLE_HOST": (parse.boolean, False),
+    "TLS": (parse_stage, TlsStage.OFF),
+    "REGISTRY": (str, ""),
     "TASKS": (parse.boolean, False),
     "POSTGRES": (parse.boolean, True),
     table.QUORUM_VHOSTS.name: (parse.vhosts, ()),
 }
 
 
-def as_settings(*, single_host: bool, quorum_vhosts: str | None, no_tasks: bool) -> dict[str, str]:
+def as_settings(
+    *,
+    single_host: bool,
+    quorum_vhosts: str | None,
+    no_tasks: bool,
+    production: bool = False,
+    registry: str | None = None,
+) -> dict[str, str]:
     """Return the variables that these options set."""
-    choices = {}
+    choices: dict[str, str] = {}
+    if production:
+        choices |= {"TLS": "1", table.QUORUM_VHOSTS.name: "all"}
+    if registry is not None:
+        choices["REGISTRY"] = registry
     if single_host:
         choices["SINGLE_HOST"] = "1"
     if quorum_vhosts is not None:

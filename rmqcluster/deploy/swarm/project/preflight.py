@@ -15,6 +15,7 @@ from rmqcluster.base.config import parse, table
 from rmqcluster.deploy.swarm.compose.stack_file import Stack, role, sources
 from rmqcluster.deploy.swarm.facts import PROXY_ROLE, Node
 
+SAME_STORE = "the hosts must use the same image store, classic or containerd, or image ids differ: docker info"
 _CONSTRAINT = re.compile(r"^\s*(?P<key>[\w.-]+)\s*(?P<how>==|!=)\s*(?P<value>.*?)\s*$")
 _PLACE = re.compile(r"(?:[\w+]+://(?:[^/]*@)?)?(?P<host>[^:/?,]+)(?::(?P<port>[0-9]+))?")
 _LABEL = "node.labels."
@@ -63,9 +64,20 @@ def _constraints(service: Mapping[str, Any]) -> list[str]:
     return [str(constraint) for constraint in service.get("deploy", {}).get("placement", {}).get("constraints", ())]
 
 
+def may_run(service: Mapping[str, Any], node: Node) -> bool:
+    """Tell whether the service's placement allows this node, be it ready or not."""
+    return fulfils(node, _constraints(service))
+
+
+def is_placement_known(service: Mapping[str, Any]) -> bool:
+    """Tell whether `may_run` is exact for the service: it takes constraints that it cannot evaluate as met."""
+    evaluated = ("node.id", "node.hostname", "node.role", "node.platform.os", _LABEL)
+    return all(constraint.strip().startswith(evaluated) for constraint in _constraints(service))
+
+
 def hosts_for(service: Mapping[str, Any], nodes: Sequence[Node]) -> list[Node]:
     """Return the ready nodes on which Swarm may place the service."""
-    return [node for node in nodes if node.is_ready and fulfils(node, _constraints(service))]
+    return [node for node in nodes if node.is_ready and may_run(service, node)]
 
 
 def _needs_a_host(service: Mapping[str, Any]) -> bool:
@@ -204,7 +216,7 @@ def _not_ready(node: Node, placement: str) -> Prerequisite:
 def fulfils(node: Node, constraints: Iterable[str]) -> bool:
     """Tell whether the node meets all the placement constraints.
 
-    Those on node.id, node.hostname, node.role and node.labels.* are evaluated. Any other counts as met.
+    Those on node.id, node.hostname, node.role, node.platform.os and node.labels.* are evaluated. Others count as met.
     """
     for constraint in constraints:
         match = _CONSTRAINT.match(constraint)
@@ -214,6 +226,7 @@ def fulfils(node: Node, constraints: Iterable[str]) -> bool:
             "node.id": node.id,
             "node.hostname": node.name,
             "node.role": "manager" if node.is_manager else "worker",
+            "node.platform.os": node.system,
         }
         key = match["key"]
         actual = node.labels.get(key.removeprefix(_LABEL), "") if key.startswith(_LABEL) else attributes.get(key)
@@ -249,6 +262,11 @@ def images(missing: Sequence[str]) -> list[Prerequisite]:
     ]
 
 
+def load_command(names: Sequence[str], host: str) -> str:
+    """Return the command that copies these images from this host to another."""
+    return f"docker save {shlex.join(names)} | ssh {shlex.quote(host)} docker load"
+
+
 def to_load(names: Sequence[str], nodes: Sequence[Node], me: str, *, everywhere: bool = False) -> str:
     """Return the commands that copy these images, which no registry has, to the other hosts.
 
@@ -258,8 +276,8 @@ def to_load(names: Sequence[str], nodes: Sequence[Node], me: str, *, everywhere:
     others = [node.name for node in nodes if node.id != me and (everywhere or node.is_manager or node.labels)]
     if not others or not names:
         return ""
-    commands = [f"  docker save {' '.join(names)} | ssh {host} docker load" for host in others]
-    commands += ["  (the hosts must use the same image store, classic or containerd, or image ids differ: docker info)"]
+    commands = [f"  {load_command(names, host)}" for host in others]
+    commands += [f"  ({SAME_STORE})"]
     push = Command("build", "REGISTRY=…")
     return "\n".join(
         [f"these images are in no registry. Push them with  {push}  or load them on each host:", *commands]

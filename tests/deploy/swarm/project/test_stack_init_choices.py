@@ -48,6 +48,8 @@ def test_options_that_an_existing_file_meets_are_accepted() -> None:
     [
         ("--single-host", "SINGLE_HOST=1"),
         ("--quorum-vhosts=all", "RMQCLUSTER_QUORUM_VHOSTS=all"),
+        ("--production", "TLS=1 and RMQCLUSTER_QUORUM_VHOSTS=all"),
+        ("--registry=example.org/mq", "REGISTRY=example.org/mq"),
         ("--no-tasks", "TASKS=no and POSTGRES=no"),
     ],
 )
@@ -62,6 +64,22 @@ def test_an_option_never_changes_an_existing_file(option: str, lines: str, capsy
 @pytest.mark.parametrize("names", ["", "all,shop", "shop,", "shop\nTLS=1"])
 def test_wrong_virtual_hosts_write_nothing(names: str) -> None:
     assert main.run(["init", "--quorum-vhosts", names]) == 64
+    assert list(Path().iterdir()) == []
+
+
+@pytest.mark.parametrize(("more", "vhosts"), [([], "all"), (["--quorum-vhosts=shop"], "shop")])
+def test_production_adds_only_tls_and_quorum_queues(more: list[str], vhosts: str) -> None:
+    assert main.run(["init", "bare"]) == 0
+    assert main.run(["init", "--production", "--registry=example.org:5000/mq", *more]) == 0
+    bare = environment.read("bare" / DOTENV, {})
+    added = {name: value for name, value in environment.read(DOTENV, {}).items() if name not in bare}
+
+    assert added == {"TLS": "1", "RMQCLUSTER_QUORUM_VHOSTS": vhosts, "REGISTRY": "example.org:5000/mq"}
+
+
+@pytest.mark.parametrize("registry", ["", "https://example.org", "example.org/Shop", "example.org\nTLS=0"])
+def test_a_wrong_registry_writes_nothing(registry: str) -> None:
+    assert main.run(["init", "--registry", registry]) == 64
     assert list(Path().iterdir()) == []
 
 
