@@ -38,6 +38,8 @@ nav:
       - promises.md
       - comparison.md
   - Deploy:
+      - plan.md
+      - three-hosts.md
       - swarm.md
       - own-stack.md
       - plain-stack.md

@@ -27,6 +27,7 @@ declare -Ar SERVICES=(
   [prometheus]=prometheus
   [haproxy]=haproxy
   [pgbouncer]=pgbouncer
+  [docker-registry]=docker-registry
   [docker.io]="docker.service docker.socket containerd.service"
 )
 readonly STAMP=.venv/.rmqcluster-stamp
@@ -73,6 +74,7 @@ docker_client() { apt-cache show docker-cli >/dev/null 2>&1 && echo docker-cli |
 swarm_packages() {
   command -v dockerd >/dev/null || echo docker.io
   command -v docker >/dev/null || docker_client
+  command -v docker-registry >/dev/null || echo docker-registry
   command -v debootstrap >/dev/null || echo debootstrap
   command -v ip >/dev/null || echo iproute2
   command -v iptables >/dev/null || echo iptables
