@@ -81,6 +81,12 @@ def test_make_targets_in_the_documents_exist() -> None:
     assert re.findall(r"```sh\n(.*)\n```", first_screen) == ["docker compose -f compose.dev.yml up --wait", "make test"]
 
 
+def test_the_readme_leads_to_every_page() -> None:
+    linked = set(re.findall(r"\]\((?:docs/)?([\w-]+\.md)", (TOP / "README.md").read_text().lower()))
+
+    assert {page.name for page in (TOP / "docs").glob("*.md")} - linked == {"index.md"}
+
+
 def _pages(*left_out: str) -> dict[str, str]:
     """What was written by hand: without the generated tables and screens."""
     paths = [TOP / "README.md", TOP / "SECURITY.md", TOP / "CHANGELOG.md", *sorted((TOP / "docs").glob("*.md"))]

@@ -57,9 +57,3 @@ def test_a_page_that_a_release_names_without_an_anchor_leads_to_the_subject(page
 def test_a_broken_link_is_noticed(link: str) -> None:
     """The last is a comment in a block of code."""
     assert not _works(link)
-
-
-def test_the_readme_leads_to_every_page() -> None:
-    linked = set(re.findall(r"\]\((?:docs/)?([\w-]+\.md)", (TOP / "README.md").read_text().lower()))
-
-    assert {page.name for page in (TOP / "docs").glob("*.md")} - linked == {"index.md"}
