@@ -28,12 +28,14 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (941702, ("n2#9", "load tables")),
         (944363, ("n2#6", "[360]")),
         (2711010, ("n3#1", "member [530]")),
+        (2801495, ("n3#1", "[751]")),
     ],
     ids=[
         "a joiner restarts with the data of an abandoned founding",
         "a joiner never finished its first boot",
         "only a blank node knows that a founding was committed",
         "a founder announces a list from before the join",
+        "a member is damaged before its replacement has ended",
     ],
 )
 def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:

@@ -167,6 +167,24 @@ def joiner_is_listed(o: Observation) -> bool:
     return operation.subject in upkeep.wiped(o) and (not operation.ready or o.waited(missed_at, patience_seconds))
 
 
+def joiner_lost_its_data(o: Observation) -> bool:
+    """Tell whether the subject of a join or a replacement has become a member, and is now wiped or damaged.
+
+    A member that is being replaced looks the same at first. So its absence must have begun after the operation did, and
+    have lasted longer than an announcement.
+    """
+    if not join_under_way(o) or not under_way(o).ready or o.busy is not None or not evidence.store_is_steady(o):
+        return False
+    subject = under_way(o).subject
+    announced = evidence.others(o).get(subject)
+    is_damaged = announced is not None and bool(announced.damage) and announced.broker is BrokerPhase.DOWN
+    missed_seconds = o.now - o.missed_since.get(subject, o.now)
+    is_new_absence = (
+        o.policy.ttl_seconds + o.policy.heartbeat_seconds <= missed_seconds < store(o).operation_age_seconds
+    )
+    return is_new_absence and (is_damaged or subject in upkeep.wiped(o))
+
+
 def joiner_to_admit(o: Observation) -> bool:
     """Tell whether a node asks to join, and the lease holder has yet to check that no queue still lists its name."""
     operation = evidence.operation(o)
@@ -316,6 +334,13 @@ def refuse_join(o: Observation) -> Outcome:
     return Outcome((EndOperation(operation, "refused", text),), text)
 
 
+def end_for_lost_data(o: Observation) -> Outcome:
+    """End the join as failed, so that its subject can be replaced."""
+    operation = under_way(o)
+    text = f"{operation.subject} had joined, and its new data is lost or damaged"
+    return Outcome((EndOperation(operation, "failed", text),), text)
+
+
 def admit(o: Observation) -> Outcome:
     """Run the first part of a join: check that no queue lists the joiner, and then allow it to boot."""
     operation = under_way(o)
@@ -379,6 +404,7 @@ RULES = (
         Rule(749, (joiner_to_admit,), admit, "a blank node under a listed name would vote on data that it never had"),
         Rule(750, (joiner_lacks_replicas,), grow_for_join,
              "a join includes the replicas of the new member"),
+        Rule(751, (joiner_lost_its_data,), end_for_lost_data, "its record would block the replacement that it needs"),
         Rule(752, (subject_has_retired,), complete_retirement, "its record would block all others until its deadline"),
         Rule(755, (join_under_way, joiner_inspection_due), inspect_queues,
              "the replication of queues is read, never assumed"),

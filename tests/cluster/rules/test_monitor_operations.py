@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from rmqcluster.cluster.core import actions as act
-from rmqcluster.cluster.core.model import Observation, View
+from rmqcluster.cluster.core.model import DiskKind, Observation, View
 from rmqcluster.cluster.core.operations import KINDS, Operation, OperationKind
 from rmqcluster.cluster.rules.engine import decide
 from rmqcluster.cluster.rules.tables import MONITOR_RULES
@@ -158,6 +158,20 @@ def test_743_a_join_ends_with_the_disk_of_who_was_let_in() -> None:
     assert fires(743, replace(o, missed_since={C: NOW - 20.0}), act.EndOperation)
     for missed in ({C: NOW - 19.0}, {}):  # what it announced may be older than its boot
         assert decide(MONITOR_RULES, replace(o, missed_since=missed)).rule != 743
+
+
+@pytest.mark.parametrize("said", [{}, {"disk": DiskKind.DATA, "damage": "a table is damaged"}], ids=["wiped", "held"])
+def test_751_a_replacement_ends_if_the_new_member_loses_its_data_too(said) -> None:
+    def replacing(missed_seconds, ready=True):
+        o = c_wiped(said=said)
+        record = operation(OperationKind.REPLACE, C, executor=B, ready=ready)
+        return o.but(
+            store=replace(o.store, operation=record, operation_age_seconds=60.0), missed_since={C: NOW - missed_seconds}
+        )
+
+    assert fires(751, replacing(20.0), act.EndOperation).actions[0].outcome == "failed"
+    for other in (replacing(19.0), replacing(61.0), replacing(20.0, ready=False)):
+        assert decide(MONITOR_RULES, other).rule != 751
 
 
 def test_744_ends_what_a_member_without_its_disk_had_begun() -> None:
