@@ -16,7 +16,7 @@ from pathlib import Path
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.process.children import Child
 from rmqcluster.broker.account import monitor_password
-from rmqcluster.broker.conf import distribution, sni
+from rmqcluster.broker.conf import distribution, first_account, sni
 from rmqcluster.broker.conf import generated as conf
 from rmqcluster.broker.conf.env import broker_environment
 from rmqcluster.broker.conf.operator_conf import ConfSetting, place_in_words
@@ -109,6 +109,7 @@ class RabbitProcess:
         self._starved_at = None
         try:
             self._operator_settings = conf.write(self._conf_directory, self._settings, configuration)
+            first_account.write(self._conf_directory, self._settings, boot, self._operator_settings)
             inherited = self.scripts.first_on_path(self._inherited)
             environment = broker_environment(self._settings, inherited, self._conf_directory, self._notify_socket)
             environment |= sni.write(self._conf_directory, self._settings, self.scripts)
@@ -277,6 +278,7 @@ class RabbitProcess:
         """
         try:
             conf.leave_founding_vhost(self._conf_directory)
+            first_account.withdraw(self._conf_directory)
         except OSError as error:
             self.output.tell(f"its configuration could not be written; restart it after the founding: {error}")
 

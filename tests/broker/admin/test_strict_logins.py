@@ -5,14 +5,17 @@ from dataclasses import replace
 import pytest
 
 from rmqcluster.base.config.settings import Account, Rights, Secret
-from rmqcluster.broker.account import MONITOR_USER
+from rmqcluster.broker.account import MONITOR_USER, monitor_password
 from rmqcluster.broker.admin.amqp_login import LoginAccount, LoginAddress, log_in
 from rmqcluster.broker.admin.provision import Provisioner
+from rmqcluster.broker.conf.generated import FOUNDING_VHOST
 from rmqcluster.broker.erlang import as_json, function, json_answer, json_call
-from rmqcluster.cluster.core.model import BrokerPhase
+from rmqcluster.cluster.core.model import BrokerPhase, Purpose
+from rmqcluster.cluster.core.records import Boot
 from rmqcluster.operate import doctor_checks
 from rmqcluster.operate.message_at import message_at
 from tests.support.broker_rig import rigs
+from tests.support.common import PATIENCE_SECONDS
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow]
 HOST = "127.0.0.1"
@@ -25,12 +28,34 @@ def configure(rig, key, term):
     rig.ctl.eval_json(json_answer(f"application:set_env(rabbit, {key}, {term})"))
 
 
-def test_a_validator_that_fails_the_first_boot_is_named_as_a_lasting_cause():
+def require_a_capital(rig):
+    with (rig.base / "rabbitmq.conf").open("a") as file:
+        file.write(f"\ncredential_validator.validation_backend = {VALIDATOR}\n")
+        file.write("credential_validator.regexp = [A-Z]\n")
+
+
+def test_a_cluster_is_founded_and_joined_with_a_validator_in_force():
+    with rigs(2) as [founder, joiner]:
+        require_a_capital(founder)
+        require_a_capital(joiner)
+        founder.start_ready()
+        monitor = LoginAccount(MONITOR_USER, monitor_password(founder.settings.cookie), FOUNDING_VHOST)
+        assert log_in(LoginAddress(HOST, founder.settings.amqp_port), monitor).outcome == "accepted"
+        Provisioner(replace(founder.settings, accounts=(ADMIN,)), None, founder.ctl).provision("c1")
+
+        restart = json_answer("[rabbit:stop(), rabbit:start()]")
+        founder.ctl.eval_json(restart, deadline_seconds=PATIENCE_SECONDS)
+        joiner.start_ready(Boot(Purpose.JOIN, "c1", target=founder.settings.node, committed=True))
+
+        assert FOUNDING_VHOST not in joiner.ctl.eval_json(json_answer("rabbit_vhost:list_names()"))
+        add_user = 'element(1, rabbit_auth_backend_internal:add_user(<<"weak">>, <<"weak">>, <<"t">>))'
+        assert founder.ctl.eval_json(json_answer(add_user)) == "error"
+
+
+def test_a_validator_that_fails_the_boot_of_an_unexpectedly_blank_disk_is_named_as_a_lasting_cause():
     with rigs() as [rig]:
-        with (rig.base / "rabbitmq.conf").open("a") as file:
-            file.write(f"\ncredential_validator.validation_backend = {VALIDATOR}\n")
-            file.write("credential_validator.regexp = [A-Z]\n")
-        rig.start()
+        require_a_capital(rig)
+        rig.start(Boot(Purpose.DATA, "c1"))
         rig.until(BrokerPhase.DOWN)
         [ending] = rig.process.state().exits
         assert "credential_validator rejects" in ending.reason, rig.lines
