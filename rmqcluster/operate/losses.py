@@ -15,8 +15,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from rmqcluster.broker.admin.logins import administrator_logins
+from rmqcluster.broker.replicas.recovery import UNLISTED_REPLICAS, queue_labels
 from rmqcluster.cluster.control import members
-from rmqcluster.cluster.core.model import StoreView
+from rmqcluster.cluster.core.model import BrokerPhase, StoreView
 from rmqcluster.cluster.core.placement import classic_queues_on
 from rmqcluster.cluster.core.queues import plugin_data
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
@@ -25,8 +26,8 @@ from rmqcluster.cluster.core.queues.single_copies import OnlyCopies
 from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.cluster.status.format import in_full, shown
 from rmqcluster.cluster.status.queue_problems import queue_rows
-from rmqcluster.errors import BrokerUnavailable
-from rmqcluster.operate.broker_choice import read_api
+from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
+from rmqcluster.operate.broker_choice import evaluator, members_cookie, read_api
 from rmqcluster.operate.khepri import read_plugins
 from rmqcluster.operate.management import ask_a_broker
 from rmqcluster.operate.session import Session
@@ -36,9 +37,14 @@ from rmqcluster.operate.session import Session
 LISTS = ("/api/queues?disable_stats=true&enable_queue_totals=true", "/api/queues?disable_stats=true")
 COLUMNS = "vhost,name,type,node,durable,exclusive,messages"
 READ_SECONDS = 6.0  # the first request without statistics takes up to 5 s beside a paused peer (measured on 3.10.8)
+EVALUATE_SECONDS = 20.0
 NAMED_MAX = 10
 NONE_SEEN = "No queue that can be seen from here has its only copy there."
 UNSEEN = "Not seen from here: streams, queues of other virtual hosts, and quorum queues that are down with it."
+OLD_REPLICAS_UNSEEN = (
+    "A queue may continue from an old replica, and deliver old messages again. That cannot be checked now; "
+    "the result names such queues."
+)
 PLUGINS_UNSEEN = "Nor is it known what plugins keep there."
 
 
@@ -82,6 +88,20 @@ def losses(session: Session, view: StoreView, gone: frozenset[str]) -> Losses:
     summary = f"Queues that are LOST, their only copy is there ({len(dying)}): {names}." if dying else NONE_SEEN
     unread = () if data else (PLUGINS_UNSEEN,)
     return Losses((*dying, *table_labels), (*sentences, summary, UNSEEN, *unread))
+
+
+def old_replicas(session: Session, view: StoreView, survivor: str) -> tuple[str, ...]:
+    """Return the sentence, if any, on the queues that `recover` would continue from a replica that they do not list."""
+    if view.announcements[survivor].broker is not BrokerPhase.READY:
+        return (OLD_REPLICAS_UNSEEN,)
+    try:
+        evaluate = evaluator(session, members_cookie(session), repeatable=True)
+        labels = queue_labels(evaluate(survivor, UNLISTED_REPLICAS, EVALUATE_SECONDS))
+    except (CommandFailed, ConfigurationError):
+        return (OLD_REPLICAS_UNSEEN,)
+    names = ", ".join(shown(label, 200) for label in labels)
+    warning = f"Queues that continue from a replica that may be OLD, and may deliver old messages again: {names}."
+    return (warning,) if labels else ()
 
 
 def _inspected(view: StoreView, gone: frozenset[str]) -> OnlyCopies | None:

@@ -137,6 +137,9 @@ class SimCommands:
     def release(self) -> None:
         """The boot needs nobody else since `prepare_boot`."""
 
+    def unlisted_replicas(self) -> tuple[str, ...]:
+        return ()
+
     def settle(self, lost: frozenset[str]) -> tuple[str, ...]:
         """What only the lost members had is gone, as the operator has agreed."""
         cluster, me = self._cluster(), self._process.node

@@ -170,6 +170,7 @@ class Provisioner:
         recovery = acts.recovery
         self.prepare_boot = recovery.prepare_boot
         self.release = recovery.release
+        self.unlisted_replicas = recovery.unlisted_replicas
         self.settle = recovery.settle
         self.load_tables = acts.tables.load
         self.join = acts.join

@@ -15,15 +15,23 @@ if it was confirmed.
 from rmqcluster.broker.erlang import as_json, function, json_call
 from rmqcluster.broker.replicas.commands import Replicas, Tools
 from rmqcluster.broker.version import as_numbers
-from rmqcluster.cluster.core.queues.facts import QueueKind, leaderless
+from rmqcluster.cluster.core.queues.facts import leaderless
 from rmqcluster.errors import CommandFailed
 
 BOOT_SECONDS = 60.0
 SHRINK_SECONDS = 240.0
 
+UNLISTED_REPLICAS = json_call(function("recovery/unlisted_replicas"))
 _USES_KHEPRI = json_call(function("khepri/is_enabled"))
 _SHRINK = function("recovery/shrink")
 _DROP_CLASSIC = function("recovery/drop_classic_queues")
+
+
+def queue_labels(answer: object) -> tuple[str, ...]:
+    """Read a broker's answer to UNLISTED_REPLICAS. Raises CommandFailed if it is not a list."""
+    if not isinstance(answer, list):
+        raise CommandFailed("the broker did not say which replicas it has")
+    return tuple(sorted(map(str, answer)))
 
 
 class Recovery:
@@ -57,12 +65,18 @@ class Recovery:
         if self._version >= (4, 0) and self._tools.read_json(_USES_KHEPRI, deadline_seconds=BOOT_SECONDS) is True:
             self._tools.run("rabbitmqctl", "force_standalone_khepri_boot", deadline_seconds=BOOT_SECONDS)
 
+    def unlisted_replicas(self) -> tuple[str, ...]:
+        """Return the labels of the quorum queues that do not list their replica here, which `settle` will keep.
+
+        Such a replica was either added just before the loss, or removed at any earlier time without its files.
+        """
+        return queue_labels(self._tools.read_json(UNLISTED_REPLICAS, deadline_seconds=BOOT_SECONDS))
+
     def settle(self, lost: frozenset[str]) -> tuple[str, ...]:
         """Forget the `lost` members, and make the local replicas the leaders. Call it once the broker serves.
 
-        The lost members' durable classic queues are deleted. So are the quorum queues that had all their replicas on
-        them, and the streams that had their only one there. Return the labels of the remaining queues that have no
-        leader: streams without a replica here and, on 3.10, those that a lost member led.
+        The lost members' durable classic queues are deleted. So are the quorum queues and streams that had all their
+        replicas on them. Return the labels of the remaining queues that have no leader yet.
         """
         lost_json = as_json(sorted(lost))
         failures = self._tools.eval_json(json_call(_SHRINK, lost_json), deadline_seconds=SHRINK_SECONDS)
@@ -70,8 +84,8 @@ class Recovery:
             raise CommandFailed(f"queues of {self._node} could not be reduced to their one replica: {failures}")
         # `forget` deletes a queue with a single lost replica. With several it would fail, because removing one of them
         # needs their majority.
-        quorum_queues = [queue for queue in self._replicas.queues().queues if queue.kind is QueueKind.QUORUM]
-        stranded = [queue for queue in quorum_queues if len(queue.members) > 1 and queue.members <= lost]
+        replicated = [queue for queue in self._replicas.queues().queues if queue.is_replicated]
+        stranded = [queue for queue in replicated if len(queue.members) > 1 and queue.members <= lost]
         self._replicas.delete_lost(stranded)
         for node in sorted(lost):
             self._replicas.forget(node, leave_streams=True)

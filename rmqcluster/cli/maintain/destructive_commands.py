@@ -16,7 +16,7 @@ from rmqcluster.cluster.control.request import OperationRequest
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.status.format import name
 from rmqcluster.errors import OperationRefused
-from rmqcluster.operate.losses import losses
+from rmqcluster.operate.losses import losses, old_replicas
 from rmqcluster.operate.status_sources import read_status
 
 # The refusal if data may be lost and --accept-data-loss is missing.
@@ -100,6 +100,7 @@ def recover(
         f"{name(node)} continues ALONE with its disk. Given up: {', '.join(map(name, sorted(given_up))) or 'none'};",
         "if their disks return, they are held. Messages confirmed without a copy here are lost.",
         *losses(session, view, given_up).sentences,
+        *old_replicas(session, view, node),
         f"If one of them can be powered on with its disk, do that instead: {name(node)} is kept running in place.",
     )
     missing_consent = None if accept_data_loss else OperationRefused(SAY_SO)

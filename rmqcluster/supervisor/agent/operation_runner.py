@@ -49,6 +49,7 @@ from rmqcluster.supervisor.agent.memory import Memory
 from rmqcluster.supervisor.agent.operation_checks import NotYet
 from rmqcluster.supervisor.agent.ports import Clock, Commands, Store, Volume
 
+UNLISTED_NAMED_MAX = 20
 Tell = Callable[[str, str, str], None]  # writes an event to the log and the history: kind, text, operation id
 AskLost = Callable[[], Silence | None]  # asks the members that the operator has given up for a sign of life
 
@@ -499,9 +500,14 @@ class OperationRunner:
         marker_members = observation.disk.marker.members if observation.disk.marker is not None else ()
         broker_members = observation.view.members if observation.view is not None else frozenset()
         old_members = frozenset(marker_members) | broker_members
+        self._memory.unlisted_replicas |= frozenset(self._commands.unlisted_replicas())
         leaderless = self._commands.settle(old_members - {self._me})
         cluster_id = recovered_id(act.operation)
         marker = Marker(cluster_id, Stage.MEMBER, observation.disk.epoch_high, self._host, members=(self._me,))
         self._volume.write_marker(replace(marker, adopting=observation.disk.adopting))
-        caveat = f"; no local replica of {upkeep.listed(leaderless)}" if leaderless else ""
+        caveat = f"; no leader yet for {upkeep.listed(leaderless)}" if leaderless else ""
+        if self._memory.unlisted_replicas:
+            queues = upkeep.listed(tuple(sorted(self._memory.unlisted_replicas)), UNLISTED_NAMED_MAX)
+            caveat += f"; these continue from a replica that may be OLD, and may deliver old messages again: {queues}"
+        self._memory.unlisted_replicas = frozenset()
         return f"{self._me} continues alone as cluster {cluster_id[:8]}{caveat}"

@@ -262,6 +262,10 @@ class Commands(Protocol):
         """Let a broker that is waiting for a majority finish its boot. Step 2 of `recover`."""
         ...
 
+    def unlisted_replicas(self) -> tuple[str, ...]:
+        """Return the quorum queues that do not list their replica here, which may be an old one. `settle` keeps it."""
+        ...
+
     def settle(self, lost: frozenset[str]) -> tuple[str, ...]:
         """Forget the lost members, and return the queues that still have no leader. Step 3 of `recover`."""
         ...

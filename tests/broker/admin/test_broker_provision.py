@@ -140,6 +140,9 @@ class Broker:
     def release(self) -> None:
         self._do("release")
 
+    def unlisted_replicas(self) -> tuple[str, ...]:
+        return ()
+
     def settle(self, lost: frozenset[str]) -> tuple[str, ...]:
         self._do(f"settle {sorted(lost)}")
         return ()

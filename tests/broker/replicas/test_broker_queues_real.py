@@ -89,6 +89,7 @@ def test_recovery_deletes_a_queue_whose_replicas_were_all_on_lost_members(rig: R
         client.basic_publish("", "kept", b"precious")
     rig.ctl.eval_json(json_call(STRAND, as_json("stranded"), as_json("force_delete_server"), as_json(lost)))
 
+    assert rig.ctl.recovery.unlisted_replicas() == ()
     assert rig.ctl.recovery.settle(frozenset(lost)) == ()
 
     assert "stranded" not in {queue.name for queue in rig.ctl.replicas.queues().queues}
@@ -105,6 +106,7 @@ def test_recovery_keeps_a_replica_that_the_queues_record_does_not_name_yet(rig: 
         client.basic_publish("", "growing", b"precious")
     rig.ctl.eval_json(json_call(STRAND, as_json("growing"), as_json("stop_server"), as_json(lost)))
 
+    assert rig.ctl.recovery.unlisted_replicas() == ("/fog growing",)
     rig.ctl.recovery.settle(frozenset(lost))
 
     def replicas() -> list[frozenset[str]]:

@@ -203,6 +203,18 @@ def test_f2_forget_wants_the_name_typed(bench: Bench, run: Run, monkeypatch: pyt
     assert [seen.subject for seen in played.seen] == [C]
 
 
+@pytest.mark.parametrize(
+    ("answer", "warning"), [(["/fog orders"], ": /fog orders."), ([], ""), (None, ". That cannot be checked now")]
+)
+def test_the_plan_of_recover_names_old_replicas(
+    bench: Bench, run: Run, monkeypatch: pytest.MonkeyPatch, answer: object, warning: str
+) -> None:
+    alone(bench)
+    monkeypatch.setattr("rmqcluster.operate.losses.evaluator", lambda *_, **__: lambda *_: answer)
+    _, out, err = run("recover", "--from", "a", "--plan")
+    assert (f"deliver old messages again{warning}" in " ".join((out + err).split())) == bool(warning)
+
+
 def test_f8_recover_says_who_is_given_up(bench: Bench, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """Who is given up is said before the names are asked for, which must then be typed, and go into the record."""
     alone(bench)

@@ -477,6 +477,17 @@ def test_what_is_forgotten_already_is_not_forgotten_again() -> None:
     assert r.ends[0][0] == "done"
 
 
+def test_a_recovery_names_the_old_replicas_that_a_failed_attempt_has_listed(monkeypatch: pytest.MonkeyPatch) -> None:
+    r = rig(OperationKind.RECOVER, consent=True)
+    answers = iter([("/fog orders",), ()])
+    monkeypatch.setattr(r.broker, "unlisted_replicas", lambda: next(answers))
+    r.broker.fails = CommandFailed("a lost member is still listed")
+    r.run(3)
+    r.broker.fails = None
+    r.run(3)
+    assert r.ends[0][1].endswith("may deliver old messages again: /fog orders")
+
+
 def test_going_on_alone_takes_three_steps_and_a_new_id() -> None:
     """F8: an old disk that returns must not fit the cluster that went on without it."""
     r = rig(OperationKind.RECOVER, consent=True)
@@ -485,7 +496,7 @@ def test_going_on_alone_takes_three_steps_and_a_new_id() -> None:
     assert r.ends == []
     r.run(3)
     assert r.broker.done[:2] == ["prepare_boot", "release"]
-    assert r.broker.done[2].startswith("settle")
+    assert r.broker.done[-1].startswith("settle")
     assert r.markers[0].members == (A,)
     assert r.markers[0].cluster_id != "1" * 32
     assert r.markers[0].epoch == 7

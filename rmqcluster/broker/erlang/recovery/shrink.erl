@@ -88,10 +88,26 @@ fun(LostNames) ->
     IsCoordinatorDone = whereis(rabbit_stream_coordinator) =:= undefined orelse (catch MakeAlone(Coordinator)) =:= ok,
     AllQueues = rabbit_amqqueue:list(),
 
-    _ = [catch rabbit_stream_coordinator:delete_replica(maps:get(name, amqqueue:get_type_state(Queue)), Node)
-        || Queue <- AllQueues,
-        amqqueue:get_type(Queue) =:= rabbit_stream_queue, lists:member(node(), NodesOf(Queue)),
-        Node <- NodesOf(Queue), lists:member(Node, Lost)],
+    %% The coordinator elects a stream's leader only when a replica reports that it has stopped. Removing a replica
+    %% stops the followers again, but not a leader that has stopped already, which would then wait for ever. So the
+    %% local leader is taken out of the coordinator's state, and put back as a follower. Its files are not touched.
+    Demote = fun(Id) ->
+        Tell = fun(Command) ->
+            {ok, _, _} = ra:process_command(Coordinator, {Command, Id, #{node => node()}}, 30000) end,
+        %% This has an effect only if an earlier attempt was interrupted between the two commands below.
+        Tell(add_replica),
+        {ok, #{members := Members}} = rabbit_stream_coordinator:stream_overview(Id),
+        {#{role := {Role, _}}, Others} = maps:take(node(), Members),
+        %% The coordinator drops a stream that has no replica left, even for a moment.
+        HasOthers = lists:any(fun(#{target := Target}) -> Target =/= deleted end, maps:values(Others)),
+        [Tell(Command) || Role =:= writer, HasOthers, Command <- [member_deleted, add_replica]] end,
+
+    Streams = [{maps:get(name, amqqueue:get_type_state(Queue)), NodesOf(Queue)} || Queue <- AllQueues,
+        amqqueue:get_type(Queue) =:= rabbit_stream_queue, lists:member(node(), NodesOf(Queue))],
+    _ = [catch Demote(Id) || IsCoordinatorDone, erlang:function_exported(rabbit_stream_coordinator, stream_overview, 1),
+        {Id, [_, _ | _]} <- Streams],
+    _ = [catch rabbit_stream_coordinator:delete_replica(Id, Node)
+        || {Id, Nodes} <- Streams, Node <- Nodes, lists:member(Node, Lost)],
 
     Local = [Queue || Queue <- AllQueues, amqqueue:get_type(Queue) =:= rabbit_quorum_queue,
         lists:member(node(), NodesOf(Queue)), NodesOf(Queue) =/= [node()]],
