@@ -25,15 +25,22 @@ from rmqcluster.deploy.demo.state import (
     common_environment,
     tls_environment,
 )
-from rmqcluster.errors import CommandFailed
+from rmqcluster.errors import CommandFailed, ConfigurationError
 
 KILL_SECONDS = 10.0
 STOP_SECONDS = 30.0  # well above the time that a supervisor takes to stop
-# The management UI is for this machine only, and a nearly full disk must not raise an alarm in a demo.
-CONFIGURATION = f"""\
-management.tcp.ip = {HOST}
-disk_free_limit.absolute = 50MB
-"""
+# The management UI is for this machine only.
+CONFIGURATION = f"management.tcp.ip = {HOST}\n"
+DISK_LIMIT_FILE = "conf.d/56-disk-limit.generated"
+
+
+def _disk_limit(state: DemoState, node: NodeState) -> str:
+    """Return a line that keeps a nearly full disk from raising an alarm, or "" if the user has set a limit."""
+    try:
+        keys = [setting.key for setting in plugin_ports.own_settings(state, node)]
+    except ConfigurationError:
+        keys = []  # the supervisor refuses such a file, and says why
+    return "" if any(key.startswith("disk_free_limit.") for key in keys) else "disk_free_limit.absolute = 50MB\n"
 
 
 def prepare(state: DemoState, node: NodeState, owner: Owner) -> None:
@@ -42,6 +49,7 @@ def prepare(state: DemoState, node: NodeState, owner: Owner) -> None:
     for name in ("mnesia", "log", "conf.d"):
         layout.make_directory(home / name, owner)
     layout.write(home / "conf.d" / "50-demo.conf", CONFIGURATION, owner)
+    layout.write(home / DISK_LIMIT_FILE, _disk_limit(state, node), owner)
     layout.write(home / plugin_ports.FILE, plugin_ports.configuration(state, node), owner)
     # The broker gets another copy of this file, because rabbitmq-plugins writes to it.
     layout.write(home / setups.PLUGINS, setups.plugins(state.files_directory(node)), owner)

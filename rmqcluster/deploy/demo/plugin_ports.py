@@ -3,7 +3,7 @@
 The members share one host, so they cannot all use a plugin's usual port.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from rmqcluster.base.config.settings import Paths, TlsMode
@@ -80,13 +80,17 @@ def with_ports(demo: DemoState, node: NodeState) -> list[tuple[_Listener, int]]:
     return [(listener, ports[listener.stem]) for listener in _listeners(demo, node) if listener.stem in ports]
 
 
+def own_settings(demo: DemoState, node: NodeState) -> Sequence[operator_conf.ConfSetting]:
+    """Return the member's settings, without those that are generated at each start. Raises ConfigurationError."""
+    main_file = demo.files_directory(node) / "rabbitmq.conf"
+    return operator_conf.read(Paths(config_file=main_file, config_files=demo.node_directory(node.number) / OTHER_FILES))
+
+
 def _listeners(demo: DemoState, node: NodeState) -> Iterator[_Listener]:
     """Yield the listeners of the member's enabled plugins, except those for which the user has configured a port."""
-    directory = demo.files_directory(node)
-    paths = Paths(config_file=directory / "rabbitmq.conf", config_files=demo.node_directory(node.number) / OTHER_FILES)
     try:
-        enabled_plugins = plugins.listed(directory / setups.PLUGINS)
-        user_settings = operator_conf.read(paths)
+        enabled_plugins = plugins.listed(demo.files_directory(node) / setups.PLUGINS)
+        user_settings = own_settings(demo, node)
     except ConfigurationError:
         return  # the supervisor refuses such a file, and says why
     for plugin in LISTENING_PLUGINS:

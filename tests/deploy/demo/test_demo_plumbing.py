@@ -16,6 +16,7 @@ import pytest
 
 from rmqcluster.base.config.load import load
 from rmqcluster.base.process.procfs import ProcessId, identify
+from rmqcluster.broker.conf import operator_conf
 from rmqcluster.broker.conf.env import tool_environment
 from rmqcluster.cli.demo.commands import _addresses
 from rmqcluster.cli.main import run
@@ -336,3 +337,14 @@ def test_a_lasting_hold_ends_the_wait_for_a_member(demo, monkeypatch):
 
     with pytest.raises(NotRunning, match="is held"):
         watch.await_members(demo, [1], print, 60.0, held_seconds=0.0)
+
+
+@pytest.mark.parametrize(
+    ("line", "limit"), [("", "50MB"), ("disk_free_limit.absolute = 3GB", "3GB"), ("disk_free_limit.relative = 2", "2")]
+)
+def test_the_users_disk_limit_replaces_the_demos(demo: state.DemoState, line: str, limit: str) -> None:
+    member = demo.node(1)
+    (demo.files_directory(member) / "rabbitmq.conf").write_text(f"{line}\n")
+    node.prepare(demo, member, layout.find_owner())
+    settings = operator_conf.read(load(node.environment(demo, member), None).paths)
+    assert [setting.value for setting in settings if setting.key.startswith("disk_free_limit")] == [limit]
