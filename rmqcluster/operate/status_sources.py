@@ -36,7 +36,7 @@ from rmqcluster.cluster.status.summary import summarise
 from rmqcluster.cluster.store import fields
 from rmqcluster.deploy.demo import state
 from rmqcluster.deploy.demo.layout import default_directory
-from rmqcluster.errors import BrokerUnavailable, RmqclusterError, StoreUnavailable
+from rmqcluster.errors import BrokerUnavailable, RmqclusterError, StoreRefused, StoreUnavailable
 from rmqcluster.operate.session import Session
 from rmqcluster.supervisor.api.document import FROM_MONITOR
 from rmqcluster.supervisor.api.task_health import as_deployed, read_task_health
@@ -116,14 +116,12 @@ def _read(session: Session, directly: Callable[[StoreView | None, Trouble], Sour
     """Read the sources from Redis if it holds any broker's view, and otherwise with `directly`."""
     started_at = time.monotonic()
     try:
-        store: StoreView | None = session.store.snapshot()
-        trouble = ("", "")
+        store = session.store.snapshot()
     except StoreUnavailable as error:
-        store = None
-        trouble = (str(error), error.fix)
-    if store is not None and any(announcement.view for announcement in store.announcements.values()):
+        return replace(directly(None, (str(error), error.fix)), store_refuses=isinstance(error, StoreRefused))
+    if any(announcement.view for announcement in store.announcements.values()):
         return _from_store(session, store, started_at)
-    return directly(store, trouble)
+    return directly(store, ("", ""))
 
 
 def _from_store(session: Session, store: StoreView, started_at: float) -> Sources:

@@ -18,9 +18,11 @@ from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
 from rmqcluster.cli.watch.survey import survey, surveyed
 from rmqcluster.deploy.demo import change, layout, rabbitmq, rotation, state, upgrade
 from rmqcluster.deploy.demo.change import DemoRequest
-from rmqcluster.deploy.demo.platform import DemoPlatform, WantedDemo
+from rmqcluster.deploy.demo.platform import NUMBERS, DemoPlatform, WantedDemo
 from rmqcluster.deploy.demo.state import DemoState
+from rmqcluster.deploy.rollout import moves, publishing
 from rmqcluster.deploy.rollout.loop import Rollout
+from rmqcluster.deploy.rollout.message_probe import with_messages_through
 from rmqcluster.deploy.rollout.model import Consent, RolloutPlan
 from rmqcluster.deploy.rollout.questions import Observer
 from rmqcluster.deploy.rollout.rotation import CERTIFICATES, chosen, is_continued
@@ -34,6 +36,14 @@ def new(link: Path, request: DemoRequest, options: PlanOptions) -> int:
     Nothing is created or downloaded. Without `--plan`, `bring_up` in `commands.py` creates the demo itself.
     """
     return rollout.show(change.first_plan(request), options, unchanged="", where=f"demo in {link.absolute()}")
+
+
+def send_first_messages(link: Path) -> bool:
+    """Send a test message through each member of a new demo, and print the results. Return False if one failed."""
+    platform = _platform(state.load(link))
+    observed = with_messages_through(platform, Observer(platform).observe(), NUMBERS)
+    say("\n".join(["", *publishing.results(observed)]))
+    return moves.after_first_messages(observed) is None
 
 
 def up(link: Path, request: DemoRequest, options: PlanOptions) -> int:

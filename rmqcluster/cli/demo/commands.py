@@ -28,7 +28,7 @@ from rmqcluster.cli.watch.status import status as cluster_status
 from rmqcluster.deploy.demo import acts, layout, passed_on, plugin_ports, proxy, state, tasks, tls, upgrade, watch
 from rmqcluster.deploy.demo.change import DemoRequest
 from rmqcluster.deploy.demo.state import ADMIN_USER, HOST, DemoState, NodeState
-from rmqcluster.errors import WrongArgument
+from rmqcluster.errors import ExitCode, WrongArgument
 
 HEALTHY_SECONDS = 30.0  # how long to wait for a healthy cluster before its status is printed anyway
 
@@ -201,7 +201,8 @@ def _tasks_variable() -> bool | None:
 def bring_up(request: DemoRequest, options: PlanOptions) -> int:
     """Create the demo, or roll out the request to the existing one. Then print its status and how to use it.
 
-    Returns the exit code of `status`. With `--plan`, only the plan is printed, and the exit code is the plan's.
+    Returns the exit code of `status`, or DEGRADED if only a test message failed. With `--plan`, only the plan is
+    printed, and the exit code is the plan's.
     """
     demo_path = layout.default_directory()
     request = replace(request, remove_leftovers=options.remove_leftovers)
@@ -212,7 +213,8 @@ def bring_up(request: DemoRequest, options: PlanOptions) -> int:
             else demo_rollout.new(demo_path, request, options)
         )
     with acts.exclusive(demo_path):
-        if acts.is_there(demo_path):
+        existed = acts.is_there(demo_path)
+        if existed:
             demo_rollout.up(demo_path, request, options)
         else:
             with waiting_for("all members", say) as progress:
@@ -229,6 +231,8 @@ def bring_up(request: DemoRequest, options: PlanOptions) -> int:
                 )
         demo_state = state.load(demo_path)
     code = _settled_status(demo_state)
+    if not existed and not demo_rollout.send_first_messages(demo_path):
+        code = code or int(ExitCode.DEGRADED)
     for paragraph in (*_addresses(demo_state), *tls.remaining(request.tls, demo_state.tls)):
         say(f"\n{paragraph}")
     return code

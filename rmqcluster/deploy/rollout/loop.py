@@ -16,10 +16,10 @@ from rmqcluster.base.commands import STATUS
 from rmqcluster.base.retry import Retry, changes
 from rmqcluster.cluster.core.logins import keeps_clients_out
 from rmqcluster.cluster.core.operations import TOO_FEW_REPLICAS
-from rmqcluster.deploy.rollout import logins, moves, planner, upgrade
+from rmqcluster.deploy.rollout import logins, moves, planner, publishing, upgrade
 from rmqcluster.deploy.rollout.background import repeating
 from rmqcluster.deploy.rollout.login_probe import LoginProbe
-from rmqcluster.deploy.rollout.message_probe import with_messages
+from rmqcluster.deploy.rollout.message_probe import with_messages, with_messages_through
 from rmqcluster.deploy.rollout.model import DefinitionsPlan, Observed, Platform, RolloutPlan, Step, StepKind
 from rmqcluster.deploy.rollout.moves import (
     Await,
@@ -147,13 +147,23 @@ class Rollout:
             if self._note != NO_NOTE:
                 self._note = NO_NOTE
                 return ""
-            last_move = moves.last_move(observed)
+            last_move = moves.last_move(observed) or self._test_started(observed)
             self._is_finished = last_move is None
             if self._is_finished and observed.survey.doubt:
                 self._tell(observed.survey.doubt)
             return self._make(last_move) if last_move else ""
         except PlatformUnavailable as error:  # Swarm's managers may be electing; the deadline still applies
             return str(error)
+
+    def _test_started(self, observed: Observed) -> NextMove | None:
+        """Send a message through each member that this run has started. Return None if the rollout may end."""
+        started = {name for step in self._begun if step.kind is StepKind.DEPLOY for name in step.names}
+        observed = with_messages_through(self._platform, observed, started)
+        if obstacle := moves.after_first_messages(observed):
+            return obstacle
+        for line in publishing.results(observed):
+            self._tell(line)
+        return None
 
     def _begin(self, observed: Observed, steps: tuple[Step, ...]) -> None:
         """Check that the first of `steps` may be taken. If it is a new step, print it and make it the note.

@@ -1,8 +1,9 @@
-"""Sends a rollout's test messages through a member, before and after its restart. `publishing.py` judges the results.
+"""Sends a rollout's test messages through members that start or restart. `publishing.py` judges the results.
 
 The parameter `o` holds the reports of the platform and of the cluster, and a *seat* is the place of one member.
 """
 
+from collections.abc import Collection
 from dataclasses import replace
 
 from rmqcluster.cluster.core.logins import SETTING, LoginOutcome
@@ -17,6 +18,12 @@ from rmqcluster.errors import ExitCode
 def with_messages(platform: Platform, o: Observed, step: Step) -> Observed:
     """Return `o` with the tests that the next move of `step` depends on. Raises PlatformUnavailable."""
     return replace(o, messages={seat.name: _test(platform, o, seat) for seat in _due(o, step)})
+
+
+def with_messages_through(platform: Platform, o: Observed, names: Collection[str]) -> Observed:
+    """Return `o` with a test of each deployed member among these services. Raises PlatformUnavailable."""
+    seats = [seat for seat in o.deployment.seats if seat.deployed and seat.name in names]
+    return replace(o, messages={seat.name: _test(platform, o, seat) for seat in seats})
 
 
 def _due(o: Observed, step: Step) -> list[Seat]:

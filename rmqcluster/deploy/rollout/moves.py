@@ -14,7 +14,17 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 
 from rmqcluster.deploy.rollout import definitions, logins, publishing, rotation
-from rmqcluster.deploy.rollout.model import COOKIE, Consent, Intent, Observed, Seat, Step, StepKind, Underway
+from rmqcluster.deploy.rollout.model import (
+    COOKIE,
+    Consent,
+    Intent,
+    MessageOutcome,
+    Observed,
+    Seat,
+    Step,
+    StepKind,
+    Underway,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,6 +126,16 @@ def last_move(o: Observed) -> NextMove | None:
     return None if o.deployment.intent == remaining_intent else Remember(remaining_intent)
 
 
+def after_first_messages(o: Observed) -> Await | Failing | None:
+    """Judge the test messages of members that were started. Return None unless one is refused or unanswered."""
+    for name, check in o.messages.items():
+        if check.outcome is MessageOutcome.REFUSED:
+            return Failing(name, publishing.first_refusal(check), is_certain=False, reversible=False)
+        if check.outcome is MessageOutcome.UNANSWERED:
+            return Await(f"{name}: its test message has not arrived: {check.detail}")
+    return None
+
+
 def drain(seat: Seat) -> Invoke:
     """Return the move that drains this member."""
     return Invoke(("drain", seat.node, "--yes", "--json"))
@@ -184,6 +204,9 @@ def _restart(o: Observed, step: Step, done: list[NextMove]) -> NextMove:
         obstacle = (_failing(o) or Await(f"{unready_nodes[0]} does not serve")) if unready_nodes else None
         return obstacle or _begin(o, [seat]) or Deploy(step.names)
     needs_drain = step.consent is not Consent.OUTAGE and drain(seat) not in done
+    # The edit may be what ends the alarm, so it cannot wait for those replicas. The drain still checks every queue.
+    if o.survey.alarm_withholds_replicas and seat.differences:
+        o = replace(o, survey=replace(o.survey, lacking=""))
     waiting = _not_whole(o) or _unchecked(o, seat)
     return waiting or _begin(o, [seat]) or (drain(seat) if needs_drain else Deploy(step.names))
 

@@ -4,12 +4,14 @@ As with logins, only a turn for the worse counts, so a fault that was there befo
 it. The parameter `o` holds the reports of the platform and of the cluster, and a *seat* is the place of one member.
 """
 
+from collections.abc import Iterator
 from dataclasses import replace
 
 from rmqcluster.cluster.core.logins import SETTING
 from rmqcluster.deploy.rollout.logins import what_changed
 from rmqcluster.deploy.rollout.model import MessageCheck, MessageOutcome, Observed, Seat, Underway
 
+_IF_INTENDED = f"If your clients need neither 4 kB messages nor two channels, set {SETTING}=0 with the change."
 _NOT_TRIED = MessageCheck(MessageOutcome.UNTESTED, "none was tried")
 
 
@@ -30,8 +32,7 @@ def failure(o: Observed, seat: Seat, before: Underway) -> str:
     check = _check(o, seat)
     if before.delivered and check.outcome is MessageOutcome.REFUSED:
         finding = f"it refuses a test message that it delivered before its restart: {check.detail}"
-        advice = f"If your clients need neither 4 kB messages nor two channels, set {SETTING}=0 with the change."
-        return "\n".join([finding, *what_changed(before), advice])
+        return "\n".join([finding, *what_changed(before), _IF_INTENDED])
     return ""
 
 
@@ -50,6 +51,23 @@ def caveat(o: Observed, seat: Seat) -> str:
     if check.outcome is MessageOutcome.UNTESTED:
         return f"{seat.name}: not tested with a message: {check.detail}"
     return f"{seat.name}: a test message failed, but none is known to have passed before: {check.detail}"
+
+
+def first_refusal(check: MessageCheck) -> str:
+    """Explain that a member which was started, and so has no earlier state to compare with, refuses the message."""
+    return f"it runs, but refuses a test message: {check.detail}\n{_IF_INTENDED}"
+
+
+def results(o: Observed) -> Iterator[str]:
+    """Yield a line for each different result of the tests, with the members that had it."""
+    for check in dict.fromkeys(o.messages.values()):
+        names = ", ".join(name for name, result in o.messages.items() if result == check)
+        if check.outcome is MessageOutcome.DELIVERED:
+            yield f"{names}: a test message was confirmed and delivered"
+        elif check.outcome is MessageOutcome.UNTESTED:
+            yield f"{names}: not tested with a message: {check.detail}"
+        else:
+            yield f"{names}: a test message failed: {check.detail}"
 
 
 def _check(o: Observed, seat: Seat) -> MessageCheck:

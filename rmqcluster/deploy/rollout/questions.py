@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Any
 
 from rmqcluster.base.commands import BUILD, BUILD_UP
-from rmqcluster.deploy.rollout import definitions, planner, plugins, survey, upgrade
+from rmqcluster.deploy.rollout import definitions, planner, plugins, rotation, survey, upgrade
 from rmqcluster.deploy.rollout.model import (
     COOKIE,
     DefinitionsPlan,
@@ -66,6 +66,7 @@ class Observer:
         if not any(seat.deployed for seat in deployment.seats):
             return Observed(deployment, survey.unanswered("no member is deployed"))
         observed = definitions.settled(Observed(deployment, self.survey(*note)))
+        observed = rotation.with_revoked_password(observed)
         can_compare = deployment.can_define and not deployment.has_expired_certificate
         if self.definitions is None and can_compare and observed.survey.takes_definitions:
             self.definitions = self._compare_definitions(observed)

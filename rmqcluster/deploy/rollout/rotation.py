@@ -85,6 +85,19 @@ def refusals(o: Observed) -> tuple[str, ...]:
     return blocked(o) if set(names) - set(deployment.intent.rotating) else ()
 
 
+def with_revoked_password(o: Observed) -> Observed:
+    """Have the members restart together if an external Redis refuses their password, and all are to get another.
+
+    No member can be drained without Redis, so a rolling change would wait for ever.
+    """
+    deployment = o.deployment
+    all_get_another = all(REDIS_PASS in seat.secrets for seat in deployment.seats if seat.deployed)
+    if not o.survey.is_refused_by_redis or not all_get_another or deployment.credentials:
+        return o
+    seats = tuple(replace(seat, together="Redis refuses their present login") for seat in deployment.seats)
+    return replace(o, deployment=replace(deployment, seats=seats))
+
+
 def group_of(variable: str) -> str | None:
     """Return the name of the group in `GROUPS` to which this variable belongs, or None."""
     return next((name for name, pattern in GROUPS.items() if re.fullmatch(pattern, variable)), None)

@@ -13,7 +13,7 @@ from rmqcluster.cluster.core import older_releases
 from rmqcluster.cluster.core.adoption import is_pending
 from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.operations import in_words
-from rmqcluster.cluster.core.remarks import HoldKind
+from rmqcluster.cluster.core.remarks import HoldKind, NoteKind
 from rmqcluster.cluster.status.checks import founding_again
 from rmqcluster.cluster.status.claims import claims_of
 from rmqcluster.cluster.status.format import in_full
@@ -21,7 +21,7 @@ from rmqcluster.cluster.status.members import known_views
 from rmqcluster.cluster.status.model import MemberStatus, Sources, Status
 from rmqcluster.cluster.status.picture import Picture, picture_of
 from rmqcluster.cluster.status.single_copies import largest_in_words
-from rmqcluster.cluster.status.summary import summarise
+from rmqcluster.cluster.status.summary import NOT_CAUGHT_UP, summarise
 from rmqcluster.cluster.store.fields import Malformed, login_checks
 
 
@@ -58,6 +58,8 @@ class Survey:
     single_copies: str = ""  # names the durable queues that have one copy, and are unavailable without its member
     alarms: tuple[str, ...] | None = None  # such as "disk rabbit@a"; None if they are unknown
     doubt: str = ""  # says what is not known about clients
+    alarm_withholds_replicas: bool = False  # only replicas are `lacking`, and none is added while the alarm lasts
+    is_refused_by_redis: bool = False  # Redis answers, but not to the login that the members have
 
     def member(self, node: str) -> SurveyedMember:
         """Return the report on this node.
@@ -96,7 +98,15 @@ def survey_of(sources: Sources) -> Survey:
         single_copies=largest_in_words(status.single_copies) if status.single_copies else "",
         alarms=picture.alarms if known_views(sources) else None,
         doubt=claims_of(picture).doubt,
+        alarm_withholds_replicas=status.lacking == NOT_CAUGHT_UP and _is_short_during_alarm(picture),
+        is_refused_by_redis=sources.store_refuses,
     )
+
+
+def _is_short_during_alarm(picture: Picture) -> bool:
+    """Tell whether there is an alarm, and the last inspection found queues with too few replicas."""
+    notes = picture.coordinator.notes if picture.coordinator else ()
+    return bool(picture.alarms) and any(note.kind is NoteKind.SHORT for note in notes)
 
 
 def _takes_definitions(sources: Sources) -> bool | None:
@@ -186,7 +196,15 @@ def from_json(document: Mapping[str, Any]) -> Survey:
     members = {node: SurveyedMember(*(row[name] for name in SurveyedMember.__slots__)) for node, row in rows.items()}
     listed = None if document["listed"] is None else tuple(document["listed"])
     required_values = (document[name] for name in ("master", "operation", "lacking", "unsettled"))
-    optional_names = ("provisioned", "adopting", "takes_definitions", "single_copies", "doubt")
+    optional_names = (
+        "provisioned",
+        "adopting",
+        "takes_definitions",
+        "single_copies",
+        "doubt",
+        "alarm_withholds_replicas",
+        "is_refused_by_redis",
+    )
     optional_values = {name: document[name] for name in optional_names if name in document}
     if document.get("alarms") is not None:
         optional_values["alarms"] = tuple(document["alarms"])

@@ -33,3 +33,11 @@ def test_a_risk_fails_the_status_only_on_request(bench: Bench, run: Run, monkeyp
     assert run("status", "--fail-on-warning")[0] == 0
     monkeypatch.setattr(risks, "judged", lambda _: {kind: Risk("it is late", "act", 1)})
     assert (run("status")[0], run("status", "--fail-on-warning")[0]) == (0, 1)
+
+
+def test_a_rollout_learns_that_redis_refuses_the_password(bench: Bench, run: Run, monkeypatch):
+    bench.form()
+    assert not json.loads(run("survey")[1])["is_refused_by_redis"]
+    monkeypatch.setenv("REDIS_USER", "member")
+    monkeypatch.setenv("REDIS_PASS", "revoked")
+    assert json.loads(run("survey")[1])["is_refused_by_redis"]

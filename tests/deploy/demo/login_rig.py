@@ -15,16 +15,26 @@ def connect(state, port, *, is_tls=False):
     credentials = pika.PlainCredentials("app1", state.secret_file("application").read_text().strip())
     tls = pika.SSLOptions(ssl.create_default_context(cafile=state.tls_file("ca")), "localhost") if is_tls else None
     return pika.BlockingConnection(
-        pika.ConnectionParameters(HOST, port, "app1", credentials, ssl_options=tls, stack_timeout=PATIENCE_SECONDS)
+        pika.ConnectionParameters(
+            HOST,
+            port,
+            "app1",
+            credentials,
+            ssl_options=tls,
+            stack_timeout=PATIENCE_SECONDS,
+            blocked_connection_timeout=PATIENCE_SECONDS,
+        )
     )
 
 
 def sends_and_receives(connection):
-    with connection.channel() as channel:
+    """Tell whether a message of a usual size is confirmed on one channel, and delivered on another."""
+    body = bytes(4000)
+    with connection.channel() as channel, connection.channel() as receiver:
         channel.confirm_delivery()
         queue = channel.queue_declare("", exclusive=True).method.queue
-        channel.basic_publish("", queue, b"hello")
-        return channel.basic_get(queue, auto_ack=True)[2] == b"hello"
+        channel.basic_publish("", queue, body)
+        return receiver.basic_get(queue, auto_ack=True)[2] == body
 
 
 def is_usable(state, port, *, is_tls=False):

@@ -1,6 +1,7 @@
-"""Settings that concern logins and listeners, rolled out on a real demo with its proxy.
+"""Settings that concern logins, listeners, limits and alarms, rolled out on a real demo with its proxy.
 
 LOCKOUT_SEEDS=3-9 runs other seeds. Each seed has the setting with its number, so the first ones cover them all.
+The judge is a real client, whose message has to be confirmed and delivered through every member and the proxy.
 """
 
 import os
@@ -27,6 +28,12 @@ SETTINGS = (
     "listeners.tcp.default = {host}:{port}",
     "connection_max = 0",
     "connection_max = 500",
+    "max_message_size = {message_bytes}",
+    "channel_max = {channels}",
+    "vm_memory_high_watermark.absolute = {memory}",
+    "disk_free_limit.absolute = {disk}",
+    "channel_max_per_node = {channels}",
+    "cluster_queue_limit = {queues}",
     "auth_backends.1 = rabbit_auth_backend_dummy",
     "auth_mechanisms.1 = AMQPLAIN",
     "listeners.tcp = none",
@@ -35,11 +42,19 @@ SETTINGS = (
     "handshake_timeout = 0",
     "loopback_users.app1 = true",
 )
+# Each has values that stop clients, and one that does not.
+VALUES = {
+    "message_bytes": (1, 128, 2048, 65536),
+    "channels": (1, 64),
+    "memory": ("1MB", "10MB", "2GB"),
+    "disk": ("900000GB", "50MB"),
+    "queues": (1, 1000),
+}
 HARMLESS = ("tcp_listen_options.sndbuf = 65536", "handshake_timeout = 20000", "reverse_dns_lookups = false")
 
 
 def seeds():
-    first, _, last = os.environ.get("LOCKOUT_SEEDS", "0-4").partition("-")
+    first, _, last = os.environ.get("LOCKOUT_SEEDS", "0-8").partition("-")
     return range(int(first), int(last or first) + 1)
 
 
@@ -47,7 +62,8 @@ def chosen_lines(seed, port):
     dice = random.Random(seed)
     settings = [*dice.sample(HARMLESS, dice.randrange(3)), SETTINGS[seed % len(SETTINGS)]]
     settings += dice.sample(SETTINGS, 1) if seed >= len(SETTINGS) else []
-    lines = "\n".join(settings).format(host=HOST, port=port).splitlines()
+    values = {name: dice.choice(choices) for name, choices in VALUES.items()}
+    lines = "\n".join(settings).format(host=HOST, port=port, **values).splitlines()
     return {line.partition(" ")[0]: line for line in lines}
 
 

@@ -49,12 +49,18 @@ def test_up_takes_the_setting_back_at_the_first_member(demo, key, value, reason)
     assert_all_deliver(demo.state)
 
 
-def test_an_alarm_does_not_block_the_change_that_ends_it(demo):
+def test_neither_an_alarm_nor_a_replica_that_it_withholds_blocks_the_change_that_ends_it(demo):
     state = demo.state
+    first, *_, last = state.nodes
+    with connect(state, first.amqp_port) as connection:
+        connection.channel().queue_declare("short", durable=True, arguments={"x-queue-type": "quorum"})
     argv = [rabbitmq.of_demo(state).path("rabbitmqctl"), "set_vm_memory_high_watermark", "absolute", "10MB"]
     for member in state.nodes:
         subprocess.run(argv, env=node.environment(state, member), timeout=COMMAND_SECONDS, check=True)
     wait_until(lambda: len(demo.json("--demo", "survey")["alarms"]) == 3, PATIENCE_SECONDS, "the alarms")
+    argv = [rabbitmq.of_demo(state).path("rabbitmq-queues"), "delete_member", "-p", "app1", "short", last.name]
+    subprocess.run(argv, env=node.environment(state, first), timeout=COMMAND_SECONDS, check=True)
+    wait_until(lambda: demo.json("--demo", "survey")["alarm_withholds_replicas"], COMMAND_SECONDS, "an inspection")
 
     with demo.edited("rabbitmq.conf", lambda text: f"{text}\nvm_memory_high_watermark.absolute = 1GB\n"):
         output = demo.run(*UP)

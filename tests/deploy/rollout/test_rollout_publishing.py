@@ -7,7 +7,7 @@ import pytest
 
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.cluster.core.logins import LoginCheck, LoginOutcome
-from rmqcluster.deploy.rollout.loop import NotReplicated
+from rmqcluster.deploy.rollout.loop import NotReplicated, request_restart
 from rmqcluster.errors import ExitCode, NotRunning
 from tests.deploy.rollout.rollout_world import Killed, Spec, World, node
 
@@ -122,3 +122,64 @@ def test_a_member_that_never_answers_is_not_passed_or_rolled_back():
     with pytest.raises(NotReplicated, match="test message has not arrived"):
         world.up()
     assert len(world.restarted) == 1
+
+
+def stopped(config):
+    world = PublishingWorld(config, config)
+    world.members.clear()
+    world.had_outage = True
+    return world
+
+
+@pytest.mark.parametrize(
+    ("config", "result"),
+    [
+        ("delivered", "a test message was confirmed and delivered"),
+        ("unanswered-briefly", "a test message was confirmed and delivered"),
+        ("off", "not tested with a message"),
+    ],
+)
+def test_members_that_are_started_get_a_test_message(config, result):
+    world = stopped(config)
+    world.up()
+    world.assert_arrived()
+    assert world.count(f"m1, m2, m3: {result}") == 1
+
+
+@pytest.mark.parametrize(("config", "error"), [("refused", NotRunning), ("unanswered", NotReplicated)])
+def test_a_start_fails_if_its_test_message_does_and_an_edit_cures_that(config, error):
+    world = stopped(config)
+    with pytest.raises(error, match=r"m1.*test message.*its reason"):
+        world.up()
+    assert world.restarted == []
+    world.edit(config="delivered")
+    world.up()
+    world.assert_arrived()
+
+
+class ShortOfReplicas(PublishingWorld):
+    """A queue lacks a replica, which is not added during an alarm."""
+
+    def _survey(self):
+        survey = super()._survey()
+        if not survey.alarms or not all(map(self._serves, self.listed)):
+            return survey
+        return replace(survey, lacking="a replica is missing", alarm_withholds_replicas=True)
+
+    def _drain(self, name):
+        return super()._drain(name) if self._is_whole(but=name) else Completed(1, b"", b"a queue needs it")
+
+
+@pytest.mark.parametrize("alarm", ALARMS)
+def test_replicas_that_an_alarm_withholds_do_not_block_the_edit_that_ends_it(alarm):
+    world = ShortOfReplicas(alarm, "delivered")
+    world.up()
+    world.assert_arrived()
+
+
+def test_a_restart_without_an_edit_waits_for_those_replicas():
+    world = ShortOfReplicas("disk", "disk")
+    request_restart(world)
+    with pytest.raises(NotReplicated, match="a replica is missing"):
+        world.up()
+    assert world.restarted == []

@@ -216,3 +216,40 @@ def test_the_applications_database_password_rotates_and_continues_with_postgres(
     assert rotation.is_continued(both, found, "up", {})
     with pytest.raises(OperationRefused, match="is unfinished"):
         rotation.is_continued(both[1:], found, "up", {})
+
+
+class WithExternalRedis(World):
+    """A member's configuration stands for its password of a Redis that accepts only "b"."""
+
+    had_outage = True
+    redis_answers = True
+
+    def _seat(self, name):
+        seat = super()._seat(name)
+        return replace(seat, secrets=(REDIS_PASS,) if seat.differences else ())
+
+    def _survey(self):
+        if self.members["m1"].spec.config == "b":
+            return super()._survey()
+        return replace(super()._survey(), lacking="Redis cannot be read", is_refused_by_redis=self.redis_answers)
+
+    def _replace(self, name, spec):
+        self.members[name].state = "booting"
+        super()._replace(name, spec)
+
+
+def test_a_password_that_redis_has_revoked_is_replaced_with_consent_to_an_outage():
+    world = WithExternalRedis()
+    assert world.plan().steps == ()
+    world.edit(config="b")
+    assert [(step.kind, step.consent) for step in world.plan().steps] == [(StepKind.FULL_STOP, Consent.OUTAGE)]
+    world.up()
+    rotation.end_rotation(world)
+    world.assert_arrived()
+
+
+def test_a_redis_that_is_only_away_is_no_reason_for_an_outage():
+    world = WithExternalRedis()
+    world.redis_answers = False
+    world.edit(config="b")
+    assert {step.kind for step in world.plan().steps} == {StepKind.RESTART}

@@ -1,8 +1,11 @@
 """What a rollout reads from the members' own words."""
 
+from dataclasses import replace
+
 import pytest
 
 from rmqcluster.cluster.core.model import Policy
+from rmqcluster.cluster.core.remarks import NoteKind, QueueNote
 from rmqcluster.cluster.status.model import Sources
 from rmqcluster.deploy.rollout.survey import survey_of
 from tests.support.builders.status_builder import BOOTING, A, B, C, said, store, view
@@ -22,3 +25,18 @@ def test_a_broker_that_exits_again_and_again_has_failed(trouble, failure):
 
 def test_earlier_exits_of_a_broker_that_runs_are_no_failure():
     assert surveyed({A: said(A), B: said(B), C: said(C, trouble=LOOP, crash_loop=True)}).failure == ""
+
+
+@pytest.mark.parametrize(
+    ("alarms", "kind", "running", "expected"),
+    [
+        ((f"disk {A}",), NoteKind.SHORT, (A, B, C), True),
+        ((), NoteKind.SHORT, (A, B, C), False),
+        ((f"disk {A}",), NoteKind.STUCK, (A, B, C), False),
+        ((f"disk {A}",), NoteKind.SHORT, (A, B), False),
+    ],
+)
+def test_an_alarm_withholds_replicas_only_if_some_are_missing_while_all_members_serve(alarms, kind, running, expected):
+    announcements = {node: said(node, view(*running, alarms=alarms)) for node in running}
+    announcements[A] = replace(announcements[A], notes=(QueueNote("a finding", kind=kind),))
+    assert survey_of(Sources(policy=Policy(), store=store(announcements))).alarm_withholds_replicas is expected
