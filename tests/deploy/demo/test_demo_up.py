@@ -100,3 +100,15 @@ def test_a_signal_ends_the_note_and_says_how_to_continue(demo, monkeypatch, caps
     assert run(["demo", "up"]) == 128 + number
     assert (demo.notes[-2][0], demo.notes[-1]) == ("--note", ("--end-note",))
     assert "To continue it, type: " in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(("outcome", "code", "result"), [("delivered", 0, "was confirmed"), ("refused", 1, "failed")])
+def test_each_member_of_a_new_demo_gets_a_test_message(demo, monkeypatch, capsys, outcome, code, result):
+    survey = demo_rollout._survey
+    answer = Completed(0, json.dumps({"message": {"outcome": outcome, "detail": ""}}).encode())
+    monkeypatch.setattr(demo_rollout, "_survey", lambda options: answer if "--message" in options else survey(options))
+    monkeypatch.setattr(commands.acts, "is_there", lambda _: False)
+    monkeypatch.setattr(commands.acts, "up", lambda *_, **__: None)
+
+    assert run(["demo", "up"]) == code
+    assert f"rmq1, rmq2, rmq3: a test message {result}" in capsys.readouterr().out
