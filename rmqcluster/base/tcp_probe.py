@@ -9,6 +9,7 @@ import select
 import socket
 import struct
 import time
+from bisect import bisect_left
 from contextlib import ExitStack
 
 PROBE_SECONDS = 0.9  # the kernel repeats a SYN after a second, which would hide its loss
@@ -17,6 +18,9 @@ PROBE_SECONDS = 0.9  # the kernel repeats a SYN after a second, which would hide
 _PAYLOAD = b"\x16\x03\x01\x3f\xff".ljust(5000, b" ")
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 _TCP_INFO = struct.Struct("24xI40xI")  # tcpi_unacked, and tcpi_rtt in microseconds
+_PATH_MTU = struct.Struct("60xI")  # tcpi_pmtu
+_SMALLEST_PAYLOAD = 500  # fits the 576 bytes that every IP network carries
+_RESEND_SECONDS = 0.3  # within this time, the kernel repeats a segment that was lost by chance
 _UNREACHABLE = (errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EHOSTDOWN, errno.ENETDOWN, errno.EPERM, errno.EACCES)
 
 
@@ -55,6 +59,33 @@ def probe(
             connection.close()
         large_seconds = None if carrier is None else _await_acknowledgement(*carrier)
         return round_trips, large_seconds, carrier is not None and large_seconds is None
+
+
+def largest_packet(address: str, port: int) -> int | None:
+    """Return the size of the largest IP packet that reaches a listening port, or None if the size makes no difference.
+
+    Raises OSError.
+    """
+    with _connect(address, port) as connection:
+        full_payload = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG)
+        (mtu,) = _PATH_MTU.unpack(connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _PATH_MTU.size))
+
+    def is_lost(payload_bytes: int) -> bool:
+        with _connect(address, port) as carrier:
+            carrier.send(_PAYLOAD[:payload_bytes])
+            deadline = time.monotonic() + _RESEND_SECONDS + 4 * _info(carrier)[1]
+            return _await_acknowledgement(carrier, deadline) is None
+
+    payloads = range(_SMALLEST_PAYLOAD, min(full_payload, len(_PAYLOAD)) + 1)
+    first_lost = bisect_left(payloads, True, key=is_lost)
+    header_bytes = mtu - full_payload
+    return payloads[first_lost - 1] + header_bytes if 0 < first_lost < len(payloads) else None
+
+
+def _connect(address: str, port: int) -> socket.socket:
+    connection = socket.create_connection((address, port), 2 * PROBE_SECONDS)
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+    return connection
 
 
 def _begin(stack: ExitStack, address: str, port: int) -> socket.socket | None:

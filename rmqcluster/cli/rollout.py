@@ -152,11 +152,19 @@ def _wants_correction() -> bool:
     return sys.stdin.isatty() and questions.confirm("Correct the drift?", abort=False, err=True)
 
 
-def follow(platform: Platform, plan: RolloutPlan, command: str, what: str, *, yes: bool = False) -> None:
+def follow(
+    platform: Platform,
+    plan: RolloutPlan,
+    command: str,
+    what: str,
+    *,
+    yes: bool = False,
+    while_waiting: Callable[[], None] = lambda: None,
+) -> None:
     """Carry out the rollout, and print its progress.
 
     `command` is what the operator can type to continue it after an interruption. The spinner shows "waiting for
     `what`".
     """
     with waiting_for(what, say) as progress:
-        Rollout(platform, plan, command, progress).run(yes=yes)
+        Rollout(platform, plan, command, progress, while_waiting=while_waiting).run(yes=yes)

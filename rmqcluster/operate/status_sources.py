@@ -26,6 +26,7 @@ from rmqcluster.cluster.core.disk import DiskHealth
 from rmqcluster.cluster.core.links import LinkFindings
 from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
+from rmqcluster.cluster.core.overlay import Overlay
 from rmqcluster.cluster.core.records import FROZEN, UNRESPONSIVE, Past
 from rmqcluster.cluster.core.remark_parts import RemarkPart
 from rmqcluster.cluster.core.task_health import TaskHealth
@@ -62,13 +63,14 @@ def read_status(
     *,
     proxies: ProxyCount | None = None,
     tasks: TaskHealth | None = None,
+    overlay: Overlay | None = None,
 ) -> Status:
     """Read the cluster once, and return its status. A server that does not answer is reported there, not raised.
 
     With `stack`, the health of the task services is read too, unless it is given as `tasks`. The other arguments are
     what a Swarm manager has found out, and are passed on to the status.
     """
-    sources = read_sources(session)
+    sources = replace(read_sources(session), overlay=overlay or Overlay())
     if tasks or stack:
         health = as_deployed(tasks or read_tasks(session), session.settings.scheduler, sources.store)
         sources = replace(sources, tasks=health)

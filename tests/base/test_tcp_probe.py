@@ -2,7 +2,7 @@
 
 import socket
 
-from rmqcluster.base.tcp_probe import probe
+from rmqcluster.base.tcp_probe import largest_packet, probe
 
 HOST = "127.0.0.1"
 
@@ -23,3 +23,8 @@ def test_a_refusal_is_an_answer_unless_the_port_must_be_open() -> None:
 
         assert len(probe(HOST, port, 4, large_port=port, must_listen=False)[0]) == 4
         assert probe(HOST, port, 4, large_port=port, must_listen=True) == ([], None, False)
+
+
+def test_a_link_that_carries_every_size_has_no_largest_packet() -> None:
+    with socket.create_server((HOST, 0)) as server:
+        assert largest_packet(*server.getsockname()) is None

@@ -13,6 +13,7 @@ import pytest
 from rmqcluster.errors import ExitCode
 from tests.kinds.cluster_kinds import KINDS, Operator
 from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.doctor import assert_nothing_is_unknown
 
 # The first Swarm on a machine builds its images.
 pytestmark = [pytest.mark.broker, pytest.mark.timeout(1800)]
@@ -28,8 +29,8 @@ release_on_a_stack = pytest.mark.parametrize(
 
 QUEUE = "orders"  # classic, and empty between tests
 STATUS_KEYS = (
-    "change changed_by_hand cluster_id do epoch lacking master members next operation paused proxies reasons redis "
-    "single_copies size tasks unchecked verdict warnings warnings_omitted"
+    "change changed_by_hand cluster_id do epoch lacking link_faults master members next operation paused proxies "
+    "reasons redis set_aside single_copies size tasks unchecked verdict warnings warnings_omitted"
 )
 # The keys of the JSON object, or of each row of a list.
 READING = {
@@ -96,6 +97,10 @@ def test_a_command_that_reads_gives_text_and_the_same_json(operator: Operator, l
 
     assert {" ".join(sorted(row)) for row in rows} == {READING[line]}
     assert operator.run(line).stdout.strip()[0] not in "{["
+
+
+def test_doctor_makes_every_check(operator: Operator) -> None:
+    assert_nothing_is_unknown(lambda: operator.run("doctor").stdout)
 
 
 def test_the_workload_is_checked_and_shown(operator: Operator) -> None:

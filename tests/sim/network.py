@@ -9,7 +9,7 @@ from rmqcluster.cluster.core.links import REDIS, Needs
 from rmqcluster.cluster.core.model import BrokerPhase
 from rmqcluster.supervisor.agent.link_watch import AgedReports, LinkWatch
 from rmqcluster.supervisor.agent.stall_watch import StallWatch
-from rmqcluster.supervisor.run.links import ANSWER_SECONDS, CONNECT_SECONDS
+from rmqcluster.supervisor.run.link_client import ANSWER_SECONDS, CONNECT_SECONDS
 from tests.sim.kernel import Fiber, Thread
 from tests.sim.links import BROKER_PORT
 

@@ -15,6 +15,7 @@ from ruamel.yaml import YAML
 
 from tests.support import releases
 from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.doctor import assert_nothing_is_unknown
 from tests.support.swarm import compose
 from tests.support.swarm.checkouts import add_env_of_a_stack, clone_as_on_windows
 from tests.support.swarm.engine import CGROUPS
@@ -100,6 +101,7 @@ def test_the_shipped_compose_file(host: Host, images: Images, tmp_path: Path) ->
     assert status.startswith("HEALTHY")
     password = status.split()[-1]
     await_page_and_console(shell, password)
+    assert_nothing_is_unknown(lambda: shell.type(f"{COMPOSE} exec rabbitmq1 rmqcluster doctor"))
     watermark = shell.type(f"{COMPOSE} exec rabbitmq2 rabbitmqctl eval 'vm_memory_monitor:get_memory_limit().'")
     assert int(watermark) == pytest.approx(0.6 * shared_bytes / 3)
     refusal = shell.type(f"{COMPOSE} run --rm rabbitmq1 rabbitmqctl status 2>&1 && exit 1")

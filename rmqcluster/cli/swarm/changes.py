@@ -47,6 +47,7 @@ from rmqcluster.deploy.swarm.deploy import (
 )
 from rmqcluster.deploy.swarm.deploy.deployment import deployed_members, stack_platform
 from rmqcluster.deploy.swarm.deploy.inside import POSTGRES, Inside
+from rmqcluster.deploy.swarm.deploy.overlay import OverlayGuard
 from rmqcluster.deploy.swarm.deploy.platform import SwarmPlatform
 from rmqcluster.deploy.swarm.facts import PROXY
 from rmqcluster.deploy.swarm.images import app_context, image_changes
@@ -224,7 +225,8 @@ def roll_out(
             if options.reclaim_volumes:
                 environment.set_values(dotenv, reclaimed)
                 _reclaim_postgres(inside, prepared, platform)
-            rollout.follow(platform, plan, str(UP), f"stack {inside.stack}", yes=options.yes)
+            guard = OverlayGuard(inside)
+            rollout.follow(platform, plan, str(UP), f"stack {inside.stack}", yes=options.yes, while_waiting=guard.check)
             is_adopting = Observer(platform).survey().adopting
             deployment.finish(prepared, platform, inside, rotation.previous(dotenv))
             if definitions:

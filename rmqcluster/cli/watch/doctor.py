@@ -3,9 +3,9 @@
 The checks are in the `doctor_*` modules of `operate`. This module runs them and prints their findings.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 from typing import TYPE_CHECKING
 
 import click
@@ -13,11 +13,12 @@ import click
 from rmqcluster.base.commands import STATUS, Advice, Here, from_member
 from rmqcluster.base.steps import split_steps, step_lines
 from rmqcluster.broker.admin.logins import administrator_logins
-from rmqcluster.cli.forwarding import command_line, forward
+from rmqcluster.cli.forwarding import command_line
 from rmqcluster.cli.session import Session, command_options, echo_json
-from rmqcluster.cli.terminal import fitted, say
+from rmqcluster.cli.terminal import ended_in_order, fitted, say
 from rmqcluster.cli.watch.reading import ManagerFacts, manager_options, read_everything
 from rmqcluster.cluster.core.model import StoreView
+from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError, ExitCode, StoreUnavailable
 from rmqcluster.operate import doctor_checks
 from rmqcluster.operate.doctor_checks import Finding, Level
@@ -26,32 +27,35 @@ from rmqcluster.operate.doctor_logins import logins
 from rmqcluster.operate.doctor_management import management_api
 from rmqcluster.operate.doctor_policies import queue_policies
 from rmqcluster.operate.doctor_queues import delivery_limits
+from rmqcluster.operate.doctor_run import Check, as_they_come
 from rmqcluster.operate.management import ask_a_broker
 
 if TYPE_CHECKING:
     from rmqcluster.operate.targets.stack import StackTarget
 
 READ_SECONDS = 10.0
+CUT_OFF_SECONDS = 15.0  # for all checks, unless this host reaches Redis and a cluster that serves
+CONNECTED_SECONDS = 300.0  # the lists of a large cluster take their time
 
 
 def _doctor_of_stack(
     target: "StackTarget", connect: bool, account: str | None, at: str | None, as_json: bool, **_: object
 ) -> int:
-    """Run `doctor` inside the stack, with options that tell it what only Swarm knows. Return its exit code."""
-    from rmqcluster.cli.watch.stack_status import options_for_member
+    """Check what only a manager can, and then run `doctor` inside the stack. Return the exit code."""
+    from rmqcluster.cli.watch.stack_doctor import ManagerChecks
     from rmqcluster.deploy.swarm.facts import EngineUnavailable
 
     _check_usage(connect, account, at)
     try:
-        options = next(iter(options_for_member(target)), [])
-        # An earlier release in the container does not know these options, and fails even with --help.
-        if options and target.inside.rmqcluster("doctor", *options, "--help").code:
-            options = []
-        return forward(target, [*command_line(click.get_current_context()), *options])
+        with ended_in_order():
+            manager = ManagerChecks(target)
+            if not (findings := manager.run()):
+                return manager.forward(command_line(click.get_current_context()))
     except EngineUnavailable as error:
         fix = Advice("see where its services run: ", STATUS, written_for=Here.shell)
-        _print([Finding("stack", Level.WRONG, str(error), fix)], as_json)
-        return int(ExitCode.DEGRADED)
+        findings = [Finding("stack", Level.WRONG, str(error), fix)]
+    _print(findings, as_json)
+    return int(ExitCode.DEGRADED)
 
 
 @click.command()
@@ -74,17 +78,19 @@ def doctor(
     Exits 1 if something is wrong, and 78 if the settings are invalid.
     """
     _check_usage(connect, account, at)
+    survey = _ClusterChecks(session, manager)
     try:
-        findings = _run_checks(session, manager)
-        findings += doctor_checks.client(session.settings, account, at) if connect else []
-        is_wrong = any(finding.level is Level.WRONG for finding in findings)
-        code = ExitCode.DEGRADED if is_wrong else ExitCode.OK
+        checks = survey.by_topic()
+        if connect:
+            checks["client"] = partial(doctor_checks.client, session.settings, account, at)
+        findings = _print(map(_for_this_shell, as_they_come(checks, lambda: survey.seconds)), as_json)
     except ConfigurationError as error:
         fix = "correct the variable in the environment or .env"
         findings = [Finding("configuration", Level.WRONG, line, fix) for line in str(error).splitlines()]
-        code = ExitCode.CONFIGURATION
-    _print(list(map(_for_this_shell, findings)), as_json)
-    return int(code)
+        _print(map(_for_this_shell, findings), as_json)
+        return int(ExitCode.CONFIGURATION)
+    is_wrong = any(finding.level is Level.WRONG for finding in findings)
+    return int(ExitCode.DEGRADED if is_wrong else ExitCode.OK)
 
 
 def _for_this_shell(finding: Finding) -> Finding:
@@ -98,41 +104,69 @@ def _check_usage(connect: bool, account: str | None, at: str | None) -> None:
         raise click.UsageError("--account and --at go with --connect")
 
 
-def _print(findings: list[Finding], as_json: bool) -> None:
+def _print(findings: Iterable[Finding], as_json: bool) -> list[Finding]:
+    """Print each finding as it comes, or all of them as one JSON document. Return them."""
+    printed = []
+    for finding in findings:
+        printed.append(finding)
+        if not as_json:
+            say(fitted(_line(finding)))
     if as_json:
         echo_json(
             [
                 {"about": finding.about, "level": finding.level, "found": finding.found, "mend": finding.fix}
-                for finding in findings
+                for finding in printed
             ]
         )
-    else:
-        say(fitted("\n".join(map(_line, findings))))
+    return printed
 
 
-def _run_checks(session: Session, manager: ManagerFacts) -> list[Finding]:
-    settings = session.settings
-    findings = [*doctor_checks.configuration(settings), *doctor_checks.redis_server(session.store, settings)]
-    view = _view(session)
-    status = read_everything(session, manager)
-    findings += [
-        *doctor_checks.cluster(status),
-        *logins(status),
-        *doctor_checks.workload(status.workload),
-        *doctor_checks.peers(view, settings),
-        *doctor_checks.temporary_queues(view, settings),
-    ]
-    findings += management_api(session, view)
-    ask = _asking_once(session, view)
-    findings += [*delivery_limits(ask), *queue_policies(ask), *connection_limits(ask, settings)]
-    # The demo's members have their own directories and ports, which are all checked when it starts.
-    if not session.demo:
-        findings += [
-            *doctor_checks.broker_files(settings),
-            *doctor_checks.cookie_file(settings),
-            *doctor_checks.ports(settings),
-        ]
-    return [*findings, *doctor_checks.versions(settings, local_broker=not session.demo)]
+class _ClusterChecks:
+    """The checks of one run, and the `seconds` that they may take together."""
+
+    def __init__(self, session: Session, manager: ManagerFacts) -> None:
+        self._session = session
+        self._manager = manager
+        self.seconds = CUT_OFF_SECONDS
+
+    def by_topic(self) -> dict[str, Check]:
+        """Return the checks in the order in which they begin. Raises ConfigurationError."""
+        settings = self._session.settings
+        return {
+            "configuration": partial(doctor_checks.configuration, settings),
+            "redis": partial(doctor_checks.redis_server, self._session.store, settings),
+            "cluster": self._cluster,
+            "brokers": self._brokers,
+            "this host": self._this_host,
+        }
+
+    def _cluster(self) -> Iterator[Finding]:
+        status = read_everything(self._session, self._manager)
+        if status.redis_reachable and status.verdict in (Verdict.HEALTHY, Verdict.DEGRADED):
+            self.seconds = CONNECTED_SECONDS
+        yield from doctor_checks.cluster(status)
+        yield from logins(status)
+        yield from doctor_checks.workload(status.workload)
+
+    def _brokers(self) -> Iterator[Finding]:
+        settings = self._session.settings
+        view = _view(self._session)
+        yield from doctor_checks.peers(view, settings)
+        yield from doctor_checks.temporary_queues(view, settings)
+        yield from management_api(self._session, view)
+        ask = _asking_once(self._session, view)
+        yield from delivery_limits(ask)
+        yield from queue_policies(ask)
+        yield from connection_limits(ask, settings)
+
+    def _this_host(self) -> Iterator[Finding]:
+        settings = self._session.settings
+        # The demo's members have their own directories and ports, which are all checked when it starts.
+        if not self._session.demo:
+            yield from doctor_checks.broker_files(settings)
+            yield from doctor_checks.cookie_file(settings)
+            yield from doctor_checks.ports(settings)
+        yield from doctor_checks.versions(settings, local_broker=not self._session.demo)
 
 
 def _asking_once(session: Session, view: StoreView | None) -> Callable[[str], object]:

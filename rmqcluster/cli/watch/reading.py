@@ -12,7 +12,9 @@ from typing import Any
 import click
 
 from rmqcluster.cli.session import Session
+from rmqcluster.cluster.core.overlay import Overlay
 from rmqcluster.cluster.status.model import ProxyCount, Status
+from rmqcluster.cluster.store import overlay_reports
 from rmqcluster.operate.status_sources import read_status, read_tasks
 
 _OPTIONS = (
@@ -34,6 +36,12 @@ _OPTIONS = (
         hidden=True,
         help="Report how many proxies run, and how many should. A command on a manager passes it.",
     ),
+    click.option(
+        "--overlay",
+        type=overlay_reports.decode,
+        hidden=True,
+        help="Report this state of the overlay network. A command on a manager passes it.",
+    ),
 )
 
 
@@ -44,6 +52,7 @@ class ManagerFacts:
     stopped: tuple[str, ...]  # the services that should run, and do not
     swarm_error: str  # why Swarm could not tell that, or ""
     proxies: ProxyCount | None  # how many proxies run, and how many should
+    overlay: Overlay | None = None
 
 
 def manager_options(function: Callable[..., int]) -> Callable[..., int]:
@@ -51,9 +60,15 @@ def manager_options(function: Callable[..., int]) -> Callable[..., int]:
 
     @functools.wraps(function)
     def with_facts(
-        *args: Any, stopped: tuple[str, ...], swarm_error: str, proxies: tuple[int, int] | None, **more: Any
+        *args: Any,
+        stopped: tuple[str, ...],
+        swarm_error: str,
+        proxies: tuple[int, int] | None,
+        overlay: Overlay | None,
+        **more: Any,
     ) -> int:
-        return function(*args, manager=ManagerFacts(stopped, swarm_error, proxies and ProxyCount(*proxies)), **more)
+        facts = ManagerFacts(stopped, swarm_error, proxies and ProxyCount(*proxies), overlay)
+        return function(*args, manager=facts, **more)
 
     decorated: Callable[..., int] = with_facts
     for option in _OPTIONS:
@@ -76,6 +91,7 @@ def read_everything(session: Session, manager: ManagerFacts, *, without_grace: b
             stopped_services=manager.stopped,
             swarm_error=manager.swarm_error,
             proxies=manager.proxies,
+            overlay=manager.overlay,
         )
     from rmqcluster.deploy.demo import layout, proxy, state, tasks
 

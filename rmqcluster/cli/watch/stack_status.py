@@ -21,7 +21,7 @@ from rmqcluster.cluster.status.text import status_text
 from rmqcluster.cluster.status.top import top_json
 from rmqcluster.cluster.status.warnings import gap_json, gap_line, warnings_json
 from rmqcluster.deploy.swarm.deploy import changed_services, report
-from rmqcluster.deploy.swarm.deploy.health import health_report, service_options, unreachable_report
+from rmqcluster.deploy.swarm.deploy.health import health_report, member_options, unreachable_report
 from rmqcluster.deploy.swarm.facts import EngineUnavailable, Missing
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError, ExitCode
 from rmqcluster.operate.targets.stack import StackTarget
@@ -94,7 +94,7 @@ def services(target: StackTarget) -> str:
 def health(target: StackTarget) -> Reading:
     """Return the exit code and text of the health report, or of a report that the stack cannot be reached."""
     try:
-        code, text = health_report(target.inside, _may_have_tasks(target))
+        code, text = health_report(target.inside, may_have_tasks(target))
     except EngineUnavailable as error:
         code, text = unreachable_report(error)
     return code, [text]
@@ -170,10 +170,10 @@ def options_for_member(target: StackTarget) -> list[list[str]]:
 
     The result lists alternatives, beginning with the form for the newest release.
     """
-    return service_options(target.inside, _may_have_tasks(target))
+    return member_options(target.inside, may_have_tasks(target))
 
 
-def _may_have_tasks(target: StackTarget) -> bool:
+def may_have_tasks(target: StackTarget) -> bool:
     """Tell whether the stack may run schedulers and workers. Without its directory, that cannot be ruled out."""
     return target.project.has_tasks or not target.has_directory
 

@@ -34,7 +34,10 @@ def notes(picture: Picture) -> Iterator[Note]:
             essential=True,
         )
     faults = picture.links.faults
+    explained = {fault.nodes for fault in picture.sources.overlay.faults}  # `overlay.py` names these
     for fault in faults:
+        if fault.nodes in explained:
+            continue
         yield Note(str(fault), do=_remedy(fault.kind, faults), essential=REDIS not in fault.nodes)
     if node := picture.links.aside:
         yield Note(

@@ -16,6 +16,7 @@ from rmqcluster.cluster.core.links import LinkFindings, LinkReport
 from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.model import Announcement, Policy, StoreView, View
 from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.overlay import Overlay
 from rmqcluster.cluster.core.queues.single_copies import SingleCopies
 from rmqcluster.cluster.core.records import STOPPING, Moved, Past
 from rmqcluster.cluster.core.remark_parts import RemarkPart
@@ -87,6 +88,7 @@ class Sources:
     is_plain_container: bool = False  # Compose or a plain stack file runs the members
     ignores_logins: bool = False  # set by a rollout, which must be able to restart members that refuse logins
     link_reports: Mapping[str, LinkReport] = field(default_factory=dict)  # the recent ones that a supervisor has
+    overlay: Overlay = field(default_factory=Overlay)  # only a Swarm manager knows it
 
 
 @dataclass(frozen=True, slots=True)

@@ -145,8 +145,8 @@ class Picture:
 
     @property
     def links(self) -> LinkFindings:
-        """What the members have found wrong with their links."""
-        return merged(member.links for member in self.members)
+        """What the members, or a Swarm manager, have found wrong with the links."""
+        return merged([*(member.links for member in self.members), LinkFindings(self.sources.overlay.faults)])
 
     @property
     def is_hampered(self) -> bool:

@@ -20,6 +20,7 @@ from rmqcluster.cluster.status import (
     logins,
     notices,
     operations,
+    overlay,
     risks,
     single_copies,
     tasks,
@@ -38,6 +39,7 @@ CHECKS: tuple[Callable[[Picture], Iterator[Note]], ...] = (
     notices.change,
     notices.pending,
     operations.paused,
+    overlay.notes,
     links.notes,
     expiry.notes,
     checks.redis,
@@ -71,6 +73,8 @@ CHECKS: tuple[Callable[[Picture], Iterator[Note]], ...] = (
     notices.versions,
     risks.notes,
 )
+# Across a broken overlay, Redis and members look lost although they run. Only these checks may give advice then.
+ADVISING_ACROSS_BROKEN_OVERLAY = (operations.paused, overlay.notes, expiry.notes, checks.alarm, disks.notes)
 NOT_CAUGHT_UP = "the monitor has not yet seen all replicas caught up"
 
 
@@ -130,7 +134,7 @@ def summarise(sources: Sources) -> Status:
     """Build the status from everything that was read. This is the entry point of the package."""
     picture = picture_of(sources)
     store = sources.store
-    notes = [note for check in CHECKS for note in check(picture)]
+    notes = list(_notes(picture))
     # Do not promise an action of the monitor while it cannot act.
     if picture.serving < picture.needed or picture.is_adopting or (store is not None and store.paused):
         notes = [replace(note, next="") if note.by_monitor else note for note in notes]
@@ -190,6 +194,15 @@ def summarise(sources: Sources) -> Status:
         claims=claims,
         essential=frozenset(text for note in essential for text in (in_full(note.reason), _advice(note, sources))),
     )
+
+
+def _notes(picture: Picture) -> Iterator[Note]:
+    """Run all checks."""
+    for check in CHECKS:
+        if not picture.sources.overlay.faults or check in ADVISING_ACROSS_BROKEN_OVERLAY:
+            yield from check(picture)
+        elif check is not checks.redis:  # Its facts are errors that include their advice.
+            yield from (replace(note, do="") for note in check(picture))
 
 
 def _advice(note: Note, sources: Sources) -> Advice:

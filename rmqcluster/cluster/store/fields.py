@@ -212,10 +212,10 @@ _tls = record(
     {_short_texts: "expiring expired"},
 )
 login_checks = each(record(LoginCheck, {word: "outcome listener", number: "port", flag: "is_moved", text: "detail"}), 8)
-_link_fault = record(LinkFault, {_short_texts: "nodes hosts", word: "kind", number: "port percent"})
+link_fault = record(LinkFault, {_short_texts: "nodes hosts", word: "kind", number: "port percent"})
 link_findings = record(
     LinkFindings,
-    {each(_link_fault): "faults", maybe(node): "limping aside", text: "obstacle", flag: "is_cut_off"},
+    {each(link_fault): "faults", maybe(node): "limping aside", text: "obstacle", flag: "is_cut_off"},
     {each(node): "drainable"},
 )
 _ANNOUNCEMENT = record(

@@ -72,7 +72,7 @@ class Rollout:
     """One run of a plan that the operator has seen and agreed to.
 
     `command` is what the operator has to type to continue after a failure or an interruption. `say` prints the
-    progress.
+    progress. `while_waiting` is called after each turn without progress, and may end the run with an error.
     """
 
     def __init__(
@@ -82,12 +82,14 @@ class Rollout:
         command: str,
         say: Callable[[str], None],
         timer: Timer | None = None,
+        while_waiting: Callable[[], None] = lambda: None,
     ) -> None:
         self._platform = platform
         self._plan = plan
         self._command = command
         self._say = say
         self._timer = timer or Timer()
+        self._while_waiting = while_waiting
         self._observer = Observer(platform, plan.definitions)
         self._logins = LoginProbe(platform)
         self._tell = changes(lambda text: say(f"  {text}"))  # prints a text unless it repeats the last one
@@ -115,7 +117,9 @@ class Rollout:
                 has_just_defined = bool(self._done) and isinstance(self._done[-1], Define)
                 if has_just_defined and not eager_polling.until_gone(self._turn):
                     continue
-                if blocker := normal_polling.until_gone(lambda: self._tell(self._turn())):
+                if blocker := normal_polling.until_gone(
+                    lambda: self._tell(self._turn()), lambda _: self._while_waiting()
+                ):
                     raise NotReplicated(
                         f"no progress for {WAIT_SECONDS:g} s: {blocker}. Nothing further was changed. "
                         f"See: {STATUS} and then type again: {self._command}"

@@ -21,7 +21,8 @@ by the next. Hosts have no way out of their network: images are given to them (`
 
 import re
 import shutil
-from contextlib import ExitStack
+from collections.abc import Iterable, Sequence
+from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
 from types import TracebackType
 from typing import ClassVar
@@ -74,6 +75,13 @@ class Swarm:
         if self in Swarm.living:
             Swarm.living.remove(self)
         self._last.close()
+
+    def dropping(
+        self, hosts: Iterable[Host], *match: str, senders: Sequence[Host] = ()
+    ) -> AbstractContextManager[None]:
+        """Within the block, these hosts drop what `senders`, or all others, send them, if it fits an iptables match."""
+        paths = [(other.name, host.name) for host in hosts for other in senders or self.hosts if other is not host]
+        return self._network.dropping(paths, match)
 
     # What it is asked
 

@@ -6,17 +6,20 @@ schedulers and workers is found out here, and passed to the member as options.
 
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import printable
-from rmqcluster.deploy.swarm.deploy import report
+from rmqcluster.cluster.core.overlay import Overlay
+from rmqcluster.cluster.store import overlay_reports
+from rmqcluster.deploy.swarm.deploy import overlay, report
 from rmqcluster.deploy.swarm.deploy.inside import POSTGRES, REDIS, Inside
 from rmqcluster.deploy.swarm.facts import BROKERS, PROXY, ROLE_LABEL, SCHEDULER_ROLE, WORKER_ROLE, EngineUnavailable
 from rmqcluster.errors import ExitCode
 
 POLL_SECONDS = 2.0
+SWARM_ERROR = "--swarm-error"
 
 
 def health_report(here: Inside, has_tasks: bool, *options: str) -> tuple[int, str]:
     """Return the exit code of the health check, and its report, which has a line for each service."""
-    newest_form: list[str] = next(iter(service_options(here, has_tasks)), [])
+    newest_form: list[str] = next(iter(member_options(here, has_tasks)), [])
     all_options = [*options, *newest_form]
     try:
         result = here.rmqcluster("health", *all_options)
@@ -26,6 +29,21 @@ def health_report(here: Inside, has_tasks: bool, *options: str) -> tuple[int, st
         return unreachable_report(error)
     task_lines = report.schedulers_and_workers(here.engine, here.stack) if has_tasks else []
     return result.code, "\n".join([(result.out or result.err).rstrip(), *_of_proxy(here), *task_lines])
+
+
+def member_options(here: Inside, has_tasks: bool) -> list[list[str]]:
+    """Return `service_options`, together with the state of the overlay."""
+    alternatives = service_options(here, has_tasks)
+    is_swarm_silent = any(option.startswith(SWARM_ERROR) for options in alternatives for option in options)
+    return with_overlay(alternatives, None if is_swarm_silent else overlay.examine(here))
+
+
+def with_overlay(alternatives: list[list[str]], state: Overlay | None) -> list[list[str]]:
+    """Put a form of the options first that also tells the state of the overlay, if that is known."""
+    if state is None:
+        return alternatives
+    newest_form = alternatives[0] if alternatives else []
+    return [[*newest_form, f"--overlay={overlay_reports.encode(state)}"], *alternatives]
 
 
 def service_options(here: Inside, has_tasks: bool) -> list[list[str]]:
@@ -41,7 +59,7 @@ def service_options(here: Inside, has_tasks: bool) -> list[list[str]]:
         if not _covers_workers(here, has_tasks):
             return []
         reason = printable(str(error), 200)
-        return [[f"--swarm-error={reason}"], [f"--stopped=possibly the workers, as Swarm did not answer: {reason}"]]
+        return [[f"{SWARM_ERROR}={reason}"], [f"--stopped=possibly the workers, as Swarm did not answer: {reason}"]]
     options = [f"--stopped={service}" for service in stopped]
     if proxies is None:
         return [options] if options else []

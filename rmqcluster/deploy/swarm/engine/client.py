@@ -97,6 +97,23 @@ class Engine:
             return "this host is a worker of its Swarm. Run this on a manager, or type there: docker node promote"
         return ""
 
+    @contextmanager
+    def answering_within(self, seconds: float) -> Iterator[None]:
+        """Within the block, each request fails after this time."""
+        self.api.timeout = seconds
+        try:
+            yield
+        finally:
+            self.api.timeout = ANSWER_SECONDS
+
+    def is_swarm_silent(self) -> bool:
+        """Tell whether a request to the Swarm's leader is neither answered nor refused in time."""
+        try:
+            self.nodes()
+        except EngineUnavailable as error:
+            return isinstance(error.__cause__, ReadTimeout)
+        return False
+
     def is_on_worker_node(self) -> bool:
         """Tell whether this engine is in a Swarm, but not as a manager."""
         return self._swarm_role() == "worker"

@@ -4,7 +4,7 @@ A *one-shot* container stands in for one of the stack's services, and runs on th
 environment, secrets and networks, but neither its data nor its name. That way, any manager can reach the whole overlay
 network, and no secret leaves Swarm.
 
-A *job* runs one command as root on chosen hosts, for example to reach their volumes or their Docker engines.
+A *job* runs one command on chosen hosts, for example to reach their volumes or their Docker engines.
 """
 
 import struct
@@ -36,6 +36,8 @@ CODE_POLL_SECONDS = 0.05
 LIFE_SECONDS = 3600  # a one-shot container ends by itself after this time, in case its creator has died
 UNLIMITED = 1024 * 1024  # the number of open files to assume if the engine sets no limit
 COOKIE_KEY = "rabbitmq_erlang_cookie"
+ACCEPT_SECONDS = 6.0  # a host that has not accepted a task by then is taken to be silent
+NOBODY = "65534"
 ALL_HOSTS = "hosts"  # the value of ONE_SHOT_LABEL on a job, which stands in for no service
 READABLE_LOG = {"type": "json-file"}  # a log driver that can be read back, whatever the engine's default is
 
@@ -310,8 +312,44 @@ def last_line_of_job(
         return "".join(Retry(CODE_SECONDS, POLL_SECONDS).until(lambda: engine.logs(job, 1)))
 
 
+def lines_from_networks(
+    engine: Engine,
+    stack: str,
+    image: str,
+    argv: Sequence[str],
+    nodes: set[str],
+    networks: Sequence[str],
+    seconds: float,
+) -> list[str]:
+    """Run a command without privileges on these hosts and networks, and return the one line that each prints.
+
+    Raises EngineUnavailable unless its task ends on all of them. So each host is known to be alive.
+    """
+    constraints = [f"node.id != {node.id}" for node in engine.nodes() if node.id not in nodes]
+    access = {"User": NOBODY, "Dir": "/", "Env": [host_job.NODE_VARIABLE + "={{.Node.ID}}"]}
+    with _job(engine, stack, image, argv, constraints, access, networks) as job:
+
+        def silent_nodes() -> set[str]:
+            return nodes - {
+                task.node_id for task in engine.tasks(job) if task.state not in ("new", "pending", "assigned")
+            }
+
+        is_accepted = not Retry(ACCEPT_SECONDS, POLL_SECONDS).until_gone(silent_nodes)
+        if not is_accepted or nodes - _await_ended(engine, job, nodes, seconds).keys():
+            raise EngineUnavailable("a job did not end on every host. Is one down? (docker node ls)")
+        return Retry(CODE_SECONDS, POLL_SECONDS).until(
+            lambda: engine.logs(job, len(nodes)), lambda lines: len(lines) == len(nodes)
+        )
+
+
 def _job(
-    engine: Engine, stack: str, image: str, argv: Sequence[str], constraints: Sequence[str], access: Mapping[str, Any]
+    engine: Engine,
+    stack: str,
+    image: str,
+    argv: Sequence[str],
+    constraints: Sequence[str],
+    access: Mapping[str, Any],
+    networks: Sequence[str] = (),
 ) -> AbstractContextManager[str]:
     """Return a context manager that starts a job on each host that meets the constraints, and yields its service id."""
     template = {
@@ -323,6 +361,7 @@ def _job(
             "Healthcheck": {"Test": ["NONE"]},
             **access,
         },
+        "Networks": [{"Target": network} for network in networks],
         "RestartPolicy": {"Condition": "none"},
         "Placement": {"Constraints": list(constraints)},
         "LogDriver": {"Name": READABLE_LOG["type"]},
