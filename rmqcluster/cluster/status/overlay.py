@@ -2,17 +2,29 @@
 
 from collections.abc import Iterator, Sequence
 
-from rmqcluster.base.commands import DOWN, UP, Advice, LiteralCommand, Shell
+from rmqcluster.base.commands import DOWN, UP, Advice, Command, LiteralCommand, Shell
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.links import FaultKind, LinkFault
 from rmqcluster.cluster.core.overlay import GOSSIP_PORT, KINDS, Overlay
-from rmqcluster.cluster.status.format import advice_for, shown
+from rmqcluster.cluster.status.format import advice_for, names, shown
 from rmqcluster.cluster.status.picture import Note, Picture
 
 
 def notes(picture: Picture) -> Iterator[Note]:
     """Report the faults that a Swarm manager has found."""
     return described(picture.sources.overlay, picture.sources.operator_shell)
+
+
+def instead_of_starting(picture: Picture) -> str:
+    """Return the advice for members that are missing although Swarm runs all of them, or "" if there are none."""
+    running = picture.sources.overlay.running
+    seen = {member.node for member in picture.members if member.running or picture.said(member.node)}
+    if len(running) < picture.total or running <= seen:
+        return ""
+    missing = sorted(running - seen)
+    return Advice(
+        f"Swarm runs {names(missing)}. Find what keeps a member out in its log: ", Command(f"logs {missing[0]}")
+    )
 
 
 def described(overlay: Overlay, shell: Shell) -> Iterator[Note]:

@@ -75,6 +75,7 @@ CHECKS: tuple[Callable[[Picture], Iterator[Note]], ...] = (
 )
 # Across a broken overlay, Redis and members look lost although they run. Only these checks may give advice then.
 ADVISING_ACROSS_BROKEN_OVERLAY = (operations.paused, overlay.notes, expiry.notes, checks.alarm, disks.notes)
+ADVISING_TO_START = (absence.majority, checks.forming, absence.absent, checks.count)
 NOT_CAUGHT_UP = "the monitor has not yet seen all replicas caught up"
 
 
@@ -197,12 +198,16 @@ def summarise(sources: Sources) -> Status:
 
 
 def _notes(picture: Picture) -> Iterator[Note]:
-    """Run all checks."""
+    """Run all checks, and correct their advice by what a Swarm manager knows."""
+    instead_of_starting = overlay.instead_of_starting(picture)
     for check in CHECKS:
-        if not picture.sources.overlay.faults or check in ADVISING_ACROSS_BROKEN_OVERLAY:
+        if picture.sources.overlay.faults and check not in ADVISING_ACROSS_BROKEN_OVERLAY:
+            if check is not checks.redis:  # Its facts are errors that include their advice.
+                yield from (replace(note, do="") for note in check(picture))
+        elif instead_of_starting and check in ADVISING_TO_START:
+            yield from (replace(note, do=instead_of_starting) if note.do else note for note in check(picture))
+        else:
             yield from check(picture)
-        elif check is not checks.redis:  # Its facts are errors that include their advice.
-            yield from (replace(note, do="") for note in check(picture))
 
 
 def _advice(note: Note, sources: Sources) -> Advice:

@@ -2,6 +2,7 @@
 
 The mode `check` runs in a member's container. It takes one round, and exits with `DOUBTFUL` if anything looks wrong.
 The mode `measure` runs as a job on each host, and prints the probes that keep failing.
+A manager may have a later release than the container, so the path and the modes have to stay.
 """
 
 import os

@@ -38,6 +38,15 @@ def test_the_cure_is_the_only_advice(overlay: Overlay, cure: str, announced: tup
     assert cure in advice
 
 
+@pytest.mark.parametrize("announced", [(A,), (A, B)])
+def test_nobody_is_asked_to_start_what_swarm_runs(announced: tuple[str, ...]) -> None:
+    reading = store({node: said(node, view(*announced)) for node in announced})
+    [advice], _ = status(reading, overlay=Overlay(ALL)).to_do
+
+    assert advice.startswith("Swarm runs ")
+    assert status(reading, overlay=Overlay(frozenset(announced))).do == status(reading).do
+
+
 def test_a_missing_name_explains_the_silence_in_the_other_direction() -> None:
     failures = {"id-a": [FailedProbe("b", FaultKind.NO_ANSWER)], "id-b": [FailedProbe("a", FaultKind.NO_NAME)]}
 
