@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from rmqcluster.base.config import host_settings
 from rmqcluster.deploy.demo import tcp_ports
 from tests.suites import results
 from tests.suites.recorder import Recorder
@@ -30,6 +31,8 @@ def pytest_configure(config: pytest.Config) -> None:
     os.environ["PATH"] += os.pathsep + os.path.dirname(sys.executable)
     # In this directory a command means its stack, and the machine's engine may run a real one of that name.
     os.environ["DOCKER_HOST"] = f"unix://{config.rootpath}/tests/no-engine.sock"
+    # The machine may also be the host of a real member.
+    host_settings.HOST_FILE = config.rootpath / "tests/no-member.env"
 
 
 def pytest_report_header(config: pytest.Config) -> list[str]:
