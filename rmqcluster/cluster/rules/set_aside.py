@@ -227,7 +227,7 @@ def complete_drain(o: Observation) -> Outcome:
 
 def refuse_drain(o: Observation) -> Outcome:
     node = _drain_subject(o)
-    obstacle = limping.why_not_spared(o, node) or "it has not taken up the request"
+    obstacle = limping.why_not_spared(o, node) or "it has not taken up the request, which you can repeat"
     text = f"{node} was not set aside: {obstacle}. To take it out regardless, stop its service or its host"
     return Outcome((EndOperation(under_way(o), "refused", text),), text)
 

@@ -27,13 +27,15 @@ def claims_of(picture: Picture) -> Claims:
     has_bad_listener = any(
         accepts_logins(member.logins) and not admits_all_clients(member.logins) for member in members
     )
-    may_publish = bool(serving) and has_no_alarm and not has_bad_listener
+    can_connect = bool(serving) and not has_bad_listener
+    can_consume = can_connect and _were_vhosts_seen_to_serve(picture)
     return Claims(
         serving=serving,
         unconfirmed_logins=without_login,
         unconfirmed_links=without_links,
-        is_unaffected=may_publish and len(serving) >= picture.total,
-        has_working_member=may_publish and _were_vhosts_seen_to_serve(picture),
+        is_unaffected=can_connect and has_no_alarm and len(serving) >= picture.total,
+        can_consume=can_consume,
+        can_publish=can_consume and has_no_alarm,
     )
 
 

@@ -162,7 +162,8 @@ class Claims:
     unconfirmed_logins: tuple[str, ...] = ()
     unconfirmed_links: tuple[str, ...] = ()
     is_unaffected: bool = False  # all members serve, and no alarm blocks publishers
-    has_working_member: bool = False  # those in `serving` also have all their vhosts, and no alarm blocks publishers
+    can_consume: bool = False  # some members serve, with all their listeners and vhosts
+    can_publish: bool = False  # the same, and no alarm blocks publishers
 
     @property
     def open_members(self) -> frozenset[str]:

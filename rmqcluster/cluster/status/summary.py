@@ -265,18 +265,18 @@ def _headline(picture: Picture, verdict: Verdict, claims: Claims) -> str:
     if verdict is Verdict.UNAVAILABLE:
         return f"UNAVAILABLE{_since(_unavailable_seconds(picture))}  {_unavailable(picture)}"
     if picture.alarms:
-        consumers = "; consumers work" if claims.serving else ""
+        consumers = "; consumers work" if claims.can_consume else ""
         return f"BLOCKED  publishers blocked on ALL nodes{consumers}. {count} members {verb}.{doubt}"
     if picture.is_hampered:
         return f"DEGRADED  {count} members run, but a bad link or host may keep clients waiting."
     if sources.store is None:
-        clients = ", clients unaffected" if claims.is_unaffected else ""
+        clients = ", clients unaffected by the loss of Redis" if claims.is_unaffected else ""
         return f"COORDINATION LOST{_since(sources.store_lost_seconds)}. Brokers {count} {verb}{clients}.{doubt}"
     if verdict is Verdict.HEALTHY:
         reservation = "as far as tested: " if doubt else ""
         return f"HEALTHY  {reservation}{count} members {verb}.{doubt}"
     via = ""
-    if claims.has_working_member and len(claims.open_members) < picture.total:
+    if claims.can_publish and len(claims.open_members) < picture.total:
         via = f", clients OK via {' '.join(map(short_name, claims.serving))}"
     last_loss_warning = " One more loss stops all quorum queues." if picture.serving == picture.needed > 1 else ""
     return f"DEGRADED  {count} members {verb}{via}.{last_loss_warning}{doubt}"

@@ -14,7 +14,7 @@ from typing import Any
 
 from rmqcluster.base.commands import STATUS
 from rmqcluster.base.retry import Retry, changes
-from rmqcluster.cluster.core.logins import keeps_clients_out
+from rmqcluster.cluster.core.logins import accepts_logins, keeps_clients_out
 from rmqcluster.cluster.core.operations import TOO_FEW_REPLICAS
 from rmqcluster.deploy.rollout import logins, moves, planner, publishing, upgrade
 from rmqcluster.deploy.rollout.background import repeating
@@ -154,16 +154,20 @@ class Rollout:
             last_move = moves.last_move(observed) or self._test_started(observed)
             self._is_finished = last_move is None
             if self._is_finished and observed.survey.doubt:
-                self._tell(observed.survey.doubt)
+                self._tell(f"{observed.survey.doubt} See: {STATUS}")
             return self._make(last_move) if last_move else ""
         except PlatformUnavailable as error:  # Swarm's managers may be electing; the deadline still applies
             return str(error)
 
     def _test_started(self, observed: Observed) -> NextMove | None:
-        """Send a message through each member that this run has started. Return None if the rollout may end."""
+        """Send a message through each member that this run has started. Return None if the rollout may end.
+
+        A run without steps may follow one that has failed this test. It tries one member, and only reports the result.
+        """
         started = {name for step in self._begun if step.kind is StepKind.DEPLOY for name in step.names}
-        observed = with_messages_through(self._platform, observed, started)
-        if obstacle := moves.after_first_messages(observed):
+        tested = started if self._begun else {seat.name for seat in observed.deployment.seats[:1]}
+        observed = with_messages_through(self._platform, observed, tested)
+        if started and (obstacle := moves.after_first_messages(observed)):
             return obstacle
         for line in publishing.results(observed):
             self._tell(line)
@@ -314,7 +318,9 @@ class Rollout:
                     self._platform.remember(replace(intent, underway=underway))
                     if keeps_clients_out(member.logins):
                         return f"{name} was rolled back, but clients still cannot log in to it. See: {STATUS}"
-                    return f"{name} was rolled back, and serves again."
+                    if member.logins is not None and not accepts_logins(member.logins):
+                        return f"{name} was rolled back, and runs again. No login is confirmed on it."
+                    return f"{name} was rolled back, and serves again. {observed.survey.doubt}".rstrip()
             return ""
 
         if outcome_text := Retry(WAIT_SECONDS, POLL_SECONDS, (), self._timer.sleep, self._timer.monotonic).until(

@@ -11,7 +11,10 @@ from rmqcluster.cluster.core.logins import SETTING
 from rmqcluster.deploy.rollout.logins import what_changed
 from rmqcluster.deploy.rollout.model import MessageCheck, MessageOutcome, Observed, Seat, Underway
 
-_IF_INTENDED = f"If your clients need neither 4 kB messages nor two channels, set {SETTING}=0 with the change."
+_IF_INTENDED = (
+    "Check max_message_size and channel_max. If your clients need neither 4 kB messages nor two channels, "
+    f"set {SETTING}=0, which also ends all checks of logins."
+)
 _NOT_TRIED = MessageCheck(MessageOutcome.UNTESTED, "none was tried")
 
 

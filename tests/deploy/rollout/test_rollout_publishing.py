@@ -157,6 +157,14 @@ def test_a_start_fails_if_its_test_message_does_and_an_edit_cures_that(config, e
     world.assert_arrived()
 
 
+def test_a_run_without_an_edit_reports_that_the_message_still_fails():
+    world = stopped("refused")
+    with pytest.raises(NotRunning):
+        world.up()
+    world.up()
+    assert world.count("m1: a test message failed") == 1
+
+
 class ShortOfReplicas(PublishingWorld):
     """A queue lacks a replica, which is not added during an alarm."""
 
