@@ -27,6 +27,7 @@ x-member: &member
     RMQCLUSTER_MQTT_QUORUM_SESSIONS: "true"
     RMQCLUSTER_HOST_ID: compose # a wiped member heals by itself only on the host that had its data
     RMQCLUSTER_SETUP: compose
+    COMPOSE_PROJECT_NAME: ${COMPOSE_PROJECT_NAME} # for the commands that `status` advises
     RMQCLUSTER_MEMBERS_PER_HOST: "3"
     RMQCLUSTER_CONSOLE_URL: http://127.0.0.1:${DEV_MANAGEMENT_PORT:-15672}/
   depends_on: [redis, rabbitmq-web]

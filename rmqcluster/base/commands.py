@@ -9,6 +9,8 @@ import re
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
+from rmqcluster.base.hosting import SERVICE_COMMANDS, Hosting
+
 
 @dataclass(frozen=True, slots=True)
 class Shell:
@@ -18,6 +20,8 @@ class Shell:
     program: str = "rmqcluster"
     option: str = ""  # the option that chooses the cluster, such as `--demo`
     has_files: bool = True  # False for a stack that is known only by its name
+    hosting: Hosting = Hosting.UNKNOWN
+    project: str = "STACK"  # a shell word for the name of the stack or of the Compose project
 
     @property
     def prefix(self) -> str:
@@ -55,6 +59,9 @@ class Command:
         return self.written_for(Here.shell)
 
     def written_for(self, shell: Shell) -> str:
+        verb, _, node = self.words.partition(" ")
+        if verb == "logs" and (native := ServiceCommand("logs" if node else "all logs", node).written_for(shell)):
+            return native
         return f"{self.variables} {shell.prefix} {self.words}".lstrip()
 
 
@@ -94,8 +101,23 @@ class ToolCommand:
     def __str__(self) -> str:
         return self.written_for(Here.shell)
 
-    def written_for(self, _shell: Shell) -> str:
-        return self.line
+    def written_for(self, shell: Shell) -> str:
+        if shell.hosting is Hosting.UNKNOWN:
+            return self.line
+        return Command(f"shell rabbitmq -- {self.line}").written_for(shell)
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceCommand:
+    """What Docker or systemd is to do with a member, such as "stop". Advice leaves it out where it has no command."""
+
+    action: str
+    node: str
+
+    def written_for(self, shell: Shell) -> str:
+        template = SERVICE_COMMANDS[shell.hosting].get(self.action, "")
+        host = shell_word(self.node.rpartition("@")[2])
+        return template.format(rmqcluster=shell.prefix, project=shell.project, node=shell_word(self.node), host=host)
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,7 +135,7 @@ class StepStart:
     """Marks where a step begins in advice that has several. `steps.py` sets it."""
 
 
-AnyCommand = Command | ToolCommand | LiteralCommand
+AnyCommand = Command | ToolCommand | ServiceCommand | LiteralCommand
 AdvicePart = str | AnyCommand | StepStart
 
 
@@ -164,8 +186,11 @@ def _as_line(parts: Iterable[AdvicePart], shell: Shell) -> str:
         if isinstance(part, StepStart):
             step_count += 1
             line += "(1) " if step_count == 1 else f" ({step_count}) "
+        elif isinstance(part, str):
+            line += part
         else:
-            line += part if isinstance(part, str) else part.written_for(shell)
+            command = part.written_for(shell)
+            line = line + command if command else line.removesuffix(": ")
     return line
 
 

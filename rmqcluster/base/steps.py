@@ -66,9 +66,11 @@ def _lines(parts: Iterable[str | AnyCommand], shell: Shell) -> Step:
     for part in parts:
         if isinstance(part, str):
             texts[-1] += part
-        else:
-            commands.append(part.written_for(shell))
+        elif command := part.written_for(shell):
+            commands.append(command)
             texts.append("")
+        else:
+            texts[-1] = texts[-1].removesuffix(": ")
     lines = [StepLine(texts[0].strip() or "run:")]
     for command, text in zip(commands, texts[1:], strict=True):
         lines.append(StepLine(command, LineKind.COMMAND))

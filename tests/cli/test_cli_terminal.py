@@ -42,8 +42,8 @@ def test_a_narrow_terminal_wraps_the_prose_and_no_command(bench: Bench, run: Run
     lines = screen.plain.replace("\r\n", "\n").partition("\n\n")[0].splitlines()
     piped = run("status")[1].partition("\n\n")[0]
 
-    assert [line for line in lines if len(line) > 40 and "rmqcluster " not in line] == []
-    assert any(re.fullmatch(r" {10}.*rmqcluster logs \S+", line) for line in lines)
+    assert [line for line in lines if len(line) > 40 and not re.search(r"rmqcluster( |$)", line)] == []
+    assert any(re.fullmatch(r" {10}ssh -t \S+ sudo journalctl -u rmqcluster --lines 200", line) for line in lines)
     assert max(map(len, piped.splitlines())) > 80
 
 

@@ -193,13 +193,8 @@ def test_a_change_is_planned_or_plain_hosts_are_told_what_to_do(operator: Operat
     assert (status["verdict"], status["size"]) == ("healthy", 1)
 
 
-def test_a_members_shell_has_rabbitmqs_tools(operator: Operator, kind: str) -> None:
-    line = "shell rabbitmq -- rabbitmqctl list_vhosts"
-
-    if kind == "hosts":
-        assert "sudo rabbitmqctl" in operator.run(line, ExitCode.USAGE).stderr
-    else:
-        assert "/fog" in operator.run(line).stdout
+def test_a_members_shell_has_rabbitmqs_tools(operator: Operator) -> None:
+    assert "/fog" in operator.run("shell rabbitmq -- rabbitmqctl list_vhosts").stdout
 
 
 def test_a_bundle_is_a_file_of_this_host(operator: Operator) -> None:

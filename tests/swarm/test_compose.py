@@ -213,6 +213,37 @@ def test_an_application_includes_the_shipped_file(host: Host, images: Images, tm
     assert shell.type("docker compose port rabbitmq-proxy 1883").startswith("127.0.0.1:")
 
 
+def paste(shell: Shell, words: str, status_of: str = "rabbitmq1") -> str:
+    """Wait until the status advises a command with these words, and type that as it is printed."""
+
+    def advised() -> list[str]:
+        return re.findall(
+            rf"(?m)^ {{10}}(.* {words}.*)$", shell.type(f"{COMPOSE} exec {status_of} rmqcluster status || true")
+        )
+
+    return shell.type(wait_until(advised, STEP_SECONDS, f"{words} is advised")[0])
+
+
+@pytest.mark.slow
+def test_advised_commands_work_when_pasted(host: Host, images: Images, tmp_path: Path) -> None:
+    """They are typed in the checkout, whose compose.yml is that of a stack."""
+    shell = Shell(host, clone_as_on_windows(tmp_path), compose.client_variables(images))
+    shell.type(f"{COMPOSE} up --wait")
+
+    shell.type(f"{COMPOSE} exec rabbitmq1 rmqcluster drain 2 --yes")
+    assert "done" in paste(shell, "revive")
+
+    shell.type(f"{COMPOSE} exec rabbitmq2 rabbitmqctl suspend_listeners")
+    paste(shell, "resume_listeners")
+    shell.type(f"{COMPOSE} exec rabbitmq2 rabbitmq-diagnostics check_port_connectivity")
+
+    shell.type(f"{COMPOSE} kill rabbitmq3")
+    assert "rabbit@rabbitmq3" in paste(shell, "logs")
+    assert "rabbit@rabbitmq3" in paste(shell, "logs", "--env COMPOSE_PROJECT_NAME= rabbitmq1")
+    paste(shell, "start")
+    assert host.docker("inspect", "--format={{.State.Status}}", "rmqcluster-dev-rabbitmq3-1") == "running"
+
+
 def model(version: str, directory: Path, *options: str, **variables: str) -> Any:
     """Return what Compose makes of the files. It needs no engine for that."""
     program = compose.client_directory(version) / "cli-plugins/docker-compose"

@@ -5,6 +5,8 @@ from enum import StrEnum, auto
 
 MONITOR_USER = "rmqcluster-monitor"  # the supervisors' own account in the broker
 
+SIZES = (1, 3, 5, 7)  # the supported numbers of members
+
 
 class Removal(StrEnum):
     """What has to be known about a lost member before its temporary queues are removed."""

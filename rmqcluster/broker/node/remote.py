@@ -11,7 +11,9 @@ from pathlib import Path
 from typing import Any
 
 from rmqcluster.base.config.settings import Secret, Settings
+from rmqcluster.base.process import programs
 from rmqcluster.base.process.children import Children
+from rmqcluster.broker.conf.env import tool_environment
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.broker.node.files import write_cookie
 from rmqcluster.broker.version import find_scripts
@@ -43,6 +45,16 @@ class Remote:
             if ctl.speaks_plain_tcp and len(expression) <= DIRECT_CHARACTERS:
                 return ctl.read_json(expression, deadline_seconds=DIRECT_SECONDS)
         return self.evaluate(node, cookie, expression, seconds)
+
+    def attach(self, cookie: Secret, tool: str, *arguments: str) -> int:
+        """Run one of RabbitMQ's tools on this terminal, and return its exit code. Raises CommandFailed."""
+        with tempfile.TemporaryDirectory(prefix="rmqcluster-") as home:
+            write_cookie(Path(home), cookie)
+            environment = tool_environment(self._settings, self._environment) | {"HOME": home}
+            try:
+                return programs.attach([self._scripts.path(tool), *arguments], environment)
+            except OSError as error:
+                raise CommandFailed(f"{tool} cannot be started: {error.strerror}. Type this on a member") from None
 
     @contextmanager
     def _tools(self, settings: Settings, node: str, cookie: Secret) -> Iterator[Ctl]:

@@ -4,7 +4,7 @@ The facts are read with redis-cli and psql. The caller passes a function that ru
 container.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import click
 
@@ -64,3 +64,9 @@ def print_result(result: Completed) -> int:
         if text.strip():
             click.echo(text.rstrip(), err=to_stderr)
     return result.code and int(ExitCode.UNREACHABLE)
+
+
+def is_tool_call(part: str, arguments: Sequence[str]) -> bool:
+    """Tell whether `shell` is to run one of RabbitMQ's tools that talk to a running broker."""
+    tools = ("rabbitmqctl", "rabbitmq-diagnostics", "rabbitmq-queues", "rabbitmq-streams")
+    return part == RABBITMQ and bool(arguments) and arguments[0] in tools

@@ -1,6 +1,6 @@
 """`shell`, `show` and `ui` for the demo and for plain hosts. A *part* is RabbitMQ, Redis or PostgreSQL.
 
-On plain hosts, only `ui` and `show rabbitmq` work. The others are refused with the advice in `ON_HOSTS`.
+On plain hosts, only `ui`, `show rabbitmq` and RabbitMQ's tools work. `ON_HOSTS` has the advice for the rest.
 """
 
 import os
@@ -14,12 +14,15 @@ from urllib.parse import parse_qsl, urlsplit
 import click
 
 from rmqcluster.base.commands import DEMO
+from rmqcluster.base.config.keyring import keyring
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.process import programs
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.broker.conf.env import tool_environment
+from rmqcluster.broker.node.remote import Remote
 from rmqcluster.broker.version import DEBIAN_SCRIPTS, Scripts
-from rmqcluster.cli.parts.facts import POSTGRES, RABBITMQ, REDIS, show_postgres, show_redis
+from rmqcluster.cli.parts.facts import POSTGRES, RABBITMQ, REDIS, is_tool_call, show_postgres, show_redis
+from rmqcluster.cli.terminal import ended_in_order
 from rmqcluster.cli.watch import on_hosts
 from rmqcluster.cli.watch.queues import queues
 from rmqcluster.cli.watch.status import status
@@ -27,6 +30,7 @@ from rmqcluster.cluster.status.format import short_name
 from rmqcluster.deploy.demo import state, tasks
 from rmqcluster.deploy.demo.state import ADMIN_USER, HOST
 from rmqcluster.errors import NotRunning, WrongArgument
+from rmqcluster.operate.broker_choice import members_cookie
 from rmqcluster.operate.status_sources import read_status
 from rmqcluster.operate.targets.local import DemoTarget, HostsTarget, LocalTarget
 
@@ -69,7 +73,12 @@ class DemoProgram:
 
 
 def shell(target: LocalTarget, part: str, arguments: Sequence[str]) -> int:
-    """Open a member's shell, redis-cli or psql on the demo, and return its exit code."""
+    """Open a member's shell, redis-cli or psql on the demo, or run a tool of RabbitMQ. Return the exit code."""
+    if isinstance(target, HostsTarget) and is_tool_call(part, arguments):
+        settings = target.session.settings
+        cookie = keyring(settings).own or members_cookie(target.session)
+        with ended_in_order():
+            return Remote(settings, os.environ, [cookie]).attach(cookie, *arguments)
     if part == RABBITMQ:
         return _member_shell(_demo(target, "shell", part), arguments)
     return _client(_demo(target, "shell", part), part).attach(*arguments)

@@ -8,11 +8,11 @@ from collections.abc import Sequence
 import click
 
 from rmqcluster.cli.forwarding import has_terminal
-from rmqcluster.cli.parts.facts import POSTGRES, RABBITMQ, REDIS, show_postgres, show_redis
+from rmqcluster.cli.parts.facts import POSTGRES, RABBITMQ, REDIS, is_tool_call, show_postgres, show_redis
 from rmqcluster.cli.terminal import say
 from rmqcluster.cluster.core.hosts import COMMAND_VARIABLE
 from rmqcluster.deploy.swarm.deploy import report
-from rmqcluster.deploy.swarm.deploy.inside import MEMBER_SHELL, Inside, postgres_tool, redis_cli
+from rmqcluster.deploy.swarm.deploy.inside import MEMBER_SHELL, Inside, broker_tool, postgres_tool, redis_cli
 from rmqcluster.deploy.swarm.facts import EngineUnavailable
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate.targets.requests import ContentsRequest
@@ -23,7 +23,7 @@ from rmqcluster.operate.targets.stack_commands import services_of
 def shell(inside: Inside, part: str, arguments: Sequence[str]) -> int:
     """Open a member's shell, redis-cli or psql in a container of the stack, and return its exit code."""
     argv = {
-        RABBITMQ: arguments or MEMBER_SHELL,
+        RABBITMQ: broker_tool(*arguments) if is_tool_call(part, arguments) else arguments or MEMBER_SHELL,
         REDIS: redis_cli(*arguments),
         POSTGRES: postgres_tool("psql", *arguments),
     }[part]

@@ -34,7 +34,12 @@ def _aliases(node: str) -> set[str]:
     Among them is the part before the "@". All nodes may share that, in which case `resolve` finds it ambiguous.
     """
     prefix, _, host = node.partition("@")
+    if host.replace(".", "").isdecimal():  # an IP address, whose first part is no name
+        return {host, prefix, _final_number(prefix) or _final_number(host)}
     short_host = host.partition(".")[0]
     short_name = prefix if short_host in ("", "localhost") else short_host
-    number = short_name[len(short_name.rstrip("0123456789")) :]
-    return {host, short_host, prefix, short_name, number} - {""}
+    return {host, short_host, prefix, short_name, _final_number(short_name)} - {""}
+
+
+def _final_number(text: str) -> str:
+    return text[len(text.rstrip("0123456789")) :]

@@ -2,8 +2,9 @@
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 
-from rmqcluster.base.commands import Advice, AdvicePart, Command, LiteralCommand, StepStart, ToolCommand
+from rmqcluster.base.commands import Advice, AdvicePart, Command, LiteralCommand, ServiceCommand, StepStart, ToolCommand
 from rmqcluster.base.text import TEXT_LIMIT, printable
 from rmqcluster.cluster.core.remarks import Remark
 
@@ -12,6 +13,8 @@ _DECODERS: dict[str, Callable[[str], AdvicePart]] = {
     "step": lambda _: StepStart(),
     "command": Command,
     "tool": ToolCommand,
+    "start": partial(ServiceCommand, "start"),
+    "stop": partial(ServiceCommand, "stop"),
     "literal": LiteralCommand,
 }
 
@@ -38,6 +41,8 @@ def _encoded(part: AdvicePart, characters: int) -> RemarkPart:
             return RemarkPart("command", part.words)
         case ToolCommand():
             return RemarkPart("tool", part.line)
+        case ServiceCommand():
+            return RemarkPart(part.action, part.node)
         case LiteralCommand():
             return RemarkPart("literal", part.line)
     return RemarkPart("prose", printable(part, characters))

@@ -13,6 +13,7 @@ from rmqcluster.base.commands import Advice, Command
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence, generations
 from rmqcluster.cluster.core.actions import AcceptFiles, EndOperation, StopBroker
+from rmqcluster.cluster.core.hosts import host_name, is_same_host
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Observation, Stage
 from rmqcluster.cluster.core.operations import JOINS, OperationKind
 from rmqcluster.cluster.core.records import OLD_DISK, REPLACING
@@ -133,14 +134,23 @@ def hold_lost_disk(o: Observation) -> Outcome:
         problem = "BLANK DISK under a name that queues still list; client ports CLOSED. "
         advice = "remove the obstacle that its HELD line names; then it joins by itself"
     elif blocker.kind is BlockerKind.NEEDED:
-        advice = steps("mount its good disk again", "only if that is gone for good, repair or delete those queues")
+        advice = steps(_back_to_its_disk(o), "only if that is gone for good, repair or delete those queues")
     else:
         rebuild = Advice(
             "only if that is gone for good, rebuild it from the others, which LOSES any queue that only it had: ",
             Command(f"replace {o.me}"),
         )
-        advice = steps("mount its good disk again", rebuild)
+        advice = steps(_back_to_its_disk(o), rebuild)
     return holding(f"{problem}Nothing was done: {blocker.what}", advice, HoldKind.BLANK_DISK)
+
+
+def _back_to_its_disk(o: Observation) -> str:
+    """Advise giving this member its disk again, and name the host on which a peer last saw that, if it is another."""
+    last_hosts = dict(pair.split(" ", 1) for peer in evidence.others(o).values() for pair in peer.hosts if " " in pair)
+    last_host = last_hosts.get(o.me)
+    if last_host and o.host and not is_same_host(last_host, o.host):
+        return f"move it back to the host {host_name(last_host)}, or mount its good disk here"
+    return "mount its good disk again"
 
 
 def majority_boots(o: Observation) -> bool:

@@ -197,6 +197,8 @@ def report_unmarked(o: Observation) -> Outcome:
     code = None
     if 0 < len(listed) < o.policy.majority:
         advice = f"set RMQCLUSTER_SIZE={len(listed)}, if these are all"
+        if len(listed) % 2 == 0:
+            advice += f" (`up` takes only odd sizes, so give it {len(listed) + 1})"
         code = Code.FIXABLE
     return Outcome(
         text=f"data that rmqcluster did not create: its broker lists {', '.join(listed) or 'unknown'}. It is ready "

@@ -4,7 +4,8 @@ A condition takes an observation and returns a bool. An outcome returns the `Out
 may rely on that rule's conditions, which is what the assertions here refer to.
 """
 
-from rmqcluster.base.commands import Advice, Command
+from rmqcluster.base.commands import Advice, Command, ServiceCommand
+from rmqcluster.base.config.policy import SIZES
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence, upkeep
 from rmqcluster.cluster.core.actions import Inspect, Leave, Perform, StartBroker, StartOperation, TakeOwnership
@@ -258,11 +259,11 @@ def hold_surplus(o: Observation) -> Outcome:
 
 
 def _stop_or_grow(o: Observation) -> tuple[str, str]:
-    """Return two steps of advice for a surplus node: stop it, or grow the cluster to the next odd size."""
+    """Return two steps of advice for a surplus node: stop it, or grow the cluster if a larger size is supported."""
     member_count = len(evidence.places(o))
     next_size = member_count + 1 + member_count % 2
     grow = f"or, to grow the cluster to the next odd size, start each new node with RMQCLUSTER_SIZE={next_size}"
-    return "stop it if it is not needed", grow
+    return Advice("stop it if it is not needed: ", ServiceCommand("stop", o.me)), grow if next_size in SIZES else ""
 
 
 def boot_with_data(o: Observation) -> Outcome:

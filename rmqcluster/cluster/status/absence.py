@@ -8,13 +8,14 @@ next by itself, and what the operator should do. `summary.py` runs the checks.
 
 from collections.abc import Iterator
 
-from rmqcluster.base.commands import Advice, Command
+from rmqcluster.base.commands import UP, Advice, Command, DeployCommand, ServiceCommand
+from rmqcluster.base.hosting import Hosting
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind
 from rmqcluster.cluster.core.older_releases import seems_silent
 from rmqcluster.cluster.core.records import DISK_FAILED, EXITING, FROZEN, NO_MAJORITY, STOPPING
 from rmqcluster.cluster.core.remarks import Hold, HoldKind
-from rmqcluster.cluster.status.causes import fix_of
+from rmqcluster.cluster.status.causes import CORRECT_CONFIGURATION, fix_of
 from rmqcluster.cluster.status.format import duration, in_full, name, names
 from rmqcluster.cluster.status.members import known_views
 from rmqcluster.cluster.status.model import MemberStatus
@@ -77,9 +78,21 @@ def failed(picture: Picture) -> Iterator[Note]:
         fix = fix_of(cause) or "fix the cause on its FAILED line"
         reason = f"{name(node)} FAILED {duration(age)} ago{picture.place(node)}: {picture.quoted(cause)}"
         if picture.failure(node) is not None:
-            yield Note(reason, "", f"{name(node)}: {fix}, then start it again", essential=True)
+            yield Note(reason, "", Advice(f"{name(node)}: ", _fix_and_start(picture, node, fix)), essential=True)
         elif _retries(picture, node):
             yield Note(reason, f"{node} is trying again", f"{node}: unless already done, {fix}", essential=True)
+
+
+def _fix_and_start(picture: Picture, node: str, fix: str) -> Advice:
+    """Advise on a failed start. Where `up` deploys the configuration, a restart would not bring the corrected one."""
+    start = Advice("then start it again: ", ServiceCommand("start", node))
+    if fix == CORRECT_CONFIGURATION and picture.has_up:
+        return steps(Advice(f"{fix}, and test that: ", DeployCommand("check")), Advice("then apply it: ", UP))
+    if fix == CORRECT_CONFIGURATION and picture.hosting is Hosting.HOSTS:
+        return steps(Advice(f"{fix}, and test that on its host: ", Command("check")), start)
+    if fix == CORRECT_CONFIGURATION and picture.hosting.is_docker:
+        return Advice(f"{fix}, then build and deploy it again")
+    return Advice(f"{fix}, ", start)
 
 
 def _retries(picture: Picture, node: str) -> bool:
@@ -291,7 +304,7 @@ def _lost(picture: Picture, member: MemberStatus) -> Note:
         if picture.majority_lost:
             return Note(reason)
         outlook = f"once started again, {node} rejoins by itself with its disk"
-        return Note(reason, outlook, f"start {node} when it is needed")
+        return Note(reason, outlook, Advice(f"start {node} when it is needed: ", ServiceCommand("start", node)))
     peer_views = {other: view for other, view in known_views(picture.sources).items() if other != node}
     blind_count = sum(1 for view in peer_views.values() if node not in view.running)
     lost_seconds = picture.lost_seconds(node)
@@ -306,16 +319,19 @@ def _lost(picture: Picture, member: MemberStatus) -> Note:
 
 def _advice_for_lost(picture: Picture, node: str) -> Advice:
     """Advise on a lost member. Replacing or forgetting it is offered only if it may be gone and a majority serves."""
+    forget = Command(f"forget {node}")
+    holds_with_forget = {hold.kind for hold in _holds(picture).values() if forget.words in hold.commands}
+    if HoldKind.RENAMED in holds_with_forget:
+        return Advice()  # Its volume runs under another name, whose hold has all the advice.
     actions: list[str] = []
     if node not in picture.sources.start_commands:  # otherwise `startable` has the command
         actions += [
-            f"start the host or container of {node}",
+            Advice(f"start the host or container of {node}: ", ServiceCommand("start", node)),
             Advice("if it runs or keeps exiting, check its network and read its log: ", Command(f"logs {node}")),
         ]
     if picture.serving >= picture.needed and picture.may_be_gone(node) and not picture.is_adopting:
         start_blank = f"if its disk is gone for good, start {node} with an empty one. If status then shows it as HELD: "
-        actions += [
-            Advice(start_blank, Command(f"replace {node}")),
-            Advice("if it is never to return, remove it from the cluster: ", Command(f"forget {node}")),
-        ]
+        actions.append(Advice(start_blank, Command(f"replace {node}")))
+        if not holds_with_forget:
+            actions.append(Advice("if it is never to return, remove it from the cluster: ", forget))
     return steps(*actions)

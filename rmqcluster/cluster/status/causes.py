@@ -8,12 +8,14 @@ import re
 
 # The advice for an error that `FIXES` does not know.
 SEE_LOG = "see its log for the cause, as the cluster knows no fix for this error"
+CORRECT_CONFIGURATION = "correct its configuration"
+FREE_SPACE = "free space on its volume, or enlarge it, but delete none of RabbitMQ's files"
 FIXES = {  # Each key is a regular expression, and the first one that matches wins.
-    "broker configuration: ": "correct its configuration",
+    "broker configuration: ": CORRECT_CONFIGURATION,
     "requires the feature flag": "run its previous RabbitMQ version, enable all feature flags, then upgrade",
     "feature flags are incompatible": "run the same RabbitMQ version as the other members",
     "host name .* does not resolve": "make that name resolve on every member (DNS, network alias or /etc/hosts)",
-    "no space left|enospc": "free space on its volume, or enlarge it, but delete none of RabbitMQ's files",
+    "no space left|enospc": FREE_SPACE,
     "quota exceeded|edquot": "raise the disk quota of its volume",
     "input/output error|the disk of .* has not answered": "check its disk: see docs/disks.md",
     "read-only": "make its volume writable",

@@ -6,7 +6,9 @@ next by itself, and what the operator should do. `summary.py` runs the checks.
 
 from collections.abc import Iterator
 
-from rmqcluster.base.commands import UP, Advice, Command, LiteralCommand
+from rmqcluster.base.commands import STATUS, UP, Advice, Command, LiteralCommand
+from rmqcluster.base.config.policy import SIZES
+from rmqcluster.base.hosting import Hosting
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.differences import differences
 from rmqcluster.cluster.core.hosts import ClusterKind
@@ -14,12 +16,13 @@ from rmqcluster.cluster.core.links import REDIS
 from rmqcluster.cluster.core.model import Announcement, DiskKind
 from rmqcluster.cluster.core.records import FROZEN, REPLACING
 from rmqcluster.cluster.status import expiry
-from rmqcluster.cluster.status.causes import SEE_LOG, fix_of
+from rmqcluster.cluster.status.causes import FREE_SPACE, SEE_LOG, fix_of
 from rmqcluster.cluster.status.format import name, shown
 from rmqcluster.cluster.status.members import known_views
 from rmqcluster.cluster.status.picture import Note, Picture
 
 CHECK_SWARM = Advice("check this host's engine and the Swarm: ", LiteralCommand("docker node ls"))
+DOCKERS_DISK = LiteralCommand("df -h $(docker info --format '{{.DockerRootDir}}')")
 SHOW_POSTGRES = Advice("Swarm restarts PostgreSQL if it exits; if this lasts, see: ", Command("show postgres"))
 
 
@@ -31,13 +34,16 @@ def redis(picture: Picture) -> Iterator[Note]:
         yield Note(store_trouble(picture))  # The cause lies elsewhere, and its own check has the advice.
         return
     address = shown(picture.sources.store_address, 120)
-    fix = picture.sources.store_fix
+    advice = f"bring Redis back at {address} (an empty Redis is fine, keys are rebuilt from the brokers)"
+    if fix := picture.sources.store_fix:
+        advice = Advice("Redis: ", fix)
+    if picture.majority_lost and picture.up and picture.hosting not in (Hosting.DEMO, Hosting.COMPOSE):
+        ask_elsewhere = Advice("this host may be cut off while the others serve, so first ask on another: ", STATUS)
+        advice = steps(ask_elsewhere, advice)
     yield Note(
         store_trouble(picture),
         "when Redis answers, all members register again; none counts as lost before it has had time to do so",
-        Advice("Redis: ", fix)
-        if fix
-        else f"bring Redis back at {address} (an empty Redis is fine, keys are rebuilt from the brokers)",
+        advice,
     )
     if picture.serving >= picture.needed:
         yield Note(
@@ -133,10 +139,13 @@ def alarm(picture: Picture) -> Iterator[Note]:
     for alarm_text in picture.alarms:
         kind, _, node = alarm_text.partition(" ")
         remedy = "free space on" if kind == "disk" else "give more memory to"
+        make_room = f"or {remedy} {node}. Restarting brokers frees nothing"
+        if kind == "memory" and picture.hosting is Hosting.SWARM:
+            make_room = Advice("or raise BROKER_MEMORY in .env, as a restart alone frees nothing, and apply that: ", UP)
         yield Note(
             f"{kind} alarm on {node}{picture.place(node)}",
             "nothing happens by itself: no restart, failover or rebalance while the alarm lasts",
-            steps("start the consumers of the longest queues", f"or {remedy} {node}. Restarting brokers frees nothing"),
+            steps(Advice("start the consumers of the longest queues, which this shows: ", Command("top")), make_room),
         )
 
 
@@ -150,10 +159,19 @@ def troubled(picture: Picture) -> Iterator[Note]:
             yield Note(
                 f"{member.node} has trouble: {picture.quoted(announced.trouble)}",
                 f"running brokers are not touched; {member.node} retries",
-                Advice(f"{member.node}: ", fix_of(announced.trouble) or _for_unknown_cause(picture, announced)),
+                _for_trouble(picture, announced),
                 restarts_fix=True,
                 essential=True,
             )
+
+
+def _for_trouble(picture: Picture, announced: Announcement) -> Advice:
+    """Advise on a member's trouble. For a full volume, say where it is: the error has only the container's path."""
+    fix = fix_of(announced.trouble) or _for_unknown_cause(picture, announced)
+    if fix == FREE_SPACE and picture.hosting.is_docker:
+        location = f"{announced.node}{picture.place(announced.node)}"
+        return Advice(f"{location}: {fix}. On that host, this shows the disk with Docker's volumes: ", DOCKERS_DISK)
+    return Advice(f"{announced.node}: ", fix)
 
 
 def _for_unknown_cause(picture: Picture, announced: Announcement) -> str:
@@ -328,21 +346,29 @@ def count(picture: Picture) -> Iterator[Note]:
             yield Note(f"{ready_count} of {picture.total} members are ready (confirmed by peers, registered in Redis)")
     elif store.record is not None and known_count < size:
         missing = size - known_count
+        start = f"start {missing} more node{'s' * (missing > 1)}"
         yield Note(
             f"{ready_count} of {size} members are ready, and only {known_count} are known",
             f"a node with a blank disk joins by itself when it is started with RMQCLUSTER_SIZE={size}",
-            steps(
-                f"start {missing} more node{'s' * (missing > 1)}", f"or set RMQCLUSTER_SIZE={known_count} on every node"
-            ),
+            steps(Advice(f"{start}: ", UP) if picture.has_up else start, _resize(picture, "or", known_count)),
         )
     elif ready_count < size:
         yield Note(f"{ready_count} of {size} members are ready (confirmed by peers, registered in Redis)")
     elif placed_count > size:
-        shrink = Command("retire NODE" if picture.cluster_kind is ClusterKind.HOSTS else f"scale {size}")
+        shrink = Command(f"scale {size}" if picture.has_up and size in SIZES else "retire NODE")
         yield Note(
             f"{placed_count} members are known, RMQCLUSTER_SIZE is {size}",
             "",
-            steps(f"to keep them all, set RMQCLUSTER_SIZE={placed_count} on every node", Advice("to shrink: ", shrink)),
+            steps(_resize(picture, "to keep them all,", placed_count), Advice("to shrink: ", shrink)),
         )
     if size % 2 == 0:
         yield Note(f"RMQCLUSTER_SIZE is {size}: an even size tolerates no more losses than {size - 1}", harmless=True)
+
+
+def _resize(picture: Picture, introduction: str, size: int) -> str:
+    """Return the step that gives the cluster this size, or "" if that size is not supported."""
+    if size not in SIZES:
+        return ""
+    if picture.has_up:
+        return Advice(f"{introduction} change the size: ", Command(f"scale {size}"))
+    return f"{introduction} set RMQCLUSTER_SIZE={size} on every node"

@@ -12,7 +12,6 @@ from collections.abc import Iterator
 
 from rmqcluster.base.commands import UP, Advice, Command
 from rmqcluster.base.steps import steps
-from rmqcluster.cluster.core.hosts import ClusterKind
 from rmqcluster.cluster.core.logins import SETTING, UNANSWERED, LoginCheck, LoginOutcome, keeps_clients_out
 from rmqcluster.cluster.core.remarks import NoteKind
 from rmqcluster.cluster.status import expiry
@@ -94,6 +93,6 @@ def _advice(picture: Picture, check: LoginCheck) -> str:
         return ""  # A listener has died or was suspended, and the inspection's note has the advice for that.
     check_settings = f"check {_SUSPECTS[check.outcome]} in rabbitmq.conf"
     turn_off_check = f"if your clients can log in, turn this check off: set {SETTING}=0"
-    if picture.cluster_kind is ClusterKind.HOSTS:
+    if not picture.has_up:
         return steps(check_settings, turn_off_check)
     return steps(check_settings, turn_off_check, Advice("then apply your edit: ", UP))

@@ -7,6 +7,7 @@ next by itself, and what the operator should do. `summary.py` runs the checks.
 from collections.abc import Iterator
 
 from rmqcluster.base.commands import PROVISION, REMOVE_LEFTOVERS, UP, Advice, Command, DeployCommand
+from rmqcluster.base.hosting import Hosting
 from rmqcluster.cluster.core.hosts import ClusterKind
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase
 from rmqcluster.cluster.core.operations import KINDS, By, OperationKind, in_words
@@ -22,7 +23,7 @@ REPLACING_STEPS = 5
 RESTORED_SHOWN_SECONDS = 86400.0  # how long the status mentions a restore
 INSPECTED_SECONDS = 60.0  # how long an inspection of the queues counts as recent
 # On Swarm, the advice names `up` in place of these commands. A container only has the definitions that it was
-# started with, and only `up` reads the current ones in the stack's directory.
+# started with, and only `up` reads the current ones in the stack's directory. The same holds over ssh.
 ON_SWARM = {PROVISION: UP, REMOVE_LEFTOVERS: DeployCommand("up --remove-leftovers")}
 
 
@@ -171,6 +172,7 @@ def queues(picture: Picture) -> Iterator[Note]:
     is_fresh = age is not None and age <= INSPECTED_SECONDS
     is_converting = picture.operation is not None and picture.operation.kind is OperationKind.CONVERT
     is_stuck = any(note.kind.disruptive or note.kind is NoteKind.REPAIR_DUE for note in notes)
+    has_copied_definitions = picture.cluster_kind is ClusterKind.SWARM or picture.hosting is Hosting.SSH
     for note in notes:
         if picture.is_hampered and not note.kind.harmless and note.kind is not NoteKind.CONVERTING:
             continue  # Across a bad link, a queue that serves can look broken.
@@ -178,7 +180,7 @@ def queues(picture: Picture) -> Iterator[Note]:
             continue
         if note.kind is NoteKind.SINGLE_REPLICA and picture.single_copies is not None:
             continue  # This note is meant for older releases, and `single_copies.py` says more.
-        advice = _on_swarm(note.do) if picture.cluster_kind is ClusterKind.SWARM else note.do
+        advice = _on_swarm(note.do) if has_copied_definitions else note.do
         if note.kind.disruptive and not (all_ready and is_fresh):
             advice = "check these queues again once all members are back" if is_fresh else ""
         outlook = note.kind.follows if note.kind is NoteKind.REPAIR_DUE or (monitor_is_free and not is_stuck) else ""

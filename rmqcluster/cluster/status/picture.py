@@ -6,6 +6,7 @@
 from dataclasses import dataclass
 
 from rmqcluster.base.commands import from_member
+from rmqcluster.base.hosting import Hosting
 from rmqcluster.cluster.core.adoption import is_pending
 from rmqcluster.cluster.core.hosts import ClusterKind, cluster_kind_of, host_name
 from rmqcluster.cluster.core.links import LinkFindings, merged
@@ -272,6 +273,16 @@ class Picture:
             *((node, announced.host) for node, announced in (*self.sources.reports.items(), *announcements.items())),
             is_plain_container=self.sources.is_plain_container,
         )
+
+    @property
+    def hosting(self) -> Hosting:
+        """What runs the members, as the reader knows it even without Redis."""
+        return self.sources.operator_shell.hosting
+
+    @property
+    def has_up(self) -> bool:
+        """Whether the advice may name `up` and `scale`."""
+        return self.cluster_kind is not ClusterKind.HOSTS if self.hosting is Hosting.UNKNOWN else self.hosting.has_up
 
     def quoted(self, text: str) -> str:
         """Make a member's error text safe to show, and rewrite the commands in it for the operator's shell."""

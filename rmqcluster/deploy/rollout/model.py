@@ -11,13 +11,13 @@ from dataclasses import asdict, dataclass, field, replace
 from enum import Enum, StrEnum, auto
 from typing import Any, Protocol
 
+from rmqcluster.base.config.policy import SIZES as SIZES
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import Say
 from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.deploy.rollout.survey import Survey, logins_in
 
-SIZES = (1, 3, 5, 7)  # the supported numbers of members
 SILENCE_SECONDS = 3600.0  # how long a command that reports its progress may print nothing
 COOKIE = "RABBITMQ_ERLANG_COOKIE"
 

@@ -10,7 +10,7 @@ from dataclasses import asdict
 from datetime import UTC
 from pathlib import Path
 
-from rmqcluster.base.commands import BUILD_UP, shell_word, with_names
+from rmqcluster.base.commands import BUILD_UP, ToolCommand, shell_word, with_names
 from rmqcluster.base.text import printable
 from rmqcluster.operate.backup.archive import Archive
 from rmqcluster.operate.backup.consequences import Consequence, ConsequenceKind, not_saved
@@ -170,7 +170,7 @@ def left_text(replica: NewReplica) -> str:
     """Return the advice for a stream's replica that the restore has left for the operator to add."""
     program = with_names("rabbitmq-streams add_replica", vhost=replica.vhost)
     command = f"{program} {'-- ' * replica.name.startswith('-')}{shell_word(replica.name)} {replica.node}"
-    return printable(f"a stream has fewer replicas than it had. On a member, type: {command}")
+    return printable(f"a stream has fewer replicas than it had. Type: {ToolCommand(command)}")
 
 
 def _of_brokers(plan: RestorePlan) -> Iterator[str]:

@@ -13,7 +13,7 @@ from functools import partial
 from itertools import islice
 from typing import Any, Protocol
 
-from rmqcluster.base.commands import Command, shell_word
+from rmqcluster.base.commands import Command, ToolCommand, shell_word
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import printable
 from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
@@ -192,11 +192,12 @@ def _check_source(queue: Row, limits: DropLimits, request: MessageRequest) -> No
     fix = "Raise the limit in its arguments or its policy"
     if "x-delivery-limit" not in (queue.get("arguments") or {}):
         # DELIVERY_LIMIT is so high that it means "unlimited".
-        fix = (
-            "If no policy sets that limit, lift it:  rabbitmqctl set_operator_policy "
+        set_policy = ToolCommand(
+            "rabbitmqctl set_operator_policy "
             f"-p {shell_word(queue['vhost'])} --apply-to queues --priority=-1 rmqcluster '.*' "
             f"""'{{"delivery-limit": {DELIVERY_LIMIT}}}'"""
         )
+        fix = f"If no policy sets that limit, lift it:  {set_policy}"
     alternative = "--force accepts that" if consumes else "`messages move --force` takes them to another queue"
     message = f"{name} drops a message after {limits.deliveries:g} returns, and {risk}; {alternative}. {fix}"
     raise OperationRefused(message, code="delivery_limit")

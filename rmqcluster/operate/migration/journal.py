@@ -17,6 +17,7 @@ from datetime import UTC, datetime
 from enum import StrEnum
 from typing import Any
 
+from rmqcluster.base.commands import ToolCommand
 from rmqcluster.base.config.signatures import SIGNATURE, Signer
 from rmqcluster.base.text import printable
 from rmqcluster.broker.http import ManagementClient, StatusError, api_path
@@ -93,7 +94,8 @@ def read(admin: ManagementClient, signer: Signer) -> tuple[Migration | None, For
         migration = _migration(journal, signer)
     except (AttributeError, KeyError, TypeError, ValueError, WrongArgument) as error:
         problem = f"the global parameter {MIGRATION} is not the journal of a migration that this rmqcluster knows"
-        fix = f"Use the release that wrote it, or remove it:  rabbitmqctl clear_global_parameter {MIGRATION}"
+        remove = ToolCommand(f"rabbitmqctl clear_global_parameter {MIGRATION}")
+        fix = f"Use the release that wrote it, or remove it:  {remove}"
         raise BrokerUnavailable(f"{problem}. {fix}") from error
     try:
         return migration, _report(values.get(MIGRATION_REPORT) or {}, migration.user)

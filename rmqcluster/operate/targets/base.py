@@ -4,6 +4,8 @@ from abc import ABC, abstractmethod
 from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
+from rmqcluster.base.hosting import Hosting
+
 if TYPE_CHECKING:
     from rmqcluster.operate.messages.requests import Operator
     from rmqcluster.operate.targets.requests import Answer, Request
@@ -14,6 +16,8 @@ class ClusterTarget(ExitStack, ABC):
 
     Nothing is contacted until the target is used. As a context manager, it closes whatever it has opened.
     """
+
+    hosting = Hosting.UNKNOWN
 
     @property
     @abstractmethod

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from rmqcluster.base.commands import DEMO
 from rmqcluster.base.config.container_setup import ContainerSetup, container_setup
+from rmqcluster.base.hosting import Hosting
 from rmqcluster.cluster.core.hosts import STACK_VARIABLE
 from rmqcluster.deploy.demo import state
 from rmqcluster.deploy.demo.layout import DEFAULT_DIRECTORY, DIRECTORY_VARIABLE, default_directory
@@ -35,6 +36,8 @@ class LocalTarget(ClusterTarget):
 
 class DemoTarget(LocalTarget):
     """The demo cluster, whose servers are processes on this machine."""
+
+    hosting = Hosting.DEMO
 
     def __init__(self) -> None:
         super().__init__(Session(demo=True))
@@ -73,6 +76,8 @@ class HostsTarget(LocalTarget):
     A command that is typed in a stack's directory normally acts on that stack. It gets this target instead if a setting
     such as REDIS_URL points to another cluster. `overriding` is then the name of that setting, and otherwise "".
     """
+
+    hosting = Hosting.HOSTS
 
     def __init__(self, overriding: str = "") -> None:
         super().__init__(Session())

@@ -14,6 +14,8 @@ from typing import Any
 
 from rmqcluster import __version__
 from rmqcluster.base.commands import BUILD_UP, Here, Shell
+from rmqcluster.base.config.container_setup import is_in_image
+from rmqcluster.base.hosting import Hosting
 from rmqcluster.base.text import printable
 from rmqcluster.broker.admin import purge
 from rmqcluster.deploy.swarm import contents
@@ -136,7 +138,8 @@ def _from_envelope(received: Mapping[str, Any]) -> Request:
 
 def _in_container(received: dict[str, Any], operator: Operator) -> Answer:
     """Handle the request in the envelope that this container has received."""
-    Here.shell = Shell(program=received.get("command") or Here.shell.program)
+    hosting = Hosting.SWARM if is_in_image() else Hosting.SSH
+    Here.shell = Shell(program=received.get("command") or Here.shell.program, hosting=hosting)
     return answer(Session(), _from_envelope(received), operator)
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from rmqcluster.base.commands import Command, shell_word
+from rmqcluster.base.hosting import Hosting
 from rmqcluster.deploy.swarm.deploy.inside import Inside
 from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.facts import MEMBERS
@@ -27,6 +28,8 @@ class StackTarget(ClusterTarget):
 
     Its name is enough to inspect or stop a running stack. Only deploying it needs its directory.
     """
+
+    hosting = Hosting.SWARM
 
     def __init__(self, choice: TheStack) -> None:
         super().__init__()

@@ -4,33 +4,41 @@ The status, the status page and notifications all contain such commands. How the
 cluster is a demo, a Swarm stack or on plain hosts.
 """
 
+import os
 from pathlib import Path
 
-from rmqcluster.base.commands import PLAIN, Shell, shell_word
+from rmqcluster.base.commands import Shell, shell_word
+from rmqcluster.base.config.container_setup import ContainerSetup
+from rmqcluster.base.config.container_shell import container_shell
 from rmqcluster.base.config.settings import Settings
+from rmqcluster.base.hosting import Hosting
 from rmqcluster.cluster.core.hosts import DEFAULT_DEMO_DIRECTORY, DEMO_DIRECTORY_VARIABLE, ClusterKind, cluster_kind_of
 
 ANYWHERE = "Type these where you run rmqcluster for this cluster."
 
 
 def shell_of(settings: Settings) -> Shell:
-    """Return the option and the variable that a command needs in order to reach this member's cluster.
+    """Return how a command has to be typed in order to reach this member's cluster.
 
-    Only commands for a demo get any. A member of a stack does not know its stack's name, so its commands are written to
-    be typed in the stack's directory.
+    A member of a stack does not know its stack's name, so its commands are written for the stack's directory.
     """
-    if cluster_kind_of((settings.node, settings.host_id)) is not ClusterKind.DEMO:
-        return PLAIN
+    if settings.setup.is_plain:
+        return container_shell(settings.setup, os.environ)
+    kind = cluster_kind_of((settings.node, settings.host_id))
+    if kind is not ClusterKind.DEMO:
+        return Shell(hosting=Hosting.SWARM if kind is ClusterKind.SWARM else Hosting.HOSTS)
     directory = _demo_directory(settings)
     if directory.name == DEFAULT_DEMO_DIRECTORY:
-        return Shell(option="--demo")
-    return Shell(f"{DEMO_DIRECTORY_VARIABLE}={shell_word(str(directory))} ", option="--demo")
+        return Shell(option="--demo", hosting=Hosting.DEMO)
+    return Shell(f"{DEMO_DIRECTORY_VARIABLE}={shell_word(str(directory))} ", option="--demo", hosting=Hosting.DEMO)
 
 
 def where_to_type(settings: Settings) -> str:
     """Return the sentence that tells the operator where to type the advised commands."""
+    if settings.setup is ContainerSetup.COMPOSE_OR_STACK:
+        return "Type those of rmqcluster in a member's container, through docker exec."
     if settings.setup.is_plain:
-        return "Type these in a member's container, through docker exec."
+        return f"Type these on the Docker host of {settings.host}."
     kind = cluster_kind_of((settings.node, settings.host_id))
     if kind is ClusterKind.SWARM:
         return "Type these on a manager, in the stack's directory."

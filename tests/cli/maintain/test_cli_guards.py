@@ -240,6 +240,9 @@ DEMO = ("rmq1@localhost", "rmq2@localhost", "rmq3@localhost")
         ("12", SWARM, SWARM[2]),
         ("rmq2", DEMO, DEMO[1]),
         ("2", DEMO, DEMO[1]),
+        ("2", ("rabbit@10.0.0.1", "rabbit@10.0.0.2"), "rabbit@10.0.0.2"),
+        ("10", ("rabbit@10.0.0.9", "rabbit@10.0.0.10"), "rabbit@10.0.0.10"),
+        ("2", ("rmq1@10.0.0.2", "rmq2@10.0.0.3"), "rmq2@10.0.0.3"),
     ],
 )
 def test_how_a_node_may_be_called(text: str, known: tuple[str, ...], node: str) -> None:

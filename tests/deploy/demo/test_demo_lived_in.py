@@ -104,7 +104,10 @@ def test_a_follower_that_cannot_write_is_stuck(demo):
             channel.confirm_delivery()
             channel.basic_publish("", "idle.0", b"not on the follower")
         status = await_status(demo, lambda status: "STUCK replicas" in str(status["reasons"]), "it is found")
-        assert f"rule out overload, then restart {follower.name}: rabbitmqctl -n {follower.name} stop" in status["do"]
+        [restart] = [
+            text for text in status["do"] if text.startswith(f"rule out overload, then restart {follower.name}")
+        ]
+        assert restart.endswith(f"--demo shell rabbitmq -- rabbitmqctl -n {follower.name} stop")
     await_healthy(demo)
 
 

@@ -8,7 +8,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
+from rmqcluster.base.commands import Here, Shell
+from rmqcluster.base.hosting import Hosting
 from rmqcluster.base.wrapping import wrapped
 from rmqcluster.cluster.core.founding_facts import Founding
 from rmqcluster.cluster.core.links import FaultKind, LinkFault, LinkFindings
@@ -116,10 +119,10 @@ def blank(node: str, finding: str, host: str | None = None) -> StoreView:
     pair = ALL - {node}
     known = {"disk": DiskKind.AMNESIC, "broker": BrokerPhase.DOWN, "mutual": None, "view": None, "state": "waiting"}
     mine = said(node, **known, host=host or f"manager{node[-1]}")
-    others = [said(one, pair) for one in sorted(pair)]
+    others = [said(one, pair, hosts=(f"{node} manager{node[-1]}",)) for one in sorted(pair)]
     others[0] = replace(others[0], **as_read({"findings": (f"{node} {finding}",)}))
     store = reading(*others, mine, beating=pair)
-    held = hold_lost_disk(observed(node, Disk(False, Marker(ID, Stage.MEMBER, 1)), store)).held
+    held = hold_lost_disk(replace(observed(node, Disk(False, Marker(ID, Stage.MEMBER, 1)), store), host=mine.host)).held
     return replace(store, announcements={**store.announcements, node: replace(mine, held=held)})
 
 
@@ -439,8 +442,9 @@ CASES: dict[str, Callable[[], Status]] = {
 
 
 def screen(case: str) -> str:
-    """What `rmqcluster status` prints above its table."""
-    return wrapped(status_text(CASES[case](), NOW), MANUAL_COLUMNS) + "\n"
+    """What `rmqcluster status` prints above its table, for a stack on Swarm."""
+    with patch.object(Here, "shell", Shell(hosting=Hosting.SWARM, project="fog")):
+        return wrapped(status_text(CASES[case](), NOW), MANUAL_COLUMNS) + "\n"
 
 
 def quoted(document: str) -> list[tuple[str, str]]:

@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from rmqcluster.base.commands import Advice, ToolCommand, with_names
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 
 RESERVE = 0.1  # the share of an alarm's limit that is left to applications and to garbage collection
@@ -115,7 +116,8 @@ def remedy(replica: Withheld) -> str:
     is_stream = replica.queue.kind is QueueKind.STREAM
     if replica.needed_bytes is None or replica.spare_bytes is None:
         tool = "rabbitmq-streams add_replica" if is_stream else "rabbitmq-queues add_member"
-        return f"if this lasts, check the room on {replica.node} and add the replica with {tool}"
+        add = ToolCommand(with_names(tool, replica.queue.name, replica.node, vhost=replica.queue.vhost))
+        return Advice(f"if this lasts, check the room on {replica.node} and add the replica: ", add)
     stream_remedy = "shorten the stream's retention, or set its initial-cluster-size by policy"
     return f"free disk space on {replica.node}, or {stream_remedy if is_stream else 'work off the queue'}"
 

@@ -36,12 +36,24 @@ _POSTGRES_TOOL = (
     'tool=$1; shift; exec "$tool" -h postgres -U "$POSTGRES_USER" "$@"'
 )
 # A one-shot container has no volume, so its home has no cookie yet.
-_MEMBER_SHELL = (
+_WRITE_COOKIE = (
     '[ -s "$HOME/.erlang.cookie" ] || (umask 077 && cat /run/secrets/rabbitmq_erlang_cookie >"$HOME/.erlang.cookie"); '
+)
+_MEMBER_SHELL = _WRITE_COOKIE + (
     'cd /tmp; echo "rmqcluster status; rabbitmqctl -n rabbit@rabbitmq1 cluster_status"; '
     "exec $(command -v bash || echo sh)"
 )
 MEMBER_SHELL = ("sh", "-c", _MEMBER_SHELL)
+# It has no broker either, so a tool that names no node talks to the first member that answers.
+_BROKER_TOOL = _WRITE_COOKIE + (
+    f'for node in $(echo "${MEMBERS_VARIABLE}" | tr , " "); do export RABBITMQ_NODENAME="$node"; '
+    'rabbitmqctl ping --timeout 10 </dev/null >/dev/null 2>&1 && break; done; exec "$@"'
+)
+
+
+def broker_tool(*argv: str) -> list[str]:
+    """Return the command that runs a tool such as rabbitmqctl in a member's container, or in a one-shot container."""
+    return ["sh", "-c", _BROKER_TOOL, "rabbitmq", *argv]
 
 
 def redis_cli(*arguments: str) -> list[str]:

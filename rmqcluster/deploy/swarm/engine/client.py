@@ -430,6 +430,11 @@ def docker_errors(place: str = "") -> Iterator[None]:
         is_in_use = "in use" in message or "active endpoints" in message
         if "DeadlineExceeded" in message:
             message += ". Swarm's managers may be electing a leader: try again when `docker node ls` shows one"
+        if "docker swarm init" in message:
+            message += (
+                "\nIf Compose runs the cluster, it needs no Swarm. Type:  "
+                "docker compose -f compose.dev.yml exec rabbitmq1 rmqcluster COMMAND"
+            )
         raise (InUse if is_in_use else EngineUnavailable)(f"Docker refused: {message}") from error
     except ReadTimeout as error:
         message = f"Docker did not answer within {ANSWER_SECONDS} s: it is busy, or something that it depends on hangs"
