@@ -1,5 +1,6 @@
 """`rmqcluster swarm …` for single parts of the stack: their logs, consoles and data."""
 
+import os
 import subprocess
 import threading
 from pathlib import Path
@@ -8,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from rmqcluster.deploy.swarm.deploy import inside
+from rmqcluster.deploy.swarm.deploy.inside import broker_tool
 from rmqcluster.deploy.swarm.engine import client
 from tests.support.common import PATIENCE_SECONDS
 from tests.support.engine_server import TEMPLATE, EngineServer, Run, frame
@@ -241,3 +243,23 @@ def test_a_part_that_the_stack_lacks_is_explained(deployed, run, arguments, desc
 
     assert (code, out) == (1, "")
     assert words in err
+
+
+@pytest.mark.parametrize(("members", "asked"), [("", "rabbit@own"), ("rabbit@down,rabbit@b,rabbit@c", "rabbit@b")])
+def test_a_tool_in_a_one_shot_container_talks_to_a_member_that_answers(tmp_path, members, asked) -> None:
+    (tmp_path / ".erlang.cookie").write_text("cookie")
+    tool = tmp_path / "rabbitmqctl"
+    tool.write_text('#!/bin/sh\n[ "$RABBITMQ_NODENAME" != rabbit@down ] && echo "$RABBITMQ_NODENAME|$2"\n')
+    tool.chmod(0o755)
+    variables = {
+        "HOME": str(tmp_path),
+        "PATH": f"{tmp_path}:{os.defpath}",
+        "RABBITMQ_NODENAME": "rabbit@own",
+        "STACK_MEMBERS": members,
+    }
+
+    output = subprocess.check_output(
+        broker_tool("rabbitmqctl", "eval", "a; $b"), env=variables, timeout=PATIENCE_SECONDS
+    )
+
+    assert output.decode() == f"{asked}|a; $b\n"

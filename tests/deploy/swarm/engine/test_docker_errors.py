@@ -20,3 +20,11 @@ def test_a_request_that_swarm_left_unanswered_is_worth_another_try(explanation, 
 
     assert explanation in str(raised.value)
     assert ("try again when `docker node ls`" in str(raised.value)) is is_election
+
+
+def test_an_engine_outside_a_swarm_may_run_the_cluster_with_compose():
+    explanation = (
+        'This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node'
+    )
+    with pytest.raises(EngineUnavailable, match="exec rabbitmq1 rmqcluster"), docker_errors():
+        raise APIError("503", explanation=explanation)
