@@ -35,7 +35,9 @@ def _aliases(node: str) -> set[str]:
     """
     prefix, _, host = node.partition("@")
     if host.replace(".", "").isdecimal():  # an IP address, whose first part is no name
-        return {host, prefix, _final_number(prefix) or _final_number(host)}
+        # Members 1 to 3 often have addresses such as .11 to .13. A position would not do: it shifts when one leaves.
+        numbers = {_final_number(prefix)} if _final_number(prefix) else {_final_number(host), host[-1]}
+        return {host, prefix, *numbers} - {""}
     short_host = host.partition(".")[0]
     short_name = prefix if short_host in ("", "localhost") else short_host
     return {host, short_host, prefix, short_name, _final_number(short_name)} - {""}

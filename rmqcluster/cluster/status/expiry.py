@@ -6,6 +6,7 @@ A *check* takes a `Picture` of the cluster and yields `Note`s (both in `picture.
 from collections.abc import Iterator
 
 from rmqcluster.base.commands import UP, Advice
+from rmqcluster.base.hosting import Hosting
 from rmqcluster.cluster.core.logins import LoginOutcome
 from rmqcluster.cluster.core.risks import RiskKind
 from rmqcluster.cluster.status.format import names
@@ -62,4 +63,6 @@ def notes(picture: Picture) -> Iterator[Note]:
 def _advice(picture: Picture) -> str:
     if picture.has_up:
         return Advice("renew the certificates: ", UP)
+    if picture.sources.store is None and picture.hosting is Hosting.UNKNOWN:  # then only Redis tells the kind
+        return Advice("renew the certificates (on plain hosts, see docs/tls.md instead): ", UP)
     return "replace the expired files, and restart those members together: see docs/tls.md"

@@ -240,7 +240,7 @@ DEMO = ("rmq1@localhost", "rmq2@localhost", "rmq3@localhost")
         ("12", SWARM, SWARM[2]),
         ("rmq2", DEMO, DEMO[1]),
         ("2", DEMO, DEMO[1]),
-        ("2", ("rabbit@10.0.0.1", "rabbit@10.0.0.2"), "rabbit@10.0.0.2"),
+        ("2", ("rabbit@10.0.0.11", "rabbit@10.0.0.12"), "rabbit@10.0.0.12"),
         ("10", ("rabbit@10.0.0.9", "rabbit@10.0.0.10"), "rabbit@10.0.0.10"),
         ("2", ("rmq1@10.0.0.2", "rmq2@10.0.0.3"), "rmq2@10.0.0.3"),
     ],
@@ -255,6 +255,7 @@ def test_how_a_node_may_be_called(text: str, known: tuple[str, ...], node: str) 
     [
         ("rabbitmq3", SWARM, f"matches no known node; known: {', '.join(sorted(SWARM))}"),
         ("rabbit", SWARM, "matches more than one node; these: "),
+        ("2", ("rabbit@10.0.0.2", "rabbit@10.0.0.12"), "matches more than one node"),
         ("localhost", DEMO, "matches more than one node"),
         ("", DEMO, "matches no known node"),
         ("rabbitmq", SWARM, "matches no known node"),

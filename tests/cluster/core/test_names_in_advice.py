@@ -13,7 +13,8 @@ from rmqcluster.cluster.core import older_releases
 from rmqcluster.cluster.core.queues.notes import in_words
 from rmqcluster.cluster.core.remarks import QueueNote
 from rmqcluster.cluster.store import codec, fields
-from tests.support.builders.failure_cases import M1, said
+from rmqcluster.operate import status_sources
+from tests.support.builders.failure_cases import CASES, M1, M4, said
 from tests.support.builders.rule_builder import queue, report
 
 NAMES = [
@@ -58,6 +59,13 @@ def test_a_long_fact_does_not_cut_the_command_off():
     advice = steps("wait", Advice("or: ", ToolCommand("rabbitmqctl stop_app")))
 
     assert received(QueueNote("x" * 500, advice)).do.parts == advice.parts
+
+
+def test_a_hold_keeps_its_steps_when_it_is_read_from_a_supervisor_without_redis():
+    status = CASES["one too many"]()
+    report = status_sources._report(M4, json.loads(json.dumps(status.as_json())))
+
+    assert (f"{M4}: ", *report.held.do.parts) == status.do[0].parts
 
 
 def test_a_part_of_a_later_release_is_shown_as_prose():

@@ -141,7 +141,8 @@ def test_older_releases_do_not_see_later_notes_and_only_a_link_that_is_down_degr
 
 
 def test_the_code_outranks_the_text():
-    announcement = garbled(said(A, held=HOLDS[0], notes=NOTES, findings=BLOCKERS, trouble=LOOP, crash_loop=True))
+    notes = tuple(replace(note, do=str(note.do)) for note in NOTES)
+    announcement = garbled(said(A, held=HOLDS[0], notes=notes, findings=BLOCKERS, trouble=LOOP, crash_loop=True))
     assert fields.announcement(sent(announcement)) == announcement
     assert not fields.announcement(sent(said(A, trouble=LOOP))).crash_loop
 

@@ -4,6 +4,7 @@ import string
 from collections.abc import Mapping
 from dataclasses import fields, is_dataclass, replace
 
+from rmqcluster.base.commands import Advice
 from rmqcluster.cluster.core import older_releases
 from rmqcluster.cluster.core.model import Announcement
 from rmqcluster.cluster.core.queues.notes import in_words
@@ -40,12 +41,22 @@ def older_event(*arguments, **named):
     return older_releases.with_code(Event(*arguments, **named))
 
 
+def _nonsense(text):
+    """Scramble the whole text, also where it spells out a command. The objects in an `Advice` are data, and stay."""
+    if not isinstance(text, Advice):
+        return text.translate(NONSENSE)
+    advice = str.__new__(Advice, text.translate(NONSENSE))
+    advice.parts = tuple(part.translate(NONSENSE) if isinstance(part, str) else part for part in text.parts)
+    advice.shell = text.shell
+    return advice
+
+
 def garbled(value):
     """A copy in which every remark and trouble, however deep, is nonsense."""
     if is_dataclass(value):
         parts = {part.name: garbled(getattr(value, part.name)) for part in fields(value) if part.init}
         texts = ("trouble",) if isinstance(value, Announcement) else TEXTS.get(type(value), ())
-        return replace(value, **parts | {name: parts[name].translate(NONSENSE) for name in texts})
+        return replace(value, **parts | {name: _nonsense(parts[name]) for name in texts})
     if isinstance(value, Mapping):
         return {key: garbled(part) for key, part in value.items()}
     return tuple(map(garbled, value)) if type(value) is tuple else value
