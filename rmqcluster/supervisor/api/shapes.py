@@ -74,6 +74,7 @@ STATUS = {
     "changed_by_hand": dict[str, tuple[str, ...]] | None,
     "link_faults": [{**LinkFault.__annotations__, "text": str}],
     "set_aside": str | None,
+    "clients": {"served_by": [str], "unconfirmed_logins": [str], "unconfirmed_links": [str]},
 }
 HISTORY = [Event]
 DISK = {"cluster_id": str | None, "generation": int | None, "generations": dict[str, int]}
