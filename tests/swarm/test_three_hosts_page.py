@@ -46,7 +46,7 @@ def registry(host: Host, directory: Path) -> Iterator[None]:
     """Serve the images in `directory` on the host's loopback, where Docker asks for no certificate."""
     configuration = directory / f"registry-{host.name}.yml"
     storage = {"filesystem": {"rootdirectory": str(directory / "registry")}}
-    log = {"level": "fatal", "accesslog": {"disabled": True}}
+    log = {"level": "error", "accesslog": {"disabled": True}}
     configuration.write_text(json.dumps({"version": "0.1", "storage": storage, "log": log, "http": {"addr": REGISTRY}}))
     with host.on_its_network():
         server = subprocess.Popen(["docker-registry", "serve", str(configuration)])
