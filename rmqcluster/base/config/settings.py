@@ -1,14 +1,17 @@
 """The types behind the settings: `Setting`, a row of `table.py`, and the records that `load.py` fills from the rows."""
 
+from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path
 from typing import Any, Generic
 
+from rmqcluster.base.config import files, parse
 from rmqcluster.base.config.container_setup import ContainerSetup
 from rmqcluster.base.config.parse import Parser, T
 from rmqcluster.base.config.policy import MONITOR_USER as MONITOR_USER
 from rmqcluster.base.config.policy import Policy, Removal
+from rmqcluster.errors import ConfigurationError
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,12 +105,20 @@ class RedisSettings:
     url: Secret | None = None
     tls: bool = False  # applies to `host` and `port`; with a URL, its scheme decides
     ca: Path | None = None  # CAs that are trusted in addition to the system's
+    host_file: Path | None = None
+
+    def current_host(self) -> str:
+        """Return the host that `host_file` names now, or `host` if there is no such file with a valid name."""
+        if self.host_file is not None:
+            with suppress(ConfigurationError, ValueError):
+                return parse.host(files.read_text(self.host_file).strip())
+        return self.host
 
     @property
     def address(self) -> str:
         """The `host:port` to show in messages. It never includes the credentials."""
         if self.url is None:
-            return f"{self.host}:{self.port}"
+            return f"{self.current_host()}:{self.port}"
         without_scheme = self.url.value.split("://", 1)[-1]
         without_login = without_scheme.rsplit("@", 1)[-1]
         return without_login.split("/", 1)[0].split("?", 1)[0]

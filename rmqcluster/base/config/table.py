@@ -41,6 +41,8 @@ _visible = parse.pattern(r"[\x21-\x7e]{1,255}", "up to 255 visible ASCII charact
 
 REDIS_HOST = _redis.shown("REDIS_HOST", "redis", parse.host)
 """host name or address of Redis"""
+REDIS_HOST_FILE = _redis.shown("REDIS_HOST_FILE", None, parse.absolute_path)
+"""a file whose host name wins over REDIS_HOST; it is read at every reconnect, so Redis can move without a restart"""
 REDIS_PORT = _redis.shown("REDIS_PORT", "6379", parse.port)
 """port of Redis"""
 REDIS_TLS = _redis.shown("REDIS_TLS", "false", parse.boolean)

@@ -12,6 +12,7 @@ the query may give the paths `ssl_ca_certs`, `ssl_certfile` and `ssl_keyfile`. F
 to switch that off.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import SplitResult, parse_qsl, unquote, urlsplit
@@ -53,6 +54,7 @@ class Address:
     tls_files: dict[str, str] = field(default_factory=dict)  # paths, by the name of redis-py's option
     database: int = 0
     only_ca: Path | None = None  # a file of CAs that is trusted instead of the system's
+    find_host: Callable[[], str] | None = None  # if Redis may move, this replaces the host for each new connection
 
 
 def read_address(settings: RedisSettings) -> Address:
@@ -63,7 +65,9 @@ def read_address(settings: RedisSettings) -> Address:
     """
     if settings.url is None:
         login = Login(settings.user, settings.password, settings.password_file)
-        return Address(((settings.host, settings.port),), login, tls=settings.tls, only_ca=settings.ca)
+        places = ((settings.current_host(), settings.port),)
+        find_host = settings.current_host if settings.host_file else None
+        return Address(places, login, tls=settings.tls, only_ca=settings.ca, find_host=find_host)
     parts = urlsplit(settings.url.value)
     if parts.scheme == "redis+sentinel":
         return _sentinels(parts, settings)

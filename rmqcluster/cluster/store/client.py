@@ -6,6 +6,7 @@ command.
 """
 
 import socket
+from collections.abc import Callable
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
@@ -56,11 +57,14 @@ class FreshLogin(CredentialProvider):
 class _Connection(redis.Connection):
     """A connection whose DNS lookup has a timeout. redis-py's own would wait as long as the resolver takes."""
 
-    def __init__(self, lookup_seconds: float, **options: Any) -> None:
+    def __init__(self, lookup_seconds: float, find_host: Callable[[], str] | None = None, **options: Any) -> None:
         super().__init__(**options)  # type: ignore[no-untyped-call]
         self._lookup_seconds = lookup_seconds
+        self._find_host = find_host
 
     def _connect(self) -> socket.socket:
+        if self._find_host:
+            self.host = self._find_host()
         try:
             addresses = resolved(self.host, self.port, self._lookup_seconds)
         except TimeoutError as error:  # redis-py would blame a TimeoutError on a slow server
@@ -203,6 +207,8 @@ def _options(address: Address, name: str, seconds: float, connect_seconds: float
         "health_check_interval": 0,
         **_without_library_name(),
     }
+    if address.find_host:
+        options["find_host"] = address.find_host
     if address.login:
         options |= {"credential_provider": FreshLogin(address.login), "redis_connect_func": _log_in}
     if address.tls and address.only_ca is None:

@@ -350,6 +350,7 @@ class RedisStore:
             except StoreUnavailable:
                 connection.connection_pool.disconnect()
                 self._expiries.renew()
+                self._address = self._settings.redis.address
                 raise
 
     def _check_server(self) -> None:

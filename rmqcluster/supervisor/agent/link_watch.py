@@ -90,7 +90,7 @@ class LinkWatch:
         self._clock = clock
         self._spawn = spawn
         self._stalls = stalls
-        self._redis = redis
+        self.redis = redis
         self._lock = threading.Lock()
         self._observation: Observation | None = None
         self._own: LinkReport | None = None
@@ -126,11 +126,11 @@ class LinkWatch:
             for node, address in (recorded | announced).items()
             if node != o.me
         }
-        return addresses | ({REDIS: self._redis} if self._redis is not None and o.store is None else {})
+        return addresses | ({REDIS: self.redis} if self.redis is not None and o.store is None else {})
 
     def _peer_at(self, node: str, host: str, port: int) -> _Peer:
         known = self._peers.get(node)
-        return known if known is not None and known.port == port else _Peer(host, port)
+        return known if known is not None and (known.host, known.port) == (host, port) else _Peer(host, port)
 
     def view(self) -> LinkView:
         """Return the latest reports."""

@@ -69,6 +69,9 @@ class LinkService:
     def step(self) -> float:
         """Step both watches, and return the seconds until the next step."""
         pause_seconds = self._stalls.step()
+        redis = self._settings.redis
+        if redis.host_file and not redis.url:  # Redis may have moved
+            self.watch.redis = redis.current_host(), redis.port
         self.watch.step()
         return pause_seconds
 

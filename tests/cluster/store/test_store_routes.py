@@ -5,10 +5,12 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+import redis
 
 from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import RedisSettings, Secret, Settings
 from rmqcluster.cluster.core.actions import ReleaseLease, TakeLease
+from rmqcluster.cluster.store import client
 from rmqcluster.cluster.store.address import Login, read_address
 from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.errors import ConfigurationError, StoreUnavailable
@@ -186,3 +188,19 @@ def test_tls_is_verified(tmp_path: Path):
                 by_settings(ca, REDIS_HOST=host)
         with pytest.raises(StoreUnavailable, match="No such file"):
             by_settings(tmp_path / "absent", REDIS_HOST="127.0.0.1")
+
+
+@pytest.mark.redis
+def test_a_client_follows_the_host_in_its_file(tmp_path: Path):
+    file = tmp_path / "host"
+    file.write_text("127.0.0.2\n")
+    with redis_server(tmp_path) as server:
+        settings = load({"REDIS_HOST_FILE": str(file), "REDIS_PORT": str(server.port)}, None, role="client")
+        with closing(client.connect(settings, "test", PATIENCE_SECONDS)) as connection:
+            with pytest.raises(redis.ConnectionError):
+                connection.ping()
+
+            file.write_text("127.0.0.1\r\n")
+
+            assert connection.ping()
+            assert settings.redis.address == f"127.0.0.1:{server.port}"
