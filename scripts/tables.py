@@ -25,7 +25,7 @@ from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.rules.engine import Rule
 from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 from rmqcluster.cluster.status.model import MemberStatus, OperationStatus, Status, Verdict
-from rmqcluster.cluster.store.keys import CHANNELS, COMMANDS, KEYS
+from rmqcluster.cluster.store.keys import KEYS, rights
 from rmqcluster.supervisor.api import metrics
 from rmqcluster.supervisor.api.routes import TABLE as ROUTES
 from rmqcluster.tasks.scheduling import metrics as task_metrics
@@ -70,12 +70,6 @@ def keys() -> str:
     lines = ["| key | type | lives | written by | meaning |", "|---|---|---|---|---|"]
     lines += [f"| `{k.name}` | {k.type} | {k.ttl} | {k.writer} | {k.meaning} |" for k in KEYS]
     return "\n".join(lines)
-
-
-def rights() -> str:
-    """Of the members' user in Redis, its keys apart."""
-    granted = [*(f"&{channel}" for channel in CHANNELS), "-@all", *(f"+{command}" for command in COMMANDS)]
-    return " ".join(["resetchannels", *granted])
 
 
 def acl() -> str:

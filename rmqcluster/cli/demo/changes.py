@@ -3,9 +3,7 @@
 `link` is the demo's directory as the operator names it, which may be a symbolic link to the real one.
 """
 
-import json
 from collections.abc import Sequence
-from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -15,7 +13,7 @@ from rmqcluster.cli import rollout
 from rmqcluster.cli.rollout import PlanOptions
 from rmqcluster.cli.session import Session
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
-from rmqcluster.cli.watch.survey import survey, surveyed
+from rmqcluster.cli.watch.survey import survey_output
 from rmqcluster.deploy.demo import change, layout, rabbitmq, rotation, state, upgrade
 from rmqcluster.deploy.demo.change import DemoRequest
 from rmqcluster.deploy.demo.platform import NUMBERS, DemoPlatform, WantedDemo
@@ -112,11 +110,4 @@ def _platform(demo: DemoState, wanted: WantedDemo | None = None) -> DemoPlatform
 
 
 def _survey(arguments: Sequence[str]) -> Completed:
-    """Do what the `survey` command does with these arguments, but within this process. `--schedulers` is ignored."""
-    params = survey.make_context("survey", list(arguments)).params
-    session = Session(demo=True)
-    with closing(session.store):
-        document = surveyed(
-            session, params["note"], params["node"], params["end_note"], params["login"], params["message"]
-        )
-    return Completed(0, json.dumps(document).encode())
+    return Completed(0, survey_output(Session(demo=True), arguments))

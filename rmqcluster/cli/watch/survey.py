@@ -8,7 +8,9 @@ is being restarted. `--end-note` removes the note. `--schedulers` records how ma
 with a test message.
 """
 
-from contextlib import suppress
+import json
+from collections.abc import Sequence
+from contextlib import closing, suppress
 from dataclasses import asdict
 from typing import Any
 
@@ -52,6 +54,16 @@ def survey(
     if schedulers is not None:
         session.store.note_schedulers(schedulers)
     echo_json(surveyed(session, note, node, end_note, login, message), indent=None)
+
+
+def survey_output(session: Session, arguments: Sequence[str]) -> bytes:
+    """Do what the command does with these arguments, but within this process. `--schedulers` is ignored."""
+    params = survey.make_context("survey", list(arguments)).params
+    with closing(session.store):
+        document = surveyed(
+            session, params["note"], params["node"], params["end_note"], params["login"], params["message"]
+        )
+    return json.dumps(document).encode()
 
 
 def surveyed(

@@ -107,3 +107,9 @@ class Keys:
 
 OF_NODE = ("heartbeat", "announcement", "owner", "generation", "written")
 """The keys that each node has, as the names of the methods of `Keys` that build them."""
+
+
+def rights() -> str:
+    """Return the ACL rules for the channels and commands that the members' user in Redis needs."""
+    granted = [*(f"&{channel}" for channel in CHANNELS), "-@all", *(f"+{command}" for command in COMMANDS)]
+    return " ".join(["resetchannels", *granted])

@@ -16,7 +16,6 @@ from rmqcluster import __version__
 from rmqcluster.base.commands import DEMO, DemoCommand
 from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import TlsMode
-from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import Say, printable
 from rmqcluster.broker.conf import validation
 from rmqcluster.broker.version import Scripts
@@ -43,7 +42,7 @@ from rmqcluster.deploy.demo.state import MARKER, DemoState, NodeState, tls_envir
 from rmqcluster.deploy.rollout.loop import request_restart
 from rmqcluster.deploy.rollout.model import SIZES, Consent, Intent, RolloutPlan, Step, StepKind
 from rmqcluster.deploy.rollout.questions import Observer
-from rmqcluster.deploy.rollout.results import last_words
+from rmqcluster.deploy.rollout.results import validation_findings
 from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused
 
 VALIDATE_SECONDS = 120.0
@@ -270,11 +269,7 @@ def _validated(demo: DemoState, wanted: WantedDemo) -> tuple[list[str], list[str
     """Run `rmqcluster validate` on the user's files with the wanted RabbitMQ, and return its problems and warnings."""
     with _wanted_environment(demo, wanted) as environment:
         result = platform.run(("validate", "--json"), environment, demo.directory, VALIDATE_SECONDS)
-    try:
-        report = parse_json(result.out)
-        return list(map(str, report["problems"])), list(map(str, report["warnings"]))
-    except (ValueError, KeyError, TypeError):
-        return [f"the files in {demo.directory} could not be validated: {last_words(result)}"], []
+    return validation_findings(result, demo.directory)
 
 
 def _with_tls(demo: DemoState, member: NodeState, mode: TlsMode, scratch: Path) -> dict[str, str]:

@@ -16,7 +16,7 @@ from rmqcluster.base.config import table
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.cluster.core import versions
 from rmqcluster.deploy.demo.layout import Owner
-from rmqcluster.deploy.rollout.files import setting_notes
+from rmqcluster.deploy.rollout.files import setting_differences
 from rmqcluster.errors import ConfigurationError
 
 # The settings that are passed on.
@@ -96,13 +96,5 @@ def differences(before: Values, wanted: Values, release: str = __version__) -> l
     for setting in ROWS:
         old = before.get(setting.name) or setting.default
         new = wanted.get(setting.name) or setting.default
-        if old != new:
-            if not setting.secret:
-                change = f"{old or 'not set'} -> {new or 'not set'}"
-            elif old and new:
-                change = "changed"
-            else:
-                change = "set" if new else "removed"
-            lines.append(f"{setting.name}: {change}")
-            lines += setting_notes(setting.name, new or "")
+        lines += setting_differences(setting.name, old, new, is_secret=setting.secret)
     return lines

@@ -22,7 +22,7 @@ from rmqcluster.deploy.demo.layout import Owner
 from rmqcluster.deploy.demo.state import HOST, DemoState, NodeState, TlsUse
 from rmqcluster.deploy.demo.tcp_ports import free_ports
 from rmqcluster.deploy.pki.model import RENEW_WITHIN, Leaf, PemFiles
-from rmqcluster.deploy.rollout.tls import TlsStage, next_stage, parse_stage
+from rmqcluster.deploy.rollout import tls as stages
 from rmqcluster.errors import PlatformUnavailable, StoreUnavailable, WrongArgument
 
 _NAMES = ("localhost", HOST)
@@ -36,7 +36,7 @@ REDIS_STOP_SECONDS = 3.0
 def mode_of(text: str) -> TlsMode:
     """Parse the value of the variable TLS or the option --tls. Raises WrongArgument if it is invalid."""
     try:
-        return TlsMode(parse_stage(text))
+        return TlsMode(stages.parse_stage(text))
     except ValueError as error:
         raise WrongArgument(f"TLS has to be {error}") from None
 
@@ -48,10 +48,7 @@ def next_mode(demo: DemoState, goal: TlsMode | None) -> TlsMode:
     """
     if goal is None:
         return demo.tls
-    # The demo needs no stage `unused`, and takes `both` for it: its own clients leave the TLS ports during the
-    # same change that closes them.
-    stages = {node.tls.mode for node in demo.nodes} - {TlsMode.BOTH}
-    return goal if next_stage(TlsStage(goal), stages) is TlsStage(goal) else TlsMode.BOTH
+    return stages.next_mode(goal, {node.tls.mode for node in demo.nodes})
 
 
 def remaining(goal: TlsMode | None, mode: TlsMode) -> tuple[str, ...]:

@@ -43,6 +43,19 @@ def file_differences(name: str, before: bytes | None, after: bytes) -> list[str]
     return [f"{name}: {line}" for line in details or ["changed"]]
 
 
+def setting_differences(name: str, old: str | None, new: str | None, *, is_secret: bool) -> list[str]:
+    """Return a plan's lines for a variable, if its value changes. None means that it is not set."""
+    if old == new:
+        return []
+    if not is_secret:
+        change = f"{old or 'not set'} -> {new or 'not set'}"
+    elif old and new:
+        change = "changed"
+    else:
+        change = "set" if new else "removed"
+    return [f"{name}: {change}", *setting_notes(name, new or "")]
+
+
 def setting_notes(name: str, wanted: str) -> list[str]:
     """Return the explanations that a plan adds when the variable `name` changes to the value `wanted`."""
     if (name, wanted) == (table.PEER_TIMEOUT.name, table.PEER_TIMEOUT.default):

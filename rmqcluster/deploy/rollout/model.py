@@ -1,6 +1,6 @@
 """The records that a rollout works with, and the `Platform` interface through which it acts.
 
-A platform is Docker Swarm or the demo. It reports a `Deployment`, which compares what is deployed with what is
+A platform is Swarm, the demo or plain hosts. It reports a `Deployment`, which compares what is deployed with what is
 *wanted*, that is, with the operator's present files and settings. Together with the cluster's own report (a `Survey`),
 that makes an `Observed`, from which `planner.py` derives a `RolloutPlan`.
 """
@@ -304,7 +304,7 @@ class RolloutPlan:
 
 
 class Platform(Protocol):
-    """What runs the members: Docker Swarm or the demo. It knows what is deployed and what is wanted.
+    """What runs the members: Docker Swarm, the demo or plain hosts. It knows what is deployed and what is wanted.
 
     Any method may raise PlatformUnavailable. A running `Rollout` then observes and tries again, until its deadline.
     """

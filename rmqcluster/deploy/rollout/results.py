@@ -45,6 +45,15 @@ def refusal_code(said: Completed) -> str | None:
     return document(said).get("code") or next(codes_from_text, None)
 
 
+def validation_findings(said: Completed, directory: object) -> tuple[list[str], list[str]]:
+    """Return the problems and warnings that `validate --json` has printed about the files in `directory`."""
+    try:
+        report = document(said)
+        return list(map(str, report["problems"])), list(map(str, report["warnings"]))
+    except (KeyError, TypeError):
+        return [f"the files in {directory} could not be validated: {last_words(said)}"], []
+
+
 def check_switched(said: Completed) -> None:
     """Check that `switch-cookie` has succeeded.
 

@@ -8,6 +8,7 @@ from collections.abc import Set
 from enum import StrEnum
 
 from rmqcluster.base.config import parse
+from rmqcluster.base.config.settings import TlsMode
 
 
 class TlsStage(StrEnum):
@@ -44,6 +45,15 @@ def next_stage(
     if wanted is TlsStage.OFF and (members | clients) & encrypted:
         return TlsStage.UNUSED
     return wanted
+
+
+def next_mode(goal: TlsMode, members: Set[TlsMode]) -> TlsMode:
+    """Return the mode to roll out next on the way to `goal`, for members that run in these modes.
+
+    This is for a platform that needs no stage `unused`, because its own clients leave the TLS ports during the same
+    change that closes them.
+    """
+    return goal if next_stage(TlsStage(goal), members - {TlsMode.BOTH}) is TlsStage(goal) else TlsMode.BOTH
 
 
 def together(before: str, after: str, *, has_expired: bool = False) -> str:
