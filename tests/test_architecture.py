@@ -209,7 +209,7 @@ def test_banned_calls() -> None:
 MAY_USE_SUBPROCESS = {
     "base/process/programs.py",
     *("base/process/children.py", "base/process/launch.py", "deploy/demo/services.py"),  # programs that keep running
-    *("operate/backup/streams.py", "tasks/worker/slots.py"),  # conversations over pipes
+    *("deploy/hosts/ssh.py", "operate/backup/streams.py", "tasks/worker/slots.py"),  # conversations over pipes
 }
 
 

@@ -26,6 +26,7 @@ from rmqcluster.operate.targets.base import ClusterTarget
 from rmqcluster.operate.targets.choice import Endpoint, Named, chosen
 from rmqcluster.operate.targets.local import DemoTarget, LocalTarget
 from rmqcluster.operate.targets.opening import open_target
+from rmqcluster.operate.targets.over_ssh import SshTarget
 
 if TYPE_CHECKING:  # it needs Docker's SDK, which the image does not have
     from rmqcluster.operate.targets.stack import StackTarget
@@ -97,7 +98,8 @@ def _looked_up(context: click.Context, read: Callable[[ClusterTarget], list[T]])
         with suppress(Exception):
             choice = chosen(_named(context), Endpoint.REDIS, Path.cwd(), os.environ)
             with open_target(choice) as target:
-                names.extend(read(target))
+                if not isinstance(target, SshTarget):  # a key press is no reason to log in to a host
+                    names.extend(read(target))
 
     thread = threading.Thread(target=look_up, name="completion", daemon=True)
     with redirect_stdout(io.StringIO()), redirect_stderr(io.StringIO()):

@@ -6,6 +6,8 @@ There are two kinds of command that act on a cluster:
   stack's containers, unless it gives a function `on_stack` to run in its place.
 - With `target_options`, it needs this host's files or Docker engine, and gets a `ClusterTarget`. It always runs on this
   host.
+
+`over_ssh.py` says what each kind does for hosts that `up` deploys.
 """
 
 import json
@@ -14,7 +16,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import click
 
-from rmqcluster.cli import forwarding
+from rmqcluster.cli import forwarding, over_ssh
 from rmqcluster.cli.named_cluster import STACK_OPTION, current_target, demo_option, stack_option
 from rmqcluster.cli.terminal import say
 from rmqcluster.errors import BrokerUnavailable, ExitCode, NotRunning, StoreUnavailable
@@ -22,6 +24,7 @@ from rmqcluster.operate.session import Session as Session
 from rmqcluster.operate.targets.base import ClusterTarget
 from rmqcluster.operate.targets.choice import Endpoint
 from rmqcluster.operate.targets.local import LocalTarget
+from rmqcluster.operate.targets.over_ssh import SshTarget
 
 if TYPE_CHECKING:
     from rmqcluster.operate.targets.stack import StackTarget
@@ -39,6 +42,8 @@ def target_options(endpoint: Endpoint = Endpoint.REDIS) -> Callable[[F], F]:
     def decorate(function: F) -> F:
         def with_target(*args: Any, **options: Any) -> Any:
             target = current_target(endpoint)
+            if isinstance(target, SshTarget):
+                over_ssh.refuse_unless_built()
             return _with_start_advice(target, lambda: function(target, *args, **options))
 
         return _choosing(with_target, function)
@@ -61,6 +66,8 @@ def command_options(
             target = current_target(endpoint)
             if isinstance(target, LocalTarget):
                 return _with_start_advice(target, lambda: function(target.session, *args, **options))
+            if isinstance(target, SshTarget):
+                return over_ssh.forward(target, endpoint)
             if on_stack is not None:
                 return on_stack(target, *args, **options)
             arguments = forwarding.command_line(click.get_current_context())

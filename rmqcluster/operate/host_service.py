@@ -10,13 +10,13 @@ from rmqcluster.base.config import env_file, files, host_settings, parse, table
 from rmqcluster.base.config.systemd_syntax import disagreements
 from rmqcluster.base.process import programs
 from rmqcluster.base.process.privileges import BROKER_USER
+from rmqcluster.deploy.hosts.layout import MEMBER_FILES, NEEDRESTART, NEEDRESTART_LINE
 from rmqcluster.errors import ConfigurationError
 
 UNIT = "rmqcluster.service"
 HIDDEN = ("/home", "/root", "/run/user")  # the directories that the unit's ProtectHome hides from the service
 SYSTEMD_RUNS = Path("/run/systemd/system")
-NEEDRESTART_FILE = Path("/etc/needrestart/conf.d/rmqcluster.conf")
-NEEDRESTART_LINE = "$nrconf{override_rc}{qr(^rmqcluster)} = 0;"
+NEEDRESTART_FILE = Path(MEMBER_FILES[NEEDRESTART].path)
 SYSTEMCTL_SECONDS = 30
 
 

@@ -1,7 +1,7 @@
 """The commands that change a cluster while it serves: `up`, `scale`, `restart`, `rotate` and `app`.
 
-Each hands its work to `cli/demo` or `cli/swarm`. Plain hosts support none of them, so `as_stack` raises an error there,
-whose advice is its second argument.
+Each hands its work to `cli/demo`, `cli/hosts` or `cli/swarm`. Typed on a plain host itself, none of them works, so
+`as_stack` raises an error there, whose advice is its second argument.
 """
 
 from dataclasses import replace
@@ -18,6 +18,7 @@ from rmqcluster.cli.rollout import PlanOptions, plan_options
 from rmqcluster.cli.session import target_options
 from rmqcluster.operate.targets.base import ClusterTarget
 from rmqcluster.operate.targets.local import DemoTarget
+from rmqcluster.operate.targets.over_ssh import SshTarget
 
 
 @click.command()
@@ -36,6 +37,11 @@ def up(target: ClusterTarget, options: PlanOptions, reuse_secrets: bool, reclaim
         refuse_options("the demo", {"--reuse-secrets": "It keeps no secrets that were rotated out: leave it out"})
         refuse_options("the demo", {"--reclaim-volumes": "It has no .env to lose: leave it out"})
         return demo.bring_up(demo.requested(**shape), options)
+    if isinstance(target, SshTarget):
+        from rmqcluster.cli.hosts import changes as hosts
+
+        refuse_options("hosts", hosts.advice_by_option())
+        return hosts.up(target, replace(options, reuse_secrets=reuse_secrets), {})
     stack = as_stack(
         target,
         "start each member with  systemctl enable --now rmqcluster  and apply edited definitions with  "
@@ -62,6 +68,10 @@ def scale(target: ClusterTarget, size: str, options: PlanOptions) -> int:
     """Grow or shrink to 1, 3, 5 or 7 members. A stack keeps the size in its .env."""
     if isinstance(target, DemoTarget):
         return demo.resize(size, options)
+    if isinstance(target, SshTarget):
+        from rmqcluster.cli.hosts import changes as hosts
+
+        return hosts.resize(target, size, options)
     stack = as_stack(
         target,
         "set RMQCLUSTER_SIZE on the members that stay or join, and restart them one at a time. "
@@ -82,6 +92,10 @@ def restart(target: ClusterTarget, options: PlanOptions) -> int:
     """
     if isinstance(target, DemoTarget):
         return demo.restart_members(options)
+    if isinstance(target, SshTarget):
+        from rmqcluster.cli.hosts import changes as hosts
+
+        return hosts.restart(target, options)
     drain = Command('drain "$(hostname -s)" --wait')
     stack = as_stack(
         target,
@@ -104,6 +118,10 @@ def rotate(target: ClusterTarget, names: tuple[str, ...], everything: bool, opti
     """
     if isinstance(target, DemoTarget):
         return demo.rotate_secrets(names, everything, options)
+    if isinstance(target, SshTarget):
+        from rmqcluster.cli.hosts import changes as hosts
+
+        return hosts.rotate(target, names, options, everything=everything)
     stack = as_stack(
         target,
         "change the secret in each member's settings, and restart the members one at a time. "

@@ -14,6 +14,7 @@ from rmqcluster.deploy.demo import acts as demo_acts
 from rmqcluster.errors import ExitCode
 from rmqcluster.operate.targets.base import ClusterTarget
 from rmqcluster.operate.targets.local import DemoTarget
+from rmqcluster.operate.targets.over_ssh import SshTarget
 
 DEMO_NAME = "demo"
 STOP_ON_HOSTS = "type on each host:  systemctl stop rmqcluster"
@@ -28,6 +29,10 @@ def down(target: ClusterTarget, options: RunOptions) -> int:
 
     A stack loses its services, network, configs and secrets, and keeps its volumes.
     """
+    if isinstance(target, SshTarget):
+        from rmqcluster.cli.hosts import changes as hosts
+
+        return hosts.down(target, options)
 
     def stop(progress: Say) -> Printout:
         _stop(target, progress)

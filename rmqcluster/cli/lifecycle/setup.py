@@ -14,7 +14,7 @@ import click
 
 from rmqcluster.base.commands import Command
 from rmqcluster.base.config import parse
-from rmqcluster.cli import validate
+from rmqcluster.cli import over_ssh, validate
 from rmqcluster.cli.app_environment import echo_environment
 from rmqcluster.cli.demo import app as demo_app
 from rmqcluster.cli.lifecycle import clients
@@ -35,6 +35,7 @@ from rmqcluster.errors import ConfigurationError, StoreRefused, StoreUnavailable
 from rmqcluster.operate.targets.base import ClusterTarget
 from rmqcluster.operate.targets.choice import observe
 from rmqcluster.operate.targets.local import DemoTarget, HostsTarget, LocalTarget
+from rmqcluster.operate.targets.over_ssh import SshTarget
 
 if TYPE_CHECKING:
     from rmqcluster.operate.targets.stack import StackTarget
@@ -75,6 +76,7 @@ def _checked_registry(_context: click.Context, _option: click.Parameter, text: s
     help="Make durable queues quorum queues by default in these virtual hosts. Give names separated by commas, or all.",
 )
 @click.option("--no-tasks", is_flag=True, help="Leave out schedulers, workers and PostgreSQL.")
+@click.option("--hosts", metavar="HOSTS", help="Deploy over ssh, without Swarm. Give [USER@]HOST, separated by commas.")
 @target_options()
 def init(
     target: ClusterTarget,
@@ -85,6 +87,7 @@ def init(
     no_tasks: bool = False,
     production: bool = False,
     registry: str | None = None,
+    hosts: str | None = None,
 ) -> None:
     """Write a stack's files, .env and .gitignore into DIR, by default here. Edits are kept.
 
@@ -106,7 +109,21 @@ def init(
         production=production,
         registry=registry,
     )
-    write_files(directory or Path(), overwrite=overwrite, choices=choices)
+    if hosts is not None or observe(directory or Path(), {}).is_of_hosts:
+        _init_hosts(directory or Path(), hosts, overwrite, choices)
+    else:
+        write_files(directory or Path(), overwrite=overwrite, choices=choices)
+
+
+def _init_hosts(directory: Path, hosts: str | None, overwrite: bool, choices: dict[str, str]) -> None:
+    from rmqcluster.cli.hosts.directory import write_files
+
+    if hosts is None:
+        raise WrongArgument("that directory deploys to hosts. Nothing was done. Add --hosts, or give another DIR")
+    if named(click.get_current_context()).stack is not None:
+        raise WrongArgument("both hosts and a stack are named. Nothing was done. Give either --hosts or --stack")
+    refuse_options("hosts", {"--single-host": "Name one host in --hosts", "--registry": "They need no image"})
+    write_files(directory, hosts, overwrite=overwrite, settings=choices)
 
 
 def _directory_of_named_stack(stack: "StackTarget", typed: Path | None) -> Path:
@@ -154,6 +171,11 @@ def check(target: ClusterTarget, before_build: bool, as_json: bool) -> int:
     For a stack it also checks the Swarm, labels, secrets and images. On plain hosts, run it in a member's environment;
     it also tries Redis. Exits with 78 if there are problems.
     """
+    if isinstance(target, SshTarget):
+        from rmqcluster.cli.hosts import changes as hosts
+
+        refuse_options("a cluster without images", {"--before-build": "Leave it out"})
+        return validate.report(hosts.check(target), as_json)
     if not isinstance(target, LocalTarget):
         return validate.report(_check_stack(cast("StackTarget", target), before_build), as_json)
     refuse_options("a cluster without images", {"--before-build": "Leave it out, or name a stack with --stack"})
@@ -222,10 +244,13 @@ def render(target: ClusterTarget) -> None:
     help="Add N to each port that HAProxy listens on, so that it can share a host with a member.",
 )
 @target_options()
-def haproxy(target: ClusterTarget, port_offset: int) -> None:
+def haproxy(target: ClusterTarget, port_offset: int) -> int:
     """Print a configuration for HAProxy in front of the members."""
+    if isinstance(target, SshTarget):
+        return over_ssh.forward(target)
     note_overriding(target)
     click.echo(clients.haproxy_configuration(target, port_offset), nl=False)
+    return 0
 
 
 @click.command()
@@ -240,6 +265,10 @@ def env(target: ClusterTarget, as_json: bool) -> None:
     note_overriding(target)
     if isinstance(target, DemoTarget):
         environment = demo_app.environment()
+    elif isinstance(target, SshTarget):
+        from rmqcluster.cli.hosts import clients as host_clients
+
+        environment = host_clients.environment(target.project)
     elif isinstance(target, HostsTarget):
         environment = clients.environment_of_hosts(target)
     else:

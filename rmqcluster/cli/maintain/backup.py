@@ -20,6 +20,7 @@ from rmqcluster.operate.backup.restoring import DEFINITIONS, TASKS
 from rmqcluster.operate.backup.site import BackupSite, local_database, stack_database
 from rmqcluster.operate.targets.base import ClusterTarget
 from rmqcluster.operate.targets.local import LocalTarget
+from rmqcluster.operate.targets.over_ssh import SshTarget
 
 if TYPE_CHECKING:  # it needs Docker's SDK, which the image does not have
     from rmqcluster.operate.targets.stack import StackTarget
@@ -46,7 +47,12 @@ def backup(target: ClusterTarget, file: Path, only: str | None, as_json: bool, k
     It never asks. An earlier backup is replaced or deleted only after the new one was read back.
     """
     code = run_backup(_site(target), file, only, as_json=as_json, keep=keep)
-    if not isinstance(target, LocalTarget):
+    if isinstance(target, SshTarget):
+        from rmqcluster.deploy.swarm.project import gitignore
+
+        for line in gitignore.protect(target.directory, {}, [file]):
+            warn(line)
+    elif not isinstance(target, LocalTarget):
         _keep_from_git(cast("StackTarget", target), file)
     return code
 
@@ -82,6 +88,8 @@ def _site(target: ClusterTarget) -> BackupSite:
 
     if isinstance(target, LocalTarget):
         return BackupSite(ask, partial(local_database, target.session))
+    if isinstance(target, SshTarget):
+        return BackupSite(ask, lambda: "`up` runs no task database on hosts")
     return BackupSite(ask, partial(stack_database, cast("StackTarget", target).inside))
 
 

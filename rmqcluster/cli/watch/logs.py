@@ -1,7 +1,7 @@
 """The `logs` command, which merges by time the logs of the demo's members, or of all services of a stack.
 
-This module reads the demo's log files, and `stack_logs.py` reads a stack's logs. On plain hosts, the command only says
-how to use journalctl.
+This module reads the demo's log files, `stack_logs.py` a stack's logs, and `host_logs.py` those of hosts over ssh.
+Typed on a plain host itself, the command only says how to use journalctl.
 """
 
 import heapq
@@ -29,6 +29,7 @@ from rmqcluster.deploy.demo.state import DemoState, NodeState
 from rmqcluster.errors import NotRunning, OperationRefused
 from rmqcluster.operate.targets.base import ClusterTarget
 from rmqcluster.operate.targets.local import DemoTarget, HostsTarget
+from rmqcluster.operate.targets.over_ssh import SshTarget
 
 if TYPE_CHECKING:
     from rmqcluster.operate.targets.stack import StackTarget
@@ -113,6 +114,10 @@ def logs(
     query = LogQuery((*members, *names), lines or (None if since else LINES), since, level, follow, as_json)
     if isinstance(target, DemoTarget):
         return _of_demo(state.load(target.directory), query)
+    if isinstance(target, SshTarget):
+        from rmqcluster.cli.watch import host_logs
+
+        return host_logs.show(target.fleet(), query, _print)
     if isinstance(target, HostsTarget):
         instead = f"on plain hosts, each member's log is in its host's journal. There, type:  {_journalctl(query)}"
         raise OperationRefused(on_hosts.advice(target, "logs", instead))  # exit code 1, as in earlier releases

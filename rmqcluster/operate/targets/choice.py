@@ -16,7 +16,7 @@ from rmqcluster.base.config import files, table
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.base.config.table import Setting
 from rmqcluster.base.text import printable
-from rmqcluster.cluster.core.hosts import STACK_VARIABLE
+from rmqcluster.cluster.core.hosts import HOSTS_VARIABLE, STACK_VARIABLE
 from rmqcluster.errors import ConfigurationError, WrongArgument
 
 DEFAULT_STACK = "fog"
@@ -25,6 +25,7 @@ DOTENV = ".env"
 _STACK_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
 # Matches the key of the service `rabbitmq1` in a Compose file.
 _FIRST_MEMBER = re.compile(r"""[\r\n][ \t]+["']?rabbitmq1["']?[ \t]*:""")
+_HOSTS_LINE = re.compile(rf"(?:^|[\r\n])[^\w#\r\n]*(?:export\s+)?{HOSTS_VARIABLE}\b")
 _ROLE_LABEL = "rmqcluster.role"  # In every release, `up` finds the members in its Compose file by this label.
 # The usual names of a Compose or stack file that runs members without `up`.
 _PLAIN_FILES = (COMPOSE, "compose.yaml", "docker-compose.yml", "docker-compose.yaml", "compose.dev.yml", "stack.yml")
@@ -82,7 +83,14 @@ class TheStack:
     option: str = ""  # the option that a suggested command needs in order to act on the same stack
 
 
-Choice = TheDemo | TheSettings | TheStack
+@dataclass(frozen=True, slots=True)
+class TheSshHosts:
+    """The choice of the hosts that `up` deploys over ssh from this directory."""
+
+    directory: Path
+
+
+Choice = TheDemo | TheSettings | TheStack | TheSshHosts
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,6 +103,7 @@ class Directory:
     stack_in_file: str  # the stack's name in `.env` or in the file that ENV_FILE names; by default DEFAULT_STACK
     has_other_env_file: bool  # ENV_FILE names a stack's settings file other than `.env`
     has_dotenv: bool
+    is_of_hosts: bool = False  # its `.env` names the hosts to which `up` deploys over ssh
 
 
 def chosen(named: Named, endpoint: Endpoint, path: Path, environ: Mapping[str, str]) -> Choice:
@@ -123,7 +132,9 @@ def observe(path: Path, environ: Mapping[str, str]) -> Directory:
     )
     settings = Reader(environ, dotenv, lenient=True).values
     stack = file_values.get("STACK") or DEFAULT_STACK
-    return Directory(path, _has_stack_file(path), settings, stack, has_other_env_file, dotenv.is_file())
+    # The line counts even if it is malformed, because a typo must not redirect a command to another cluster.
+    is_of_hosts = dotenv.is_file() and _HOSTS_LINE.search(_text_of(dotenv)) is not None
+    return Directory(path, _has_stack_file(path), settings, stack, has_other_env_file, dotenv.is_file(), is_of_hosts)
 
 
 def _has_stack_file(path: Path) -> bool:
@@ -182,9 +193,10 @@ def choose(
         choice = TheStack(here.path, option=_option_for(here, environ))
     else:
         choice = _by_surroundings(endpoint, here, environ)
-    if isinstance(choice, TheStack) and environ.get("TARGET") == "demo":
+    if isinstance(choice, TheStack | TheSshHosts) and environ.get("TARGET") == "demo":
+        cluster = "a stack" if isinstance(choice, TheStack) else "this directory's hosts"
         raise WrongArgument(
-            f"TARGET=demo names the demo, and this command would act on a stack. {_NOTHING_DONE}. "
+            f"TARGET=demo names the demo, and this command would act on {cluster}. {_NOTHING_DONE}. "
             "Unset TARGET, or give --demo"
         )
     return choice
@@ -241,6 +253,8 @@ def _by_surroundings(endpoint: Endpoint, here: Directory, environ: Mapping[str, 
     if here.is_of_stack:
         overriding = _outside(endpoint, here.settings)
         return TheSettings(overriding) if overriding else TheStack(here.path)
+    if here.is_of_hosts:
+        return TheSshHosts(here.path)
     # Other platforms have a variable STACK too, so it counts only where no setting could mean another cluster.
     has_settings = any(table.is_known(name) for name in here.settings)
     if (name := environ.get("STACK")) and not has_settings:

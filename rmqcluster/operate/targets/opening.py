@@ -2,8 +2,9 @@
 
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.operate.targets.base import ClusterTarget
-from rmqcluster.operate.targets.choice import Choice, TheDemo, TheSettings
+from rmqcluster.operate.targets.choice import Choice, TheDemo, TheSettings, TheSshHosts
 from rmqcluster.operate.targets.local import DemoTarget, HostsTarget
+from rmqcluster.operate.targets.over_ssh import SshTarget
 
 
 def open_target(choice: Choice) -> ClusterTarget:
@@ -15,6 +16,8 @@ def open_target(choice: Choice) -> ClusterTarget:
         return DemoTarget()
     if isinstance(choice, TheSettings):
         return HostsTarget(choice.overriding)
+    if isinstance(choice, TheSshHosts):
+        return SshTarget(choice.directory)
     try:
         from rmqcluster.operate.targets.stack import StackTarget
     except ModuleNotFoundError as missing:

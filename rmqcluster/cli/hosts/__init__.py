@@ -1,0 +1,1 @@
+"""The commands for hosts that `up` deploys over ssh."""

@@ -1,0 +1,159 @@
+"""Checks and changes hosts over ssh: `check`, `up`, `scale`, `rotate`, `restart` and `down`."""
+
+import secrets
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from rmqcluster.base.commands import STATUS, UP, Command
+from rmqcluster.base.config import table
+from rmqcluster.base.config.settings import TlsMode
+from rmqcluster.base.text import Say
+from rmqcluster.cli import rollout
+from rmqcluster.cli.rollout import PlanOptions
+from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, carry_out, confirm
+from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
+from rmqcluster.cli.validate import CheckResult
+from rmqcluster.deploy.hosts import layout, preflight
+from rmqcluster.deploy.hosts.change import HostsChange
+from rmqcluster.deploy.hosts.fleet import HostFleet
+from rmqcluster.deploy.hosts.platform import HostsPlatform
+from rmqcluster.deploy.hosts.project import HostsProject
+from rmqcluster.deploy.rollout.loop import request_restart
+from rmqcluster.deploy.rollout.model import Consent, RolloutPlan
+from rmqcluster.deploy.rollout.questions import Observer
+from rmqcluster.deploy.rollout.rotation import CERTIFICATES, REDIS_PASS, chosen, is_continued
+from rmqcluster.deploy.swarm.project import environment
+from rmqcluster.errors import ConfigurationError, ExitCode, OperationRefused
+from rmqcluster.operate.targets.over_ssh import SshTarget
+
+
+def advice_by_option() -> dict[str, str]:
+    """Return what to do instead of each option of `up` that is not for hosts."""
+    return {
+        "--nodes": f"Type:  {Command('scale N')}",
+        "--tasks": "`up` runs no schedulers or workers there",
+        "--rabbitmq": f"Upgrade the package on all hosts, then type:  {UP}",
+        "--tls": f"Set TLS in .env, then type:  {UP}",
+        "--quorum-vhosts": f"Set {table.QUORUM_VHOSTS.name} in .env, then type:  {UP}",
+        "--reclaim-volumes": f"Each host has the secrets in {layout.HOME / layout.ENV}",
+    }
+
+
+def check(target: SshTarget) -> CheckResult:
+    """Check the directory and all hosts, as `up` does before it changes anything."""
+    try:
+        target.project.check()
+        fleet = _contacted(target, lock=False)
+        plan = HostsChange(fleet).checked(everywhere=True)
+    except ConfigurationError as error:
+        return CheckResult(problems=str(error).splitlines())
+    version = next((facts.installed_version for facts in fleet.facts.values()), None)
+    return CheckResult(version, plan.refusals, plan.warnings)
+
+
+def up(target: SshTarget, options: PlanOptions, edits: Mapping[str, str]) -> int:
+    """Roll out the directory with these `edits` of its `.env`, which are saved once the operator has agreed."""
+    target.project = _edited(target.project, edits)
+    target.project.check()
+    return _roll_out(target, _contacted(target, lock=not options.only_plan), options, edits)
+
+
+def resize(target: SshTarget, size: str, options: PlanOptions) -> int:
+    """Make the first `size` of the listed hosts the members."""
+    return up(target, options, {table.SIZE.name: str(rollout.size_of(size))})
+
+
+def rotate(target: SshTarget, names: Sequence[str], options: PlanOptions, *, everything: bool) -> int:
+    """Roll out new values for the named secrets, or continue a rotation that was interrupted."""
+    project = target.project
+    project.check()
+    rotatable = [name for name in project.fingerprints if name != REDIS_PASS or project.redis_on]
+    rotatable = [name for name in rotatable if not name.startswith("POSTGRES_")]
+    if project.tls is not TlsMode.OFF and not project.has_own_certificates:
+        rotatable.append(CERTIFICATES)
+    variables = chosen(names, rotatable, everything=everything)
+    fleet = _contacted(target, lock=not options.only_plan)
+    fleet.require_all()
+    if not fleet.started:
+        raise OperationRefused(f"secrets change only while all members serve, and none runs. First type:  {UP}")
+    options = replace(options, agreed=(Consent.NEW_SECRET,))
+    if is_continued(variables, Observer(HostsPlatform(fleet, None)).observe(), str(UP), project.fingerprints):
+        say("continuing the rotation that was interrupted", err=options.as_json)
+        return _roll_out(target, fleet, options, {})
+    edits = {name: secrets.token_urlsafe(environment.SECRET_BYTES) for name in variables if name != CERTIFICATES}
+    fleet.project = _edited(project, edits)
+    if CERTIFICATES in variables and options.only_plan:
+        say("New certificates are issued when this runs, and each member restarts. Besides that:", err=options.as_json)
+    return _roll_out(target, fleet, options, edits, renew=CERTIFICATES in variables and not options.only_plan)
+
+
+def restart(target: SshTarget, options: PlanOptions) -> int:
+    """Restart the members in turn, with the files that they have."""
+    fleet = _contacted(target, lock=not options.only_plan)
+    fleet.require_all()
+    platform = HostsPlatform(fleet, None)
+    refusals = tuple(preflight.restart_refusals(fleet))
+    plan = RolloutPlan(refusals=refusals) if refusals else Observer(platform).restart_plan()
+    code = rollout.show(plan, options, unchanged="", where=target.name)
+    if not options.only_plan:
+        confirm(Question(), RunOptions(yes=options.yes))
+        with ended_in_order():
+            request_restart(platform)
+            rollout.follow(platform, plan, str(Command("restart")), "the members", yes=options.yes)
+    return code
+
+
+def down(target: SshTarget, options: RunOptions) -> int:
+    """Stop the members and Redis, also across reboots, and keep their files and data."""
+    fleet = _contacted(target, lock=not options.only_plan)
+    fleet.require_all()
+    outcome = {"target": target.name, "deployed": bool(fleet.started), "removes_data": False, "done": False}
+
+    def stop(_progress: Say) -> Printout:
+        for unit in (layout.UNIT, layout.REDIS_UNIT):
+            fleet.call(fleet.hosts, "stop", unit)
+        return Printout(f"{target.name} is down; its data is kept. Back: {UP}", outcome | {"done": True})
+
+    plan = Printout(f"This stops the members on {', '.join(fleet.hosts)}; their data stays.", outcome)
+    return carry_out(Proposal(plan, stop, "the end of all its parts", [Question()]), options)
+
+
+def _edited(project: HostsProject, edits: Mapping[str, str]) -> HostsProject:
+    return replace(project, variables={**project.variables, **edits})
+
+
+def _contacted(target: SshTarget, *, lock: bool) -> HostFleet:
+    fleet = target.fleet()
+    with waiting_for("the hosts", say):
+        fleet.contact_all(lock=lock)
+    return fleet
+
+
+def _roll_out(
+    target: SshTarget, fleet: HostFleet, options: PlanOptions, edits: Mapping[str, str], *, renew: bool = False
+) -> int:
+    """Show the plan and, unless only that is wanted, get consent and roll it out. Return the exit code."""
+    change = HostsChange(fleet, renew=renew, reuse_secrets=options.reuse_secrets)
+    if redis_plan := change.redis_plan():
+        code = rollout.show(redis_plan, options, unchanged="", where=target.name)
+        if options.only_plan:
+            return code
+        with ended_in_order(), waiting_for("Redis", say) as progress:
+            change.restore_redis(progress)
+    with waiting_for("the checks", say):
+        plan = change.plan(remove_leftovers=options.remove_leftovers)
+    if redis_plan and plan.refusals:
+        raise OperationRefused("\n  ".join(["Redis is in place, but the rest was refused:", *plan.refusals]))
+    code = rollout.show(plan, options, unchanged="up to date", where=target.name)
+    if options.only_plan:
+        return code
+    plan = rollout.agree(plan, options)
+    if edits:
+        environment.set_values(target.directory / layout.ENV, edits)
+    with ended_in_order():
+        change.platform.commit()
+        # Even without steps, this waits for a cluster that an interrupted run has left forming.
+        rollout.follow(change.platform, plan, str(UP), "the members", yes=options.yes)
+        change.platform.tidy()
+    say(f"{target.name} is up. See: {STATUS}")
+    return int(ExitCode.OK)

@@ -1,0 +1,110 @@
+"""Prepares a change of the hosts: works out what is wanted, checks it, and has the rollout's planner plan it."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from rmqcluster.base.commands import STATUS, UP
+from rmqcluster.base.config import table
+from rmqcluster.base.config.settings import TlsMode
+from rmqcluster.base.retry import Retry
+from rmqcluster.base.text import Say
+from rmqcluster.deploy.hosts import certificates, layout, preflight, redis_service, release
+from rmqcluster.deploy.hosts.fleet import HostFleet
+from rmqcluster.deploy.hosts.platform import HostsPlatform
+from rmqcluster.deploy.hosts.wanted import WantedHosts
+from rmqcluster.deploy.rollout.model import RolloutPlan, Step, StepKind
+from rmqcluster.deploy.rollout.questions import Observer
+from rmqcluster.deploy.rollout.tls import next_mode
+
+RECONNECT_SECONDS = 60.0
+
+
+class HostsChange:
+    """One change of the hosts to what `fleet.project` describes. Making it issues the certificates that are due."""
+
+    def __init__(self, fleet: HostFleet, *, renew: bool = False, reuse_secrets: bool = False) -> None:
+        project = fleet.project
+        mode = next_mode(project.tls, {facts.tls for facts in fleet.started.values()})
+        files = project.read_files()
+        self._fleet = fleet
+        self._wanted = WantedHosts(
+            project, release.running(), files, mode, certificates.issue(fleet, mode, renew=renew)
+        )
+        self._refusals = [*preflight.host_refusals(fleet, self._wanted)]
+        if not reuse_secrets:
+            self._refusals += preflight.secret_refusals(fleet, self._wanted)
+        self.platform = HostsPlatform(fleet, self._wanted)
+
+    def redis_plan(self) -> RolloutPlan | None:
+        """Return the plan that gives running members their Redis back or moves it, or None if that is not due.
+
+        That comes first, and even while a host is unreachable: nothing can be planned or repaired without Redis.
+        """
+        if self._refusals or not self._fleet.started or not (lines := self.platform.redis_displacement()):
+            return None
+        name = redis_service.NAME
+        return RolloutPlan(
+            tuple(f"{name}: {line}" for line in lines),
+            (Step(StepKind.DEPLOY, (name,), f"deploy {name}"),),
+            effects=("No broker restarts for this.",),
+            afterwards=("Any other change is planned once the members have found Redis.",),
+        )
+
+    def restore_redis(self, say: Say) -> None:
+        """Carry out `redis_plan`, and give the members time to register. The next plan deals with those that do not."""
+        self.platform.deploy([redis_service.NAME])
+        observer = Observer(self.platform)
+
+        def missing() -> list[str]:
+            survey = observer.survey()
+            return [name for name, facts in self._fleet.started.items() if not survey.member(facts.node).ready]
+
+        say(f"Redis runs on {self._fleet.redis_host}")
+        if names := Retry(RECONNECT_SECONDS, 1.0).until_gone(missing):
+            say(f"not registered in it yet: {', '.join(names)}. See: {STATUS}")
+        self._fleet.refresh()
+
+    def checked(self, *, everywhere: bool = False) -> RolloutPlan:
+        """Make the checks that need no running cluster, and return a plan with only their refusals and warnings."""
+        fleet = self._fleet
+        if refusals := (*preflight.unreachable(fleet), *self._refusals, *preflight.version_refusals(fleet)):
+            return RolloutPlan(refusals=refusals)
+        findings = preflight.validated(fleet, self._wanted, everywhere=everywhere)
+        return replace(findings, warnings=(*self._warnings(), *findings.warnings))
+
+    def plan(self, *, remove_leftovers: bool = False) -> RolloutPlan:
+        checks = self.checked()
+        if checks.refusals:
+            return checks
+        observer = Observer(self.platform, remove_leftovers=remove_leftovers)
+        if self._fleet.started and (refusals := tuple(preflight.membership_refusals(self._fleet, observer.survey()))):
+            return replace(checks, refusals=refusals)
+        plan = observer.plan()
+        return replace(
+            plan, warnings=(*checks.warnings, *plan.warnings), afterwards=(*plan.afterwards, *self._remaining_tls())
+        )
+
+    def _warnings(self) -> Iterator[str]:
+        fleet = self._fleet
+        project = fleet.project
+        yield from project.warnings
+        if spare := project.listed_hosts[project.size :]:
+            yield f"{table.SIZE.name} is {project.size}, so no member is wanted on {', '.join(spare)}"
+        if project.redis_on and project.has_own_certificates and self._wanted.tls is not TlsMode.OFF:
+            yield "with certificates of your own, TLS does not cover the Redis that `up` runs"
+        # The plan itself lists differences only for members that run.
+        for facts in (fleet.facts[name] for name in fleet.wanted if name not in fleet.started):
+            files = self._wanted.files_of(facts)
+            foreign = [name for name, content in facts.files.items() if content != files.get(name)]
+            for name in facts.edited_files if facts.start.digests else foreign:
+                path = layout.MEMBER_FILES[name].path
+                yield f"{facts.name}: {path} was edited on the host, and is replaced. A copy goes to {layout.PREVIOUS}"
+
+    def _remaining_tls(self) -> Iterator[str]:
+        goal = self._fleet.project.tls
+        if goal is self._wanted.tls:
+            return
+        if goal is TlsMode.ONLY:
+            yield f"Afterwards: move your clients to the TLS ports. Then close the plain ones, with a full stop: {UP}"
+        else:
+            yield f"Afterwards: move your clients to the plain ports. Then close the TLS ones: {UP}"

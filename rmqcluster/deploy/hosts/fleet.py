@@ -1,0 +1,134 @@
+"""The hosts of one cluster: finds them, locks them, and asks them all at once.
+
+A host is known by the name in its node name, which need not be the *destination* by which ssh reaches it.
+"""
+
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, suppress
+from dataclasses import replace
+from typing import Any, TypeVar
+
+from rmqcluster.cluster.core.hosts import HOSTS_VARIABLE
+from rmqcluster.deploy.hosts import wire
+from rmqcluster.deploy.hosts.facts import ClusterRecord, HostFacts
+from rmqcluster.deploy.hosts.project import CLUSTER_ID, HostsProject, destinations, host_of
+from rmqcluster.deploy.hosts.ssh import SshHost
+from rmqcluster.deploy.rollout.background import repeating
+from rmqcluster.errors import CommandFailed, ConfigurationError, PlatformUnavailable
+
+Result = TypeVar("Result")
+
+
+def in_parallel(act: Callable[[str], Result], hosts: Iterable[str]) -> dict[str, Result]:
+    """Call `act` for all hosts at once, and return the results by host. An error is raised once all have ended."""
+    names = list(hosts)
+    pool = ThreadPoolExecutor(max(1, len(names)))
+    futures = {name: pool.submit(act, name) for name in names}
+    pool.shutdown(wait=False)
+    for future in futures.values():
+        future.exception()
+    return {name: future.result() for name, future in futures.items()}
+
+
+class HostFleet(ExitStack):
+    """The connections of one command. As a context manager, it closes them, which releases the hosts' locks."""
+
+    def __init__(self, project: HostsProject, connect: Callable[[str], SshHost]) -> None:
+        super().__init__()
+        self.project = project
+        self.hosts: dict[str, SshHost] = {}  # those that have answered, by name
+        self.facts: dict[str, HostFacts] = {}  # as they last reported them
+        self.failures: dict[str, str] = {}  # why the others cannot be used, by destination
+        self._connect = connect
+
+    @property
+    def record(self) -> ClusterRecord:
+        """The latest copy of the cluster's record."""
+        copies = (facts.cluster for facts in self.facts.values())
+        return max(copies, key=lambda copy: copy.serial, default=ClusterRecord())
+
+    @property
+    def wanted(self) -> list[str]:
+        """The names of the hosts that are to be members."""
+        return [name for name, host in self.hosts.items() if host.destination in self.project.hosts]
+
+    @property
+    def started(self) -> dict[str, HostFacts]:
+        """The facts of the hosts whose member runs, or is trying to."""
+        return {name: facts for name, facts in self.facts.items() if not facts.member.is_stopped}
+
+    @property
+    def redis_host(self) -> str | None:
+        """The name of the host on which Redis is wanted, if there is one and it has answered."""
+        return next((name for name, host in self.hosts.items() if host.destination == self.project.redis_on), None)
+
+    def contact(self, wanted: Iterable[str]) -> None:
+        """Connect to these destinations, and enter each in `hosts` or in `failures`."""
+        connections = {destination: self.enter_context(closing(self._connect(destination))) for destination in wanted}
+        for host in connections.values():
+            self.enter_context(repeating(wire.SILENCE_SECONDS / 8, host.keep_alive))
+
+        def facts_or_failure(destination: str) -> HostFacts | str:
+            try:
+                return self._facts_of(connections[destination])
+            except (PlatformUnavailable, CommandFailed) as error:
+                return str(error)
+
+        for destination, answer in in_parallel(facts_or_failure, connections).items():
+            if isinstance(answer, str):
+                self.failures[destination] = answer
+            elif answer.name in self.hosts:
+                raise ConfigurationError(
+                    f"{self.hosts[answer.name].destination} and {destination} are both called {answer.name}. "
+                    "Give each host a name of its own"
+                )
+            else:
+                self.hosts[answer.name] = connections[destination]
+                self.facts[answer.name] = answer
+
+    def contact_all(self, *, lock: bool) -> None:
+        """Connect to the wanted hosts, and to those that the cluster still has. With `lock`, raises Busy."""
+        self.contact(self.project.hosts)
+        tried = set(map(host_of, self.project.hosts))
+        former: list[str] = []
+        for name, destination in self.record.hosts.items():
+            if name not in self.hosts and host_of(destination) not in tried:
+                with suppress(ValueError):  # a host's record is held to the same rule as `.env`
+                    former += destinations(destination)
+        self.contact(former)
+        if lock:
+            for name in sorted(self.hosts):  # in one order, so that one of two commands gets all locks
+                self.hosts[name].lock()
+            self.refresh()
+
+    def require_all(self) -> None:
+        """Raise PlatformUnavailable if a host has not answered."""
+        if self.failures:
+            raise PlatformUnavailable("\n".join([*self.failures.values(), "Nothing was changed"]))
+
+    def refresh(self) -> None:
+        """Read all facts again. Raises PlatformUnavailable if a host is silent, whose member may well be serving."""
+        self.facts = in_parallel(lambda name: self._facts_of(self.hosts[name]), self.hosts)
+
+    def call(self, names: Iterable[str], method: str, *arguments: object) -> dict[str, Any]:
+        """Send the same request to these hosts, and return the results by name."""
+        return in_parallel(lambda name: self.hosts[name].call(method, *arguments), names)
+
+    def store(self, record: ClusterRecord) -> None:
+        """Make this the cluster's record on all hosts."""
+        record = replace(record, cluster_id=self.project.cluster_id, serial=self.record.serial + 1)
+        self.call(self.hosts, "store", record)
+        self.facts = {name: replace(facts, cluster=record) for name, facts in self.facts.items()}
+
+    def _facts_of(self, host: SshHost) -> HostFacts:
+        facts = HostFacts.from_json(host.call("facts", self.project.identity))
+        is_in_use = facts.is_installed or facts.has_data
+        if facts.cluster.cluster_id in ("", self.project.cluster_id):
+            return facts
+        if is_in_use:
+            raise CommandFailed(
+                f"{host.destination} belongs to a cluster with another {CLUSTER_ID}. "
+                f"Use that cluster's directory, or correct {HOSTS_VARIABLE}"
+            )
+        return replace(facts, cluster=ClusterRecord())

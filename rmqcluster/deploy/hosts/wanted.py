@@ -1,0 +1,114 @@
+"""Works out the files that a member is to have, and how those on its host differ from them."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+
+from rmqcluster import assets
+from rmqcluster.base.config import env_file, table
+from rmqcluster.base.config.accounts import general
+from rmqcluster.base.config.settings import TlsMode
+from rmqcluster.deploy.hosts import layout, redis_service, release
+from rmqcluster.deploy.hosts.certificates import IssuedCertificates
+from rmqcluster.deploy.hosts.facts import FileSet, HostFacts
+from rmqcluster.deploy.hosts.project import HostsProject
+from rmqcluster.deploy.hosts.release import PackedRelease
+from rmqcluster.deploy.rollout.files import file_differences, setting_differences
+from rmqcluster.deploy.rollout.rotation import CERTIFICATES, group_of
+
+_HEADING = b"# Written by `rmqcluster up`, which replaces any edit. Edit the .env in the cluster's directory instead.\n"
+_TLS_FILES = {
+    table.TLS_CA.name: layout.CA,
+    table.TLS_CERT.name: layout.CERTIFICATE,
+    table.TLS_KEY.name: layout.CERTIFICATE,
+}
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class WantedHosts:
+    """What the hosts are to be like after a change."""
+
+    project: HostsProject
+    release: PackedRelease
+    files: FileSet  # the operator's
+    tls: TlsMode  # the mode of this change, which may be only halfway to the project's
+    certificates: IssuedCertificates
+
+    @property
+    def issues_certificates(self) -> bool:
+        return self.tls is not TlsMode.OFF and not self.project.has_own_certificates
+
+    @property
+    def settings(self) -> dict[str, str]:
+        """The variables of every member."""
+        settings = self.project.member_settings
+        settings |= {table.SIZE.name: str(self.project.size), table.TLS.name: str(self.tls)}
+        if self.issues_certificates:
+            settings |= {variable: str(layout.MEMBER_FILES[name].path) for variable, name in _TLS_FILES.items()}
+        if self.project.redis_on:
+            settings |= redis_service.client_settings(uses_tls=self.issues_certificates)
+        return settings
+
+    def files_of(self, host: HostFacts, overrides: Mapping[str, str] | None = None) -> dict[str, bytes]:
+        """Return all files of this host's member, with `overrides` in place of some settings."""
+        settings = {**self.settings, **(overrides or {})}
+        return self._files_without_env(host) | {layout.ENV: env_file.with_values(_HEADING, layout.ENV, settings)}
+
+    def trial_files(self, host: HostFacts, directory: str) -> dict[str, bytes]:
+        """Return the member's files for a validation in `directory`, with settings that point there."""
+        names = {variable: name for name, variable in layout.OPERATOR_FILES.items()}
+        names |= _TLS_FILES if self.issues_certificates else {}
+        return self.files_of(host, {variable: f"{directory}/{name}" for variable, name in names.items()})
+
+    def differences(self, host: HostFacts) -> Iterator[str]:
+        """Yield a line for each difference that needs the member's restart, except its size and definitions."""
+        for name in host.edited_files:
+            yield f"{layout.MEMBER_FILES[name].path} was edited on the host, and is replaced"
+        if host.version not in (None, host.installed_version):
+            yield f"runs RabbitMQ {host.version}, but {host.installed_version} is installed"
+        for name in sorted({*host.settings, *self.settings} - {table.SIZE.name, table.QUORUM_VHOSTS.name}):
+            yield from self._setting_differences(host, name)
+        files = self._files_without_env(host)
+        for name in layout.MEMBER_FILES:
+            if name not in (layout.ENV, layout.DEFINITIONS):
+                yield from _file_differences(name, host.files.get(name), files.get(name))
+
+    def other_definitions(self, host: HostFacts) -> Iterator[str]:
+        """Yield how the definitions that the member was started with differ from the wanted ones."""
+        name = layout.DEFINITIONS
+        yield from _file_differences(name, host.files.get(name), self.files.get(name))
+        yield from self._setting_differences(host, table.QUORUM_VHOSTS.name)
+
+    def changing_secrets(self, host: HostFacts) -> Iterator[str]:
+        """Yield the names of the member's secrets that get a new value."""
+        for name, value in self.settings.items():
+            if group_of(name) and host.settings.get(name, value) != value:
+                yield name
+        certificate = self.certificates.members.get(host.name)
+        if self.issues_certificates and host.files.get(layout.CERTIFICATE, certificate) != certificate:
+            yield CERTIFICATES
+
+    def _files_without_env(self, host: HostFacts) -> dict[str, bytes]:
+        files = {
+            **self.files,
+            layout.LAUNCHER: self.release.launcher(host.python),
+            layout.NEEDRESTART: f"{layout.NEEDRESTART_LINE}\n".encode(),
+            layout.UNIT: (assets.ROOT / layout.UNIT).read_bytes(),
+        }
+        if self.issues_certificates:
+            files |= {layout.CA: self.certificates.ca, layout.CERTIFICATE: self.certificates.members[host.name]}
+        return files
+
+    def _setting_differences(self, host: HostFacts, name: str) -> list[str]:
+        row = table.ROWS.get(general(name)[0])
+        is_shown = row is not None and row.shown
+        return setting_differences(name, host.settings.get(name), self.settings.get(name), is_secret=not is_shown)
+
+
+def _file_differences(name: str, before: bytes | None, after: bytes | None) -> list[str]:
+    if before == after:
+        return []
+    if after is None:
+        return [f"{name}: removed"]
+    if name == layout.LAUNCHER:
+        return [f"rmqcluster: {release.started_by(before or b'')} -> {release.started_by(after)}"]
+    return file_differences(name, before, after)

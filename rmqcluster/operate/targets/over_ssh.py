@@ -1,0 +1,93 @@
+"""The target for hosts that `up` deploys over ssh. Commands and requests run on one of those hosts."""
+
+import os
+import re
+from collections.abc import Sequence
+from functools import cached_property
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from rmqcluster.base.commands import UP, Here
+from rmqcluster.base.process import programs
+from rmqcluster.cluster.core.hosts import COMMAND_VARIABLE
+from rmqcluster.errors import NotRunning, PlatformUnavailable
+from rmqcluster.operate.targets.base import ClusterTarget
+
+if TYPE_CHECKING:  # every command imports this module, so the rest is imported only where it is needed
+    from rmqcluster.deploy.hosts.fleet import HostFleet
+    from rmqcluster.deploy.hosts.project import HostsProject
+    from rmqcluster.deploy.hosts.ssh import SshHost
+    from rmqcluster.operate.messages.requests import Operator
+    from rmqcluster.operate.targets.requests import Answer, Request
+    from rmqcluster.operate.targets.stack_commands import SentFile
+
+
+class SshTarget(ClusterTarget):
+    """The hosts that the `.env` in `directory` names."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__()
+        self.directory = directory
+        self._is_stopped = False
+
+    @property
+    def name(self) -> str:
+        return f"the cluster on {', '.join(self.project.hosts)}"
+
+    @cached_property
+    def project(self) -> "HostsProject":
+        from rmqcluster.deploy.hosts.project import HostsProject
+
+        return HostsProject.read(self.directory)
+
+    def fleet(self) -> "HostFleet":
+        """Return a fleet that has contacted no host yet. It is closed with this target."""
+        from rmqcluster.deploy.hosts import release, ssh
+        from rmqcluster.deploy.hosts.fleet import HostFleet
+
+        return self.enter_context(HostFleet(self.project, lambda name: ssh.SshHost(name, release.running())))
+
+    def ask(self, request: "Request", operator: "Operator | None" = None) -> "Answer":
+        from rmqcluster.operate import framing
+        from rmqcluster.operate.backup.streams import Piped
+        from rmqcluster.operate.targets import requests
+
+        host = self._host
+        program = Piped(f"rmqcluster on {host.destination}", host.python(("-m", requests.MODULE), {}), os.environ)
+        return framing.checked(framing.exchange(program, requests.envelope(request), operator or requests.NO_OPERATOR))
+
+    def run(self, words: Sequence["str | SentFile"], *, terminal: bool) -> int:
+        """Run `rmqcluster` with these arguments on a host, with our input and output. Return its exit code."""
+        from rmqcluster.deploy.hosts import ssh
+
+        host = self._host
+        arguments = [word if isinstance(word, str) else self._sent(word) for word in words]
+        argv = host.python(("-m", "rmqcluster", *arguments), {COMMAND_VARIABLE: Here.shell.prefix}, terminal=terminal)
+        code = programs.attach(argv, os.environ)
+        if code == ssh.FAILED:
+            raise PlatformUnavailable(f"the connection to {host.destination} was lost. Type the command again")
+        return code
+
+    def how_to_start(self) -> str:
+        return f"no member runs on the hosts that answer. To start them, type:  {UP}" if self._is_stopped else ""
+
+    def _sent(self, file: "SentFile") -> str:
+        """Copy a file to the host, and return the argument that names the copy."""
+        name = re.sub(r"[^\w.-]", "_", file.name, flags=re.ASCII)[-100:].strip(".") or "file"
+        directory = self._host.call("scratch_directory")
+        self._host.call("put", directory, {name: file.content})
+        return f"{file.prefix}{directory}/{name}"
+
+    @cached_property
+    def _host(self) -> "SshHost":
+        """The first host whose member runs, or else the first that has the cluster's settings."""
+        fleet = self.fleet()
+        for destination in self.project.listed_hosts:
+            fleet.contact([destination])
+            if fleet.started:
+                return fleet.hosts[next(iter(fleet.started))]
+        if installed := [name for name, facts in fleet.facts.items() if facts.is_installed]:
+            self._is_stopped = True
+            return fleet.hosts[installed[0]]
+        fleet.require_all()
+        raise NotRunning(f"{self.name} is not deployed. Type:  {UP}")

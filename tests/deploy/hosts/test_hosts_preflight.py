@@ -1,0 +1,104 @@
+"""What is refused before any host is changed."""
+
+import shutil
+
+import pytest
+
+from rmqcluster.deploy.hosts import layout, preflight
+from rmqcluster.deploy.hosts.facts import UnitState
+from rmqcluster.deploy.rollout.model import COOKIE
+from rmqcluster.errors import ConfigurationError
+from tests.deploy.hosts.mock_hosts import THREE, serving
+
+
+def test_the_needs_of_all_hosts_are_named_together(fresh):
+    fresh.hosts["mq1"].has_redis = False
+    fresh.hosts["mq1"].units[layout.PACKAGE_UNIT] = UnitState("active")
+    shutil.rmtree(fresh.hosts["mq2"].rabbitmq)
+    fresh.hosts["mq3"].write("/var/lib/rabbitmq/mnesia/rabbit@mq3/rabbit_serial", "1")
+
+    running, missing, foreign, redis = fresh.refusals().splitlines()
+
+    assert running.startswith("mq1: another broker runs")
+    assert missing.startswith("mq2: RMQCLUSTER_RABBITMQ_DIR: there is no readable RabbitMQ")
+    assert foreign.startswith("mq3: it has another broker's data")
+    assert "rmqcluster adopt" in foreign
+    assert "Install the package of Redis or Valkey" in redis
+
+
+@pytest.mark.parametrize(
+    ("edit", "refusal"),
+    [
+        ({"CLUSTER_ID": "new"}, "mq1 belongs to a cluster with another CLUSTER_ID"),
+        ({"REDIS_ON": "", "REDIS_HOST": "elsewhere"}, "it uses another Redis"),
+        ({"RMQCLUSTER_PREFIX": "other"}, "it uses another Redis or prefix"),
+        ({"RABBITMQ_MNESIA_BASE": "/srv/empty"}, "its data is not in the new RABBITMQ_MNESIA_BASE"),
+    ],
+)
+def test_an_edit_that_would_cut_a_member_off(site, edit, refusal):
+    site.set(**edit)
+
+    assert refusal in site.refusals()
+
+
+def test_a_new_cookie_while_a_member_is_stopped(site):
+    site.hosts["mq2"].units.clear()
+    site.set(**{COOKIE: "new"})
+
+    assert site.refusals().startswith(f"mq2: it is stopped, and has another {COOKIE}")
+
+
+def test_a_package_that_was_upgraded_on_one_host(site):
+    site.hosts["mq2"].install_rabbitmq("4.2.6")
+
+    assert "4.2.5 on mq1, 4.2.6 on mq2" in site.refusals()
+    assert "mq2: a restart would upgrade RabbitMQ" in next(preflight.restart_refusals(site.fleet))
+
+
+def test_settings_from_before_a_rotation(site):
+    old = site.fleet.project.variables["MQ_APP1_PASS"]
+    site.set(MQ_APP1_PASS="new")
+    site.roll_out()
+    site.set(MQ_APP1_PASS=old)
+
+    assert "values of MQ_APP1_PASS that were replaced" in site.refusals()
+
+
+def test_a_copy_of_the_directory_without_its_ca(site):
+    site.set(TLS="both")
+    site.roll_out()
+    shutil.rmtree(site.directory / "tls")
+
+    with pytest.raises(ConfigurationError, match="the members trust a CA that is not in"):
+        site.change()
+    assert not (site.directory / "tls").exists()
+
+
+def test_a_takeover_with_other_secrets_or_without_a_file(site):
+    site.hosts["mq1"].path(layout.START_RECORD).unlink()
+    (site.directory / "enabled_plugins").unlink()
+    site.set(MQ_ADMIN_PASS="other")
+
+    assert "runs with another MQ_ADMIN_PASS" in site.refusals()
+    assert "would lose /etc/rabbitmq/enabled_plugins" in site.refusals()
+
+
+def test_a_takeover_of_settings_that_systemd_reads_differently(site):
+    host = site.hosts["mq1"]
+    host.path(layout.START_RECORD).unlink()
+    host.write(layout.UNITS / layout.UNIT, "[Service]\nEnvironmentFile=/etc/rmqcluster/.env\n")
+    host.write("/etc/rmqcluster/.env", "MQ_APP2_PASS=back\\slash\n")
+
+    assert "mq1: /etc/rmqcluster/.env: line 1 has another value for the installed unit" in site.refusals()
+
+
+def test_a_member_is_replaced_only_after_the_operator_has_forgotten_it(site):
+    site.set(MEMBER_HOSTS="mq1,mq2,mq4")
+    site.change()
+    assert "cannot leave while others join" in next(preflight.membership_refusals(site.fleet, serving(*THREE)))
+
+    site.hosts["mq3"].is_reachable = False
+    site.change()
+
+    assert "rmqcluster forget -- rabbit@mq3" in next(preflight.membership_refusals(site.fleet, serving(*THREE)))
+    assert list(preflight.membership_refusals(site.fleet, serving("mq1", "mq2"))) == []
