@@ -14,7 +14,7 @@ from rmqcluster.operate.targets.over_ssh import SshTarget
 # The commands with `target_options` that can handle an `SshTarget`. All others with that decorator are refused.
 RUN_HERE = frozenset(
     {"init", "check", "up", "scale", "restart", "rotate", "down", "logs", "haproxy", "env"}
-    | {"backup", "restore", "messages", "migrate", "purge"}
+    | {"backup", "restore", "messages", "migrate", "purge", "shell"}
 )
 _NO_TASKS = "`up` runs no schedulers or workers there"
 _ON_A_HOST = "Type it as root on one of them, in /etc/rmqcluster"

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, cast
 import click
 
 from rmqcluster.base.commands import STATUS
+from rmqcluster.cli import over_ssh
 from rmqcluster.cli.parts import local
 from rmqcluster.cli.parts.facts import PARTS
 from rmqcluster.cli.session import target_options
@@ -17,6 +18,7 @@ from rmqcluster.cli.terminal import ended_in_order, say
 from rmqcluster.errors import ExitCode
 from rmqcluster.operate.targets.base import ClusterTarget
 from rmqcluster.operate.targets.local import LocalTarget
+from rmqcluster.operate.targets.over_ssh import SshTarget
 
 if TYPE_CHECKING:
     from rmqcluster.operate.targets.stack import StackTarget
@@ -32,6 +34,8 @@ def shell(target: ClusterTarget, part: str, arguments: tuple[str, ...]) -> int:
     """Open a member's shell, redis-cli or psql, logged in. With arguments after `--`, run one command instead."""
     if isinstance(target, LocalTarget):
         return local.shell(target, part, arguments)
+    if isinstance(target, SshTarget):
+        return over_ssh.forward(target)
     from rmqcluster.cli.parts import stack
 
     with ended_in_order():

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from rmqcluster.base.commands import UP, Here
+from rmqcluster.base.hosting import Hosting
 from rmqcluster.base.process import programs
 from rmqcluster.cluster.core.hosts import COMMAND_VARIABLE
 from rmqcluster.errors import NotRunning, PlatformUnavailable
@@ -24,6 +25,8 @@ if TYPE_CHECKING:  # every command imports this module, so the rest is imported 
 
 class SshTarget(ClusterTarget):
     """The hosts that the `.env` in `directory` names."""
+
+    hosting = Hosting.SSH
 
     def __init__(self, directory: Path) -> None:
         super().__init__()
