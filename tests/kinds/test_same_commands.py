@@ -29,14 +29,14 @@ release_on_a_stack = pytest.mark.parametrize(
 
 QUEUE = "orders"  # classic, and empty between tests
 STATUS_KEYS = (
-    "change changed_by_hand cluster_id do epoch lacking link_faults master members next operation paused proxies "
-    "reasons redis set_aside single_copies size tasks unchecked verdict warnings warnings_omitted"
+    "change changed_by_hand clients cluster_id do epoch lacking link_faults master members next operation paused "
+    "proxies reasons redis set_aside single_copies size tasks unchecked verdict warnings warnings_omitted"
 )
 # The keys of the JSON object, or of each row of a list.
 READING = {
     "status": STATUS_KEYS,
     "wait --whole": STATUS_KEYS,
-    "health": "postgres proxies rabbitmq reasons redis tasks verdict warnings",
+    "health": "clients postgres proxies rabbitmq reasons redis tasks verdict warnings",
     "queues": "auto_delete consumers durable growth_per_second leader mirrors name on_purpose online problem ready "
     "replicas ring_buffer type unacknowledged vhost warnings warnings_complete",
     "history": "actor at code epoch id kind operation rule text values",

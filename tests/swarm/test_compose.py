@@ -229,6 +229,7 @@ def test_advised_commands_work_when_pasted(host: Host, images: Images, tmp_path:
     """They are typed in the checkout, whose compose.yml is that of a stack."""
     shell = Shell(host, clone_as_on_windows(tmp_path), compose.client_variables(images))
     shell.type(f"{COMPOSE} up --wait")
+    assert_nothing_is_unknown(lambda: shell.type(f"{COMPOSE} exec rabbitmq1 rmqcluster doctor"))
 
     shell.type(f"{COMPOSE} exec rabbitmq1 rmqcluster drain 2 --yes")
     assert "done" in paste(shell, "revive")
