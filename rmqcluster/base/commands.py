@@ -260,7 +260,7 @@ def _escaped(character: str) -> str:
 # The functions below find our commands in text that arrives without `Command` objects: the holds and notes of
 # earlier releases, and any member's events, troubles and errors. They recognise only the commands in `_VERBS`.
 _VERBS = (  # Before any other word, `rmqcluster` is only the subject of a sentence.
-    "accept|adopt|clear|convert|explain|finalize|forget|migrate|provision|queues|"
+    "accept|adopt|clear|convert|doctor|explain|finalize|forget|migrate|provision|queues|"
     "recover|rejoin|replace|restore|resume|retire|revive|status|task|wait"
 )
 # Matches a verb, and the options and node names that follow it.
