@@ -109,6 +109,7 @@ class Code(StrEnum):
     FIXABLE = auto()  # the member waits for something that the operator can fix, which it announces at once
     REPAIR = auto()  # a repair was tried; the event's kind is its outcome
     SLOW_DISK = auto()
+    QUEUE_DELETED = auto()  # queues of the definitions were missing, and are declared again
 
 
 @dataclass(frozen=True, slots=True)

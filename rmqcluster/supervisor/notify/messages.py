@@ -172,6 +172,16 @@ def slow_disk(event: Event, origin: Origin) -> Notification:
     return Notification("WARNING slow disk", origin, details, fields)
 
 
+def queue_deleted(event: Event, origin: Origin) -> Notification:
+    """Return the notification for an event that names defined queues which were deleted."""
+    details = (
+        f"Seen at {utc(event.at)}: {_prose(event.text)}",
+        "DO    have the lost messages published again. To remove a queue for good, take it out of the definitions",
+    )
+    fields = {"event": "queue_deleted", "queue_deleted": {"id": event.operation}}
+    return Notification("QUEUE DELETED", origin, details, fields)
+
+
 def risk_news(kind: RiskKind, risk: Risk | None, origin: Origin) -> Notification:
     """Return the notification of a risk, such as an expiring certificate, or the all-clear if `risk` is None."""
     title = _RISK_TITLES[kind]

@@ -40,7 +40,11 @@ KEPT_SECONDS = 3600.0  # an older notice is dropped unsent
 NOTICES_MAX = 200
 RECEIPTS_MAX = 1000
 # The events of the history that are notified, by their code, with the function that writes the message.
-_EVENT_MESSAGES = {Code.REPAIR.value: messages.repair, Code.SLOW_DISK.value: messages.slow_disk}
+_EVENT_MESSAGES = {
+    Code.REPAIR.value: messages.repair,
+    Code.SLOW_DISK.value: messages.slow_disk,
+    Code.QUEUE_DELETED.value: messages.queue_deleted,
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,7 +161,10 @@ class Outbox:
                 self._notices.append(Notice(topic, ENDED, messages.warning_ended(warning, origin), now))
 
     def see_repairs(self, now: float, events: Sequence[Event], unix_seconds: float, origin: Origin) -> None:
-        """Queue a notice for each recent repair or slow disk that has no receipt. Call `see_history` first."""
+        """Queue a notice for each recent repair, slow disk or deleted queue that has no receipt.
+
+        Call `see_history` first.
+        """
         event_by_topic = {event.operation: event for event in events if event.code in _EVENT_MESSAGES}
         for topic, last_event in event_by_topic.items():
             is_known = topic in self._repair_ids or (topic, ENDED) in self._receipts

@@ -4,6 +4,7 @@ import time
 from dataclasses import replace
 from itertools import count
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -15,6 +16,7 @@ from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.core.risks import DAY_SECONDS, Risk, RiskKind
 from rmqcluster.cluster.core.workload.report import Subject, SubjectType, WarningKind, WorkloadReport, WorkloadWarning
 from rmqcluster.cluster.status.model import Status, Verdict
+from rmqcluster.supervisor.agent.deleted_queues import report_deleted_queues
 from rmqcluster.supervisor.notify.delivery import HttpFailure
 from rmqcluster.supervisor.notify.outbox import KEPT_SECONDS, NOTICES_MAX, OVERDUE_SECONDS
 from rmqcluster.supervisor.notify.reminders import Reminders
@@ -91,6 +93,7 @@ class World:
     def _receive(self, _url, message):
         fields, self.attempts = message.fields, self.attempts + 1
         news = fields.get("condition") or fields.get("repair") or fields.get("slow_disk")
+        news = news or fields.get("queue_deleted")
         if "risk" in fields:
             news = f"{fields['event']} {fields['risk']['kind']}"
         news = news or f"{fields['warning']['id']} {fields['event'].removeprefix('warning_')}"
@@ -271,6 +274,17 @@ def test_a_recent_repair_is_told_once(world, outcome):
 def test_a_slow_disk_is_told_once(world):
     world.unwritten.append(Event(A, "disk", "it is slow", operation="slow", at=time.time(), code=Code.SLOW_DISK))
     assert world.run(200) == [(B, {"id": "slow", "member": A})]
+
+
+@pytest.mark.parametrize("queues", [("/fog a",), ("/fog a", "/fog b")])
+def test_deleted_queues_are_told_once(world, queues):
+    events = []
+    report_deleted_queues(A, Mock(), events.append, queues)
+    [event] = events
+    world.unwritten.append(replace(event, at=time.time()))
+
+    assert event.text.endswith(", ".join(queues))
+    assert world.run(200) == [(B, {"id": event.operation})]
 
 
 def test_a_risk_is_told_by_one_member_with_reminders_and_an_all_clear(world):
