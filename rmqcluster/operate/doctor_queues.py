@@ -13,7 +13,7 @@ from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate.doctor_checks import Finding, Level
 
 ABOUT = "delivery limit"
-OVERVIEW = "/api/overview?disable_stats=true&columns=rabbitmq_version"
+OVERVIEW = "/api/overview?disable_stats=true&columns=rabbitmq_version,exchange_types"
 QUEUES = "/api/queues?columns=vhost,name,type,exclusive,arguments,policy,operator_policy,effective_policy_definition"
 EXCHANGES = "/api/exchanges?disable_stats=true&columns=vhost,name,type,arguments,policy"
 VHOSTS = "/api/vhosts?disable_stats=true&columns=name"

@@ -41,6 +41,7 @@ class RabbitProcess:
     `inherited` is the environment from which the broker's is derived, and `forward` gets each line of its output.
     `notify_socket` is the path of the datagram socket on which the loop receives its sd_notify messages.
     `close_sockets` makes the running broker close its connections, and is used only by `abort`.
+    `before_stop` prepares a ready broker for `terminate`, and has to return within a few seconds.
 
     `on_membership_hint` is called when the output reports that another node came or went, or that maintenance began or
     ended. It runs on the loop, and must not block. It is only a hint to ask the brokers again.
@@ -59,8 +60,10 @@ class RabbitProcess:
         notify_socket: str | None = None,
         on_membership_hint: Callable[[], None] = lambda: None,
         close_sockets: Callable[[], None] = lambda: None,
+        before_stop: Callable[[], None] = lambda: None,
     ) -> None:
         self._close_sockets = close_sockets
+        self._before_stop = before_stop
         self._settings = settings
         self._spawn = spawn
         self.scripts = scripts  # may be replaced while the broker is down
@@ -133,8 +136,16 @@ class RabbitProcess:
         self._enter(BrokerPhase.STARTING)
 
     def terminate(self) -> None:
-        """Send SIGTERM, which shuts the broker down cleanly in any phase."""
-        self._end(signal.SIGTERM)
+        """Send SIGTERM, which shuts the broker down cleanly in any phase.
+
+        A ready broker gets the signal from another thread, after `before_stop`.
+        """
+        if self._child is None or self._phase is not BrokerPhase.READY:
+            self._end(signal.SIGTERM)
+            return
+        _signal_after(self._before_stop, self._child, signal.SIGTERM)
+        self._asked_to_end = True
+        self._enter(BrokerPhase.STOPPING)
 
     def kill(self) -> None:
         self._end(signal.SIGKILL)
@@ -146,17 +157,9 @@ class RabbitProcess:
         SIGKILL alone is not enough: while one of the broker's threads waits for a disk, the kernel keeps its sockets
         open.
         """
-        child = self._child
-        if child is None:
+        if self._child is None:
             return
-
-        def close_and_kill() -> None:
-            try:
-                self._close_sockets()
-            finally:
-                child.signal(signal.SIGKILL)
-
-        threading.Thread(target=close_and_kill, name="abort", daemon=True).start()
+        _signal_after(self._close_sockets, self._child, signal.SIGKILL)
         self._asked_to_end = True
         self._was_killed = True
         self._enter(BrokerPhase.STOPPING)
@@ -331,3 +334,18 @@ def _epmd_answers(port: int) -> bool | None:
             return connection.recv(4) == port.to_bytes(4, "big")
         except OSError:
             return False
+
+
+def _signal_after(prepare: Callable[[], None], child: Child, signal_number: signal.Signals) -> None:
+    """Call `prepare` on another thread, and then send the signal, even if that call has failed."""
+
+    def prepare_and_signal() -> None:
+        try:
+            prepare()
+        finally:
+            child.signal(signal_number)
+
+    try:
+        threading.Thread(target=prepare_and_signal, name=signal_number.name, daemon=True).start()
+    except RuntimeError:  # the process may start no more threads
+        child.signal(signal_number)

@@ -36,6 +36,7 @@ from rmqcluster.broker.definitions.applied import stamp_in
 from rmqcluster.broker.definitions.leftovers import Thing
 from rmqcluster.broker.erlang import as_json, called, direct_call, evaluator, function, json_call, quoted
 from rmqcluster.broker.node.view_socket import NotOpen, ViewSocket
+from rmqcluster.broker.replicas import federation
 from rmqcluster.broker.replicas.commands import Replicas
 from rmqcluster.broker.replicas.mnesia import Tables
 from rmqcluster.broker.replicas.part_repairs import PartRepairs
@@ -53,6 +54,7 @@ APP_SECONDS = 60.0
 IMPORT_SECONDS = 90.0
 EVAL_SECONDS = 15.0
 CLOSE_SECONDS = 5.0
+BEFORE_STOP_SECONDS = 2.0  # the longest that a broker which does not answer delays its own stop
 LINKS_SECONDS = 10.0
 _ANSWER = re.compile(r'^<<"([A-Za-z0-9+/=]*)">>\s*$', re.MULTILINE)
 
@@ -279,6 +281,14 @@ class Ctl:
         """
         with suppress(CommandFailed):
             self.eval_json(_CLOSE_SOCKETS, deadline_seconds=CLOSE_SECONDS)
+
+    def keep_upstream_queues(self) -> None:
+        """Keep the broker's federation links from deleting their upstream queues in the stop that follows.
+
+        A failure is ignored, as the broker has to stop in any case.
+        """
+        with suppress(CommandFailed):
+            self.read_json(federation.BEFORE_STOP, deadline_seconds=BEFORE_STOP_SECONDS)
 
     def ignore_partitions(self) -> None:
         """Turn `pause_minority` off in a running broker that uses Khepri, also for its open channels."""

@@ -15,7 +15,7 @@ from typing import Protocol, TypeVar
 
 from rmqcluster.base.retry import Retry
 from rmqcluster.broker.erlang import as_json, function, json_call
-from rmqcluster.broker.replicas import disks, inspection, stream_coordinator
+from rmqcluster.broker.replicas import disks, federation, inspection, stream_coordinator
 from rmqcluster.cluster.core.placement import Replica, Steps
 from rmqcluster.cluster.core.queues import churn, facts, growth
 from rmqcluster.cluster.core.queues.facts import Growth, Move, QueueFacts, QueueHistory, QueueKind, QueueReport
@@ -230,8 +230,10 @@ class Replicas:
 
         In that mode it has no client, and no leader or running replica of a quorum queue. The mode ends with `revive`,
         or when the broker does. If the streams are unknown, the result is the single phrase "its streams".
+        Raises OperationRefused, with nothing changed, if federated messages would be lost.
         """
-        self._tools.run("rabbitmq-upgrade", "drain", deadline_seconds=DRAIN_SECONDS)
+        with federation.keeping_upstream_queues(self._tools.read_json, self._node):
+            self._tools.run("rabbitmq-upgrade", "drain", deadline_seconds=DRAIN_SECONDS)
         led_streams = None
         with suppress(CommandFailed):  # The member is in maintenance even if this fails.
             led_streams = self._tools.eval_json(stream_coordinator.drain(), deadline_seconds=MOVE_SECONDS)

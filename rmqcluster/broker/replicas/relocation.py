@@ -6,7 +6,7 @@ from typing import Protocol
 
 from rmqcluster.base.retry import Retry
 from rmqcluster.broker.erlang import as_json, called, function, json_call
-from rmqcluster.broker.replicas import inspection
+from rmqcluster.broker.replicas import federation, inspection
 from rmqcluster.broker.replicas.commands import DRAIN_SECONDS, RESTART_REPLICAS, Replicas
 from rmqcluster.cluster.core import placement
 from rmqcluster.cluster.core.operations import RELOCATE_SECONDS
@@ -88,7 +88,7 @@ class Relocation:
 
         Return False if time ran out before the end. The member is marked as in maintenance from the start, so that it
         gets no new queue, and stays so until it is revived or leaves. Unlike a drain, that mark leaves its replicas
-        running.
+        running. Raises OperationRefused beforehand if federated messages would be lost.
         """
 
         def plan(report: QueueReport) -> Steps:
@@ -97,6 +97,7 @@ class Relocation:
                 raise CommandFailed(f"{self._node} stays, since {placement.no_room(steps.withheld)}")
             return steps
 
+        federation.movable_links(self._tools.read_json, self._node)
         self._tools.eval_json(_MARK, deadline_seconds=DRAIN_SECONDS)
         # An earlier drain may have stopped the replicas.
         self._tools.eval_json(RESTART_REPLICAS, deadline_seconds=DRAIN_SECONDS)
@@ -113,6 +114,7 @@ class Relocation:
         """
         coordinator = called(_FIND_COORDINATOR, as_json(sorted(staying)))
         staying_node = min(staying)
+        self._tools.read_json(federation.BEFORE_STOP, deadline_seconds=federation.DEADLINE_SECONDS)
         self._tools.eval_json(json_call(_STOP, coordinator), deadline_seconds=STOP_SECONDS)
         remote_tools = _ToolsOnNode(self._tools, staying_node)
         replicas = Replicas(

@@ -22,6 +22,7 @@ from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError, ExitCode, StoreUnavailable
 from rmqcluster.operate import doctor_checks
 from rmqcluster.operate.doctor_checks import Finding, Level
+from rmqcluster.operate.doctor_federation import federation_links
 from rmqcluster.operate.doctor_limits import USER_LIMITS, connection_limits
 from rmqcluster.operate.doctor_logins import logins
 from rmqcluster.operate.doctor_management import management_api
@@ -158,6 +159,7 @@ class _ClusterChecks:
         yield from delivery_limits(ask)
         yield from queue_policies(ask)
         yield from connection_limits(ask, settings)
+        yield from federation_links(self._session, view, ask)
 
     def _this_host(self) -> Iterator[Finding]:
         settings = self._session.settings

@@ -18,8 +18,9 @@ GROW_SECONDS = 600.0
 COMMAND_SECONDS = 300.0
 RELOCATE_SECONDS = 300.0  # how long one operation moves replicas; the next one continues its work
 UNFINISHED = "more replicas have to move than one operation has time for"
-# The codes of two refusals that waiting does not resolve: of a drain, and of a switch to a new cookie.
+# The codes of refusals that waiting does not resolve: of a drain, and of a switch to a new cookie.
 TOO_FEW_REPLICAS = "too-few-replicas"
+FEDERATION_AT_RISK = "federation-at-risk"
 NO_KEYRING = "no-keyring"
 # The reason for refusing an operation whose record may be an old one (`evidence.operation_read_late`).
 LATE = "it was requested long before it was read here and may have been carried out: repeat it if it is still wanted"

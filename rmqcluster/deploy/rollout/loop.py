@@ -15,7 +15,7 @@ from typing import Any
 from rmqcluster.base.commands import STATUS
 from rmqcluster.base.retry import Retry, changes
 from rmqcluster.cluster.core.logins import accepts_logins, keeps_clients_out
-from rmqcluster.cluster.core.operations import TOO_FEW_REPLICAS
+from rmqcluster.cluster.core.operations import FEDERATION_AT_RISK, TOO_FEW_REPLICAS
 from rmqcluster.deploy.rollout import logins, moves, planner, publishing, upgrade
 from rmqcluster.deploy.rollout.background import repeating
 from rmqcluster.deploy.rollout.login_probe import LoginProbe
@@ -242,7 +242,7 @@ class Rollout:
         """Run a command in the cluster. Return why it has to be tried again, or "" if the rollout can go on.
 
         It also goes on if `drain` refuses because queues have too few replicas: the member is then restarted undrained.
-        Raises OperationRefused if `retire` fails for a reason that waiting does not cure.
+        Raises OperationRefused if `drain` or `retire` fails for a reason that waiting does not cure.
         """
         with repeating(NOTE_SECONDS, lambda: self._observer.survey(*self._note)):
             result = self._platform.invoke(arguments, COMMAND_SECONDS)
@@ -260,6 +260,8 @@ class Rollout:
         if command == "drain" and refusal_code(result) == TOO_FEW_REPLICAS:
             self._tell(f"not drained, and these queues pause until it is back: {message}")
             return ""
+        if refusal_code(result) == FEDERATION_AT_RISK:
+            raise OperationRefused(f"{message}\nThen type again: {self._command}")
         if command == "retire" and (refusals := self._observer.retire_refusals(arguments[1:-1], unknown=False)):
             raise OperationRefused("\n".join([*refusals, f"Then type again: {self._command}"]))
         return f"{command}: {message}"

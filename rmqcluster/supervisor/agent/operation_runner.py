@@ -259,10 +259,14 @@ class OperationRunner:
                 advice = "too few replicas to serve without it; add one, or stop it without a drain"
                 raise OperationRefused(f"{needed}: {advice}", code=TOO_FEW_REPLICAS)
             raise OperationRefused(f"{needed}: try again when they are caught up")
+        was_drained = self._memory.drained
         # Set this first, so that no leader or replica is moved here even if the drain's outcome is unknown.
         self._memory.drained = True
         try:
             unmoved_streams = self._commands.drain()
+        except OperationRefused:
+            self._memory.drained = was_drained
+            raise
         except CommandFailed as error:
             self._memory.drained = error.timed_out
             raise

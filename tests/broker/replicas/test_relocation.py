@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from rmqcluster.broker.replicas import relocation
+from rmqcluster.broker.replicas import federation, relocation
 from rmqcluster.broker.replicas.relocation import Relocation
 from rmqcluster.cluster.core.operations import RELOCATE_SECONDS
 from rmqcluster.cluster.core.queues.facts import QueueKind
-from rmqcluster.errors import CommandFailed
+from rmqcluster.errors import CommandFailed, OperationRefused
 from tests.support.builders.rule_builder import ALL, A, B, C, measured, queue, report
 
 LAGGING = queue(caught_up=frozenset({A}))
@@ -19,6 +19,7 @@ class Broker:
 
     def __init__(self, found, answer=True):
         self.now, self.found, self.answer, self.done = 0.0, found, answer, []
+        self.links = None
         self.relocation = Relocation(self, self, C, sleep=self.sleep, monotonic=lambda: self.now)
 
     def sleep(self, seconds):
@@ -37,7 +38,7 @@ class Broker:
         self.done += [word for word in ("close_all_client_connections", "rabbit:stop") if word in expression]
 
     def read_json(self, expression, **_):
-        return self.answer
+        return self.links if expression == federation.SURVEY else self.answer
 
 
 def test_a_replica_that_stands_still_is_named():
@@ -66,6 +67,15 @@ def test_a_member_whose_replica_fits_nowhere_stays_and_keeps_its_clients():
     broker = Broker(lambda _: measured(report(queue(members={A, C})), {"tasks": 2**30}, {B: 2**30}))
 
     with pytest.raises(CommandFailed, match=f"{C} stays, .* /fog tasks needs 1.6 GiB on {B}.*free disk space on {B}"):
+        broker.relocation.evacuate(ALL - {C})
+    assert broker.done == []
+
+
+def test_a_member_whose_federation_links_cannot_move_stays():
+    broker = Broker(lambda _: report(queue(members={A, B})))
+    broker.links = {"count": 1, "cluster_name": C, "is_named": False, "outdated": {}}
+
+    with pytest.raises(OperationRefused, match="the cluster has no name"):
         broker.relocation.evacuate(ALL - {C})
     assert broker.done == []
 

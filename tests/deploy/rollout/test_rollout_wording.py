@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from rmqcluster.base.process.programs import Completed
-from rmqcluster.cluster.core.operations import NO_KEYRING, TOO_FEW_REPLICAS
+from rmqcluster.cluster.core.operations import FEDERATION_AT_RISK, NO_KEYRING, TOO_FEW_REPLICAS
 from rmqcluster.deploy.rollout import model
 from rmqcluster.deploy.rollout.loop import NotReplicated
 from rmqcluster.deploy.rollout.model import Consent, RolloutPlan, Step, StepKind
@@ -81,6 +81,15 @@ def test_the_same_is_planned_and_done(garble, size, edits, state):
     garble()
 
     assert decisions() == expected
+
+
+def test_a_rollout_stops_at_a_member_whose_federation_links_cannot_move():
+    world = Scripted()
+    world.drains = [refusal(NONSENSE, code=FEDERATION_AT_RISK)]
+    world.edit(config="b")
+
+    with pytest.raises(OperationRefused, match=f"{NONSENSE}\nThen type again"):
+        world.up(world.plan())
 
 
 def test_one_consent_does_not_stand_for_another_that_reads_the_same(garble):

@@ -641,6 +641,16 @@ def test_spreading_says_what_had_no_room() -> None:
     assert f"needs 2.0 KiB on {B}, which has 1.0 KiB left" in r.ends[0][1]
 
 
+def test_a_member_whose_broker_refuses_the_drain_is_not_drained(monkeypatch) -> None:
+    def refuse() -> None:
+        raise OperationRefused("its links cannot move", code="federation-at-risk")
+
+    r = rig(OperationKind.DRAIN)
+    monkeypatch.setattr(r.broker, "drain", refuse)
+    r.run()
+    assert (r.submitted[-1].code, r.memory.drained) == ("federation-at-risk", False)
+
+
 def test_older_members_say_only_in_words_that_an_operation_has_to_be_repeated() -> None:
     assert with_code(Event(A, "done", UNFINISHED)).code == Code.UNFINISHED
     assert with_code(Event(A, "refused", LATE)).code == Code.LATE

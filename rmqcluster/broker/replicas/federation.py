@@ -1,0 +1,72 @@
+"""Keeps the messages of federated exchanges safe while a member drains or stops.
+
+A *link* of RabbitMQ's federation plugin runs on one member, and consumes from an *upstream queue* on the other broker.
+That queue is named after this cluster, or after the member if the cluster has no name. By default RabbitMQ deletes it,
+with its messages, whenever the link ends in an orderly way.
+"""
+
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from typing import Any
+
+from rmqcluster.base.commands import Advice, Command
+from rmqcluster.broker.erlang import called, function, json_answer, json_call
+from rmqcluster.cluster.core.operations import FEDERATION_AT_RISK
+from rmqcluster.errors import CommandFailed, OperationRefused
+
+DEADLINE_SECONDS = 15.0
+_HELPERS = (function("federation/exchange_links"), function("federation/outdated_queue"))
+_KEEP_QUEUES = function("federation/keep_queues")
+_RECONNECT = json_call(function("federation/reconnect"))
+_BEFORE_DRAIN = json_answer(called(_KEEP_QUEUES, *_HELPERS, "false"))
+BEFORE_STOP = json_answer(called(_KEEP_QUEUES, *_HELPERS, "true"))
+SURVEY = json_answer(called(function("federation/survey"), *_HELPERS))
+
+
+@dataclass(frozen=True, slots=True)
+class ExchangeLinks:
+    """The links of federated exchanges that run on one member."""
+
+    count: int
+    cluster_name: str  # if the cluster is not named, the name that this member gives in its place
+    is_named: bool
+    outdated: Mapping[str, str]  # the upstream queues that are named after an earlier cluster name, by their link's id
+    drain_disconnects: bool = False  # older releases of RabbitMQ leave the links alone
+
+    @property
+    def can_move(self) -> bool:
+        """Whether another member would find the upstream queues of all these links."""
+        return self.is_named and not self.outdated
+
+
+def surveyed(answer: Any) -> ExchangeLinks | None:
+    """Convert a broker's answer to SURVEY. None means that it has no such link."""
+    return None if answer is None else ExchangeLinks(**answer)
+
+
+def movable_links(read_json: Callable[..., object], node: str) -> ExchangeLinks | None:
+    """Read the links of the member `node`. Raises OperationRefused if they would lose messages by moving away."""
+    links = surveyed(read_json(SURVEY, deadline_seconds=DEADLINE_SECONDS))
+    if links and not links.can_move:
+        namesake = "an earlier name of the cluster" if links.is_named else "this member, as the cluster has no name"
+        problem = f"federation links on {node} would lose messages: their upstream queues are named after {namesake}"
+        raise OperationRefused(Advice(f"{problem}. For the remedy, type: ", Command("doctor")), code=FEDERATION_AT_RISK)
+    return links
+
+
+@contextmanager
+def keeping_upstream_queues(read_json: Callable[..., object], node: str) -> Iterator[None]:
+    """Keep the links of the member `node` and their upstream queues through the drain that the block carries out.
+
+    Raises OperationRefused beforehand if the links cannot move, as they have to when the drained member stops.
+    """
+    links = movable_links(read_json, node)
+    if not links or not links.drain_disconnects:
+        yield
+        return
+    read_json(_BEFORE_DRAIN, deadline_seconds=DEADLINE_SECONDS)
+    yield
+    # No other member takes over a disconnected link, and its messages might expire during a long maintenance.
+    with suppress(CommandFailed):  # the member is drained all the same, and `revive` reconnects the links too
+        read_json(_RECONNECT, deadline_seconds=DEADLINE_SECONDS)
