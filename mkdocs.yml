@@ -111,6 +111,7 @@ nav:
           - backup-rules.md
           - damage.md
           - plugin-data.md
+          - federation.md
       - Versions:
           - rabbitmq-versions.md
           - tested-versions.md

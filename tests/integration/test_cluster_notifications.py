@@ -74,3 +74,22 @@ def test_each_verdict_is_told_once_whatever_fails_and_the_heartbeat_stops_withou
         logs = "\n".join(line for number in cluster.numbers for line in cluster.log(number, 10_000))
         assert TOKEN not in logs
         assert "rmqcluster bug" not in logs
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_a_defined_queue_that_is_deleted_is_named_in_the_history_and_notified(make_cluster):
+    def notifications():
+        return [post["text"] for post in hook.posts if post["event"] == "queue_deleted"]
+
+    cluster = make_cluster(1)
+    with Webhook() as hook:
+        cluster.demo.settings["RMQCLUSTER_NOTIFY_URL_FILE"] = str(cluster.write_secret("url", hook.url))
+        cluster.form()
+        with cluster.channel(1) as channel:
+            channel.queue_delete("tasks.normal")
+
+        [text] = wait_until(notifications, 300, "the notification")
+
+    assert "/fog tasks.normal" in text
+    assert "without its messages: /fog tasks.normal" in " ".join(cluster.ask(1, "history").split())

@@ -27,7 +27,8 @@ PLUGINS = "[rabbitmq_management,rabbitmq_shovel].\n"
 class StockBrokers:
     """With an `authority` of `certificates.py`, its listeners at `host` have TLS. A plain one is on loopback."""
 
-    def __init__(self, directory, scripts, size, host, authority, settings):
+    def __init__(self, directory, scripts, size, host, authority, settings, plugins=PLUGINS):
+        self._plugins = plugins
         self._directory, self._scripts, self._owner = directory, scripts, layout.find_owner()
         self.host, self._authority, self._settings = host, authority, settings
         self._epmd, *ports = free_ports(1 + 4 * size)
@@ -49,7 +50,7 @@ class StockBrokers:
             *self._listeners(home, number),
         ]
         layout.write(home / "rabbitmq.conf", "\n".join(lines) + "\n", self._owner)
-        layout.write(home / "enabled_plugins", PLUGINS, self._owner)
+        layout.write(home / "enabled_plugins", self._plugins, self._owner)
         layout.write(home / ".erlang.cookie", "the cookie of the source", self._owner, 0o400)
         variables = {
             "NODENAME": self.nodes[number],
@@ -115,11 +116,11 @@ class StockBrokers:
 
 
 @contextmanager
-def stock_brokers(scripts, size=1, *, host=LOOPBACK, authority=None, settings=()):
+def stock_brokers(scripts, size=1, *, host=LOOPBACK, authority=None, settings=(), plugins=PLUGINS):
     with tempfile.TemporaryDirectory(prefix="rmqcluster-source-") as name:
         directory = Path(name)
         directory.chmod(0o755)
-        brokers = StockBrokers(directory, scripts, size, host, authority, settings)
+        brokers = StockBrokers(directory, scripts, size, host, authority, settings, plugins)
         try:
             brokers.start_epmd()
             for number in range(size):

@@ -32,7 +32,7 @@ from rmqcluster.base.retry import Retry
 from rmqcluster.broker.account import password_hash
 from rmqcluster.broker.conf import operator_files
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST, default_vhost
-from rmqcluster.broker.definitions import applied, leftovers, live, wanted_rows
+from rmqcluster.broker.definitions import applied, leftovers, live, rows, wanted_rows
 from rmqcluster.broker.definitions.applied import Applied, DefinitionsSource
 from rmqcluster.broker.definitions.comparison import Action, Cause, RowDifference, compare, is_lasting
 from rmqcluster.broker.definitions.default_rows import default_rows
@@ -41,7 +41,7 @@ from rmqcluster.broker.definitions.leftovers import Thing
 from rmqcluster.broker.definitions.live import Live
 from rmqcluster.broker.definitions.policy_copies import is_copy
 from rmqcluster.broker.definitions.reading import Definitions
-from rmqcluster.broker.definitions.wanted_rows import History, Wanted
+from rmqcluster.broker.definitions.wanted_rows import CLUSTER_NAME, History, Wanted
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.cluster.core.differences import MemberFiles, stamp_wanted
 from rmqcluster.cluster.core.queues.facts import QueueReport
@@ -71,6 +71,11 @@ class Compared:
     def record(self) -> dict[str, Any]:
         """A copy of the cluster's record of its last provisioning; empty if there is none."""
         return dict(self.broker.parameter(PARAMETER))
+
+    @property
+    def is_new_cluster(self) -> bool:
+        """Whether the cluster was just founded. An adopted one has no record either, but lacks the founding vhost."""
+        return not self.record and any(row["name"] == FOUNDING_VHOST for row in self.broker.definitions["vhosts"])
 
 
 def read_live(ctl: Ctl) -> Live:
@@ -114,6 +119,20 @@ def _distrusted(recorded: Compared, own: Compared) -> Compared:
     return replace(recorded, differences=differences, is_trusted=False)
 
 
+def _naming(comparison: Compared, cluster_id: str) -> list[RowDifference]:
+    """Return the row that names a new cluster, unless the operator's configuration or definitions name it.
+
+    An existing cluster is left as it is, because its federation links would abandon their upstream queues. RabbitMQ
+    imports global parameters before policies, so the first link already has the name.
+    """
+    section = "global_parameters"
+    parameters = [*comparison.broker.definitions[section], *comparison.wanted.of(section)]
+    if not comparison.is_new_cluster or any(row["name"] == CLUSTER_NAME for row in parameters):
+        return []
+    row = {"name": CLUSTER_NAME, "value": f"rmqcluster-{cluster_id[:12]}"}
+    return [RowDifference(Action.ADD, Cause.EDIT, section, rows.key(section, row), row)]
+
+
 class Provisioner:
     """Provisions the cluster for a supervisor, and offers it all other commands on its broker.
 
@@ -147,6 +166,9 @@ class Provisioner:
         # Assume that this is the only member, until the supervisor replaces `members`.
         only_me = MemberFiles(frozenset({self._settings_hash}), frozenset({self._file_fingerprint}), are_all=True)
         self.members: Callable[[], MemberFiles] = lambda: only_me
+        # Gets the defined queues, as "vhost name", that were deleted and are about to be declared again.
+        self.on_deleted_queues: Callable[[tuple[str, ...]], None] = lambda _: None
+        self._reported_queues: frozenset[str] = frozenset()  # those of them that are not known to be back yet
         self._findings = QueueReport()  # the drift and leftovers of the last comparison
         self._compared_at = -math.inf
         self._required_queues: frozenset[str] = frozenset()  # as "vhost name"
@@ -194,6 +216,7 @@ class Provisioner:
         if not is_minority and self._monotonic() - self._compared_at >= COMPARE_SECONDS:
             with suppress(CommandFailed):  # the replicas matter more, so keep the last findings and go on
                 self._remember_findings(self._compare_in_force())
+        self._reported_queues -= {queue.label for queue in report.queues}
         return replace(
             report,
             absent=tuple(sorted(self._required_queues - {queue.label for queue in report.queues})),
@@ -387,7 +410,8 @@ class Provisioner:
             for difference in comparison.differences
             if difference.is_due or (difference.is_importable and difference.key in agreed)
         ]
-        self._import(comparison, to_import)
+        self._report_deleted_queues(comparison)
+        self._import(comparison, [*_naming(comparison, head["cluster_id"]), *to_import])
         self._add_default_account(comparison)
         self._clear_founding(comparison.broker)
         removals = (difference for difference in comparison.differences if difference.action is Action.REMOVE)
@@ -396,6 +420,7 @@ class Provisioner:
         ]
         self._remove(to_remove)
         after = self._await_queues(comparison, to_import) if to_import or agreed or to_remove else comparison
+        self._reported_queues = frozenset()
         after = self._follow_removals(comparison, after) if to_remove else after
         self._stubborn = frozenset(
             difference.key for difference in after.differences if difference.action is Action.ADD and difference.is_due
@@ -419,6 +444,20 @@ class Provisioner:
             self._ctl.set_global_parameter(PARAMETER, record)
         self._compared_at = -math.inf
         return after
+
+    def _report_deleted_queues(self, comparison: Compared) -> None:
+        """Report the lost queues, once however often their import is tried.
+
+        This precedes the import, which may bring them back even if it fails.
+        """
+        deleted = frozenset(
+            rows.label(difference.section, difference.row)
+            for difference in comparison.differences
+            if difference.section == "queues" and difference.cause is Cause.LOST
+        )
+        if unreported := deleted - self._reported_queues:
+            self.on_deleted_queues(tuple(sorted(unreported)))
+        self._reported_queues = deleted
 
     def _follow_removals(self, before: Compared, after: Compared) -> Compared:
         """Update the copies of the policies that were just removed, and return the comparison after that.
@@ -471,14 +510,9 @@ class Provisioner:
             raise CommandFailed(_LOGIN.sub("://****@", str(error)), timed_out=error.timed_out) from None
 
     def _add_default_account(self, comparison: Compared) -> None:
-        """Create the account in RABBITMQ_DEFAULT_USER, but only in a new cluster.
-
-        A missing record does not prove that a cluster is new, since an adopted one has none either. The founding vhost
-        does.
-        """
+        """Create the account in RABBITMQ_DEFAULT_USER, but only in a new cluster."""
         account = self._settings.default_account
-        is_founding = any(row["name"] == FOUNDING_VHOST for row in comparison.broker.definitions["vhosts"])
-        if account is None or comparison.record or not is_founding:
+        if account is None or not comparison.is_new_cluster:
             return
         content: dict[str, list[Any]] = {}
         for section, row in default_rows(account, comparison.wanted):

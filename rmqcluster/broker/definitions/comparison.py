@@ -25,7 +25,14 @@ from rmqcluster.broker.definitions.leftovers import TAG
 from rmqcluster.broker.definitions.live import Live
 from rmqcluster.broker.definitions.rows import SEALED, Row
 from rmqcluster.broker.definitions.translation import quorum_arguments
-from rmqcluster.broker.definitions.wanted_rows import DEFAULT_TYPE, QUORUM_VHOSTS, History, Wanted, is_ours
+from rmqcluster.broker.definitions.wanted_rows import (
+    CLUSTER_NAME,
+    DEFAULT_TYPE,
+    QUORUM_VHOSTS,
+    History,
+    Wanted,
+    is_ours,
+)
 
 _TOPOLOGY = ("exchanges", "queues", "bindings")
 _VALUE_CHARACTERS = 60  # how much of a value a message shows
@@ -200,6 +207,8 @@ class _Comparison:
                 continue  # The queues that stay need our policies, and permissions are removed with their account.
             if policy_copies.is_copy(section, row):
                 continue  # A copy is removed with the policy that it stands for.
+            if (section, row.get("name")) == ("global_parameters", CLUSTER_NAME):
+                continue  # Without the name, federation links would not find their upstream queues again.
             leftover = RowDifference(Action.REMOVE, Cause.LEFTOVER, section, key, row)
             if section == "vhosts":
                 yield replace(leftover, action=Action.KEEP, detail="a vhost is never removed; delete it by hand")

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
+from rmqcluster.base.commands import with_names
 from rmqcluster.broker.admin.policy_effects import LowerLimit, PolicyName, lower_limits, other_changes, queue_limits
 from rmqcluster.broker.argument_types import EXACT, is_ambiguous
 from rmqcluster.broker.definitions.exchange_types import DELAYED, Routing, routing, sorts_destinations, unknown_plugins
@@ -32,6 +33,7 @@ class ConsequenceKind(StrEnum):
     QUEUE_TYPE = "default_queue_type"
     QUEUE_LIMIT = "max_queues"
     SHOVEL = "shovel"
+    FEDERATION = "federation"
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +102,7 @@ def of_restore(
         *_held_by_exchanges(_written(deviations, "exchanges")),
         *_of_vhosts(running, deviations),
         *_of_shovels(running, _written(deviations, "parameters")),
+        *_of_federation(saved, running),
     ]
 
 
@@ -268,3 +271,36 @@ def _of_shovels(running: Inventory, parameters: Iterable[Row]) -> Iterator[Conse
             yield Consequence(
                 ConsequenceKind.SHOVEL, vhost, text, queues, any((vhost, name) in running.queues for name in queues)
             )
+
+
+def _of_federation(saved: Inventory, running: Inventory) -> Iterator[Consequence]:
+    """Yield what becomes of the upstream queues of another cluster's federated exchanges.
+
+    They are named after that cluster. Its name is not restored, or a trial restore would take its messages away.
+    """
+    if saved.cluster_id == running.cluster_id or not any(map(_federates_exchanges, saved.rows("policies"))):
+        return
+    if not saved.cluster_name:
+        text = (
+            "the backup's cluster had no name, so its federation queues on the upstreams are named after its members. "
+            "If it is gone for good, save the messages of those without a consumer and delete them, or they grow"
+        )
+    elif saved.cluster_name == running.cluster_name:
+        text = (
+            "this cluster has the name of the backup's, so its federation links consume from the same upstream queues. "
+            "If that cluster still runs, each gets only some of the messages"
+        )
+    else:
+        text = (
+            "this cluster keeps its name, so it does not get the federated messages of the backup's cluster. "
+            "If that cluster is gone for good, run on a member before the restore: "
+            + with_names("rabbitmqctl set_cluster_name", saved.cluster_name)
+        )
+    yield Consequence(ConsequenceKind.FEDERATION, "", text)
+
+
+def _federates_exchanges(policy: Row) -> bool:
+    definition = policy.get("definition")
+    keys = definition if isinstance(definition, dict) else {}
+    has_upstream = "federation-upstream" in keys or "federation-upstream-set" in keys
+    return has_upstream and policy.get("apply-to", "all") in ("all", "exchanges")

@@ -11,6 +11,7 @@ from rmqcluster.broker.argument_types import EXACT
 from rmqcluster.broker.definitions.desired import PARAMETER
 from rmqcluster.broker.definitions.export import omits_internal_exchanges
 from rmqcluster.broker.definitions.rows import SECTIONS as SECTIONS
+from rmqcluster.broker.definitions.wanted_rows import CLUSTER_NAME
 from rmqcluster.operate.backup.exact import RING
 
 # The global parameter that records the last backup. "at" is its Unix time, and "continues" is the id of the
@@ -75,6 +76,12 @@ class Inventory:
     def cluster_id(self) -> str:
         """The id that rmqcluster has given the cluster, or "" before it is provisioned."""
         return str(self.parameter(PARAMETER).get("cluster_id", ""))
+
+    @property
+    def cluster_name(self) -> str:
+        """RabbitMQ's name for the cluster, or "" if none is set."""
+        names = (row.get("value") for row in self.rows("global_parameters") if row.get("name") == CLUSTER_NAME)
+        return next((name for name in names if isinstance(name, str)), "")
 
     @property
     def version(self) -> str:

@@ -71,6 +71,7 @@ from rmqcluster.supervisor.agent.act import Parts
 from rmqcluster.supervisor.agent.agent import Agent
 from rmqcluster.supervisor.agent.budget import StopBudget
 from rmqcluster.supervisor.agent.certificate_watch import CertificateWatch
+from rmqcluster.supervisor.agent.deleted_queues import report_deleted_queues
 from rmqcluster.supervisor.agent.disk_probe import DiskProbe
 from rmqcluster.supervisor.agent.file_watch import FileWatch
 from rmqcluster.supervisor.agent.janitor_watch import JanitorWatch
@@ -282,6 +283,7 @@ def _run(site: Site, python: Interpreter) -> int:
     agent = Agent(_identity(site, provisioner), policy, parts)
     agent.follow_installation = InstallationWatch(find_installed, scripts, broker, ctl, site.journal).follow
     provisioner.members = lambda: member_files(agent.snapshot.observation) if agent.snapshot else MemberFiles()
+    provisioner.on_deleted_queues = partial(report_deleted_queues, settings.node, site.journal, worker.submit)
     watcher = Watcher(store, lambda: worker.wake())
     steppers = _steppers(site, store, worker, prober, watcher) + _disk_steppers(site, agent)
     steppers += [*_name_and_certificate_steppers(site, agent), _link_stepper(site, agent, ctl, broker)]
@@ -346,6 +348,7 @@ def _broker_process(site: Site, scripts: Scripts, ctl: Ctl, prober: Prober) -> R
         notify_socket=str(site.notify.path),
         on_membership_hint=lambda: prober.wake(),  # a lambda, because `_steppers` sets `wake` only later
         close_sockets=ctl.close_sockets,
+        before_stop=ctl.keep_upstream_queues,
     )
 
 

@@ -486,3 +486,70 @@ def test_the_definitions_win_over_a_default_account_of_the_same_name():
     Provisioner(WITH_DEFAULT, {"users": [{"name": "ada", "password": "x", "tags": []}]}, broker).provision("c1")
 
     assert "administrator" not in broker.get("users", name="ada")["tags"]
+
+
+OWN_NAME = {"name": "cluster_name", "value": "shop"}
+
+
+def name_of(broker):
+    return (broker.get("global_parameters", name="cluster_name") or {}).get("value")
+
+
+def test_a_new_cluster_is_named_after_its_id_and_keeps_that_name_under_another():
+    broker = Broker()
+    provisioner = Provisioner(SETTINGS, DEFINITIONS, broker)
+
+    for cluster_id in ("b93b8c7d248e4518bea5b2e60d65156a", "recovered"):
+        provisioner.provision(cluster_id)
+        assert name_of(broker) == "rmqcluster-b93b8c7d248e"
+
+
+@pytest.mark.parametrize("file", ["rabbitmq.conf", "definitions.json"])
+def test_the_operators_own_name_stays_even_when_the_file_no_longer_has_it(file):
+    broker = Broker()
+    definitions = {}
+    if file == "rabbitmq.conf":
+        broker.put("global_parameters", **OWN_NAME)  # as RabbitMQ does while it boots
+    else:
+        definitions = {"global_parameters": [OWN_NAME]}
+    Provisioner(SETTINGS, definitions, broker).provision("c1")
+
+    later = Provisioner(SETTINGS, DEFINITIONS, broker)
+    later.provision("c1")
+
+    assert name_of(broker) == "shop"
+    assert later.queues().other_leftovers == ()
+
+
+@pytest.mark.parametrize("is_adopted", [False, True])
+def test_an_existing_cluster_gains_no_name(is_adopted):
+    broker = Broker()
+    Provisioner(SETTINGS, None, broker).provision("c1")
+    broker.drop("global_parameters", name="cluster_name")
+    if is_adopted:
+        broker.drop("global_parameters", name="rmqcluster")
+
+    Provisioner(SETTINGS, DEFINITIONS, broker).provision("c1")
+
+    assert name_of(broker) is None
+
+
+@pytest.mark.parametrize("ignored_section", ["", "queues"], ids=["it is back after a failure", "it is not"])
+def test_each_deletion_of_a_defined_queue_is_reported_once(ignored_section):
+    broker = Broker()
+    reports = []
+    provisioner = Provisioner(SETTINGS, DEFINITIONS, broker)
+    provisioner.on_deleted_queues = reports.append
+    provisioner.provision("c1")
+
+    for count in (1, 2):
+        broker.drop("queues", vhost="/fog", name="tasks.normal")
+        broker.fails_at = "import"
+        broker.ignores = ignored_section
+        with pytest.raises(CommandFailed):
+            provisioner.provision("c1")
+        broker.fails_at = ""
+        broker.ignores = ""
+        provisioner.provision("c1")
+
+        assert reports == [("/fog tasks.normal",)] * count

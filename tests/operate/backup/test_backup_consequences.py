@@ -213,3 +213,32 @@ def test_types_from_another_cluster_are_not_taken():
 )
 def test_a_null_that_cannot_be_imported_is_a_mistake_of_a_definitions_file(section, row, count):
     assert sum("has a null" in words for words in mistakes({section: [row]})) == count
+
+
+def named_cluster(cluster_id, name, **sections):
+    parameters = [{"name": "rmqcluster", "value": {"cluster_id": cluster_id}}]
+    if name:
+        parameters.append({"name": "cluster_name", "value": name})
+    return cluster(global_parameters=parameters, **sections)
+
+
+@pytest.mark.parametrize(
+    ("saved_name", "words"),
+    [("old shop", "set_cluster_name -- 'old shop'"), ("new", "each gets only some"), (None, "had no name")],
+)
+def test_the_name_of_another_cluster_is_not_restored_and_its_upstream_queues_are_noted(saved_name, words):
+    saved = named_cluster("c1", saved_name, policies=[policy({"federation-upstream-set": "all"})])
+    running = named_cluster("c2", "new")
+
+    rows = deviations(saved, running)
+    [note] = consequences.of_restore(saved, running, rows, {})
+
+    assert [row.section for row in rows] == ["policies"]
+    assert words in note.text
+
+
+@pytest.mark.parametrize(("cluster_id", "scope"), [("c1", "exchanges"), ("c2", "queues")])
+def test_federation_needs_no_note_in_the_same_cluster_or_for_queues(cluster_id, scope):
+    saved = named_cluster("c1", "shop", policies=[policy({"federation-upstream": "u"}) | {"apply-to": scope}])
+
+    assert planned(saved, named_cluster(cluster_id, "shop")) == ([], [])
