@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Mapping
 
-from rmqcluster.base.commands import Advice, ToolCommand, rabbitmqctl, with_names
+from rmqcluster.base.commands import Advice, ToolCommand, with_names
 from rmqcluster.base.config.keyring import keyring
 from rmqcluster.base.steps import steps
 from rmqcluster.broker.replicas.federation import DEADLINE_SECONDS, SURVEY, ExchangeLinks, surveyed
@@ -41,38 +41,26 @@ def federation_links(session: Session, view: StoreView | None, ask: Callable[[st
 
 
 def judge(links_by_node: Mapping[str, ExchangeLinks]) -> list[Finding]:
-    """Return the operator's next step towards links that can all move to another member."""
+    """Tell whether the links can move to another member, and if not, how to name the cluster safely."""
     if not links_by_node:
         return []
     busiest = max(links_by_node.values(), key=lambda links: links.count)
     if not busiest.is_named:
         return [_unnamed(busiest.cluster_name)]
-    findings = [
-        _outdated(node, link_id, queue)
-        for node, links in links_by_node.items()
-        for link_id, queue in links.outdated.items()
-    ]
+    if busiest.is_named_at_boot:
+        problem = "each member that boots sets the cluster's name again, which restarts the links and can lose messages"
+        return [Finding(ABOUT, Level.WARN, problem, "remove cluster_name from rabbitmq.conf; the name stays")]
     all_clear = f"the upstream queues are named after the cluster, {shown(busiest.cluster_name)}"
-    return findings or [Finding(ABOUT, Level.OK, all_clear)]
+    return [Finding(ABOUT, Level.OK, all_clear)]
 
 
 def _unnamed(name_in_use: str) -> Finding:
-    """Advise the name that most upstream queues have already, so that those stay in use."""
+    """Advise the name that most upstream queues have already, so that those which RabbitMQ keeps stay in use."""
     problem = "the cluster has no name, so a link that moves to another member leaves its messages behind"
     naming = ToolCommand(with_names("rabbitmqctl set_cluster_name", name_in_use))
     fix = steps(
-        Advice("give the cluster the name that its links use now: ", naming),
-        "run this check again, for links that use another name",
-    )
-    return Finding(ABOUT, Level.WARN, problem, fix)
-
-
-def _outdated(node: str, link_id: str, queue: str) -> Finding:
-    problem = f"a link on {node} will not find its upstream queue again, which has an earlier name: {shown(queue)}"
-    restart = rabbitmqctl(node, with_names("restart_federation_link", link_id))
-    fix = steps(
-        "pause the publishers of that exchange on the upstream, and wait until that queue is empty",
-        Advice("then restart the link: ", restart),
-        "once the upstream has the new queue, resume the publishers, and delete the old queue if it is still there",
+        "pause the publishers on the upstreams, and wait until this cluster's federation queues there are empty",
+        Advice("then name the cluster, which restarts the links and deletes those queues: ", naming),
+        "resume the publishers once the upstreams have the queues again",
     )
     return Finding(ABOUT, Level.WARN, problem, fix)

@@ -13,6 +13,7 @@ import pika
 import pytest
 
 from rmqcluster.base.config.settings import Secret
+from rmqcluster.base.retry import Retry
 from rmqcluster.broker.http import ManagementClient
 from rmqcluster.cluster.core.operations import FEDERATION_AT_RISK
 from rmqcluster.deploy.demo import node, rabbitmq
@@ -102,7 +103,8 @@ class FederatedSite:
             finally:
                 ending.set()
             publisher.result()
-        wait_until(lambda: has_received_after(len(confirmed) - 1), PATIENCE_SECONDS, "the last message arrives")
+        # A message that was requeued arrives after later ones.
+        Retry(PATIENCE_SECONDS, 0.1).until(lambda: has_received_after(0) and received.issuperset(confirmed))
         missing = set(confirmed) - received
         assert not missing, f"{len(missing)} of {len(confirmed)} confirmed messages are missing"
         assert len(self.upstream_queues()) == 1
@@ -169,24 +171,16 @@ def test_an_existing_cluster_is_led_to_a_name_and_then_stops_a_member_without_lo
         return FEDERATION_AT_RISK in result.stdout  # a queue that is catching up may be the reason at first
 
     site.send("DELETE", "global-parameters/cluster_name")
-    with site.linked(), site.losing_nothing():
-        wait_until(is_drain_refused, PATIENCE_SECONDS, "the drain is refused for the link")
-
-        site.follow_doctor()
-
-        assert site.finding()["level"] == "ok"
-        site.stop(1)
-
-
-def test_a_link_with_an_earlier_name_is_led_to_the_present_one(site):
     with site.linked():
-        site.send("PUT", "cluster-name", {"name": "renamed"})
+        with site.losing_nothing():
+            wait_until(is_drain_refused, PATIENCE_SECONDS, "the drain is refused for the link")
 
-        site.follow_doctor()
+        site.follow_doctor()  # the publisher is paused, and its messages have arrived
 
-        site.await_binding()
-        assert site.upstream_queues() == [f"federation: {EXCHANGE} -> renamed:/fog:{EXCHANGE}"]
         assert site.finding()["level"] == "ok"
+        site.await_binding()
+        with site.losing_nothing():
+            site.stop(1)
 
 
 def test_retiring_a_member_loses_nothing(site):

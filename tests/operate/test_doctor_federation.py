@@ -12,18 +12,20 @@ def test_without_a_link_there_is_no_finding():
 def test_an_unnamed_cluster_is_advised_the_name_that_most_links_use():
     counts = {"rabbit@a": 1, "rabbit@b": 3, "rabbit@c": 2}
 
-    [finding] = judge({node: ExchangeLinks(count, f"{node}.example", False, {}) for node, count in counts.items()})
+    [finding] = judge({node: ExchangeLinks(count, f"{node}.example", False) for node, count in counts.items()})
 
     assert finding.level is Level.WARN
     assert "rabbitmqctl set_cluster_name -- rabbit@b.example " in finding.fix
 
 
-def test_only_a_link_with_an_earlier_name_is_to_be_restarted():
-    current = ExchangeLinks(3, "shop", True, {})
-    outdated = ExchangeLinks(2, "shop", True, {"1f": "federation: orders -> rabbit@b"})
+def test_a_named_cluster_needs_nothing():
+    [finding] = judge({"rabbit@a": ExchangeLinks(3, "shop", True)})
 
-    [finding] = judge({"rabbit@a": current, "rabbit@b": outdated})
+    assert (finding.level, finding.fix) == (Level.OK, "")
 
-    assert "federation: orders -> rabbit@b" in finding.found
-    assert "rabbitmqctl -n rabbit@b restart_federation_link -- 1f " in finding.fix
-    assert (current.can_move, outdated.can_move) == (True, False)
+
+def test_a_name_that_each_boot_sets_again_is_to_leave_the_file():
+    [finding] = judge({"rabbit@a": ExchangeLinks(3, "shop", True, is_named_at_boot=True)})
+
+    assert finding.level is Level.WARN
+    assert "rabbitmq.conf" in finding.fix

@@ -5,7 +5,7 @@ That queue is named after this cluster, or after the member if the cluster has n
 with its messages, whenever the link ends in an orderly way.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any
@@ -16,12 +16,12 @@ from rmqcluster.cluster.core.operations import FEDERATION_AT_RISK
 from rmqcluster.errors import CommandFailed, OperationRefused
 
 DEADLINE_SECONDS = 15.0
-_HELPERS = (function("federation/exchange_links"), function("federation/outdated_queue"))
+_EXCHANGE_LINKS = function("federation/exchange_links")
 _KEEP_QUEUES = function("federation/keep_queues")
 _RECONNECT = json_call(function("federation/reconnect"))
-_BEFORE_DRAIN = json_answer(called(_KEEP_QUEUES, *_HELPERS, "false"))
-BEFORE_STOP = json_answer(called(_KEEP_QUEUES, *_HELPERS, "true"))
-SURVEY = json_answer(called(function("federation/survey"), *_HELPERS))
+_BEFORE_DRAIN = json_answer(called(_KEEP_QUEUES, _EXCHANGE_LINKS, "false"))
+BEFORE_STOP = json_answer(called(_KEEP_QUEUES, _EXCHANGE_LINKS, "true"))
+SURVEY = json_answer(called(function("federation/survey")))
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,13 +31,8 @@ class ExchangeLinks:
     count: int
     cluster_name: str  # if the cluster is not named, the name that this member gives in its place
     is_named: bool
-    outdated: Mapping[str, str]  # the upstream queues that are named after an earlier cluster name, by their link's id
+    is_named_at_boot: bool = False  # the name is in rabbitmq.conf
     drain_disconnects: bool = False  # older releases of RabbitMQ leave the links alone
-
-    @property
-    def can_move(self) -> bool:
-        """Whether another member would find the upstream queues of all these links."""
-        return self.is_named and not self.outdated
 
 
 def surveyed(answer: Any) -> ExchangeLinks | None:
@@ -48,9 +43,8 @@ def surveyed(answer: Any) -> ExchangeLinks | None:
 def movable_links(read_json: Callable[..., object], node: str) -> ExchangeLinks | None:
     """Read the links of the member `node`. Raises OperationRefused if they would lose messages by moving away."""
     links = surveyed(read_json(SURVEY, deadline_seconds=DEADLINE_SECONDS))
-    if links and not links.can_move:
-        namesake = "an earlier name of the cluster" if links.is_named else "this member, as the cluster has no name"
-        problem = f"federation links on {node} would lose messages: their upstream queues are named after {namesake}"
+    if links and not links.is_named:
+        problem = f"the federation links on {node} would lose messages on another member, as the cluster has no name"
         raise OperationRefused(Advice(f"{problem}. For the remedy, type: ", Command("doctor")), code=FEDERATION_AT_RISK)
     return links
 

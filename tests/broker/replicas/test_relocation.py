@@ -73,7 +73,7 @@ def test_a_member_whose_replica_fits_nowhere_stays_and_keeps_its_clients():
 
 def test_a_member_whose_federation_links_cannot_move_stays():
     broker = Broker(lambda _: report(queue(members={A, B})))
-    broker.links = {"count": 1, "cluster_name": C, "is_named": False, "outdated": {}}
+    broker.links = {"count": 1, "cluster_name": C, "is_named": False}
 
     with pytest.raises(OperationRefused, match="the cluster has no name"):
         broker.relocation.evacuate(ALL - {C})

@@ -1,8 +1,8 @@
 %% Makes this broker's running links keep their upstream queues when they end, as `resource-cleanup-mode: never` does.
 %% The upstreams' definitions stay as they are, so the next link cleans up as usual when its policy is removed.
 %% A queue that the next link would not find is not kept, because it would grow without a consumer.
-%% The first two arguments are exchange_links.erl and outdated_queue.erl.
-fun(ExchangeLinks, OutdatedQueue, IsStopping) ->
+%% The first argument is exchange_links.erl.
+fun(ExchangeLinks, IsStopping) ->
     %% The cleanup mode is the only field of an upstream that can be `default`.
     WithoutCleanup = fun
         Again(Upstream) when element(1, Upstream) =:= upstream ->
@@ -11,12 +11,9 @@ fun(ExchangeLinks, OutdatedQueue, IsStopping) ->
             list_to_tuple(lists:map(Again, tuple_to_list(Record)));
         Again(Other) -> Other
     end,
-    Change = fun(Server) ->
-        case OutdatedQueue(Server, rabbit_nodes:cluster_name()) of [] -> WithoutCleanup(Server); _ -> Server end
-    end,
     %% A busy link need not be waited for: it handles this request before the later one that ends it.
     Keep = fun(Links) ->
-        [erpc:send_request(node(), sys, replace_state, [Link, Change, 500]) || Link <- Links]
+        [erpc:send_request(node(), sys, replace_state, [Link, WithoutCleanup, 500]) || Link <- Links]
     end,
     %% If several members stop at once, this one may still take over the links of another.
     KeepNew = fun Watch(Known, Supervisor) ->
