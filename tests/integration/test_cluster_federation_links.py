@@ -1,4 +1,4 @@
-"""Which messages of a federated exchange arrive from a second broker while members drain, stop and retire."""
+"""Which messages of a federated exchange arrive from a second broker while members drain, stop and die."""
 
 import json
 import re
@@ -151,6 +151,12 @@ def test_a_drain_loses_nothing(site):
                 site.cluster.ask(2, "drain", site.cluster.name(1), "--yes", "--wait")
         finally:
             site.cluster.ask(2, "revive", site.cluster.name(1), "--yes")
+
+
+def test_a_failover_strands_nothing(site):
+    with site.linked(), site.losing_nothing():
+        site.cluster.kill_broker(1)  # first, or the death of its supervisor would send it SIGTERM
+        site.cluster.kill(1)
 
 
 def test_messages_wait_upstream_while_all_members_are_stopped(site):
