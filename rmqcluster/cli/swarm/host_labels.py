@@ -5,6 +5,7 @@ import sys
 from rmqcluster.cli import questions
 from rmqcluster.cli.rollout import PlanOptions
 from rmqcluster.cli.terminal import say
+from rmqcluster.deploy.swarm.deploy import tls
 from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.project import new_hosts
 from rmqcluster.deploy.swarm.project.wanted import Project
@@ -15,7 +16,7 @@ def offer(engine: Engine, project: Project, options: PlanOptions) -> None:
     can_agree = not options.only_plan and (options.yes or sys.stdin.isatty())
     if not can_agree or engine.swarm_trouble() or engine.services(project.stack):
         return
-    stack = project.render()
+    stack = tls.settled(project, engine).render()
     proposal = new_hosts.proposed_labels(stack, engine.nodes())
     # Where data exists, as in a recreated Swarm, each member has to return to the host that has its volume.
     has_data = options.reclaim_volumes or any(volume.get("external") for volume in stack["volumes"].values())
