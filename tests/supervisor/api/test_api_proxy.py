@@ -42,7 +42,10 @@ CASES = {
     "it is not checked yet": (unchecked(snapshot(store=with_others(logins=ACCEPTING))), ProxyAdmission.NO_NEW_CLIENTS),
     "none is checked yet": (unchecked(snapshot(store=with_others(logins=NOT_CHECKED_YET))), ProxyAdmission.OPEN),
     "all refuse logins": (refusing(snapshot(store=with_others(logins=REFUSING))), ProxyAdmission.OPEN),
-    "it refuses logins, and the others do not check": (refusing(snapshot()), ProxyAdmission.OPEN),
+    "it refuses logins, and the others do not check": (
+        refusing(snapshot(store=with_others(logins=None))),
+        ProxyAdmission.OPEN,
+    ),
     "full": (full(snapshot()), ProxyAdmission.NO_NEW_CLIENTS),
     "full, and the others are drained": (full(snapshot(store=with_others(drained=True))), ProxyAdmission.OPEN),
     "healthy": (snapshot(), ProxyAdmission.OPEN),
