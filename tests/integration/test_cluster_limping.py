@@ -43,6 +43,11 @@ def await_reason(cluster, number, text):
     wait_until(lambda: any(text in reason for reason in field(cluster, number, "reasons") or ()), ASIDE_SECONDS, text)
 
 
+def await_claim(cluster, *serving):
+    nodes = [cluster.name(number) for number in serving]
+    wait_until(lambda: (field(cluster, 3, "clients") or {}).get("served_by") == nodes, ASIDE_SECONDS, f"{nodes} serve")
+
+
 def close_broken(connection):
     with suppress(pika.exceptions.AMQPError):
         connection.close()
@@ -54,13 +59,16 @@ def await_healthy(cluster):
 
 @pytest.mark.ci
 @pytest.mark.timeout(600)
-@pytest.mark.proves("J1", "J2", "J3")
+@pytest.mark.proves("J1", "J2", "J3", "J4")
 def test_one_end_of_a_broken_link_yields_and_all_clients_are_served(side) -> None:
     cluster = side.cluster
     brokers = cluster.broker_pids()
     with paced_clients.running(side) as clients:
+        await_claim(cluster, 1, 2, 3)
         with faults.cut_link(cluster, Roles(1, 2, 3)):
+            await_claim(cluster)
             await_aside(cluster, 2, seen_by=3)
+            await_claim(cluster, 1, 3)
             clients.await_served()
             [fault] = field(cluster, 3, "link_faults")
             assert (fault["nodes"], fault["kind"]) == ([cluster.name(1), cluster.name(2)], "no_answer")

@@ -117,7 +117,6 @@ def check_claims(seen, announcements, truth):
         assert not truth.alarms
 
 
-@pytest.mark.proves("J4")
 def test_taking_evidence_away_never_yields_a_claim_that_the_rest_does_not_support():
     headlines = set()
     for seed in range(100):
