@@ -146,7 +146,9 @@ def test_the_check_of_advice_refuses_what_cannot_be_typed(words):
 def test_every_advised_command_parses(sources):
     advice = set(advised(sources))
     assert {"clear --identity", "task accept-empty", "forget 1"} <= {words for _, words, _ in advice}
-    refusals = {(file, words): why_refused(words, has_values=has_values) for file, words, has_values in advice}
+    refusals = {
+        (file, words, has_values): why_refused(words, has_values=has_values) for file, words, has_values in advice
+    }
     assert {advice: why for advice, why in refusals.items() if why} == {}
 
 

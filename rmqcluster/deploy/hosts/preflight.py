@@ -136,7 +136,7 @@ def membership_refusals(fleet: HostFleet, survey: Survey) -> Iterator[str]:
     if leaving and wanted_nodes - set(survey.listed):
         yield (
             f"{', '.join(sorted(leaving))} cannot leave while others join. Grow first and shrink afterwards, "
-            f"or stop it and use `{Command('forget')}`"
+            f"or stop it and use `{Command('forget')} NODE`"
         )
 
 
