@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from pathlib import Path
 from threading import Event
 from urllib.parse import quote
 
@@ -155,7 +156,14 @@ def test_a_drain_loses_nothing(site):
 
 def test_a_failover_strands_nothing(site):
     with site.linked(), site.losing_nothing():
-        site.cluster.kill_broker(1)  # first, or the death of its supervisor would send it SIGTERM
+        site.cluster.kill(1)
+
+
+def test_a_broker_that_loses_its_supervisor_keeps_the_upstream_queue(site):
+    with site.linked(), site.losing_nothing():
+        broker = Path(f"/proc/{site.cluster.broker_pid(1)}/exe")
+        site.cluster.kill_supervisor(1)
+        wait_until(lambda: not broker.exists(), PATIENCE_SECONDS, "the broker has shut down")
         site.cluster.kill(1)
 
 

@@ -41,7 +41,6 @@ class RabbitProcess:
     `inherited` is the environment from which the broker's is derived, and `forward` gets each line of its output.
     `notify_socket` is the path of the datagram socket on which the loop receives its sd_notify messages.
     `close_sockets` makes the running broker close its connections, and is used only by `abort`.
-    `before_stop` prepares a ready broker for `terminate`, and has to return within a few seconds.
 
     `on_membership_hint` is called when the output reports that another node came or went, or that maintenance began or
     ended. It runs on the loop, and must not block. It is only a hint to ask the brokers again.
@@ -60,10 +59,8 @@ class RabbitProcess:
         notify_socket: str | None = None,
         on_membership_hint: Callable[[], None] = lambda: None,
         close_sockets: Callable[[], None] = lambda: None,
-        before_stop: Callable[[], None] = lambda: None,
     ) -> None:
         self._close_sockets = close_sockets
-        self._before_stop = before_stop
         self._settings = settings
         self._spawn = spawn
         self.scripts = scripts  # may be replaced while the broker is down
@@ -136,16 +133,8 @@ class RabbitProcess:
         self._enter(BrokerPhase.STARTING)
 
     def terminate(self) -> None:
-        """Send SIGTERM, which shuts the broker down cleanly in any phase.
-
-        A ready broker gets the signal from another thread, after `before_stop`.
-        """
-        if self._child is None or self._phase is not BrokerPhase.READY:
-            self._end(signal.SIGTERM)
-            return
-        _signal_after(self._before_stop, self._child, signal.SIGTERM)
-        self._asked_to_end = True
-        self._enter(BrokerPhase.STOPPING)
+        """Send SIGTERM, which shuts the broker down cleanly in any phase."""
+        self._end(signal.SIGTERM)
 
     def kill(self) -> None:
         self._end(signal.SIGKILL)

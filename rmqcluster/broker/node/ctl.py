@@ -54,7 +54,6 @@ APP_SECONDS = 60.0
 IMPORT_SECONDS = 90.0
 EVAL_SECONDS = 15.0
 CLOSE_SECONDS = 5.0
-BEFORE_STOP_SECONDS = 2.0  # the longest that a broker which does not answer delays its own stop
 LINKS_SECONDS = 10.0
 _ANSWER = re.compile(r'^<<"([A-Za-z0-9+/=]*)">>\s*$', re.MULTILINE)
 
@@ -101,8 +100,11 @@ class Ctl:
         self.recovery.set_version(scripts.version)
 
     def use_socket(self, path: Path) -> ViewSocket:
-        """Read our own broker through a Unix socket at `path` whenever that is open, and return the socket."""
-        self._socket = ViewSocket(path, self.read_json)
+        """Read our own broker through a Unix socket at `path` whenever that is open, and return the socket.
+
+        The call that opens it is our first in each boot, so it also prepares the broker for SIGTERM.
+        """
+        self._socket = ViewSocket(path, lambda opening: self.read_json(f"{federation.GUARD_SIGTERM}, {opening}"))
         return self._socket
 
     @contextmanager
@@ -281,14 +283,6 @@ class Ctl:
         """
         with suppress(CommandFailed):
             self.eval_json(_CLOSE_SOCKETS, deadline_seconds=CLOSE_SECONDS)
-
-    def keep_upstream_queues(self) -> None:
-        """Keep the broker's federation links from deleting their upstream queues in the stop that follows.
-
-        A failure is ignored, as the broker has to stop in any case.
-        """
-        with suppress(CommandFailed):
-            self.read_json(federation.BEFORE_STOP, deadline_seconds=BEFORE_STOP_SECONDS)
 
     def ignore_partitions(self) -> None:
         """Turn `pause_minority` off in a running broker that uses Khepri, also for its open channels."""

@@ -16,11 +16,14 @@ from rmqcluster.cluster.core.operations import FEDERATION_AT_RISK
 from rmqcluster.errors import CommandFailed, OperationRefused
 
 DEADLINE_SECONDS = 15.0
+STOP_DELAY_MS = 2000  # the longest that the links may delay a stop
 _EXCHANGE_LINKS = function("federation/exchange_links")
 _KEEP_QUEUES = function("federation/keep_queues")
 _RECONNECT = json_call(function("federation/reconnect"))
 _BEFORE_DRAIN = json_answer(called(_KEEP_QUEUES, _EXCHANGE_LINKS, "false"))
-BEFORE_STOP = json_answer(called(_KEEP_QUEUES, _EXCHANGE_LINKS, "true"))
+_KEEP_IN_STOP = called(_KEEP_QUEUES, _EXCHANGE_LINKS, "true")
+BEFORE_STOP = json_answer(_KEEP_IN_STOP)
+GUARD_SIGTERM = called(function("node/before_sigterm"), f"fun() -> {_KEEP_IN_STOP} end", STOP_DELAY_MS)
 SURVEY = json_answer(called(function("federation/survey")))
 
 
@@ -60,7 +63,9 @@ def keeping_upstream_queues(read_json: Callable[..., object], node: str) -> Iter
         yield
         return
     read_json(_BEFORE_DRAIN, deadline_seconds=DEADLINE_SECONDS)
-    yield
-    # No other member takes over a disconnected link, and its messages might expire during a long maintenance.
-    with suppress(CommandFailed):  # the member is drained all the same, and `revive` reconnects the links too
-        read_json(_RECONNECT, deadline_seconds=DEADLINE_SECONDS)
+    try:
+        yield
+    finally:  # a drain that fails may have disconnected them already
+        # No other member takes over a disconnected link, and its messages might expire during a long maintenance.
+        with suppress(CommandFailed):  # `revive` reconnects the links too
+            read_json(_RECONNECT, deadline_seconds=DEADLINE_SECONDS)

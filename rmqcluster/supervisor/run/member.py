@@ -348,7 +348,6 @@ def _broker_process(site: Site, scripts: Scripts, ctl: Ctl, prober: Prober) -> R
         notify_socket=str(site.notify.path),
         on_membership_hint=lambda: prober.wake(),  # a lambda, because `_steppers` sets `wake` only later
         close_sockets=ctl.close_sockets,
-        before_stop=ctl.keep_upstream_queues,
     )
 
 

@@ -3,8 +3,7 @@
 import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from queue import SimpleQueue
-from signal import SIGKILL, SIGTERM, Signals
+from signal import SIGKILL, Signals
 from types import SimpleNamespace
 from typing import Any
 
@@ -18,7 +17,6 @@ from rmqcluster.cluster.core.model import BrokerPhase, Purpose
 from rmqcluster.cluster.core.records import Boot
 from rmqcluster.errors import CommandFailed
 from tests.support.broker_rig import free_ports
-from tests.support.common import PATIENCE_SECONDS
 
 FOUND = Boot(Purpose.FOUND, "c")
 DENIED = 'HTTP access denied: user "x",eacces - invalid credentials'
@@ -30,14 +28,13 @@ class OddSpawner:
     def __init__(self) -> None:
         self.failing: set[str] = set()
         self.started: list[str] = []
-        self.steps: SimpleQueue[object] = SimpleQueue()  # the signals, and what prepared them
 
     def spawn(self, argv: Sequence[str], **_options: Any) -> Any:
         name = Path(argv[0]).name
         if name in self.failing:
             raise CommandFailed(f"{name} cannot be started: Resource temporarily unavailable")
         self.started.append(name)
-        return SimpleNamespace(pid=4711, exit_status=None, signal=self.steps.put)
+        return SimpleNamespace(pid=4711, exit_status=None, signal=lambda _number: True)
 
 
 class Bench:
@@ -63,7 +60,6 @@ class Bench:
             monotonic=lambda: self.now,
             conf_directory=root / "generated",
             forward=self.lines.append,
-            before_stop=lambda: self.spawner.steps.put("prepared"),
         )
 
     def says(self, line: str) -> None:
@@ -172,16 +168,3 @@ def test_a_shortage_explains_only_an_exit_that_follows_it_soon(bench, runs_on_se
     bench.process.on_exit(1)
     bench.now += 10 * SHORTAGE_SECONDS
     assert bench.process.state().was_starved is is_remembered
-
-
-@pytest.mark.parametrize(("fields", "steps"), [({"READY": "1"}, ["prepared", SIGTERM]), ({}, [SIGTERM])])
-def test_only_a_ready_broker_is_prepared_for_its_stop(bench: Bench, fields: dict[str, str], steps: list) -> None:
-    bench.process.start(FOUND)
-    bench.process.on_notify(fields)
-
-    bench.process.terminate()
-
-    assert bench.process.state().phase is BrokerPhase.STOPPING
-    assert [bench.spawner.steps.get(timeout=PATIENCE_SECONDS) for _ in steps] == steps
-    bench.process.on_exit(0)
-    assert bench.process.state().exits == ()
