@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core.actions import EndOperation
 from rmqcluster.cluster.core.model import BrokerPhase, Observation, Stage
-from rmqcluster.cluster.core.operations import STOPPING_TAKES_SECONDS, Operation, OperationKind
+from rmqcluster.cluster.core.operations import Operation, OperationKind, stop_preparation_seconds
 from tests.sim.kernel import Violation
 
 if TYPE_CHECKING:
@@ -216,7 +216,7 @@ class ActChecker:
     def _is_late(self, process: "SimProcess", o: Observation) -> bool:
         """Is what is left of the stop budget needed by the broker itself?"""
         assert o.stop_asked_at is not None
-        return process.clock.monotonic() - o.stop_asked_at >= o.policy.stop_seconds - STOPPING_TAKES_SECONDS
+        return process.clock.monotonic() - o.stop_asked_at >= stop_preparation_seconds(o.policy)
 
     def _may_be_forced(self, process: "SimProcess", o: Observation) -> bool:
         """No time left, nobody to wait for, or nobody to ask."""

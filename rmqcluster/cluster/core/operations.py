@@ -9,7 +9,7 @@ from uuid import NAMESPACE_OID, uuid5
 
 from rmqcluster.base.config.policy import Policy
 
-# The part of a stop's time limit that is kept for the shutdown itself, and not spent on moving leaders. Once its
+# The least part of a stop's time limit that is kept for the shutdown itself, and not spent on moving leaders. Once its
 # statistics have ended, an idle RabbitMQ 3.10.8 needs 1 s.
 STOPPING_TAKES_SECONDS = 3.0
 CATCH_UP_SECONDS = 60.0  # how long a forget waits for replicas on running members to catch up before it is refused
@@ -158,6 +158,11 @@ KINDS = {
 }
 JOINS = frozenset(kind for kind, row in KINDS.items() if row.joins)
 ON_A_SERVING_BROKER = frozenset(kind for kind, row in KINDS.items() if row.by is By.SERVING)
+
+
+def stop_preparation_seconds(policy: Policy) -> float:
+    """Return how long a member may spend on moving its leaders before a stop. A full broker needs the rest to exit."""
+    return policy.stop_seconds - max(STOPPING_TAKES_SECONDS, policy.stop_seconds / 3)
 
 
 def deadline_seconds(kind: OperationKind, policy: Policy) -> float:

@@ -10,7 +10,7 @@ all files, and the matching row with the lowest number decides.
 from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.actions import ExitProcess, KillBroker, Leave, StopBroker
 from rmqcluster.cluster.core.model import BrokerPhase, Observation
-from rmqcluster.cluster.core.operations import STOPPING_TAKES_SECONDS, OperationKind, in_words
+from rmqcluster.cluster.core.operations import OperationKind, in_words, stop_preparation_seconds
 from rmqcluster.cluster.core.records import EXITING, SET_ASIDE
 from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
@@ -47,7 +47,7 @@ def stop_to_prepare(o: Observation) -> bool:
     That needs enough time, Redis, a confirmed membership, another running member to take them, and a cluster that is
     not stopping as a whole.
     """
-    window_seconds = o.policy.stop_seconds - STOPPING_TAKES_SECONDS
+    window_seconds = stop_preparation_seconds(o.policy)
     in_time = o.store is not None and o.stop_asked_at is not None and not o.waited(o.stop_asked_at, window_seconds)
     has_peers = o.view is not None and len(o.view.running) > 1 and evidence.membership_confirmed(o) is True
     return in_time and has_peers and not o.stop_signalled and not o.stop_prepared and not evidence.peers_are_stopping(o)

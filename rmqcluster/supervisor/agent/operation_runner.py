@@ -231,9 +231,7 @@ class OperationRunner:
         # A stop has only a few seconds, which is not enough for a full inspection.
         critical = queue_facts.critical_without(self._commands.glance_at_queues(), self._me)
         asked_at = observation.stop_asked_at if observation.stop_asked_at is not None else observation.now
-        seconds_left = (
-            asked_at + observation.policy.stop_seconds - operations.STOPPING_TAKES_SECONDS - self._clock.monotonic()
-        )
+        seconds_left = asked_at + operations.stop_preparation_seconds(observation.policy) - self._clock.monotonic()
         if seconds_left > 0:
             self._commands.prepare_stop(seconds_left)
         if critical:

@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from rmqcluster.base.config.policy import Policy
 from rmqcluster.cluster.core import actions as act
 from rmqcluster.cluster.core.model import View
 from rmqcluster.cluster.core.operations import OperationKind
@@ -93,3 +94,11 @@ def test_149_kills_a_broker_that_does_not_stop() -> None:
 def test_150_waits_for_an_old_broker() -> None:
     """150: nothing starts while the old broker ends."""
     fires(150, observe(DATA, broker=broker(STOPPING)))
+
+
+def test_120_leaves_a_third_of_a_long_budget_for_the_shutdown():
+    def after(seconds):
+        return stopping(OperationKind.REPLACE, C, policy=Policy(stop_seconds=60.0), stop_asked_at=NOW - seconds)
+
+    fires(116, after(39.0))
+    fires(120, after(40.0), act.Leave, act.StopBroker)
