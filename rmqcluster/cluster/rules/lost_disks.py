@@ -29,9 +29,11 @@ from rmqcluster.cluster.rules.shared import (
     holding,
     join,
     join_is_granted,
+    join_would_cost_majority,
     no_operation,
     no_place_left,
     not_listed,
+    put_off_join,
     request_join,
     target_known,
     under_way,
@@ -239,6 +241,8 @@ def end_join(o: Observation) -> Outcome:
 # fmt: off
 RULES = (
     *section(broker_down,
+        Rule(229, (data_lost, not_listed, no_blocker, join_would_cost_majority), put_off_join,
+             "a join that breaks off must leave a majority"),
         Rule(233, (data_lost, join_is_granted, not_listed, target_known), join,
              "its old membership is forgotten: it joins as a new member"),
         Rule(235, (name_still_listed,), wait_for_forget, "its old membership has to be forgotten before it boots"),

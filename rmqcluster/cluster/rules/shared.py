@@ -8,7 +8,15 @@ from rmqcluster.base.commands import Advice, Command, ServiceCommand
 from rmqcluster.base.config.policy import SIZES
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence, upkeep
-from rmqcluster.cluster.core.actions import Inspect, Leave, Perform, StartBroker, StartOperation, TakeOwnership
+from rmqcluster.cluster.core.actions import (
+    EndOperation,
+    Inspect,
+    Leave,
+    Perform,
+    StartBroker,
+    StartOperation,
+    TakeOwnership,
+)
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Observation, Purpose, StoreView
 from rmqcluster.cluster.core.operations import JOINS, Operation, OperationKind, deadline_seconds, executor_of, in_words
 from rmqcluster.cluster.core.remarks import Hold, HoldKind
@@ -106,6 +114,22 @@ def no_place_left(o: Observation) -> bool:
     """Tell whether other nodes already fill the expected size of the cluster that this node would join."""
     taken = evidence.places(o)
     return o.me not in taken and len(taken) >= o.policy.size
+
+
+def join_would_cost_majority(o: Observation) -> bool:
+    """Tell whether a member is down, and those that run would be no majority once they list this node too.
+
+    They list a joiner before it has their data. If its join broke off there, nobody could complete or undo it.
+    A replacement or a rejoin that is under way is exempt, since it only takes its own place again.
+    """
+    target = evidence.join_target(o)
+    if target is None or target.view is None or evidence.committed_id(o) is None or no_place_left(o):
+        return False
+    if o.me in target.view.members or evidence.operation_on_me(o, OperationKind.REPLACE, OperationKind.REJOIN):
+        return False
+    running_count = len(target.view.running)
+    listed_count = len(target.view.members)
+    return running_count < listed_count and 2 * running_count <= listed_count + 1
 
 
 def makes_progress(o: Observation) -> bool:
@@ -255,6 +279,24 @@ def hold_surplus(o: Observation) -> Outcome:
         f"{o.policy.size}. Nothing was done.",
         steps(forget_silent, *_stop_or_grow(o)),
         HoldKind.NO_PLACE,
+    )
+
+
+def put_off_join(o: Observation) -> Outcome:
+    """Hold this node until the missing members are back, and end its join, which would block their repair."""
+    target = evidence.join_target(o)
+    assert target is not None, "guarded by join_would_cost_majority"
+    assert target.view is not None, "guarded by join_would_cost_majority"
+    missing = min(target.view.members - target.view.running)
+    problem = f"{missing} is down, and a join of {o.me} could cost the others their majority"
+    if operation := evidence.operation_on_me(o, OperationKind.JOIN):
+        return Outcome((EndOperation(operation, "refused", problem),), problem, "waiting")
+    return holding(
+        f"JOINS LATER: {problem}.",
+        steps(
+            f"bring {missing} back; this node then joins by itself",
+            Advice("if it is gone for good: ", Command(f"forget {missing}")),
+        ),
     )
 
 

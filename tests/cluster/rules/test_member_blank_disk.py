@@ -8,7 +8,7 @@ import pytest
 from rmqcluster.cluster.core import actions as act
 from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core.founding_facts import Founding
-from rmqcluster.cluster.core.model import Disk, DiskKind, Observation, Policy, Purpose, Record
+from rmqcluster.cluster.core.model import Disk, DiskKind, Observation, Policy, Purpose, Record, View
 from rmqcluster.cluster.core.operations import OperationKind
 from tests.cluster.rules.rule_checks import fires
 from tests.support.builders.rule_builder import (
@@ -91,6 +91,27 @@ def test_443_holds_in_a_founding() -> None:
     fires(450, observe(store=stored(founder_of_ours(), *blanks, claim=CLAIM_OF_B)), act.StartBroker)
     fires(443, observe(store=stored(founder_of_ours(), *blanks, claim=CLAIM_OF_B), me="rabbit@e"))
     fires(443, observe(store=stored(founder_of_ours(), says(C, cluster_id=ID), joining, claim=CLAIM_OF_B)))
+
+
+def beside(running_count, listed_count, kind=None):
+    """Return what a blank node observes of a cluster that has room for it."""
+    listed = [f"rabbit@{letter}" for letter in "bcdef"[:listed_count]]
+    view = View(frozenset(listed), frozenset(listed[:running_count]))
+    peers = [replace(member(node, set(listed)), view=view) for node in view.running]
+    store = committed(*peers, members=view.running, operation=joinable(kind).operation)
+    return observe(store=store, policy=Policy(size=7))
+
+
+@pytest.mark.parametrize(("running_count", "listed_count"), [(2, 3), (3, 5)])
+def test_444_no_join_begins_that_could_leave_the_members_without_a_majority(running_count, listed_count):
+    assert "rmqcluster forget" in str(fires(444, beside(running_count, listed_count)).held)
+    fires(444, beside(running_count, listed_count, OperationKind.JOIN), act.EndOperation)
+    fires(450, beside(running_count, listed_count, OperationKind.REPLACE), act.StartBroker)
+
+
+@pytest.mark.parametrize(("running_count", "listed_count"), [(1, 1), (2, 2), (3, 3), (3, 4), (4, 5)])
+def test_444_lets_every_other_join_begin(running_count, listed_count):
+    fires(445, beside(running_count, listed_count), act.StartOperation)
 
 
 def test_445_asks_for_its_turn_to_join() -> None:

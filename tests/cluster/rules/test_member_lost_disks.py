@@ -5,8 +5,9 @@ from typing import Any
 
 import pytest
 
+from rmqcluster.base.config.policy import Policy
 from rmqcluster.cluster.core import actions as act
-from rmqcluster.cluster.core.model import Disk, DiskKind, DiskReport, Marker, Purpose, Stage
+from rmqcluster.cluster.core.model import Disk, DiskKind, DiskReport, Marker, Purpose, Stage, View
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.rules.announcement import announced_disk
 from rmqcluster.cluster.rules.engine import decide
@@ -96,6 +97,13 @@ def test_236_holds_when_another_one_took_its_place() -> None:
     full = committed(*(member(n, others) for n in others), members=frozenset(others))
 
     assert "NO PLACE" in str(fires(236, observe(AMNESIC, store=full)).held)
+
+
+def test_229_a_forgotten_member_waits_while_its_join_could_cost_the_majority():
+    view = View(frozenset({B, C, "rabbit@d"}), frozenset({B, C}))
+    store = committed(*(replace(member(node, view.members), view=view) for node in (B, C)), members=view.running)
+
+    assert "rabbit@d is down" in str(fires(229, observe(AMNESIC, store=store, policy=Policy(size=5))).held)
 
 
 def test_237_joins_when_it_was_forgotten_before() -> None:
