@@ -21,7 +21,7 @@ class Shell:
     option: str = ""  # the option that chooses the cluster, such as `--demo`
     has_files: bool = True  # False for a stack that is known only by its name
     hosting: Hosting = Hosting.UNKNOWN
-    project: str = "STACK"  # a shell word for the name of the stack or of the Compose project
+    project: str = ""  # a shell word for the name of the stack or of the Compose project, if that is known
 
     @property
     def prefix(self) -> str:
@@ -116,6 +116,8 @@ class ServiceCommand:
 
     def written_for(self, shell: Shell) -> str:
         template = SERVICE_COMMANDS[shell.hosting].get(self.action, "")
+        if "{project}" in template and not shell.project:
+            return ""
         host = shell_word(self.node.rpartition("@")[2])
         return template.format(rmqcluster=shell.prefix, project=shell.project, node=shell_word(self.node), host=host)
 
@@ -261,7 +263,7 @@ def _escaped(character: str) -> str:
 # earlier releases, and any member's events, troubles and errors. They recognise only the commands in `_VERBS`.
 _VERBS = (  # Before any other word, `rmqcluster` is only the subject of a sentence.
     "accept|adopt|clear|convert|doctor|explain|finalize|forget|migrate|provision|queues|"
-    "recover|rejoin|replace|restore|resume|retire|revive|status|task|wait"
+    "recover|rejoin|replace|restore|resume|retire|revive|shell|status|task|wait"
 )
 # Matches a verb, and the options and node names that follow it.
 _WORDS = rf"((?:{_VERBS})(?![\w-])(?: (?:--[a-z-]+|[\w.-]+@[\w-]+(?:\.[\w-]+)*))*)"

@@ -47,5 +47,8 @@ SERVICE_COMMANDS: dict[Hosting, dict[str, str]] = {
         "logs": "docker service logs --tail 200 {project}_{host}",
         "all logs": "docker stack services --quiet {project} | xargs -n 1 docker service logs --tail 200",
     },
-    Hosting.CONTAINERS: dict.fromkeys(("logs", "all logs"), "docker logs --tail 200 CONTAINER"),
+    Hosting.CONTAINERS: {
+        "logs": "docker logs --tail 200 $(docker ps --latest --quiet --filter name={host})",
+        "all logs": "docker ps --quiet --filter name=rabbitmq | xargs -n 1 docker logs --tail 200",
+    },
 }

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from rmqcluster.cluster.core.logins import accepts_logins
+from rmqcluster.cluster.core.logins import SETTING, accepts_logins
 from rmqcluster.cluster.status.format import names
 from rmqcluster.cluster.status.model import Status
 from rmqcluster.operate.doctor_checks import Finding, Level
@@ -22,4 +22,6 @@ def logins(status: Status) -> Iterator[Finding]:
         if member.node not in accepting and not any(check.has_failed for check in member.logins or ())
     ]
     if unconfirmed:
-        yield Finding("logins", Level.UNKNOWN, f"no login is confirmed on {names(unconfirmed)}")
+        is_off = all(member.logins == () for member in serving if member.node in unconfirmed)
+        fix = f"to turn the check on, set {SETTING}=60" if is_off else ""
+        yield Finding("logins", Level.UNKNOWN, f"no login is confirmed on {names(unconfirmed)}", fix)

@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from rmqcluster.base.commands import Advice, Command, Here, Shell
+from rmqcluster.base.commands import Advice, Command, Here, ServiceCommand, Shell
 from rmqcluster.base.config import container_setup, container_shell
+from rmqcluster.base.hosting import Hosting
 from rmqcluster.base.steps import LineKind, split_steps
 from rmqcluster.cli import main, shell
 from rmqcluster.cluster.core.queues.facts import QueueReport
@@ -33,7 +34,7 @@ OTHER_PROGRAMS = {
     "hosts": ("ssh -t rabbitmq", "sudo journalctl "),
     "compose": ("docker compose -p shop ", "df "),
     "stack": ("docker service ", "docker stack ", "df "),
-    "unnamed container": ("docker logs ", "df "),
+    "unnamed container": ("docker logs ", "docker ps ", "df "),
 }
 
 
@@ -145,7 +146,10 @@ def test_a_command_leads_into_the_container_unless_it_is_read_in_there(kind, var
 
 
 @pytest.mark.parametrize("kind", ["swarm"], indirect=True)
-def test_a_screen_leads_with_what_helps(kind):
+def test_a_screen_leads_with_what_helps(kind, monkeypatch):
+    monkeypatch.setenv(shell.STACK_VARIABLE, "fog")  # `status` is forwarded into a container, with this variable
+    choose(kind)
+
     def to_do(case):
         return [" ".join(line.text for line in step) for step in split_steps(CASES[case]().to_do[0])]
 
@@ -157,6 +161,14 @@ def test_a_screen_leads_with_what_helps(kind):
     assert re.search(r"host manager2.*: df -h", to_do("disk full")[0])
     assert commands("memory alarm") == ["top", "up"]
     assert "BROKER_MEMORY" in to_do("memory alarm")[1]
-    assert to_do("one too many")[0].endswith("_rabbitmq4=0")
+    assert to_do("one too many")[0].endswith("docker service scale fog_rabbitmq4=0")
     assert commands("minority")[0] == "status"
     assert commands("another name")[1:] == [f"forget {M2}", "rejoin rabbit@4e1b22d07c5f"]
+
+
+@pytest.mark.parametrize("hosting", Hosting)
+@pytest.mark.parametrize("action", ["start", "stop", "logs", "all logs"])
+def test_no_command_has_a_placeholder_or_a_gap_where_the_project_is_unknown(hosting, action):
+    command = ServiceCommand(action, M2).written_for(Shell(hosting=hosting))
+
+    assert not re.search(r"[A-Z]{4}|  | _", command)

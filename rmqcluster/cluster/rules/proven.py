@@ -196,9 +196,8 @@ def report_unmarked(o: Observation) -> Outcome:
     advice = "start the other members, with the same Erlang cookie"
     code = None
     if 0 < len(listed) < o.policy.majority:
-        advice = f"set RMQCLUSTER_SIZE={len(listed)}, if these are all"
-        if len(listed) % 2 == 0:
-            advice += f" (`up` takes only odd sizes, so give it {len(listed) + 1})"
+        odd_size = len(listed) if len(listed) % 2 else len(listed) + 1
+        advice = f"set RMQCLUSTER_SIZE={odd_size}, if these are all"
         code = Code.FIXABLE
     return Outcome(
         text=f"data that rmqcluster did not create: its broker lists {', '.join(listed) or 'unknown'}. It is ready "

@@ -81,7 +81,10 @@ def refusals(o: Observed) -> tuple[str, ...]:
     deployment = o.deployment
     names = [credential.name for credential in deployment.credentials if credential.early]  # those that members use
     if names and any(seat.together for seat in deployment.seats):
-        return (f"{' and '.join(names)} cannot change while all members restart together. Make one change at a time",)
+        fix = (
+            "Make one change at a time: put the old value back for now. If you no longer have it, see docs/lost-env.md"
+        )
+        return (f"{' and '.join(names)} cannot change while all members restart together. {fix}",)
     return blocked(o) if set(names) - set(deployment.intent.rotating) else ()
 
 

@@ -9,7 +9,7 @@ import math
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import fields, replace
 
-from rmqcluster.base.commands import STATUS, Command
+from rmqcluster.base.commands import STATUS, Command, from_member
 from rmqcluster.broker.definitions.conversion import (
     CLASSIC,
     QUORUM,
@@ -89,7 +89,7 @@ def decide(
     if facts.allows_unknown_disk:
         caveats += tuple(_unknown_disks(facts, plan, f"check that each has {_mib(_disk_bytes(plan))} to spare"))
     else:
-        refusals += tuple(_unknown_disks(facts, plan, UNKNOWN_DISK_REMEDY))
+        refusals += tuple(_unknown_disks(facts, plan, from_member(UNKNOWN_DISK_REMEDY)))
     return replace(plan, caveats=caveats, refusals=refusals + plan.refusals)
 
 

@@ -292,7 +292,7 @@ def test_unknown_disk_space_is_refused_until_the_operator_allows_it():
     [refusal] = of_all(queue(), members=members).refusals
     allowed = of_all(queue(), members=members, allows_unknown_disk=True)
 
-    assert "set_global_parameter rmqcluster_allow_unknown_disk true" in refusal.fix
+    assert "shell rabbitmq -- rabbitmqctl set_global_parameter rmqcluster_allow_unknown_disk true" in refusal.fix
     assert not allowed.refusals
     assert ("", "disk") in kinds(allowed.caveats)
 

@@ -18,7 +18,7 @@ MOVER_MARGIN_BYTES = 64 * 2**20
 ALLOW_UNKNOWN_DISK = "rmqcluster_allow_unknown_disk"
 UNKNOWN_DISK_REMEDY = (
     "see its log for why the disk monitor is off, or watch the disk yourself and run: "
-    f"rabbitmqctl set_global_parameter {ALLOW_UNKNOWN_DISK} true"
+    f"rmqcluster shell rabbitmq -- rabbitmqctl set_global_parameter {ALLOW_UNKNOWN_DISK} true"
 )
 WAL_BYTES = 512 * 2**20  # what a quorum queue receives is also in the write-ahead log, up to this size
 MESSAGE_OVERHEAD_BYTES = 512
