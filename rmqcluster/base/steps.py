@@ -16,6 +16,7 @@ COMMAND_INDENT = 5  # columns to the right of the steps
 class LineKind(Enum):
     PROSE = auto()
     COMMAND = auto()
+    TOOL = auto()  # kept for importers; every command is a COMMAND
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +40,11 @@ def steps(*actions: str) -> Advice:
     for step in present:
         parts += [StepStart(), *step]
     return Advice(*parts)
+
+
+def as_prose(names: str) -> str:
+    """Return users' names unchanged, since advice needs no escaping. Kept for importers."""
+    return names
 
 
 def split_steps(advice: Iterable[str]) -> list[Step]:
