@@ -40,6 +40,7 @@ pathlib.Path(sys.argv[1], RISKS_FILE).write_text(reminders.as_text())
 print(*RISK_TOPICS)
 """
 JANITOR = "rmqcluster/broker/erlang/janitor/rmqcluster_janitor.erl"
+MANDATE = "rmqcluster/broker/erlang/conversion/rmqcluster_mandate.erl"
 
 
 @pytest.fixture(scope="module")
@@ -94,7 +95,16 @@ def test_its_notified_risks_are_not_repeated_early_and_get_their_all_clear(relea
 )
 def test_its_janitor_marks_a_boot_as_ours_does(release, pattern):
     """During an update, our janitors read the marks of members that still run that release, and the reverse."""
-    [theirs] = re.findall(pattern, (release / JANITOR).read_text(), re.MULTILINE | re.DOTALL)
-    [ours] = re.findall(pattern, (releases.ROOT / JANITOR).read_text(), re.MULTILINE | re.DOTALL)
+    assert_same_code(release, JANITOR, pattern)
+
+
+@pytest.mark.parametrize("function", ["withdraw", "write", "read", "newest", "read_here", "path"])
+def test_its_withdrawn_mandate_is_stored_and_read_as_ours_is(release, function):
+    assert_same_code(release, MANDATE, rf"^{function}\(.*?\.$")
+
+
+def assert_same_code(release, file, pattern):
+    [theirs] = re.findall(pattern, (release / file).read_text(), re.MULTILINE | re.DOTALL)
+    [ours] = re.findall(pattern, (releases.ROOT / file).read_text(), re.MULTILINE | re.DOTALL)
 
     assert ours.split() == theirs.split()

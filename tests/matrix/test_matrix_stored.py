@@ -35,6 +35,7 @@ pytestmark = [pytest.mark.timeout(1800), pytest.mark.xdist_group("stored")]
 RELEASES = {
     "0.9.1": ("a4d8dd7a", ShopWithValues, ["../fog.zip"]),
     "0.14.0": ("5bd46867", ShopWithKeys, ["../backups", "--keep", "3"]),
+    "0.15.0": ("a227bcef", ShopWithKeys, ["../backups", "--keep", "3"]),
     PREVIOUS_VERSION: (PREVIOUS, ShopWithKeys, ["../backups", "--keep", "3"]),
 }
 VERSIONS = [

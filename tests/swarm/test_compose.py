@@ -140,9 +140,11 @@ def test_the_shipped_compose_file(host: Host, images: Images, tmp_path: Path) ->
     assert host.docker("volume", "ls", "--quiet", "--filter=name=rmqcluster-dev") == ""
 
 
-@pytest.mark.release
-def test_a_released_project_keeps_its_messages_and_secrets(host: Host, images: Images, tmp_path: Path) -> None:
-    shell = Shell(host, releases.unpack(RELEASED, tmp_path / "checkout"), compose.client_variables(images))
+@pytest.mark.parametrize("commit", [RELEASED, pytest.param(releases.PREVIOUS, marks=pytest.mark.release)])
+def test_a_released_project_keeps_its_messages_and_secrets(
+    host: Host, images: Images, tmp_path: Path, commit: str
+) -> None:
+    shell = Shell(host, releases.unpack(commit, tmp_path / "checkout"), compose.client_variables(images))
     read_secrets = f"{COMPOSE} exec -w /run/secrets proxy cat cookie redis_pass admin_pass app1_pass amqp_url"
     shell.type(*blocks("Docker Compose"))
     secrets = shell.type(read_secrets)
