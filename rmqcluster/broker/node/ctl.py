@@ -100,12 +100,13 @@ class Ctl:
         self.recovery.set_version(scripts.version)
 
     def use_socket(self, path: Path) -> ViewSocket:
-        """Read our own broker through a Unix socket at `path` whenever that is open, and return the socket.
-
-        The call that opens it is our first in each boot, so it also prepares the broker for SIGTERM.
-        """
-        self._socket = ViewSocket(path, lambda opening: self.read_json(f"{federation.GUARD_SIGTERM}, {opening}"))
+        """Read our own broker through a Unix socket at `path` whenever that is open, and return the socket."""
+        self._socket = ViewSocket(path, self._open_socket)
         return self._socket
+
+    def _open_socket(self, opening: str, deadline_seconds: float = EVAL_SECONDS) -> None:
+        """Evaluate what opens the socket. It is our first call in each boot, so it also prepares for SIGTERM."""
+        self._read_by_program(f"{federation.GUARD_SIGTERM}, {opening}", deadline_seconds)
 
     @contextmanager
     def within(self, seconds: float) -> Iterator[None]:
@@ -170,16 +171,41 @@ class Ctl:
             raise CommandFailed(str(error)) from error
 
     def _read(self, expression: str, deadline_seconds: float, node: str) -> Any:
-        """Evaluate through the socket. Where none is open, try `erl_call`, and then `eval_json` if time is left.
+        """Evaluate through the socket, or with a program where none is open."""
+        if node not in ("", self._node) or self._socket is None:
+            return self._read_by_program(expression, deadline_seconds, node)
+        with suppress(NotOpen):
+            return self._read_socket(self._socket, expression, deadline_seconds)
+        if self.speaks_plain_tcp:
+            return self._read_by_program(expression, deadline_seconds)
+        return self._open_and_read(self._socket, expression, deadline_seconds)
+
+    def _open_and_read(self, socket: ViewSocket, expression: str, deadline_seconds: float) -> Any:
+        """Have the socket opened, and evaluate through it. If it stays closed, use `eval_json` while time is left.
+
+        Several threads read right after a boot. If each started an Erlang VM, a busy host would let all of them time
+        out, again and again, including the one that is to open the socket.
+        """
+        ends_at = time.monotonic() + deadline_seconds
+
+        def seconds_left() -> float:
+            if (seconds := ends_at - time.monotonic()) <= 0:
+                raise CommandFailed(f"an expression on {self._node} did not end within {deadline_seconds:.0f} s")
+            return seconds
+
+        with suppress(NotOpen):
+            socket.open(lambda opening: self._open_socket(opening, min(EVAL_SECONDS, seconds_left())), seconds_left())
+            return self._read_socket(socket, expression, seconds_left())
+        return self.eval_json(expression, deadline_seconds=seconds_left())
+
+    def _read_by_program(self, expression: str, deadline_seconds: float = EVAL_SECONDS, node: str = "") -> Any:
+        """Try `erl_call`, and then `eval_json` if time is left.
 
         Only `eval_json` starts an Erlang VM, but it depends less on how the machine is set up than `erl_call`, and
         explains its failures. It is always used for another member, because it gives up on a silent host long before
         the deadline.
         """
         is_own_broker = node in ("", self._node)
-        if is_own_broker and self._socket is not None:
-            with suppress(NotOpen):
-                return self._read_socket(self._socket, expression, deadline_seconds)
         ends_at = time.monotonic() + deadline_seconds
         if self.speaks_plain_tcp and is_own_broker:
             try:

@@ -18,9 +18,10 @@ import hashlib
 import os
 import socket
 import struct
+import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from io import BufferedIOBase
 from pathlib import Path
 from typing import Any
@@ -57,6 +58,7 @@ class ViewSocket:
         self._evaluate = evaluate
         self._monotonic = monotonic
         self._may_open_at = float("-inf")
+        self._opening = threading.Lock()
         self._key = os.urandom(_KEY_BYTES)
 
     def read(self) -> dict[str, Any]:
@@ -64,23 +66,46 @@ class ViewSocket:
 
         If nothing listens, as after each boot, the broker is first made to open the socket. Raises BrokerUnavailable.
         """
-        try:
+        with suppress(NotOpen):
             return self._ask()
+        self.open(self._evaluate, LAST_LINE_SECONDS)
+        return self._ask()
+
+    def open(self, evaluate: Callable[[str], object], wait_seconds: float) -> None:
+        """Make the broker open the socket through `evaluate`, unless it is open. Raises NotOpen.
+
+        If another thread is already doing that, this waits up to `wait_seconds` for its result.
+        """
+        if not self._opening.acquire(timeout=wait_seconds):
+            raise NotOpen(f"the broker has not opened {self._path} yet")
+        try:
+            self._open(evaluate)
+        finally:
+            self._opening.release()
+
+    def _open(self, evaluate: Callable[[str], object]) -> None:
+        try:
+            return self._check_open()
         except NotOpen:
             if self._monotonic() < self._may_open_at:
                 raise
         key_digest = base64.b64encode(hashlib.sha256(self._key).digest()).decode()
         try:
-            self._evaluate(json_call(_SERVE, as_json(str(self._path)), as_json(key_digest)))
-            return self._ask()
+            evaluate(json_call(_SERVE, as_json(str(self._path)), as_json(key_digest)))
+            return self._check_open()
         except (CommandFailed, NotOpen) as error:
             self._may_open_at = self._monotonic() + OPEN_AGAIN_SECONDS
             raise NotOpen(f"the broker did not open {self._path}: {error}") from error
 
+    def _check_open(self) -> None:
+        """Raise NotOpen if nothing listens. Any other failure is left for the next request to report."""
+        with suppress(OSError), self._connected(FIRST_LINE_SECONDS):
+            pass
+
     def value_of(self, expression: str, deadline_seconds: float) -> bytes:
         """Evaluate an expression whose value is a binary without a line break, and return that.
 
-        Raises NotOpen if nothing was sent because `read` has not opened the socket, and otherwise CommandFailed.
+        Raises NotOpen if nothing was sent because the socket is not open, and otherwise CommandFailed.
         """
         ends_at = time.monotonic() + deadline_seconds
         try:
