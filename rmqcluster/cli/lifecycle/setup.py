@@ -113,6 +113,12 @@ def init(
         _init_hosts(directory or Path(), hosts, overwrite, choices)
     else:
         write_files(directory or Path(), overwrite=overwrite, choices=choices)
+    if production and single_host:
+        say(
+            "warning: with --single-host, all members and all copies of a message are lost with that one host. For "
+            "production, use three hosts, and remove SINGLE_HOST from .env before the first up (docs/three-hosts.md)",
+            err=True,
+        )
 
 
 def _init_hosts(directory: Path, hosts: str | None, overwrite: bool, choices: dict[str, str]) -> None:

@@ -77,6 +77,12 @@ def test_production_adds_only_tls_and_quorum_queues(more: list[str], vhosts: str
     assert added == {"TLS": "1", "RMQCLUSTER_QUORUM_VHOSTS": vhosts, "REGISTRY": "example.org:5000/mq"}
 
 
+@pytest.mark.parametrize("options", [["--production"], ["--single-host"], ["--production", "--single-host"]])
+def test_production_on_a_single_host_gets_a_warning(options: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+    assert main.run(["init", *options]) == 0
+    assert ("warning: with --single-host" in capsys.readouterr().err) == (len(options) == 2)
+
+
 @pytest.mark.parametrize("registry", ["", "https://example.org", "example.org/Shop", "example.org\nTLS=0"])
 def test_a_wrong_registry_writes_nothing(registry: str) -> None:
     assert main.run(["init", "--registry", registry]) == 64
