@@ -308,6 +308,17 @@ def test_without_a_socket_a_closed_api_is_read_by_a_command_every_five_seconds(a
     assert asked == [ME, ME]
 
 
+def test_with_tls_a_read_does_without_a_socket_that_stays_closed(tmp_path_factory) -> None:
+    tools = Tools({"eval": Completed(0, stdout=term(7))})
+    with_tls = ctl(tools, variables=(("RABBITMQ_CTL_ERL_ARGS", "-proto_dist inet_tls"),))
+    with_tls.use_socket(tmp_path_factory.mktemp("s") / "view")
+
+    assert with_tls.read_json("x.") == 7
+    opener, expression = tools.inputs
+    assert b"gen_tcp:listen" in opener
+    assert expression == b"x."
+
+
 def test_the_api_is_asked_while_no_command_opens_the_socket(api: Api, tmp_path) -> None:
     """The command is tried again only after a pause."""
     api.body = f'[{{"name": "{ME}", "running": true}}]'.encode()

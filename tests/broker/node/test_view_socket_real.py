@@ -46,6 +46,20 @@ def test_reads_start_no_program(rig):
     assert read(rig, as_json(large)) == large
 
 
+def test_readers_that_cannot_use_erl_call_share_one_vm(running, monkeypatch):
+    run = running.ctl._runner.run
+    programs = []
+    monkeypatch.setattr(running.ctl._runner, "run", lambda argv, **more: programs.append(argv[0]) or run(argv, **more))
+    monkeypatch.setattr(running.ctl, "speaks_plain_tcp", False)
+    (running.base / "view").unlink()
+    with ThreadPoolExecutor(6) as pool:
+        facts = pool.submit(running.api.facts)
+        assert list(pool.map(lambda number: read(running, number), range(5))) == list(range(5))
+
+    assert facts.result().view.running == {running.settings.node}
+    assert programs == ["erl"]
+
+
 @pytest.mark.parametrize(
     ("code", "reason"),
     [("error(broken)", "broken"), ("exit(self(), kill)", "killed"), ("1 +", "syntax error"), ("Missing", "unbound")],
