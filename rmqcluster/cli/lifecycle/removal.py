@@ -44,9 +44,11 @@ def down(target: ClusterTarget, options: RunOptions) -> int:
         message = f"{target.name} is not deployed: there is nothing to stop"
         return render(Printout(message, outcome | {"done": not options.only_plan}), options)
     if not isinstance(target, DemoTarget):
-        from rmqcluster.cli.swarm.group import warn_of_unfinished_rotation
+        from rmqcluster.cli.swarm.group import warn_of_guests, warn_of_unfinished_rotation
 
-        warn_of_unfinished_rotation(as_stack(target, STOP_ON_HOSTS))
+        stack = as_stack(target, STOP_ON_HOSTS)
+        warn_of_unfinished_rotation(stack)
+        warn_of_guests(stack)
     plan = Printout(f"This stops {target.name}; its data stays.", outcome)
     return carry_out(Proposal(plan, stop, "the end of all its parts", [Question()]), options)
 

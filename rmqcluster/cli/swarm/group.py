@@ -145,9 +145,19 @@ def down(yes: bool) -> None:
             say(f"stack {inside.stack} is not deployed: there is nothing to stop")
             return
         warn_of_unfinished_rotation(target)
+        warn_of_guests(target)
         ask(f"This stops stack {inside.stack}; its data stays. Continue?", yes=yes)
         acts.down(inside.engine, inside.stack, say)
         say(f"stack {inside.stack} is down; its volumes are kept. Back: {UP}")
+
+
+def warn_of_guests(target: StackTarget) -> None:
+    """Name what would keep a network from being replaced, while the operator can still decline the outage."""
+    engine = target.inside.engine
+    guests = {guest for network in engine.networks(target.stack) for guest in engine.guests(network, target.stack)}
+    if guests:
+        names = ", ".join(sorted(guests))
+        say(f"warning: the network keeps its MTU and other options unless you first detach {names}", err=True)
 
 
 def warn_of_unfinished_rotation(target: StackTarget) -> None:
