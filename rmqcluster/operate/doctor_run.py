@@ -9,6 +9,9 @@ from rmqcluster.operate.doctor_checks import Finding, Level
 
 Check = Callable[[], Iterable[Finding]]
 HEAD_START_SECONDS = 1.0  # Checks that end within this time run one by one, so their order is stable.
+# The whole seconds that a Swarm manager's own checks have left for those in a container. It is a variable because an
+# earlier release there would refuse an option.
+SECONDS_VARIABLE = "STACK_DOCTOR_SECONDS"
 
 
 def as_they_come(checks: Mapping[str, Check], seconds: Callable[[], float]) -> Iterator[Finding]:
@@ -46,7 +49,7 @@ def as_they_come(checks: Mapping[str, Check], seconds: Callable[[], float]) -> I
     for topic in checks:
         unfinished.append(topic)
         threading.Thread(target=run, args=(topic,), name=f"check {topic}", daemon=True).start()
-        yield from findings_until(topic, time.monotonic() + HEAD_START_SECONDS)
+        yield from findings_until(topic, time.monotonic() + min(HEAD_START_SECONDS, seconds() / len(checks)))
     while unfinished and time.monotonic() < began_at + seconds():
         yield from findings_until(unfinished[0], began_at + seconds())
     for topic in unfinished:

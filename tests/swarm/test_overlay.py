@@ -16,6 +16,7 @@ from rmqcluster.deploy.swarm.engine.client import Engine
 from tests.support.common import wait_until
 from tests.support.doctor import assert_nothing_is_unknown
 from tests.support.swarm.hosts import Host
+from tests.support.swarm.images import IMAGE
 from tests.support.swarm.stack import BROKERS, MAKE_SECONDS, NAME, WHOLE_SECONDS, Stack
 from tests.support.swarm.swarms import Swarm
 
@@ -173,6 +174,9 @@ def test_z2_names_vanish_under_a_running_cluster(running: Stack) -> None:
 def test_z3_a_host_of_a_running_cluster_is_blocked(running: Stack) -> None:
     hosts = running.swarm.hosts[2:]
     with blocked(running, hosts, DATA):
+        began_at = time.monotonic()
+        assert_names(text_of_failure(running, "doctor", host=hosts[0]), THIRD)
+        assert time.monotonic() - began_at < 30
         assert_every_manager_names(running, THIRD, opening(hosts, DATA))
     assert_serves(running)
 
@@ -203,3 +207,36 @@ def test_doctor_ends_on_a_host_that_is_cut_off_and_nobody_blames_the_overlay(run
     finally:
         third.heal()
         running.swarm.await_managers()
+
+
+def test_a_network_with_a_guest_gets_an_mtu_and_encryption_by_the_printed_steps(running: Stack) -> None:
+    manager = running.swarm.manager
+    options = ["--detach", "--no-healthcheck", "--no-resolve-image", "--endpoint-mode=dnsrr", "--stop-signal=KILL"]
+    manager.docker(
+        "service", "create", "--name=shop", "--network=fog-network", *options, "--entrypoint=sleep", IMAGE, "1d"
+    )
+    compose = running.directory / "compose.yml"
+    edit = 'driver: overlay\n    driver_opts: {encrypted: "", com.docker.network.driver.mtu: "1400"}'
+    compose.write_text(compose.read_text().replace("driver: overlay", edit))
+    running.set(NETWORK_MTU="")
+    containers = running.brokers()
+
+    refusal = run(running, "up", "--yes")
+    assert refusal.returncode != 0
+    assert "shop" in run(running, "down", "--plan").stderr
+    assert running.brokers() == containers
+    detach, attach = re.findall(r"(?m)^ +docker (service update .* shop)$", refusal.stdout + refusal.stderr)
+    manager.docker(*detach.split())
+    assert run(running, "down", "--yes").returncode == 0
+    up = run(running, "up", "--yes")
+    manager.docker(*attach.split())
+
+    live = json.loads(manager.docker("network", "inspect", "--format={{json .Options}}", "fog-network"))
+    assert (live["encrypted"], live["com.docker.network.driver.mtu"]) == ("", "1400")
+    with manager.on_its_network():
+        ipsec_states = manager.run("ip", "xfrm", "state").stdout
+    if "proto esp" in ipsec_states:
+        assert up.returncode == 0
+        assert_serves(running)
+    else:  # This kernel cannot encrypt, so nothing passes.
+        assert_names(" ".join(up.stderr.split()), ALL, "IP protocol 50")

@@ -3,6 +3,7 @@
 The checks are in the `doctor_*` modules of `operate`. This module runs them and prints their findings.
 """
 
+import os
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from functools import cache, partial
@@ -28,7 +29,7 @@ from rmqcluster.operate.doctor_logins import logins
 from rmqcluster.operate.doctor_management import management_api
 from rmqcluster.operate.doctor_policies import queue_policies
 from rmqcluster.operate.doctor_queues import delivery_limits
-from rmqcluster.operate.doctor_run import Check, as_they_come
+from rmqcluster.operate.doctor_run import SECONDS_VARIABLE, Check, as_they_come
 from rmqcluster.operate.management import ask_a_broker
 
 if TYPE_CHECKING:
@@ -128,7 +129,8 @@ class _ClusterChecks:
     def __init__(self, session: Session, manager: ManagerFacts) -> None:
         self._session = session
         self._manager = manager
-        self.seconds = CUT_OFF_SECONDS
+        seconds_left = os.environ.get(SECONDS_VARIABLE, "")
+        self.seconds = min(CUT_OFF_SECONDS, float(seconds_left)) if seconds_left.isdecimal() else CUT_OFF_SECONDS
 
     def by_topic(self) -> dict[str, Check]:
         """Return the checks in the order in which they begin. Raises ConfigurationError."""

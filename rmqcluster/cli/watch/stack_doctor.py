@@ -4,10 +4,13 @@ Importing this module needs Docker's SDK.
 """
 
 import sys
+import time
 from collections.abc import Sequence
 
-from rmqcluster.base.commands import Here
+from rmqcluster.base.commands import STATUS, Advice, Here
+from rmqcluster.base.retry import changes
 from rmqcluster.cli.forwarding import has_terminal
+from rmqcluster.cli.terminal import say
 from rmqcluster.cli.watch.stack_status import may_have_tasks
 from rmqcluster.cluster.status.overlay import described
 from rmqcluster.deploy.swarm.deploy import overlay
@@ -15,9 +18,12 @@ from rmqcluster.deploy.swarm.deploy.health import SWARM_ERROR, service_options, 
 from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.facts import MEMBERS, EngineUnavailable
 from rmqcluster.operate.doctor_checks import Finding, Level
+from rmqcluster.operate.doctor_run import SECONDS_VARIABLE
 from rmqcluster.operate.targets import stack_commands
 from rmqcluster.operate.targets.stack import StackTarget
 
+TOTAL_SECONDS = 24.0  # With the start of both programs, `doctor` then ends within 30 s on a host that is cut off.
+MEMBER_SECONDS_MIN = 3.0
 SWARM_SECONDS = 5.0  # A manager that is cut off from the others takes 20 s to refuse each request.
 SKIPPED = Finding("other checks", Level.UNKNOWN, "skipped, because they would blame Redis and DNS for the overlay")
 
@@ -28,9 +34,13 @@ class ManagerChecks:
     def __init__(self, target: StackTarget) -> None:
         self._target = target
         self._options: list[str] = []  # for the member
+        self._waiting = overlay.Waiting(time.monotonic() + TOTAL_SECONDS, changes(lambda text: say(text, err=True)))
 
     def run(self) -> list[Finding]:
-        """Ask Swarm about the services, and return the findings about the overlay if it is broken."""
+        """Ask Swarm about the services, and return the findings about the overlay if it is broken.
+
+        It is also a finding if that leaves no time for the other checks.
+        """
         with self._target.inside.engine.answering_within(SWARM_SECONDS):
             return self._ask_swarm()
 
@@ -43,19 +53,28 @@ class ManagerChecks:
             self._options = [f"{SWARM_ERROR}={silence}"]
             return []
         alternatives = service_options(inside, may_have_tasks(self._target))
-        state = overlay.examine(inside)
+        state = overlay.examine(inside, self._waiting)
         if state is not None and state.faults:
             notes = described(state, Here.shell)
             return [*(Finding("overlay", Level.WRONG, note.reason, note.do) for note in notes), SKIPPED]
+        if self._waiting.seconds_left() < MEMBER_SECONDS_MIN:
+            fix = Advice("this waits longer: ", STATUS, written_for=Here.shell)
+            problem = f"no result within {TOTAL_SECONDS:g} s: the probes of the overlay network took all the time"
+            return [Finding("stack", Level.WRONG, problem, fix)]
         self._options = next(iter(with_overlay(alternatives, state)), [])
         return []
 
     def forward(self, words: Sequence[str | stack_commands.SentFile]) -> int:
         """Run this command line in a member's container, and return its exit code."""
         inside = self._target.inside
+        # The start of a one-shot container is not counted: it is slow, but proves that this host is not cut off.
+        seconds_left = max(MEMBER_SECONDS_MIN, self._waiting.seconds_left())
+        container = inside.container(*MEMBERS)
+        ends_at = time.monotonic() + seconds_left
         options = self._options
         # An earlier release in the container does not know these options, and fails even with --help.
-        if options and inside.rmqcluster("doctor", *options, "--help").code:
+        if options and inside.member("rmqcluster", "doctor", *options, "--help", seconds=seconds_left).code:
             options = []
+        variables = {SECONDS_VARIABLE: f"{max(MEMBER_SECONDS_MIN, ends_at - time.monotonic()):.0f}"}
         terminal = has_terminal() and sys.stderr.isatty()
-        return stack_commands.run_in(inside, inside.container(*MEMBERS), [*words, *options], terminal=terminal)
+        return stack_commands.run_in(inside, container, [*words, *options], terminal=terminal, variables=variables)

@@ -82,10 +82,17 @@ def run(inside: Inside, words: Sequence[str | SentFile], part: str = BROKERS, *,
     return run_in(inside, inside.container(*services_of(inside, part)), words, terminal=terminal)
 
 
-def run_in(inside: Inside, container: str, words: Sequence[str | SentFile], *, terminal: bool) -> int:
+def run_in(
+    inside: Inside,
+    container: str,
+    words: Sequence[str | SentFile],
+    *,
+    terminal: bool,
+    variables: Mapping[str, str] | None = None,
+) -> int:
     """Run `rmqcluster` with the arguments `words` in this container, and return its exit code."""
     call_id = uuid.uuid4().hex
-    variables = {_CALL_VARIABLE: call_id}
+    variables = {**(variables or {}), _CALL_VARIABLE: call_id}
     with _copies(inside, container, words, f"/tmp/rmqcluster-{call_id}") as arguments:  # noqa: S108 - a new name
         try:
             return inside.attach_to(container, ["rmqcluster", *arguments], terminal=terminal, variables=variables)

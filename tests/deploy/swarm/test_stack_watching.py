@@ -14,6 +14,7 @@ import pytest
 from rmqcluster.base.process import programs
 from rmqcluster.cli import main, terminal
 from rmqcluster.cli.watch import monitor as watching
+from rmqcluster.cli.watch import stack_doctor
 from rmqcluster.cluster.core.hosts import COMMAND_VARIABLE
 from rmqcluster.deploy.swarm.deploy import drill
 from rmqcluster.deploy.swarm.deploy.inside import Inside
@@ -81,6 +82,21 @@ def test_without_an_engine_there_is_still_a_report(typed: Run, tmp_path: Path, m
     assert (text[0], document[0]) == (code, code)
     assert text[1]
     assert json.loads(document[1])
+
+
+def test_doctor_tells_the_member_how_much_time_is_left(typed: Run, docker: Path, monkeypatch) -> None:
+    monkeypatch.setattr(stack_doctor.overlay.Waiting, "seconds_left", lambda *_: stack_doctor.MEMBER_SECONDS_MIN)
+
+    assert typed("doctor")[0] == 0
+    assert "--env=STACK_DOCTOR_SECONDS=3" in last_call(docker)["flags"]
+
+
+def test_doctor_fails_if_no_time_is_left_for_the_member(typed: Run, docker: Path, monkeypatch) -> None:
+    monkeypatch.setattr(stack_doctor, "TOTAL_SECONDS", 0.0)
+    code, out, _ = typed("doctor")
+
+    assert (code, out.split()[:4]) == (1, ["WRONG", "stack:", "no", "result"])
+    assert not (docker / "call").exists()
 
 
 def test_a_status_is_that_of_a_member_with_advice_for_this_shell(typed: Run, deployed: EngineServer) -> None:

@@ -8,6 +8,7 @@ import math
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 
 from rmqcluster.base.commands import UP, Here
 from rmqcluster.base.config import table
@@ -32,11 +33,25 @@ ATTEMPTS = 3
 GUARD_SECONDS = 10.0  # between two examinations during a rollout
 
 
-def examine(inside: Inside) -> Overlay | None:
+@dataclass(frozen=True, slots=True)
+class Waiting:
+    """How long the caller of an examination can wait, and how it is told what takes the time."""
+
+    ends_at: float = math.inf  # in monotonic seconds
+    say: Callable[[str], object] = lambda _: None
+
+    def seconds_left(self, at_most: float = math.inf) -> float:
+        return max(0.0, min(at_most, self.ends_at - time.monotonic()))
+
+
+PATIENTLY = Waiting()
+
+
+def examine(inside: Inside, waiting: Waiting = PATIENTLY) -> Overlay | None:
     """Return the state of the overlay, or None if the stack runs on one host or the state is unknown.
 
-    It is unknown if Swarm or a host does not answer, a container is replaced meanwhile, or the members run an earlier
-    release.
+    It is unknown if Swarm or a host does not answer, a container is replaced meanwhile, the time is up, or the members
+    run an earlier release.
     """
     engine = inside.engine
     with suppress(EngineUnavailable):
@@ -46,9 +61,12 @@ def examine(inside: Inside) -> Overlay | None:
         members = [services[name] for name in MEMBERS if name in services]
         # A new member that cannot reach Redis exits every two minutes, and its host cannot be probed until it is back.
         for _ in range(ATTEMPTS):
-            Retry(RETURN_SECONDS, containers.POLL_SECONDS).until_gone(lambda: _is_any_returning(engine, members))
+            Retry(waiting.seconds_left(RETURN_SECONDS), containers.POLL_SECONDS).until_gone(
+                lambda: _is_any_returning(engine, members),
+                lambda _: waiting.say("a member has given up on Redis or its peers; waiting for its next container"),
+            )
             ends = _running_ends(engine, services)
-            state = _examine_ends(inside, ends, services)
+            state = _examine_ends(inside, ends, services, waiting)
             exited = {task.id for member in members for task in engine.tasks(member.id) if _has_given_up(task)}
             if exited.isdisjoint(end.task_id for end in ends):
                 return state
@@ -65,13 +83,17 @@ def _is_any_returning(engine: Engine, members: Sequence[Service]) -> bool:
     return any(any(map(_has_given_up, tasks)) and not tasks[0].runs for tasks in last_tasks)
 
 
-def _examine_ends(inside: Inside, ends: Sequence[OverlayEnd], services: Mapping[str, Service]) -> Overlay | None:
-    if len({end.host_id for end in ends}) < 2:
+def _examine_ends(
+    inside: Inside, ends: Sequence[OverlayEnd], services: Mapping[str, Service], waiting: Waiting
+) -> Overlay | None:
+    seconds = waiting.seconds_left(CHECK_SECONDS)
+    if not seconds or len({end.host_id for end in ends}) < 2:
         return None
     with suppress(EngineUnavailable):
-        check = inside.member(*_command(overlay_probe.CHECK, ends, services), seconds=CHECK_SECONDS)
+        check = inside.member(*_command(overlay_probe.CHECK, ends, services), seconds=seconds)
         if check.code == overlay_probe.DOUBTFUL:
-            return _measure(inside, ends, services)
+            waiting.say("a probe across the overlay network has failed; measuring from every host")
+            return _measure(inside, ends, services, waiting.seconds_left(JOB_SECONDS))
         return None if check.code else Overlay(_members(ends))
     return None
 
@@ -107,7 +129,9 @@ def _port(service: Service) -> str:
     return str(variables.get(table.HTTP_PORT.name) or table.HTTP_PORT.default)
 
 
-def _measure(inside: Inside, ends: Sequence[OverlayEnd], services: Mapping[str, Service]) -> Overlay | None:
+def _measure(
+    inside: Inside, ends: Sequence[OverlayEnd], services: Mapping[str, Service], seconds: float
+) -> Overlay | None:
     """Probe one end on each host from all these hosts. Raises EngineUnavailable."""
     engine = inside.engine
     by_host: dict[str, OverlayEnd] = {}
@@ -117,9 +141,7 @@ def _measure(inside: Inside, ends: Sequence[OverlayEnd], services: Mapping[str, 
     member = services[ends[0].service]
     networks = [network["Target"] for network in member.spec["TaskTemplate"].get("Networks") or ()]
     argv = _command(overlay_probe.MEASURE, targets, services)
-    lines = containers.lines_from_networks(
-        engine, inside.stack, member.image, argv, set(by_host), networks, JOB_SECONDS
-    )
+    lines = containers.lines_from_networks(engine, inside.stack, member.image, argv, set(by_host), networks, seconds)
     failures: dict[str, Sequence[FailedProbe]] = {}
     for line in lines:
         with suppress(ValueError):  # the error of a host that could not probe

@@ -323,8 +323,9 @@ def lines_from_networks(
 ) -> list[str]:
     """Run a command without privileges on these hosts and networks, and return the one line that each prints.
 
-    Raises EngineUnavailable unless its task ends on all of them. So each host is known to be alive.
+    Raises EngineUnavailable unless its task ends on all of them within `seconds`. So each host is known to be alive.
     """
+    ends_at = time.monotonic() + seconds
     constraints = [f"node.id != {node.id}" for node in engine.nodes() if node.id not in nodes]
     access = {"User": NOBODY, "Dir": "/", "Env": [host_job.NODE_VARIABLE + "={{.Node.ID}}"]}
     with _job(engine, stack, image, argv, constraints, access, networks) as job:
@@ -334,8 +335,8 @@ def lines_from_networks(
                 task.node_id for task in engine.tasks(job) if task.state not in ("new", "pending", "assigned")
             }
 
-        is_accepted = not Retry(ACCEPT_SECONDS, POLL_SECONDS).until_gone(silent_nodes)
-        if not is_accepted or nodes - _await_ended(engine, job, nodes, seconds).keys():
+        is_accepted = not Retry(min(ACCEPT_SECONDS, seconds), POLL_SECONDS).until_gone(silent_nodes)
+        if not is_accepted or nodes - _await_ended(engine, job, nodes, ends_at - time.monotonic()).keys():
             raise EngineUnavailable("a job did not end on every host. Is one down? (docker node ls)")
         return Retry(CODE_SECONDS, POLL_SECONDS).until(
             lambda: engine.logs(job, len(nodes)), lambda lines: len(lines) == len(nodes)

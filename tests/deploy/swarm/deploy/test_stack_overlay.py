@@ -1,5 +1,7 @@
 """A manager blames the overlay only for what it has measured between hosts and containers that are alive."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from rmqcluster.base.process.programs import Completed
@@ -36,6 +38,21 @@ def inside(monkeypatch: pytest.MonkeyPatch) -> Inside:
 def test_a_waiting_rollout_ends_with_the_cure(inside: Inside) -> None:
     with pytest.raises(NotRunning, match="open 4789/udp on manager3,"):
         overlay.OverlayGuard(inside).check()
+
+
+def test_the_doubt_is_told_before_the_job_gets_the_time_that_is_left(
+    inside: Inside, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    events = []
+    monkeypatch.setattr(overlay, "time", SimpleNamespace(monotonic=lambda: 100.0))
+    monkeypatch.setattr(containers, "lines_from_networks", lambda *arguments: events.append(arguments[-1]) or [])
+    overlay.examine(inside, overlay.Waiting(107.0, events.append))
+
+    assert events == ["a probe across the overlay network has failed; measuring from every host", 7.0]
+
+
+def test_nothing_is_probed_once_the_time_is_up(inside: Inside) -> None:
+    assert overlay.examine(inside, overlay.Waiting(ends_at=0.0)) is None
 
 
 def test_nothing_is_measured_without_a_doubt(inside: Inside, monkeypatch: pytest.MonkeyPatch) -> None:
