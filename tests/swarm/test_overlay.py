@@ -93,15 +93,23 @@ def assert_names(text: str, *phrases: str) -> None:
     assert not WRONG_ADVICE.search(text)
 
 
+def doctor_in_time(stack: Stack) -> str:
+    """Return what `doctor` finds wrong on the third host."""
+    began_at = time.monotonic()
+    text = text_of_failure(stack, "doctor", host=stack.swarm.hosts[2])
+    assert time.monotonic() - began_at < 30
+    return text
+
+
 def assert_every_manager_names(stack: Stack, *phrases: str) -> None:
     def status(host: Host) -> str:
         text = text_of_failure(stack, "status", host=host)
         # A new member without Redis exits, even while it is being asked.
         return text_of_failure(stack, "status", host=host) if text.startswith("UNKNOWN no member") else text
 
+    assert_names(doctor_in_time(stack), *phrases)
     with ThreadPoolExecutor() as pool:
-        doctor = pool.submit(text_of_failure, stack, "doctor", host=stack.swarm.hosts[-1])
-        for text in (*pool.map(status, stack.swarm.hosts), doctor.result()):
+        for text in pool.map(status, stack.swarm.hosts):
             assert_names(text, *phrases)
 
 
@@ -174,9 +182,6 @@ def test_z2_names_vanish_under_a_running_cluster(running: Stack) -> None:
 def test_z3_a_host_of_a_running_cluster_is_blocked(running: Stack) -> None:
     hosts = running.swarm.hosts[2:]
     with blocked(running, hosts, DATA):
-        began_at = time.monotonic()
-        assert_names(text_of_failure(running, "doctor", host=hosts[0]), THIRD)
-        assert time.monotonic() - began_at < 30
         assert_every_manager_names(running, THIRD, opening(hosts, DATA))
     assert_serves(running)
 
@@ -200,10 +205,7 @@ def test_doctor_ends_on_a_host_that_is_cut_off_and_nobody_blames_the_overlay(run
     third.cut()
     try:
         assert "OVERLAY" not in run(running, "status").stdout
-        began_at = time.monotonic()
-        text = text_of_failure(running, "doctor", host=third)
-        assert time.monotonic() - began_at < 30
-        assert "OK configuration" in text
+        assert "OK configuration" in doctor_in_time(running)
     finally:
         third.heal()
         running.swarm.await_managers()
