@@ -58,7 +58,7 @@ class ManagerChecks:
             notes = described(state, Here.shell)
             return [*(Finding("overlay", Level.WRONG, note.reason, note.do) for note in notes), SKIPPED]
         if self._waiting.seconds_left() < MEMBER_SECONDS_MIN:
-            fix = Advice("this waits longer: ", STATUS, written_for=Here.shell)
+            fix = Advice("to measure with more time, type: ", STATUS, written_for=Here.shell)
             problem = f"no result within {TOTAL_SECONDS:g} s: the probes of the overlay network took all the time"
             return [Finding("stack", Level.WRONG, problem, fix)]
         self._options = next(iter(with_overlay(alternatives, state)), [])

@@ -72,7 +72,8 @@ class Rollout:
     """One run of a plan that the operator has seen and agreed to.
 
     `command` is what the operator has to type to continue after a failure or an interruption. `say` prints the
-    progress. `while_waiting` is called after each turn without progress, and may end the run with an error.
+    progress. `while_waiting` is called once the first members are deployed, and after each turn without progress. It
+    may end the run with an error.
     """
 
     def __init__(
@@ -145,7 +146,10 @@ class Rollout:
                 ends_restart = isinstance(next_move, Remember) and next_move.ends_restart
                 if ends_restart and (proxy_trouble := self._logins.proxy_trouble(observed, steps[0])):
                     return proxy_trouble
-                return self._make(next_move)
+                blocker = self._make(next_move)
+                if isinstance(next_move, Deploy) and not any(seat.deployed for seat in observed.deployment.seats):
+                    self._while_waiting()
+                return blocker
             # Remove the note before the final check of health: while it is there, `status` treats differences
             # between the members as expected.
             if self._note != NO_NOTE:

@@ -316,6 +316,7 @@ def test_with_tls_a_read_does_without_a_socket_that_stays_closed(tmp_path_factor
     assert with_tls.read_json("x.") == 7
     opener, expression = tools.inputs
     assert b"gen_tcp:listen" in opener
+    assert b"sigterm" in opener
     assert expression == b"x."
 
 

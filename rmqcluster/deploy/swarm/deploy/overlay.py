@@ -30,6 +30,7 @@ CHECK_SECONDS = 20.0
 JOB_SECONDS = 40.0
 RETURN_SECONDS = 25.0
 ATTEMPTS = 3
+FIRST_START_SECONDS = 15.0
 GUARD_SECONDS = 10.0  # between two examinations during a rollout
 
 
@@ -169,9 +170,13 @@ class OverlayGuard:
         self._inside = inside
         self._monotonic = monotonic
         self._examined_at = -math.inf
+        self._is_first_check = True
 
     def check(self) -> None:
         """Examine the overlay if that is due. Raises NotRunning if it is broken."""
+        if self._is_first_check:
+            self._is_first_check = False
+            _await_first_containers(self._inside)
         if self._monotonic() - self._examined_at < GUARD_SECONDS or _is_any_starting(self._inside):
             return
         # A one-shot container must not outlive this, because it holds secrets that the rollout may remove.
@@ -183,6 +188,20 @@ class OverlayGuard:
             advice = step_lines("DO   ", split_steps(note.do for note in notes))
             ending = f"The services stay deployed. Once the network is repaired, `{UP}` continues"
             raise NotRunning("\n".join([*(note.reason for note in notes), *advice, ending]))
+
+
+def _await_first_containers(inside: Inside) -> None:
+    """Wait briefly for the containers of new members, because a rollout's next turns are slow while brokers boot."""
+    engine = inside.engine
+
+    def is_first_start(member: Service) -> bool:
+        tasks = engine.tasks(member.id)
+        return len(tasks) == 1 and tasks[0].state == "starting"
+
+    with suppress(EngineUnavailable):
+        if len(engine.nodes()) > 1:
+            members = [service for name, service in engine.services(inside.stack).items() if name in MEMBERS]
+            Retry(FIRST_START_SECONDS, containers.POLL_SECONDS).until_gone(lambda: any(map(is_first_start, members)))
 
 
 def _is_any_starting(inside: Inside) -> bool:

@@ -40,6 +40,16 @@ def test_a_waiting_rollout_ends_with_the_cure(inside: Inside) -> None:
         overlay.OverlayGuard(inside).check()
 
 
+def test_the_first_check_waits_for_a_new_members_container(inside: Inside, monkeypatch: pytest.MonkeyPatch) -> None:
+    tasks = inside.engine.tasks
+    first_answers = [(task("rabbitmq1", state="starting"),)] * 2
+    monkeypatch.setattr(containers, "POLL_SECONDS", 0.0)
+    monkeypatch.setattr(inside.engine, "tasks", lambda key: first_answers.pop() if first_answers else tasks(key))
+
+    with pytest.raises(NotRunning, match="BROKEN OVERLAY"):
+        overlay.OverlayGuard(inside).check()
+
+
 def test_the_doubt_is_told_before_the_job_gets_the_time_that_is_left(
     inside: Inside, monkeypatch: pytest.MonkeyPatch
 ) -> None:
