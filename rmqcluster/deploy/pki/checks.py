@@ -4,7 +4,6 @@ The common mistakes are checked one by one, so that each gets its own advice. A 
 rest.
 """
 
-import hashlib
 import ssl
 from collections.abc import Sequence
 from contextlib import suppress
@@ -63,8 +62,7 @@ def read_public(cert: Path, key: Path) -> PublicCertificate:
             f"the certificate in {cert} has no domain name by which clients could ask for it. "
             "Have one issued with a subject alternative name such as mq.example.org"
         )
-    fingerprint = hashlib.sha256(b"".join(certificate.signature for certificate in chain)).hexdigest()[:12]
-    return PublicCertificate(cert, key, names, fingerprint, chain[0].not_valid_after_utc)
+    return PublicCertificate(cert, key, names, pem.chain_fingerprint(chain), chain[0].not_valid_after_utc)
 
 
 def verify_public(public: PublicCertificate, ca: Path | None) -> None:

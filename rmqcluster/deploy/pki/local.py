@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from rmqcluster.base.atomic import locked, sync_directory, write_file
+from rmqcluster.base.commands import Command
 from rmqcluster.deploy.pki import issuing, pem
 from rmqcluster.deploy.pki.issuing import KeyPair
 from rmqcluster.deploy.pki.model import RENEW_WITHIN, AuthorityStage, Leaf, PemFiles
@@ -84,6 +85,17 @@ def advance(directory: Path) -> AuthorityStage:
             (directory / PREVIOUS).unlink()
         sync_directory(directory)
         return stage(directory)
+
+
+def after_stage(directory: Path) -> str:
+    """Say what the operator has to do once the servers have the current stage of replacing the CA."""
+    bundle = directory / BUNDLE
+    again = f"type again: {Command('rotate ca')}"
+    return {
+        AuthorityStage.BOTH_TRUSTED: f"Change 1 of 3 is done. Give {bundle} to all clients, then {again}",
+        AuthorityStage.REISSUED: f"Change 2 of 3 is done. To stop trusting the old CA, {again}",
+        AuthorityStage.SINGLE: f"Done. Give {bundle} to all clients, in place of the old one.",
+    }[stage(directory)]
 
 
 def _authority(directory: Path) -> KeyPair:

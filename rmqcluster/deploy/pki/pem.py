@@ -6,6 +6,7 @@ A file that cannot be used raises ConfigurationError, whose message never shows 
 import codecs
 import hashlib
 import re
+from collections.abc import Sequence
 from pathlib import Path
 
 from cryptography import x509
@@ -83,6 +84,10 @@ def fingerprint(authority: x509.Certificate) -> str:
     It covers only the name and the public key, so it stays the same when the CA's certificate is extended.
     """
     return hashlib.sha256(authority.subject.public_bytes() + public_bytes(authority.public_key())).hexdigest()[:12]
+
+
+def chain_fingerprint(chain: Sequence[x509.Certificate]) -> str:
+    return hashlib.sha256(b"".join(certificate.signature for certificate in chain)).hexdigest()[:12]
 
 
 def _content(path: Path) -> bytes:

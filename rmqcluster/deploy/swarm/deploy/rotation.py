@@ -9,7 +9,8 @@ from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
 from rmqcluster.base.atomic import write_file
-from rmqcluster.base.commands import DOWN_UP, UP, Command
+from rmqcluster.base.commands import DOWN_UP, UP
+from rmqcluster.deploy.pki import provided
 from rmqcluster.deploy.pki.model import AuthorityStage
 from rmqcluster.deploy.rollout.model import COOKIE
 from rmqcluster.deploy.rollout.rotation import (
@@ -46,7 +47,7 @@ def variables(project: Project) -> list[str]:
 def left_out(project: Project) -> list[str]:
     """Return the stack's secrets that `rotate` cannot replace, because the operator provides them."""
     names = set(project.secret_variables().values()) - set(variables(project))
-    return [*sorted(names), *([tls.CERT] if project.variables.get(tls.CERT) else ())]
+    return [*sorted(names), *([provided.CERT] if project.variables.get(provided.CERT) else ())]
 
 
 def fingerprints(project: Project) -> dict[str, str]:
@@ -129,10 +130,4 @@ def after_authority_stage(project: Project) -> str:
     """
     from rmqcluster.deploy.pki import local
 
-    ca_dir = tls.directory(project)
-    again = f"type again: {Command('rotate ca')}"
-    return {
-        AuthorityStage.BOTH_TRUSTED: f"Change 1 of 3 is done. Give {ca_dir / 'ca.pem'} to all clients, then {again}",
-        AuthorityStage.REISSUED: f"Change 2 of 3 is done. To stop trusting the old CA, {again}",
-        AuthorityStage.SINGLE: f"Done. Give {ca_dir / 'ca.pem'} to all clients, in place of the old one.",
-    }[local.stage(ca_dir)]
+    return local.after_stage(tls.directory(project))

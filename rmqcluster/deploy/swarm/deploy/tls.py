@@ -18,6 +18,7 @@ from pathlib import Path
 from rmqcluster.base.commands import DOWN_UP, UP
 from rmqcluster.base.config import parse
 from rmqcluster.deploy.pki.model import AuthorityStage, Leaf, PemFiles
+from rmqcluster.deploy.pki.provided import CA, CERT, KEY, ProvidedFiles, authority_change_steps
 from rmqcluster.deploy.rollout.tls import TlsStage
 from rmqcluster.deploy.swarm.deploy import public_certificate
 from rmqcluster.deploy.swarm.deploy.public_certificate import pem_file
@@ -29,11 +30,7 @@ from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.deploy.swarm.project.wiring import given
 from rmqcluster.errors import ConfigurationError
 
-# The names of variables in `.env`. The first three name PEM files, and the last lists more host names to certify.
-CA = "TLS_CA"
-CERT = "TLS_CERT"
-KEY = "TLS_KEY"
-NAMES = "TLS_NAMES"
+NAMES = "TLS_NAMES"  # the variable of `.env` that lists more host names to certify
 ANY_MEMBER = "rabbitmq"  # the name that all members share on the stack's network
 
 
@@ -62,7 +59,7 @@ def settled(project: Project, engine: Engine) -> Project:
     if project.variables.get(CERT) or project.variables.get(KEY):
         required = _leaf_for_own_certificate(project, services)
         origin = GIVEN
-        files = dict.fromkeys(tls_stages.SERVERS, _given_files(project))
+        files = dict.fromkeys(tls_stages.SERVERS, ProvidedFiles(project.directory, project.variables).own())
         trust = dict.fromkeys(files, check(files[BROKER_ROLE], required))
         _check_proxy_names(project, files[BROKER_ROLE], required)
     else:
@@ -165,13 +162,6 @@ def _check_proxy_names(project: Project, files: PemFiles, leaf: Leaf) -> None:
         raise ConfigurationError(f"the proxy passes TLS through, and {error}. Or set PROXY=0 in .env") from None
 
 
-def _given_files(project: Project) -> PemFiles:
-    """Return the operator's own CA, certificate and key. Raises ConfigurationError unless all three are set."""
-    if missing := [name for name in (CA, CERT, KEY) if not project.variables.get(name)]:
-        raise ConfigurationError(f"your own certificate needs {CA}, {CERT} and {KEY}. Set {missing[0]} in .env")
-    return PemFiles(*(pem_file(project, name) for name in (CA, CERT, KEY)))
-
-
 def _generated_files(
     project: Project, engine: Engine, services: Mapping[str, Service], *, anew: bool = False
 ) -> dict[str, PemFiles]:
@@ -204,11 +194,7 @@ def _refuse_other_certificates(project: Project, setup: TlsSetup, services: Mapp
         f"{directory(project)} is not the one that the stack was last deployed with. Copy it from that manager"
     )
     if reason := tls_stages.distrust(setup, services):
-        steps = (
-            f"Change the CA in three steps, with {UP} after each: 1. {CA} names a file with the old and the new CA "
-            f"(the local one is {directory(project) / 'ca.pem'}); 2. the new {CERT} and {KEY}; "
-            f"3. only the new CA in {CA}"
-        )
+        steps = authority_change_steps(directory(project) / "ca.pem")
         raise ConfigurationError(f"{reason}. {copy_advice if with_local_ca else steps}")
     expires = setup.trust[BROKER_ROLE].expires
     if any((tls_stages.expiry(member) or expires) > expires for member in with_local_ca):
