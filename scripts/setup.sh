@@ -10,6 +10,7 @@
 #   setup.sh packages   the Debian packages only
 #   setup.sh matrix     as without a word, and what reads and serves the cluster in the failure matrix: Prometheus, PgBouncer
 #   setup.sh swarm      as without a word, and what real Swarm hosts on this machine take: an engine, debootstrap, …
+#   setup.sh hosts      as without a word, and what test hosts with a real systemd and sshd take
 #   setup.sh packages swarm   the Debian packages of both
 # Services of the packages are never started, and services that run are never stopped.
 set -euo pipefail
@@ -81,13 +82,21 @@ swarm_packages() {
   command -v ps >/dev/null || echo procps
 }
 
+hosts_packages() {
+  command -v systemd-nspawn >/dev/null || echo systemd-container
+  command -v debootstrap >/dev/null || echo debootstrap
+  command -v ssh >/dev/null || echo openssh-client
+  command -v ip >/dev/null || echo iproute2
+  command -v iptables >/dev/null || echo iptables
+}
+
 matrix_packages() {
   command -v prometheus >/dev/null && command -v promtool >/dev/null || echo prometheus
   has_proxy || echo haproxy
   PATH=$PATH:/usr/sbin command -v pgbouncer >/dev/null || echo pgbouncer
 }
 
-needs_servers() { [[ ! $what =~ ^(client|tools|docs|lint)$ || -n $swarm$matrix ]]; }
+needs_servers() { [[ ! $what =~ ^(client|tools|docs|lint)$ || -n $swarm$matrix$hosts ]]; }
 
 wanted_packages() {
   ! needs_servers || ! needs_debians_broker || echo rabbitmq-server
@@ -98,6 +107,7 @@ wanted_packages() {
   venv_works || find_python print_python_with_venv >/dev/null || echo python3-venv
   [[ -z $swarm ]] || swarm_packages
   [[ -z $matrix ]] || matrix_packages
+  [[ -z $hosts ]] || hosts_packages
 }
 
 venv_works() {
@@ -161,7 +171,7 @@ install_packages() {
   if ((EUID != 0)) && ! needs_servers; then
     die "missing Debian packages: ${wanted[*]}. Type:  sudo apt-get install ${wanted[*]}"
   fi
-  ((EUID == 0)) || die "missing Debian packages: ${wanted[*]}. Type:  sudo RABBITMQ=${RABBITMQ:-auto} $PWD/scripts/setup.sh packages${swarm:+ swarm}${matrix:+ matrix}"
+  ((EUID == 0)) || die "missing Debian packages: ${wanted[*]}. Type:  sudo RABBITMQ=${RABBITMQ:-auto} $PWD/scripts/setup.sh packages${swarm:+ swarm}${matrix:+ matrix}${hosts:+ hosts}"
   (
     flock -w "$LOCK_WAIT_SECONDS" 9 || die "another set-up is running for ${LOCK_WAIT_SECONDS} s"
     say "installing ${wanted[*]} (their services stay off)"
@@ -245,13 +255,14 @@ install_demo() {
   stamp_of build >>"$STAMP"
 }
 
-what=all swarm='' matrix=''
+what=all swarm='' matrix='' hosts=''
 for word in "$@"; do
   case "$word" in
     packages | client | demo | tools | docs | lint | page) what=$word ;;
     swarm) swarm=yes ;;
     matrix) matrix=yes ;;
-    *) die "usage: setup.sh [client | demo | tools | docs | lint | page | packages] [swarm] [matrix]" 64 ;;
+    hosts) hosts=yes ;;
+    *) die "usage: setup.sh [client | demo | tools | docs | lint | page | packages] [swarm] [matrix] [hosts]" 64 ;;
   esac
 done
 
